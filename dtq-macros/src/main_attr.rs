@@ -40,7 +40,8 @@ pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
                     // In a doctest, or without Cargo.
                     ::core::option::Option::None => ::core::module_path!(),
                 };
-                #private::main(__program, |__app: &mut #private::App| ::std::boxed::Box::pin(async move {
+                let __version = ::core::option_env!("CARGO_PKG_VERSION");
+                #private::main(__program, __version, |__app: &mut #private::App| ::std::boxed::Box::pin(async move {
                     let __returned = #call.await;
                     #private::#result
                 }))

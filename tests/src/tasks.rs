@@ -43,6 +43,8 @@ pub fn info(name: &str) -> WorkerInfo {
         concurrency: 1,
         running: 0,
         hanging: 0,
+        version: String::new(),
+        longest: Vec::new(),
         started_at: Timestamp::default(),
         seen_at: Timestamp::default(),
     }

@@ -34,9 +34,13 @@ use web::Web;
 pub use set_up::{SetUp, setup_result};
 
 /// Runs a program with `#[dtq::main]`: parses the command line, reads the settings, and runs the worker or another
-/// command.
-pub fn main(program: &'static str, set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>) -> ExitCode {
-    finish(program, run_program(program, parse_as(program), set_up))
+/// command. `version` is that of the program's package.
+pub fn main(
+    program: &'static str,
+    version: Option<&str>,
+    set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
+) -> ExitCode {
+    finish(program, run_program(program, version, parse_as(program), set_up))
 }
 
 /// Runs the command `dtq`.
@@ -56,6 +60,7 @@ fn finish(program: &str, ended: Done<ExitCode>) -> ExitCode {
 
 fn run_program(
     program: &'static str,
+    version: Option<&str>,
     args: ProgramArgs,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
 ) -> Done<ExitCode> {
@@ -64,7 +69,10 @@ fn run_program(
         Command::Completions(completions) => completions.run::<ProgramArgs>(program)?,
         Command::Worker(flags) => {
             let choice = choice?;
-            let settings = Settings::read(&choice.sources, flags.or(args.worker)).map_err(Failure::usage)?;
+            let mut settings = Settings::read(&choice.sources, flags.or(args.worker)).map_err(Failure::usage)?;
+            if settings.worker.version.is_empty() {
+                settings.worker.version = version.unwrap_or_default().to_owned();
+            }
             return worker::run(settings, || choice.client(), set_up);
         }
         Command::Serve(flags) => serve(&choice?, flags.listen.or(args.worker.listen))?,

@@ -9,6 +9,7 @@ use super::output::{Output, note};
 use super::settings::{Found, WebSettings};
 use crate::client::Client;
 use crate::internal::signals::Signals;
+use crate::store::sampling;
 use crate::web::Ready;
 use crate::web::access::{Gate, Key};
 use crate::web::server::Server;
@@ -57,8 +58,12 @@ impl Web {
     pub(super) async fn serve(self, client: Client) -> Done {
         let mut signals = Signals::listen().map_err(Failure::work)?;
         tracing::info!("HTTP API on http://{}/api/v1", self.address);
-        let _server = Server::start(self.listener, client, self.gate, Ready::Store).map_err(Failure::work)?;
-        signals.next().await;
+        let _server = Server::start(self.listener, client.clone(), self.gate, Ready::Store).map_err(Failure::work)?;
+        tokio::select! {
+            () = signals.next() => {}
+            // Charts show a growing backlog also when no worker runs.
+            () = sampling::keep_sampling(&**client.store()) => {}
+        }
         Ok(())
     }
 }

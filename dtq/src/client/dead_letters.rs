@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use super::{BulkReport, Queue};
 use crate::store::{DeadLetterPage, DeadLetterQuery, RequeueFrom, StoreError, Target, TaskAction};
-use crate::types::{DeadLetter, DeadLetterFilter, ErrorGroup, ErrorKind, Timestamp};
+use crate::types::{DeadLetter, DeadLetterFilter, ErrorGroup, ErrorKind, ListOrder, Timestamp};
 
 /// The dead letters of a queue that match a filter: see [`Queue::dead_letters`].
 #[derive(Debug, Clone)]
 pub struct DeadLetters {
     queue: Queue,
     filter: DeadLetterFilter,
+    order: ListOrder,
 }
 
 /// Dead letters grouped by their error.
@@ -29,7 +30,7 @@ type GroupKey = (String, ErrorKind, String);
 
 impl DeadLetters {
     pub(super) fn of(queue: Queue) -> Self {
-        Self { queue, filter: DeadLetterFilter::default() }
+        Self { queue, filter: DeadLetterFilter::default(), order: ListOrder::default() }
     }
 
     /// The maximum number of groups that [`DeadLetters::groups`] returns.
@@ -70,22 +71,29 @@ impl DeadLetters {
         self
     }
 
+    /// Lists the newest dead letters first, instead of the oldest.
+    #[must_use]
+    pub fn newest_first(mut self) -> Self {
+        self.order = ListOrder::NewestFirst;
+        self
+    }
+
     /// Returns the filter. The audit log shows it as text.
     pub fn filter(&self) -> &DeadLetterFilter {
         &self.filter
     }
 
-    /// Returns one page, oldest first. A page with fewer than `limit` dead letters is not necessarily the last one: the
+    /// Returns one page. A page with fewer than `limit` dead letters is not necessarily the last one: the
     /// last page has no [`DeadLetterPage::next`].
     ///
     /// # Errors
     /// Returns an error when the store fails, or when `after` is not a position in this list.
     pub async fn page(&self, after: Option<String>, limit: usize) -> Result<DeadLetterPage, StoreError> {
         let (queue, filter) = (self.queue.name()?.clone(), self.filter.clone());
-        self.queue.client.store().dead_letters(DeadLetterQuery { queue, filter, after, limit }).await
+        self.queue.client.store().dead_letters(DeadLetterQuery { queue, filter, order: self.order, after, limit }).await
     }
 
-    /// Returns the first `limit` dead letters, oldest first.
+    /// Returns the first `limit` dead letters.
     pub async fn list(&self, limit: usize) -> Result<Vec<DeadLetter>, StoreError> {
         let mut letters = Vec::new();
         let mut after = None;

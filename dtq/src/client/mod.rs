@@ -21,6 +21,7 @@ mod queue;
 mod replies;
 mod request;
 mod schedules;
+mod series;
 mod tasks;
 mod together;
 #[cfg(feature = "cli")]
@@ -55,7 +56,7 @@ use crate::store::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
 use crate::store::connect::SqliteOptions;
 use crate::store::{CancelOutcome, CancelRequest, Enqueued, EventQuery, Signal, Store, StoreError, Warning, connect};
-use crate::types::{By, EventPage, NewTask, QueueName, Record, TaskId, WorkerInfo};
+use crate::types::{By, EventPage, NewTask, QueueName, Record, TaskId, Version, WorkerInfo};
 use crate::workflow::FlowStep;
 
 use batching::Batcher;
@@ -277,6 +278,12 @@ impl Client {
     /// Returns the live workers.
     pub async fn workers(&self) -> Result<Vec<WorkerInfo>, StoreError> {
         self.inner.store.workers().await
+    }
+
+    /// Returns when each version of the workers began to run, oldest first. A version appears again after a rollback. The
+    /// store keeps [`Version::KEPT`] entries.
+    pub async fn versions(&self) -> Result<Vec<Version>, StoreError> {
+        self.inner.store.versions().await
     }
 
     /// Returns the events after a cursor. With `wait` this is a live subscription: call it again with

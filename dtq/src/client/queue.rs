@@ -2,7 +2,9 @@
 
 use super::{Client, DeadLetters, ScheduleInfo, Tasks};
 use crate::store::{AuditQuery, CancelOutcome, LimitsRequest, PauseRequest, StoreError};
-use crate::types::{AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, check_task_name};
+use crate::types::{
+    AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, Timestamp, check_task_name,
+};
 
 /// One queue: see [`Client::queue`].
 #[derive(Debug, Clone)]
@@ -67,6 +69,11 @@ impl Queue {
     /// Returns the number of tasks by status.
     pub async fn stats(&self) -> Result<QueueStats, StoreError> {
         self.client.store().stats(self.name()?).await
+    }
+
+    /// Returns since when the oldest ready task of any priority is ready; `None` if no task is ready.
+    pub async fn oldest_ready(&self) -> Result<Option<Timestamp>, StoreError> {
+        self.client.store().oldest_ready(self.name()?).await
     }
 
     /// Returns the tasks of the queue. Methods of [`Tasks`] narrow the selection. Listed tasks have no payload or

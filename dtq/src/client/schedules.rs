@@ -236,6 +236,8 @@ impl Schedules {
         for _ in 0..TRIES {
             let info = self.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
             let schedule = info.schedule;
+            // At least the time from now to the next run, without reading a clock.
+            let next_run = info.next.unwrap_or(Timestamp::MAX).since(schedule.last.unwrap_or(schedule.since));
             let run = ScheduleRun {
                 id: id.clone(),
                 revision: schedule.revision,
@@ -243,7 +245,7 @@ impl Schedules {
                 next: None,
                 latest: None,
                 missed: 0,
-                tasks: vec![schedule.spec.new_task()],
+                tasks: vec![schedule.spec.task_before(next_run)],
                 requested_by: Some(self.client.by(&*self.reason)),
             };
             if let RunOutcome::Applied(mut tasks) = self.client.store().run_schedule(run).await?

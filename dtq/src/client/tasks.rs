@@ -40,6 +40,13 @@ impl Tasks {
         self
     }
 
+    /// Selects tasks with this text in [`TaskSummary::payload_start`] or in their last error message; case matters.
+    #[must_use]
+    pub fn containing(mut self, text: impl Into<String>) -> Self {
+        self.filter.text = Some(text.into());
+        self
+    }
+
     /// Selects tasks that were enqueued at this instant or later.
     #[must_use]
     pub fn enqueued_from(mut self, at: Timestamp) -> Self {

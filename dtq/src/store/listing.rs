@@ -12,6 +12,8 @@ pub struct DeadLetterQuery {
     pub queue: QueueName,
     /// The dead letters to return.
     pub filter: DeadLetterFilter,
+    /// The order.
+    pub order: ListOrder,
     /// [`DeadLetterPage::next`], or the `position` of the last entry of the previous page.
     pub after: Option<String>,
     /// The maximum number of entries.
@@ -21,11 +23,11 @@ pub struct DeadLetterQuery {
 impl DeadLetterQuery {
     /// Returns a query for the first `limit` dead letters of a queue.
     pub fn first(queue: QueueName, limit: usize) -> Self {
-        Self { queue, filter: DeadLetterFilter::default(), after: None, limit }
+        Self { queue, filter: DeadLetterFilter::default(), order: ListOrder::default(), after: None, limit }
     }
 }
 
-/// A page of dead letters, oldest first.
+/// A page of dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetterPage {

@@ -6,13 +6,16 @@
 //! - Instants are on the store's clock. No decision compares them with the clock of a caller.
 //! - The events of a transition are written in the same transition.
 //! - An unfinished task is never removed, trimmed or given an expiry time.
-//! - Every write except [`Store::enqueue`] may be sent twice, because the reply to the first call may have been lost.
+//! - Every write except [`Store::enqueue`] and [`Store::add_to_series`] may be sent twice, because the reply to the
+//!   first call may have been lost.
 //! - The work of one call is bounded: it promotes, reclaims or expires at most [`BATCH`] tasks.
 
 mod actions;
 pub mod connect;
 mod errors;
 mod operations;
+#[cfg(any(feature = "redis", feature = "sqlite"))]
+mod point_text;
 #[cfg(feature = "redis")]
 pub mod redis;
 #[cfg(any(feature = "redis", feature = "sqlite"))]
@@ -22,7 +25,9 @@ pub mod sqlite;
 
 mod listing;
 pub mod messages;
+pub mod sampling;
 mod schedules;
+mod series;
 mod workflows;
 
 use std::sync::Arc;
@@ -44,10 +49,12 @@ pub use schedules::{
     ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, UNDECLARED_KEPT,
 };
 
+pub use series::{Measurement, SeriesOf, SeriesQuery, StoredPoints};
 pub use workflows::{Advance, History, Message, Signal, Suspension};
 
 use crate::types::{
-    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, WorkerId, WorkerInfo,
+    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version, WorkerId,
+    WorkerInfo,
 };
 #[cfg(doc)]
 use crate::types::{OnConflict, Until};
@@ -252,7 +259,7 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the record of a task, or `None` if the task never existed or its retention is over.
     async fn get(&self, id: &TaskId) -> Result<Option<Record>>;
 
-    /// Returns a queue's dead letters, oldest first. They are kept for
+    /// Returns a queue's dead letters by the time of their failure. They are kept for
     /// [`Policy::DEAD_LETTER_RETENTION`](crate::types::Policy::DEAD_LETTER_RETENTION), unless they are requeued,
     /// discarded or purged.
     ///
@@ -282,6 +289,19 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns the task counts of a queue, or zeros if the queue never held a task.
     async fn stats(&self, queue: &QueueName) -> Result<QueueStats>;
+
+    /// Returns since when the oldest ready task is ready. Examines the first tasks of each priority, also skipped ones.
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>>;
+
+    /// Adds a measurement to the current point of each span. A point is kept for the length of its span. Counts that are
+    /// sent twice count twice.
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()>;
+
+    /// Returns the latest points of time series.
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints>;
+
+    /// Returns the store's time to the first caller in each minute, which then [samples](sampling) the queues.
+    async fn take_sampling_turn(&self) -> Result<Option<Timestamp>>;
 
     /// Pauses or resumes a queue. Returns false if the queue is already in that state. Resuming notifies the workers
     /// that wait for the queue, and releases the tasks that [`Verdict::RateLimited`] holds.
@@ -316,6 +336,10 @@ pub trait Store: Send + Sync + 'static {
     /// Removes a worker's heartbeat. Event: `WorkerStopped`. Tasks that the worker still owns are not reclaimed before
     /// the heartbeat would have expired.
     async fn farewell(&self, worker: &WorkerId) -> Result<()>;
+
+    /// Returns the latest [`Version::KEPT`] starts of versions, oldest first. The first heartbeat of a worker starts its
+    /// version, unless that is empty, is the latest one here, or is the version of a live worker.
+    async fn versions(&self) -> Result<Vec<Version>>;
 
     /// Returns the workers with a current heartbeat, sorted by start time.
     async fn workers(&self) -> Result<Vec<WorkerInfo>>;

@@ -28,6 +28,10 @@ pub struct TaskSummary {
     pub priority: Priority,
     /// When it was enqueued.
     pub enqueued_at: Timestamp,
+    /// Since when a ready task is ready. `None` in a summary that was made from a [`Record`].
+    pub ready_at: Option<Timestamp>,
+    /// The first [`TaskSummary::PAYLOAD_START`] bytes of the payload.
+    pub payload_start: String,
     /// When a pending or retrying task becomes ready.
     pub due_at: Option<Timestamp>,
     /// The steps and signals that a suspended [workflow](crate::Flow) waits for, for people. Empty if it only waits for a time.
@@ -42,6 +46,17 @@ pub struct TaskSummary {
     pub cancel_requested: bool,
 }
 
+impl TaskSummary {
+    /// The maximum length of [`TaskSummary::payload_start`] in bytes.
+    pub const PAYLOAD_START: usize = 160;
+
+    /// Returns the start of a payload, up to the last whole character.
+    pub(crate) fn start_of(payload: &[u8]) -> String {
+        let start = &payload[..payload.len().min(Self::PAYLOAD_START)];
+        start.utf8_chunks().next().map_or("", |chunk| chunk.valid()).to_owned()
+    }
+}
+
 impl From<&Record> for TaskSummary {
     fn from(record: &Record) -> Self {
         Self {
@@ -52,6 +67,8 @@ impl From<&Record> for TaskSummary {
             max_attempts: record.policy.max_attempts,
             priority: record.priority,
             enqueued_at: record.enqueued_at,
+            ready_at: None,
+            payload_start: Self::start_of(&record.payload),
             due_at: record.due_at,
             waits_for: record.waits_for.clone(),
             finished_at: record.finished_at,
@@ -68,6 +85,8 @@ impl From<&Record> for TaskSummary {
 pub struct TaskFilter {
     /// The name of the task.
     pub task: Option<String>,
+    /// Text in [`TaskSummary::payload_start`] or in the last error message; case matters.
+    pub text: Option<String>,
     /// Enqueued at this instant or later.
     pub enqueued_from: Option<Timestamp>,
     /// Enqueued before this instant.
@@ -84,7 +103,9 @@ impl TaskFilter {
     /// Returns true when a task matches. `now` is the time of the store's clock.
     pub fn fits(&self, task: &TaskSummary, now: Timestamp) -> bool {
         let finished = |fits: &dyn Fn(Timestamp) -> bool| task.finished_at.is_some_and(fits);
+        let error = task.failure.as_ref().map_or("", |failure| &failure.message);
         self.task.as_ref().is_none_or(|name| *name == task.task)
+            && self.text.as_ref().is_none_or(|text| task.payload_start.contains(text) || error.contains(text))
             && self.enqueued_from.is_none_or(|from| task.enqueued_at >= from)
             && self.enqueued_before.is_none_or(|end| task.enqueued_at < end)
             && self.finished_from.is_none_or(|from| finished(&|at| at >= from))
@@ -99,6 +120,7 @@ impl fmt::Display for TaskFilter {
         f.write_str("tasks")?;
         let mut words = Words { f, first: true };
         words.add("named", self.task.as_ref())?;
+        words.add("containing", self.text.as_ref())?;
         words.add("enqueued from", self.enqueued_from.as_ref())?;
         words.add("enqueued before", self.enqueued_before.as_ref())?;
         words.add("finished from", self.finished_from.as_ref())?;

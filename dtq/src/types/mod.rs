@@ -1,6 +1,7 @@
 //! Plain data types of tasks, queues, schedules and workers. They do no I/O and read no clock.
 
 mod audit;
+mod counts;
 mod dead_letter;
 mod event;
 mod id;
@@ -16,6 +17,7 @@ mod rate;
 mod record;
 mod record_json;
 mod schedule;
+mod series;
 mod status;
 mod subscriber;
 mod timestamp;
@@ -23,6 +25,7 @@ mod worker;
 mod workflow;
 
 pub use audit::{AuditAction, AuditEntry, By};
+pub use counts::{Counts, Histogram};
 pub use dead_letter::{DeadLetter, DeadLetterFilter, ErrorGroup};
 pub use event::{Event, EventCursor, EventKind, EventPage};
 pub use id::{ParseTaskIdError, TaskId};
@@ -35,10 +38,11 @@ pub use queue::{GroupLimits, Limit, LimitChanges, Pause, QueueLimits, TaskLimit,
 pub use rate::Rate;
 pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, Requeued};
 pub use schedule::{Missed, Origin, Overlap, Schedule, ScheduleId, ScheduleSpec, Timing};
+pub use series::{Point, Sample, Span};
 pub use status::Status;
 pub use subscriber::{DelayedRetry, Form, Start, SubscriberDef};
 pub use timestamp::Timestamp;
-pub use worker::{WorkerId, WorkerInfo};
+pub use worker::{RunningTask, Version, WorkerId, WorkerInfo};
 pub use workflow::StepOf;
 
 pub(crate) use name::check_task_name;

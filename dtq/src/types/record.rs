@@ -237,7 +237,7 @@ impl Record {
     }
 }
 
-/// Counts of one queue. The first four are current, the others are totals since the queue was created.
+/// Counts of one queue. The first five are current, the others are totals since the queue was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QueueStats {
     /// Delayed tasks that are not due yet.
@@ -248,6 +248,8 @@ pub struct QueueStats {
     pub running: u64,
     /// Tasks that wait for a retry.
     pub retrying: u64,
+    /// Dead letters that are kept. One whose retention is over counts until a worker of the queue deletes it.
+    pub dead_letters: u64,
     /// Tasks that succeeded.
     pub succeeded: u64,
     /// Tasks that failed for good and were not kept as dead letters.

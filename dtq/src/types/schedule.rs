@@ -183,6 +183,17 @@ impl ScheduleSpec {
             ..NewTask::new(queue, self.task.as_str(), self.payload.clone())
         }
     }
+
+    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
+    /// until then, at most 7 days, so that the last run has a result.
+    pub(crate) fn task_before(&self, next_run: Duration) -> NewTask {
+        const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
+        let mut task = self.new_task();
+        if task.policy.retention == Policy::DEFAULT.retention {
+            task.policy.retention = next_run.clamp(Policy::DEFAULT.retention, LONGEST);
+        }
+        task
+    }
 }
 
 /// Where a schedule was declared.

@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::id::TaskId;
 use super::name::QueueName;
 use super::timestamp::Timestamp;
 
@@ -62,6 +64,10 @@ pub struct WorkerInfo {
     /// The number of used slots whose plain function still runs although its attempt has ended, by a timeout or a
     /// cancellation. Such a function keeps its slot until it returns.
     pub hanging: u32,
+    /// The version of its program; empty if it is unknown. See [`WorkerConfig::version`](crate::WorkerConfig::version).
+    pub version: String,
+    /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::LONGEST`] at most.
+    pub longest: Vec<RunningTask>,
     /// The time of its first heartbeat, by the store's clock. The store ignores the value that a worker sends.
     pub started_at: Timestamp,
     /// The time of its latest heartbeat, by the store's clock. The store ignores the value that a worker sends.
@@ -72,8 +78,38 @@ impl WorkerInfo {
     /// The maximum number of task names in a heartbeat.
     pub const MOST_TASKS: usize = 1000;
 
+    /// The maximum number of running tasks in a heartbeat.
+    pub const LONGEST: usize = 5;
+
     /// Returns true when the worker has a task with this name, or does not report all its names.
     pub fn may_know(&self, task: &str) -> bool {
         self.tasks.is_empty() || self.tasks.len() >= Self::MOST_TASKS || self.tasks.iter().any(|name| name == task)
     }
+}
+
+/// A task that a worker is running.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunningTask {
+    /// The task's id.
+    pub id: TaskId,
+    /// The task's name.
+    pub task: String,
+    /// When the attempt began.
+    #[serde(deserialize_with = "Timestamp::deserialize")]
+    pub since: Timestamp,
+}
+
+/// The start of a version of a program: see [`Client::versions`](crate::Client::versions).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Version {
+    /// The version, as in [`WorkerInfo::version`].
+    pub name: String,
+    /// When its first worker started.
+    pub since: Timestamp,
+}
+
+impl Version {
+    /// How many starts of versions a store keeps.
+    pub const KEPT: usize = 100;
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-use crate::worker::health::counts::{Histogram, LIMITS};
+use crate::types::{Counts, Histogram};
 use crate::worker::lifecycle::Observed;
 
 /// The content type of the format.
@@ -32,7 +32,7 @@ impl Metrics {
 
     fn histogram(&mut self, name: &str, labels: &str, times: &Histogram) {
         let mut count = 0;
-        let limits = LIMITS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
+        let limits = Histogram::LIMITS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
         for (limit, bucket) in limits.zip(times.buckets) {
             count += bucket;
             self.line(format_args!("{name}_bucket{{{labels},le=\"{limit}\"}} {count}"));
@@ -53,12 +53,15 @@ pub(super) fn text(worker: Option<&Observed>) -> String {
     all.gauge("dtq_worker_busy_slots", "How many slots are in use.", worker.slots.taken());
 
     let queues = worker.counts.all();
-    let by_task =
-        || queues.iter().flat_map(|(queue, counts)| counts.tasks.iter().map(move |(task, it)| (queue, task, it)));
+    let by_task = || queues.iter().flat_map(|(queue, counts)| counts.iter().map(move |(task, it)| (queue, task, it)));
     all.metric("dtq_attempts_total", "counter", "Attempts that ended.");
     for (queue, task, counts) in by_task() {
-        for (end, count) in &counts.ends {
-            let outcome = end.as_str();
+        for (outcome, count) in [
+            ("succeeded", counts.succeeded),
+            ("retried", counts.retried),
+            ("failed", counts.failed),
+            ("other", counts.other),
+        ] {
             let labels = format!("queue=\"{queue}\",task=\"{task}\",outcome=\"{outcome}\"");
             all.line(format_args!("dtq_attempts_total{{{labels}}} {count}"));
         }
@@ -70,7 +73,11 @@ pub(super) fn text(worker: Option<&Observed>) -> String {
     }
     all.metric("dtq_wait_duration_seconds", "histogram", "How long ready tasks waited for a worker.");
     for (queue, counts) in &queues {
-        all.histogram("dtq_wait_duration_seconds", &format!("queue=\"{queue}\""), &counts.waits);
+        all.histogram(
+            "dtq_wait_duration_seconds",
+            &format!("queue=\"{queue}\""),
+            &counts.values().sum::<Counts>().waits,
+        );
     }
     all.0
 }

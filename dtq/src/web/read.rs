@@ -233,6 +233,7 @@ async fn tasks(State(site): Shared, Params(it): Params<TaskParams>) -> Reply {
     let reads_much = statuses.iter().any(|status| status.is_terminal());
     let _alone = if reads_much { Some(site.reads_much.lock().await) } else { None };
     let filter = TaskFilter {
+        text: None,
         enqueued_from: time("enqueued_from", &it.enqueued_from)?,
         enqueued_before: time("enqueued_before", &it.enqueued_before)?,
         finished_from: time("finished_from", &it.finished_from)?,
@@ -276,7 +277,8 @@ async fn dead_letters(State(site): Shared, Params(it): Params<DeadLetterParams>)
     let Some(at) = Position::find(client, it.queue.as_ref(), it.after.as_ref()).await? else {
         return Ok(page(&[] as &[Value], None));
     };
-    let query = DeadLetterQuery { queue: at.queue.clone(), filter, after: at.within.clone(), limit };
+    let query =
+        DeadLetterQuery { queue: at.queue.clone(), filter, order: Default::default(), after: at.within.clone(), limit };
     let found = client.store().dead_letters(query).await.map_err(|error| of_list(error, at.within.as_ref()))?;
     Ok(page(&found.letters.iter().map(objects::dead_letter).collect::<Vec<_>>(), at.after(found.next)))
 }

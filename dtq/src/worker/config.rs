@@ -49,6 +49,9 @@ pub struct WorkerConfig {
     /// How long a task may wait for a worker that has its task function; 24 h by default. After that it
     /// becomes a dead letter, unless a live worker of its queue has the function.
     pub unknown_task_timeout: Duration,
+    /// The version of the program, which the dashboard shows. The default is the value of `DTQ_VERSION`. Without it,
+    /// `#[dtq::main]` uses the version of its package.
+    pub version: String,
     /// The server that subscribers read from; the store's server by default.
     pub(crate) subscribe_url: Option<ServerUrl>,
 }
@@ -88,6 +91,7 @@ impl Default for WorkerConfig {
             poll: Duration::from_secs(3),
             ready_threshold: Duration::from_secs(10),
             unknown_task_timeout: Duration::from_secs(24 * 3600),
+            version: std::env::var("DTQ_VERSION").unwrap_or_default(),
             subscribe_url: None,
         }
     }
@@ -158,6 +162,12 @@ impl WorkerConfig {
     /// Sets [`WorkerConfig::unknown_task_timeout`].
     pub fn unknown_task_timeout(mut self, timeout: Duration) -> Self {
         self.unknown_task_timeout = timeout;
+        self
+    }
+
+    /// Sets [`WorkerConfig::version`].
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.version = version.into();
         self
     }
 

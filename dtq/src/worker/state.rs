@@ -95,6 +95,8 @@ impl WorkerState {
             concurrency: count(self.config.concurrency),
             running: count(self.slots.taken()),
             hanging: count(self.slots.hanging()),
+            version: self.config.version.clone(),
+            longest: self.leases.longest(),
             started_at: Timestamp::default(),
             seen_at: Timestamp::default(),
         }

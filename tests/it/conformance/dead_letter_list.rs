@@ -115,7 +115,7 @@ pub(crate) async fn a_filter_fills_its_pages_and_continues_where_it_was(w: &Worl
     let filter = DeadLetterFilter { task: Some("wanted".into()), ..DeadLetterFilter::default() };
     let (mut seen, mut after) = (Vec::new(), None);
     for expected in [4, 4, 2] {
-        let query = DeadLetterQuery { queue: queue(DEFAULT), filter: filter.clone(), after, limit: 4 };
+        let query = DeadLetterQuery { filter: filter.clone(), after, ..DeadLetterQuery::first(queue(DEFAULT), 4) };
         let page = w.store().dead_letters(query).await.expect("dead_letters");
         assert_eq!(page.letters.len(), expected);
         seen.extend(page.letters.into_iter().map(|letter| letter.id));
@@ -124,9 +124,23 @@ pub(crate) async fn a_filter_fills_its_pages_and_continues_where_it_was(w: &Worl
     assert_eq!((seen, after), (wanted, None));
 }
 
+pub(crate) async fn the_newest_come_first_down_to_the_end_of_the_retention(w: &World) {
+    let mut ids = Vec::new();
+    for _ in 0..4 {
+        ids.push(w.bring(dtq::types::Status::DeadLettered, task("a")).await.id);
+        w.advance(Duration::from_secs(8 * 24 * 3600));
+    }
+    let newest = dtq::Client::with_store(w.store()).queue(DEFAULT).dead_letters().newest_first();
+    let first = newest.page(None, 2).await.unwrap();
+    let second = newest.page(first.next, 2).await.unwrap();
+    assert!(first.letters.iter().chain(&second.letters).map(|letter| &letter.id).eq(ids[1..].iter().rev()));
+    assert_eq!(second.next, None);
+}
+
 checks! { dead_letter_list:
     each_condition_of_a_filter_counts,
     pages_are_whole_while_letters_come_and_go,
     one_call_looks_at_a_bounded_number,
     a_filter_fills_its_pages_and_continues_where_it_was,
+    the_newest_come_first_down_to_the_end_of_the_retention,
 }

@@ -14,6 +14,7 @@ fn info(name: &str) -> WorkerInfo {
         concurrency: u32::MAX,
         running: u32::MAX,
         hanging: u32::MAX,
+version: String::new(), longest: Vec::new(),
         started_at: Timestamp::default(),
         seen_at: Timestamp::default(),
     }

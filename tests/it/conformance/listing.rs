@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtq::store::{Claim, LOOKED_AT, TaskQuery};
+use dtq::store::{Verdict, Claim, LOOKED_AT, TaskQuery};
 use dtq::types::{ListOrder, Status, TaskFilter, TaskId, TaskSummary};
-use dtq_tests::{DEFAULT, World, queue, task, want};
+use dtq_tests::{failure, DEFAULT, World, queue, task, want};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -36,12 +36,20 @@ async fn in_all_ways(w: &World, query: &TaskQuery) -> Vec<TaskId> {
     whole
 }
 
+/// The summary of a task's record. A record does not say since when its task is ready.
+async fn of_record(w: &World, id: &TaskId, listed: &TaskSummary) -> TaskSummary {
+    assert_eq!(listed.ready_at.is_some(), listed.status == Status::Queued);
+    let mut summary = TaskSummary::from(&w.record(id).await);
+    summary.ready_at = listed.ready_at;
+    summary
+}
+
 pub(crate) async fn a_summary_matches_the_record(w: &World) {
     for status in Status::ALL {
         let name = format!("of-{status}");
         let id = w.bring(status, task("brought").queue(&name).priority(7).payload("{\"large\":1}")).await.id;
         let listed = w.list(all(&name, &[status])).await;
-        assert_eq!(listed, [TaskSummary::from(&w.record(&id).await)], "{status}");
+        assert_eq!(listed, [of_record(w, &id, &listed[0]).await], "{status}");
         assert_eq!(listed[0].status, status);
     }
 }
@@ -52,7 +60,7 @@ pub(crate) async fn what_happened_before_is_reported_too(w: &World) {
     w.requeue(&first.lease.task_id).await;
     let check = async |status: Status| {
         let listed = w.list(all(DEFAULT, &[status])).await;
-        assert_eq!(listed, [TaskSummary::from(&w.record(&first.lease.task_id).await)], "{status}");
+        assert_eq!(listed, [of_record(w, &first.lease.task_id, &listed[0]).await], "{status}");
         assert_eq!((listed[0].requeues, listed[0].failure.is_some()), (1, true), "{status}");
     };
     check(Status::Queued).await;
@@ -293,6 +301,36 @@ pub(crate) async fn an_invalid_page_position_does_not_panic(w: &World) {
     }
 }
 
+pub(crate) async fn a_requeued_task_is_ready_since_the_requeue(w: &World) {
+    let id = w.bring(Status::DeadLettered, task("a")).await.id;
+    w.advance(HOUR);
+    w.requeue(&id).await;
+    let listed = w.tasks().list(1).await.unwrap().remove(0);
+    w.assert_passed(listed.ready_at.unwrap().since(listed.enqueued_at), HOUR);
+}
+
+pub(crate) async fn text_is_found_in_the_start_of_the_payload_and_in_the_error(w: &World) {
+    let failed = w.running(task("a").payload(&b"\xff\n"[..])).await;
+    w.settle(&failed, Verdict::Retry { delay: HOUR, failure: failure("no order 17") }).await;
+    let large = w.enqueue(task("a").payload(format!("order 17\n{} the end", "é".repeat(1 << 19)))).await;
+    w.enqueue(task("a")).await;
+    let found = async |text| w.tasks().waiting().containing(text).list(9).await.unwrap();
+    let orders = found("order 17").await;
+    assert!(orders.iter().map(|task| &task.id).eq([&failed.lease.task_id, &large]), "{orders:?}");
+    assert_eq!(orders[1].payload_start, format!("order 17\n{}", "é".repeat(75)));
+    assert_eq!(found("the end").await, []);
+}
+
+pub(crate) async fn running_tasks_are_listed_without_examining_ready_ones(w: &World) {
+    let ids = w.enqueue_many(2 * LOOKED_AT, || task("a")).await;
+    w.claim(100).await;
+    w.claim(100).await;
+    let running = w.tasks().status(Status::Running);
+    assert!(running.list(500).await.unwrap().iter().map(|task| &task.id).eq(&ids[..200]));
+    let page = running.newest_first().page(None, 1).await.unwrap();
+    assert!(page.tasks.iter().map(|task| &task.id).eq([&ids[199]]));
+}
+
 checks! { listing:
     a_summary_matches_the_record,
     what_happened_before_is_reported_too,
@@ -307,4 +345,7 @@ checks! { listing:
     running_tasks_are_listed_once_while_their_leases_are_renewed,
     one_call_looks_at_a_bounded_number,
     an_invalid_page_position_does_not_panic,
+    a_requeued_task_is_ready_since_the_requeue,
+    text_is_found_in_the_start_of_the_payload_and_in_the_error,
+    running_tasks_are_listed_without_examining_ready_ones,
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use dtq::store::TaskAction;
 use dtq::types::{QueueStats, Status};
-use dtq_tests::{RETENTION, World, task};
+use dtq_tests::{DEFAULT, RETENTION, queue, World, task};
 
 pub(crate) async fn a_queue_that_never_was_counts_nothing(w: &World) {
     assert_eq!(w.stats_of("never").await, QueueStats::default());
@@ -38,7 +39,7 @@ pub(crate) async fn counts_add_up_over_many_tasks(w: &World) {
         running: 2,
         retrying: 2,
         succeeded: 5,
-        dead_lettered: 3,
+        dead_lettered: 3, dead_letters: 3,
         retries: 2,
         ..QueueStats::default()
     };
@@ -52,7 +53,7 @@ pub(crate) async fn totals_outlive_the_records(w: &World) {
     let before = w.stats().await;
     w.advance(RETENTION * 24 * 40);
     assert!(w.sweep(10).await.is_empty());
-    assert_eq!(w.stats().await, before);
+    assert_eq!(w.stats().await, QueueStats { dead_letters: 0, ..before });
     assert_eq!((before.succeeded, before.failed, before.dead_lettered), (1, 1, 1));
     assert_eq!((before.cancelled, before.expired), (1, 1));
 }
@@ -86,7 +87,53 @@ pub(crate) async fn both_handles_count_alike(w: &World) {
     w.enqueue_many(5, || task("a")).await;
     let deliveries = w.claim(3).await;
     w.succeed(&deliveries[0]).await;
-    assert_eq!(second.stats(&dtq_tests::queue("default")).await.unwrap(), w.stats().await);
+    assert_eq!(second.stats(&queue(DEFAULT)).await.unwrap(), w.stats().await);
+}
+
+pub(crate) async fn dead_letters_count_while_they_are_listed(w: &World) {
+    let mut ids = Vec::new();
+    for _ in 0..5 {
+        ids.push(w.bring(Status::DeadLettered, task("a")).await.id);
+    }
+    for (id, action, left) in [(0, TaskAction::Discard, 4), (0, TaskAction::Purge, 4), (1, TaskAction::Purge, 3)] {
+        w.act_on(&ids[id], action).await;
+        assert_eq!(w.stats().await.dead_letters, left);
+    }
+    w.requeue(&ids[2]).await;
+    assert_eq!((w.stats().await.dead_letters, w.dead_letters().await.len()), (2, 2));
+}
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// For how many minutes the oldest ready task has been ready.
+async fn oldest(w: &World) -> Option<u64> {
+    Some(w.now().since(w.store().oldest_ready(&queue(DEFAULT)).await.unwrap()?).as_secs() / 60)
+}
+
+pub(crate) async fn the_oldest_ready_task_may_have_any_priority(w: &World) {
+    assert_eq!(oldest(w).await, None);
+    let first = w.running(task("a").priority(3)).await;
+    assert_eq!(oldest(w).await, None);
+    for priority in [3, 9, 0] {
+        w.advance(MINUTE);
+        w.enqueue(task("a").priority(priority)).await;
+    }
+    assert_eq!(oldest(w).await, Some(2));
+    w.claim(3).await;
+    w.retry(&first, Duration::ZERO).await;
+    w.claim(0).await;
+    w.advance(MINUTE);
+    assert_eq!(oldest(w).await, Some(1), "a retry is ready since it became due");
+}
+
+pub(crate) async fn the_oldest_ready_task_may_have_been_skipped(w: &World) {
+    w.declare_limit("limited", Some(1)).await;
+    for name in ["limited", "limited", "free", "free"] {
+        w.enqueue(task(name)).await;
+        w.advance(MINUTE);
+    }
+    assert_eq!(w.claim(2).await.len(), 2);
+    assert_eq!(oldest(w).await, Some(3));
 }
 
 checks! {
@@ -99,4 +146,7 @@ checks! {
     every_scheduled_retry_counts,
     a_snooze_is_not_counted_as_a_retry,
     both_handles_count_alike,
+    dead_letters_count_while_they_are_listed,
+    the_oldest_ready_task_may_have_any_priority,
+    the_oldest_ready_task_may_have_been_skipped,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::types::{EventKind, Timestamp, WorkerInfo};
+use dtq::types::{Version, EventKind, Timestamp, WorkerInfo};
 use dtq_tests::{World, queue, task, worker};
 
 const TTL: Duration = Duration::from_secs(60);
@@ -16,6 +16,7 @@ fn info(name: &str, running: u32) -> WorkerInfo {
         running,
         hanging: 2,
         // The claim must ignore these values from the worker.
+version: String::new(), longest: Vec::new(),
         started_at: Timestamp::from_millis(1),
         seen_at: Timestamp::from_millis(2),
     }
@@ -118,6 +119,30 @@ pub(crate) async fn a_worker_is_seen_by_every_handle(w: &World) {
     assert_eq!(second.workers().await.unwrap(), listed(w).await);
 }
 
+async fn start(w: &World, name: &str, version: &str) {
+    w.beat(WorkerInfo { version: version.into(), ..info(name, 0) }, TTL).await;
+}
+
+pub(crate) async fn a_version_starts_with_its_first_worker_and_again_after_a_rollback(w: &World) {
+    for (name, version) in [("a", "1.7"), ("b", "1.8 beta"), ("a", "1.7"), ("c", "1.7"), ("d", "")] {
+        start(w, name, version).await;
+    }
+    w.advance(TTL * 2);
+    start(w, "restarted", "1.8 beta").await;
+    start(w, "rolled-back", "1.7").await;
+    let versions = w.store().versions().await.unwrap();
+    assert!(versions.iter().map(|version| &version.name).eq(["1.7", "1.8 beta", "1.7"]), "{versions:?}");
+    w.assert_passed(versions[2].since.since(versions[1].since), TTL * 2);
+}
+
+pub(crate) async fn only_the_latest_versions_are_kept(w: &World) {
+    for number in 0..=Version::KEPT {
+        start(w, &format!("w{number}"), &number.to_string()).await;
+    }
+    let versions = w.store().versions().await.unwrap();
+    assert_eq!((versions.len(), &*versions[0].name), (Version::KEPT, "1"));
+}
+
 checks! {
     workers:
     a_live_worker_is_listed_with_what_it_said,
@@ -131,4 +156,6 @@ checks! {
     leases_stay_after_a_farewell,
     workers_are_listed_by_start_time,
     a_worker_is_seen_by_every_handle,
+    a_version_starts_with_its_first_worker_and_again_after_a_rollback,
+    only_the_latest_versions_are_kept,
 }

@@ -5,6 +5,7 @@ mod bench;
 mod budget;
 mod cancel;
 mod connections;
+mod counts;
 mod duplicates;
 mod groups;
 mod idle;

@@ -7,7 +7,7 @@ use super::inspect;
 use super::reply;
 use super::task_format;
 use crate::store::{DeadLetterPage, DeadLetterQuery, LOOKED_AT, Result};
-use crate::types::{DeadLetter, DeadLetterFilter, Policy, QueueName, Timestamp};
+use crate::types::{DeadLetter, DeadLetterFilter, ListOrder, Policy, QueueName, Timestamp};
 
 const OPERATION: &str = "dead_letters";
 
@@ -16,8 +16,8 @@ pub(super) async fn dead_letters(store: &RedisStore, query: &DeadLetterQuery) ->
     // A filter may discard entries, so the call reads more than the limit.
     let all = query.filter == DeadLetterFilter::default();
     let count = if all { query.limit.min(LOOKED_AT) } else { LOOKED_AT };
-    let mut command = redis::cmd("XRANGE");
-    command.arg(store.keys.dead(&query.queue)).arg(from(store, query, now)?).arg("+").arg("COUNT").arg(count);
+    let mut command = range(store, query, now)?;
+    command.arg("COUNT").arg(count);
     let answer = store.connections.run(OPERATION, &command).await?;
     let unreadable =
         || store.connections.corrupt(OPERATION, format!("the dead letters of {:?} cannot be read", query.queue));
@@ -39,17 +39,22 @@ pub(super) async fn dead_letters(store: &RedisStore, query: &DeadLetterQuery) ->
     Ok(page)
 }
 
-/// Returns the start of the range.
-fn from(store: &RedisStore, query: &DeadLetterQuery, now: Timestamp) -> Result<String> {
-    let oldest = now.as_millis() - i64::try_from(Policy::DEAD_LETTER_RETENTION.as_millis()).unwrap_or(i64::MAX);
-    let oldest = oldest.max(0);
-    let Some(position) = &query.after else { return Ok(oldest.to_string()) };
-    match time_of(position) {
-        // Entries whose retention is over can remain until the next dead letter trims the stream.
-        Some(time) if time >= oldest => Ok(format!("({position}")),
-        Some(_) => Ok(oldest.to_string()),
-        None => Err(store.connections.corrupt(OPERATION, format!("{position:?} is not a position of this list"))),
+/// Returns the command that reads the entries after the query's position.
+fn range(store: &RedisStore, query: &DeadLetterQuery, now: Timestamp) -> Result<redis::Cmd> {
+    if let Some(position) = query.after.as_ref().filter(|position| time_of(position).is_none()) {
+        return Err(store.connections.corrupt(OPERATION, format!("{position:?} is not a position of this list")));
     }
+    // Entries whose retention is over remain until a claim trims the stream.
+    let oldest = now.minus(Policy::DEAD_LETTER_RETENTION).as_millis().max(0);
+    let (name, from, to) = match (query.order, &query.after) {
+        (ListOrder::NewestFirst, Some(after)) => ("XREVRANGE", format!("({after}"), oldest.to_string()),
+        (ListOrder::NewestFirst, None) => ("XREVRANGE", "+".into(), oldest.to_string()),
+        (_, Some(after)) if time_of(after) >= Some(oldest) => ("XRANGE", format!("({after}"), "+".into()),
+        _ => ("XRANGE", oldest.to_string(), "+".into()),
+    };
+    let mut command = redis::cmd(name);
+    command.arg(store.keys.dead(&query.queue)).arg(from).arg(to);
+    Ok(command)
 }
 
 /// Returns the time in an entry id, or `None` if the id is invalid.

@@ -55,7 +55,7 @@ fn read_stats(answer: Value) -> Option<QueueStats> {
     let mut values = reply::list(answer)?.into_iter();
     // A counter that was set to a negative value by hand is read as zero.
     let mut count = || Some(u64::try_from(reply::int(&values.next()?)?).unwrap_or(0));
-    let mut stats = QueueStats { queued: count()?, running: count()?, ..QueueStats::default() };
+    let mut stats = QueueStats { queued: count()?, running: count()?, dead_letters: count()?, ..QueueStats::default() };
     while let (Some(name), Some(value)) = (values.next(), values.next()) {
         let count = reply::text(value)?.parse().unwrap_or(0);
         match reply::text(name)?.as_str() {
@@ -72,6 +72,12 @@ fn read_stats(answer: Value) -> Option<QueueStats> {
         }
     }
     Some(stats)
+}
+
+pub(super) async fn oldest_ready(store: &RedisStore, queue: &QueueName) -> Result<Option<Timestamp>> {
+    let call = LIBRARY.oldest_ready.call(&store.keys.root(queue));
+    let answer = store.connections.call("oldest_ready", &LIBRARY.oldest_ready, &call).await?;
+    Ok(reply::int(&answer).map(Timestamp::from_millis))
 }
 
 pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {

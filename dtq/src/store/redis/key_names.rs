@@ -33,6 +33,11 @@ impl Keys {
         self.fleet() + "queues"
     }
 
+    /// Returns the key of the starts of versions.
+    pub(super) fn versions(&self) -> String {
+        self.fleet() + "versions"
+    }
+
     /// Returns the key of the workers' event log.
     pub(super) fn fleet_events(&self) -> String {
         self.fleet() + "events"

@@ -18,7 +18,7 @@ pub(super) struct Function {
 }
 
 /// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 16] = [
+const MODULES: [(&str, &str); 17] = [
     ("queue", include_str!("lua/queue.lua")),
     ("ready", include_str!("lua/ready.lua")),
     ("reports", include_str!("lua/reports.lua")),
@@ -34,6 +34,7 @@ const MODULES: [(&str, &str); 16] = [
     ("schedules", include_str!("lua/schedules.lua")),
     ("once", include_str!("lua/once.lua")),
     ("dead", include_str!("lua/dead.lua")),
+    ("series", include_str!("lua/series.lua")),
     ("summary", include_str!("lua/summary.lua")),
 ];
 
@@ -73,6 +74,7 @@ operations! {
     enqueue claim settle renew report cancel requeue discard get find_by_key stats list list_finished
     begin_once end_once advance history steps signal pause set_limits limits beat heartbeat farewell workers
     declare_schedules change_schedule run_schedule schedules
+    oldest_ready add_to_series series take_sampling_turn
 }
 
 /// The library of this version.

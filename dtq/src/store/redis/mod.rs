@@ -43,6 +43,7 @@ mod reply;
 mod reports;
 mod schedules;
 mod script;
+mod series;
 mod settle;
 mod task_format;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
@@ -64,12 +65,13 @@ use self::key_names::Keys;
 use super::{
     ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed,
     DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
-    LimitsDeclaration, LimitsRequest, OnceEnd, OnceRequest, OnceState, PauseRequest, Renewal, Renewed, Report, Result,
-    RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, Settled, Settlement, Signal, Store,
-    StoreError, TaskPage, TaskQuery, Wait, Warning,
+    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, Renewal, Renewed,
+    Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, SeriesQuery, Settled,
+    Settlement, Signal, Store, StoreError, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
 };
 use crate::types::{
-    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, WorkerId, WorkerInfo,
+    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version, WorkerId,
+    WorkerInfo,
 };
 
 /// Options of a [`RedisStore`].
@@ -253,6 +255,22 @@ impl Store for RedisStore {
         inspect::stats(self, queue).await
     }
 
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
+        inspect::oldest_ready(self, queue).await
+    }
+
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
+        series::add(self, queue, &measurement).await
+    }
+
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
+        series::read(self, &query).await
+    }
+
+    async fn take_sampling_turn(&self) -> Result<Option<Timestamp>> {
+        series::take_sampling_turn(self).await
+    }
+
     async fn pause(&self, request: PauseRequest) -> Result<bool> {
         queues::pause(self, &request).await
     }
@@ -287,6 +305,10 @@ impl Store for RedisStore {
 
     async fn farewell(&self, worker: &WorkerId) -> Result<()> {
         workers::farewell(self, worker).await
+    }
+
+    async fn versions(&self) -> Result<Vec<Version>> {
+        workers::versions(self).await
     }
 
     async fn workers(&self) -> Result<Vec<WorkerInfo>> {

@@ -337,13 +337,17 @@ struct Listed {
     name: String,
     options: Options,
     record: Known,
+    ready: Option<i64>,
 }
 
 /// Parses a summary. Also returns the task's retention.
 pub(super) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
-    let Listed { status: name, name: task, options, record: known } = serde_json::from_slice(text).ok()?;
+    let mut lines = text.splitn(2, |byte| *byte == b'\n');
+    let Listed { status: name, name: task, options, record: known, ready } =
+        serde_json::from_slice(lines.next()?).ok()?;
+    let (ready_at, payload_start) = (ready.map(Timestamp::from_millis), TaskSummary::start_of(lines.next()?));
     let record = Parts { status: status(&name)?, name: task, options, known }.record(id, Bytes::new(), None);
-    Some((TaskSummary::from(&record), record.policy.retention))
+    Some((TaskSummary { ready_at, payload_start, ..TaskSummary::from(&record) }, record.policy.retention))
 }
 
 #[cfg(test)]

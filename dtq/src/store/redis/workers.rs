@@ -11,7 +11,7 @@ use super::library::LIBRARY;
 use super::reply;
 use super::task_format;
 use crate::store::{Heartbeat, Result};
-use crate::types::{QueueName, Timestamp, WorkerId, WorkerInfo};
+use crate::types::{QueueName, RunningTask, Timestamp, Version, WorkerId, WorkerInfo};
 
 const HEARTBEAT: &str = "heartbeat";
 
@@ -23,6 +23,10 @@ struct About {
     hanging: u32,
     queues: Vec<String>,
     tasks: Vec<String>,
+    #[serde(default)]
+    version: String,
+    #[serde(default)]
+    longest: Vec<RunningTask>,
 }
 
 pub(super) async fn heartbeat(store: &RedisStore, heartbeat: &Heartbeat) -> Result<Timestamp> {
@@ -49,12 +53,16 @@ async fn present(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Resu
         hanging: worker.hanging,
         queues: worker.queues.iter().map(ToString::to_string).collect(),
         tasks: worker.tasks.clone(),
+        version: worker.version.clone(),
+        longest: worker.longest.clone(),
     };
     let mut call = LIBRARY.heartbeat.call(&store.keys.fleet());
     call.arg(store.connections.options().event_log)
         .arg(worker.id.as_str())
         .arg(task_format::millis(ttl))
-        .arg(task_format::json(&about));
+        .arg(task_format::json(&about))
+        .arg(&worker.version)
+        .arg(Version::KEPT);
     let answer = store.connections.call(HEARTBEAT, &LIBRARY.heartbeat, &call).await?;
     let now = reply::int(&answer).ok_or_else(|| store.connections.corrupt(HEARTBEAT, "an unexpected reply"))?;
     Ok(Timestamp::from_millis(now))
@@ -76,6 +84,19 @@ pub(super) async fn workers(store: &RedisStore) -> Result<Vec<WorkerInfo>> {
     Ok(workers)
 }
 
+pub(super) async fn versions(store: &RedisStore) -> Result<Vec<Version>> {
+    const OPERATION: &str = "versions";
+    let mut command = redis::cmd("LRANGE");
+    command.arg(store.keys.versions()).arg(0).arg(-1);
+    let version = |text: &String| {
+        let (since, name) = text.split_once(' ')?;
+        Some(Version { name: name.to_owned(), since: Timestamp::from_millis(since.parse().ok()?) })
+    };
+    reply::texts(store.connections.run(OPERATION, &command).await?)
+        .and_then(|texts| texts.iter().map(version).collect())
+        .ok_or_else(|| store.connections.corrupt(OPERATION, "the list of versions cannot be read"))
+}
+
 fn read(answer: Value) -> Option<Vec<WorkerInfo>> {
     let mut values = reply::texts(answer)?.into_iter();
     let mut workers = Vec::with_capacity(values.len() / 2);
@@ -89,7 +110,19 @@ fn worker(id: String, text: &str) -> Option<WorkerInfo> {
     let mut parts = text.splitn(3, ' ');
     let mut time = || parts.next()?.parse().ok().map(Timestamp::from_millis);
     let (started_at, seen_at) = (time()?, time()?);
-    let About { concurrency, running, hanging, queues, tasks } = serde_json::from_str(parts.next()?).ok()?;
+    let About { concurrency, running, hanging, queues, tasks, version, longest } =
+        serde_json::from_str(parts.next()?).ok()?;
     let queues = queues.iter().map(|name| QueueName::new(name).ok()).collect::<Option<_>>()?;
-    Some(WorkerInfo { id: WorkerId::named(id), queues, tasks, concurrency, running, hanging, started_at, seen_at })
+    Some(WorkerInfo {
+        id: WorkerId::named(id),
+        queues,
+        tasks,
+        concurrency,
+        running,
+        hanging,
+        version,
+        longest,
+        started_at,
+        seen_at,
+    })
 }

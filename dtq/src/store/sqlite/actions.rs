@@ -39,7 +39,7 @@ fn one(step: &mut Step<'_>, request: &ActionRequest, target: &Target) -> Outcome
     }
     match &request.action {
         TaskAction::Requeue { payload, .. } => requeue(step, &head, payload.as_deref())?,
-        TaskAction::Purge => step.delete(head.seq, true, head.keyed, head.noted)?,
+        TaskAction::Purge => purge(step, &head)?,
         _ => discard(step, &head)?,
     }
     Ok((ActionOutcome::Done, true))
@@ -109,6 +109,7 @@ pub(super) fn requeue(step: &mut Step<'_>, head: &Head, payload: Option<&[u8]>) 
     if let Some(payload) = payload {
         step.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?.execute(params![head.seq, payload])?;
     }
+    unlist(step, head);
     step.reassign_keys(head)?;
     if step.has_called(head)? {
         step.send(head.seq, br#""requeued""#, false)?;
@@ -118,7 +119,20 @@ pub(super) fn requeue(step: &mut Step<'_>, head: &Head, payload: Option<&[u8]>) 
     Ok(())
 }
 
-fn discard(step: &Step<'_>, head: &Head) -> Outcome<()> {
+/// Updates the number of dead letters for a finished task that may leave their list.
+fn unlist(step: &mut Step<'_>, head: &Head) {
+    if head.status == Status::DeadLettered && !head.discarded {
+        step.queue.dead_letter_removed();
+    }
+}
+
+fn purge(step: &mut Step<'_>, head: &Head) -> Outcome<()> {
+    unlist(step, head);
+    step.delete(head.seq, true, head.keyed, head.noted)
+}
+
+fn discard(step: &mut Step<'_>, head: &Head) -> Outcome<()> {
+    unlist(step, head);
     let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3 WHERE seq = ?1";
     step.prepare(sql)?.execute(params![head.seq, DISCARDED, step.now.as_millis()])?;
     Ok(())

@@ -53,6 +53,9 @@ impl Step<'_> {
             .collect::<rusqlite::Result<Vec<(i64, Keyed, StoredReports)>>>()?;
         for &(seq, keyed, noted) in &rows {
             self.delete(seq, true, keyed, noted)?;
+            if code == status_code(Status::DeadLettered) {
+                self.queue.dead_letter_removed();
+            }
         }
         Ok(rows.len())
     }

@@ -7,22 +7,26 @@ use super::inspect::read_failure;
 use super::reader::View;
 use super::task_format::{LocalId, status_code};
 use crate::store::{DeadLetterPage, DeadLetterQuery, LOOKED_AT};
-use crate::types::{DeadLetter, Status, Timestamp};
+use crate::types::{DeadLetter, ListOrder, Status, Timestamp};
 
 /// Returns a page of the list. A position is the entry's key, which strictly increases within a queue.
 pub(super) fn list(view: &View<'_>, query: &DeadLetterQuery) -> Outcome<DeadLetterPage> {
-    let sql = "SELECT t.key, t.seq, t.priority, t.enqueued_at, t.name, t.finished_at, t.attempt, a.kind, a.message
-               FROM tasks t JOIN attempts a ON a.task = t.seq
-                    AND a.n = (SELECT max(n) FROM attempts WHERE task = t.seq)
-               WHERE t.queue = (SELECT id FROM queues WHERE name = ?1) AND t.status = ?2 AND t.key > ?3
-               ORDER BY t.key LIMIT ?4";
-    // Smaller keys belong to dead letters whose retention is over.
-    let after = position(query)?.max(view.now.as_millis());
+    let newest = query.order == ListOrder::NewestFirst;
+    let after = position(query)?.unwrap_or(if newest { i64::MAX } else { i64::MIN });
+    // Keys up to now belong to dead letters whose retention is over.
+    let now = view.now.as_millis();
+    let (low, high, order) = if newest { (now, after, "DESC") } else { (after.max(now), i64::MAX, "ASC") };
+    let sql = format!(
+        "SELECT t.key, t.seq, t.priority, t.enqueued_at, t.name, t.finished_at, t.attempt, a.kind, a.message
+         FROM tasks t JOIN attempts a ON a.task = t.seq AND a.n = (SELECT max(n) FROM attempts WHERE task = t.seq)
+         WHERE t.queue = (SELECT id FROM queues WHERE name = ?1) AND t.status = ?2 AND t.key > ?3 AND t.key < ?4
+         ORDER BY t.key {order} LIMIT ?5"
+    );
     let code = status_code(Status::DeadLettered);
-    let mut statement = view.conn.prepare_cached(sql)?;
+    let mut statement = view.conn.prepare_cached(&sql)?;
     // One more than the limit, to find out whether there are more.
     let limit = i64::try_from(LOOKED_AT + 1).unwrap_or(i64::MAX);
-    let mut rows = statement.query(params![query.queue.as_str(), code, after, limit])?;
+    let mut rows = statement.query(params![query.queue.as_str(), code, low, high, limit])?;
     let mut page = DeadLetterPage { letters: Vec::new(), next: None, now: view.now };
     let mut last = query.after.clone();
     for looked_at in 0.. {
@@ -51,7 +55,10 @@ fn read(query: &DeadLetterQuery, row: &Row<'_>) -> rusqlite::Result<DeadLetter> 
     })
 }
 
-fn position(query: &DeadLetterQuery) -> Outcome<i64> {
-    let Some(after) = &query.after else { return Ok(i64::MIN) };
-    after.parse().map_err(|_| Fault::Data(format!("{after:?} is not a position in this store's dead letters")))
+fn position(query: &DeadLetterQuery) -> Outcome<Option<i64>> {
+    let Some(after) = &query.after else { return Ok(None) };
+    after
+        .parse()
+        .map(Some)
+        .map_err(|_| Fault::Data(format!("{after:?} is not a position in this store's dead letters")))
 }

@@ -8,7 +8,7 @@ use super::queue_row::read_counts;
 use super::reader::View;
 use super::reports;
 use super::reports::Reports;
-use super::task_format::{Body, HEAD_AND_BODY, Head, LocalId, head_and_body};
+use super::task_format::{Body, HEAD_AND_BODY, Head, LocalId, TURN_MASK, head, head_and_body, status_code};
 use super::task_keys;
 use super::workflows;
 use crate::types::{Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, Requeued, Status, TaskId, Timestamp};
@@ -108,10 +108,27 @@ pub(super) fn read_failure(row: &Row<'_>, first: usize) -> rusqlite::Result<Fail
 
 /// Returns the counts of a queue. Each transition updates them, so this reads one row.
 pub(super) fn stats(view: &View<'_>, queue: &QueueName) -> Outcome<QueueStats> {
-    let sql = "SELECT pending, queued, running, retrying, succeeded, failed, dead_lettered, cancelled, expired, retries
-               FROM queues WHERE name = ?1";
+    let sql =
+        "SELECT pending, queued, running, retrying, succeeded, failed, dead_lettered, cancelled, expired, retries,
+               dead_letters FROM queues WHERE name = ?1";
     let counts = view.conn.prepare_cached(sql)?.query_row([queue.as_str()], |row| read_counts(row, 0)).optional()?;
     Ok(counts.unwrap_or_default())
+}
+
+/// Returns since when the oldest ready task is ready. Reads the first task and the first skipped task of each priority.
+pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Timestamp>> {
+    let mut first = view.conn.prepare_cached(concat!(
+        "SELECT ",
+        head!(),
+        " FROM tasks WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2 AND key > ?3
+          ORDER BY key LIMIT 1"
+    ))?;
+    let (mut times, mut after, status) = (Vec::new(), 0, status_code(Status::Queued));
+    while let Some(head) = first.query_row(params![queue.as_str(), status, after], Head::read).optional()? {
+        times.push(head.ready_at());
+        after = head.key | TURN_MASK;
+    }
+    Ok(times.into_iter().min())
 }
 
 /// Returns all queues, sorted by name.

@@ -11,6 +11,9 @@ use crate::store::listing::Position;
 use crate::store::{LOOKED_AT, TaskPage, TaskQuery};
 use crate::types::{Failure, ListOrder, Status, TaskSummary, Timestamp};
 
+/// A payload of this size counts as another examined task, because SQLite reads all of it.
+const BYTES_PER_TASK: usize = 64 << 10;
+
 pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> Outcome<TaskPage> {
     let mut place = Some(Position::of(query).ok_or_else(|| no_place(query))?);
     let mut page = TaskPage { tasks: Vec::new(), next: None, now: view.now };
@@ -68,6 +71,11 @@ fn walk(
     };
     let sql = statement(place.status, newest);
     let mut statement = view.conn.prepare_cached(&sql)?;
+    let mut by_seq = view.conn.prepare_cached(concat!(
+        "SELECT ",
+        head!(),
+        ", name, finished_at, requeues, payload FROM tasks WHERE seq = ?1"
+    ))?;
     let code = status_code(place.status);
     // One more than the limit, to find out whether there are more.
     let limit = i64::try_from(*budget + 1).unwrap_or(i64::MAX);
@@ -76,8 +84,10 @@ fn walk(
         if *budget == 0 || page.tasks.len() == query.limit {
             return Ok(Some(last));
         }
-        *budget -= 1;
+        let mut found = by_seq.query([row.get::<_, i64>(0)?])?;
+        let Some(row) = found.next()? else { continue };
         let head = Head::read(row)?;
+        *budget = budget.saturating_sub(1 + payload(row)?.len() / BYTES_PER_TASK);
         last = Within { key: head.place(), seq: head.seq };
         if head.is_forgotten(view.now) {
             continue;
@@ -90,7 +100,7 @@ fn walk(
     Ok(None)
 }
 
-/// Returns the query for one status. Tasks are ordered by key, as in the index.
+/// Returns the query for one status. It reads only the index, and tasks are ordered by key.
 ///
 /// The key of a running task changes with each renewal. Running tasks are therefore sorted by the order in which they
 /// were enqueued; there are no more of them than the workers have slots.
@@ -99,10 +109,9 @@ fn walk(
 /// needs.
 fn statement(status: Status, newest: bool) -> String {
     let (sign, order) = if newest { ("<", " DESC") } else { (">", "") };
-    let columns = concat!(head!(), ", name, finished_at, requeues");
     let part = |place: &str, by: &str| {
         format!(
-            "SELECT {columns} FROM tasks WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2
+            "SELECT seq, key FROM tasks WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2
              AND {place} ORDER BY {by} LIMIT ?5"
         )
     };
@@ -137,6 +146,8 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Out
         max_attempts: head.policy.max_attempts,
         priority: head.priority,
         enqueued_at: head.enqueued_at,
+        ready_at: (head.status == Status::Queued).then(|| head.ready_at()),
+        payload_start: TaskSummary::start_of(payload(row)?),
         due_at: waiting
             .then(|| Timestamp::from_millis(head.key))
             .filter(|due| !head.noted.is_suspended() || *due < Timestamp::NEVER),
@@ -146,6 +157,10 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Out
         requeues: row.get(HEAD + 2)?,
         cancel_requested: head.status == Status::Running && head.cancel_reason.is_some(),
     })
+}
+
+fn payload<'r>(row: &'r Row<'_>) -> rusqlite::Result<&'r [u8]> {
+    Ok(row.get_ref(HEAD + 3)?.as_blob()?)
 }
 
 fn last_failure(view: &View<'_>, seq: i64) -> Outcome<Option<Failure>> {

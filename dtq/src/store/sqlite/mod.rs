@@ -36,6 +36,7 @@ mod schedule_changes;
 mod schedule_runs;
 mod schedules;
 mod schema;
+mod series;
 mod settle;
 mod store_time;
 mod task_format;
@@ -75,12 +76,13 @@ use writer::{Call, Message, Writer};
 use super::{
     ActionOutcome, ActionRequest, Advance, AuditQuery, BATCH, CancellationQuery, Cancellations, Claim, Claimed,
     DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
-    LimitsDeclaration, LimitsRequest, OnceEnd, OnceRequest, OnceState, PauseRequest, Renewal, Renewed, Report, Result,
-    RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, Settled, Settlement, Signal, Store,
-    StoreError, TaskPage, TaskQuery, Wait, Warning,
+    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, Renewal, Renewed,
+    Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, SeriesQuery, Settled,
+    Settlement, Signal, Store, StoreError, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
 };
 use crate::types::{
-    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, WorkerId, WorkerInfo,
+    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version, WorkerId,
+    WorkerInfo,
 };
 
 /// A store that keeps tasks in a SQLite database. Clones share the same store; its threads end with the last clone.
@@ -376,6 +378,24 @@ impl Store for SqliteStore {
         self.read("stats", move |view| inspect::stats(view, &queue)).await
     }
 
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
+        let queue = queue.clone();
+        self.read("oldest_ready", move |view| inspect::oldest_ready(view, &queue)).await
+    }
+
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
+        let queue = queue.clone();
+        self.write("add_to_series", move |txn| series::add(txn, &queue, &measurement)).await
+    }
+
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
+        self.read("series", move |view| series::read(view, &query)).await
+    }
+
+    async fn take_sampling_turn(&self) -> Result<Option<Timestamp>> {
+        self.write("take_sampling_turn", series::take_sampling_turn).await
+    }
+
     async fn pause(&self, request: PauseRequest) -> Result<bool> {
         self.write("pause", move |txn| queues::pause(txn, &request)).await
     }
@@ -412,6 +432,10 @@ impl Store for SqliteStore {
     async fn farewell(&self, worker: &WorkerId) -> Result<()> {
         let worker = worker.clone();
         self.write("farewell", move |txn| workers::farewell(txn, &worker)).await
+    }
+
+    async fn versions(&self) -> Result<Vec<Version>> {
+        self.read("versions", workers::versions).await
     }
 
     async fn workers(&self) -> Result<Vec<WorkerInfo>> {

@@ -41,19 +41,19 @@ impl Queue {
     /// Reads the queue with this name.
     pub(super) fn load(conn: &Connection, name: &QueueName) -> Outcome<Option<Self>> {
         let sql = "SELECT id, turn, last_dead, pending, queued, running, retrying, succeeded, failed, dead_lettered,
-                   cancelled, expired, retries, schedules_at, paused_at IS NOT NULL, max_depth, concurrency, by_name,
-                   rate, used_until FROM queues WHERE name = ?1";
+                   cancelled, expired, retries, dead_letters, schedules_at, paused_at IS NOT NULL, max_depth,
+                   concurrency, by_name, rate, used_until FROM queues WHERE name = ?1";
         let read = |row: &Row<'_>| {
             let queue = Self::new(row.get(0)?, name.clone(), row.get(1)?, row.get(2)?);
             Ok(Self {
                 counts: read_counts(row, 3)?,
-                schedules_at: row.get(13)?,
-                paused: row.get(14)?,
-                max_depth: row.get(15)?,
-                concurrency: row.get(16)?,
-                by_name: row.get(17)?,
-                rate: rate_at(row, 18)?,
-                used_until: row.get(19)?,
+                schedules_at: row.get(14)?,
+                paused: row.get(15)?,
+                max_depth: row.get(16)?,
+                concurrency: row.get(17)?,
+                by_name: row.get(18)?,
+                rate: rate_at(row, 19)?,
+                used_until: row.get(20)?,
                 ..queue
             })
         };
@@ -121,7 +121,7 @@ impl Queue {
         }
         let sql = "UPDATE queues SET turn = ?2, last_dead = ?3, pending = ?4, queued = ?5, running = ?6, retrying = ?7,
                    succeeded = ?8, failed = ?9, dead_lettered = ?10, cancelled = ?11, expired = ?12, retries = ?13,
-                   schedules_at = ?14 WHERE id = ?1";
+                   schedules_at = ?14, dead_letters = ?15 WHERE id = ?1";
         let c = &self.counts;
         conn.prepare_cached(sql)?.execute(params![
             self.id,
@@ -138,6 +138,7 @@ impl Queue {
             stored(c.expired),
             stored(c.retries),
             self.schedules_at,
+            stored(c.dead_letters),
         ])?;
         Ok(())
     }
@@ -182,6 +183,15 @@ impl Queue {
         if to == Status::Retrying {
             self.counts.retries += 1;
         }
+        if to == Status::DeadLettered {
+            self.counts.dead_letters += 1;
+        }
+    }
+
+    /// Updates the counts for a dead letter that is requeued, discarded or deleted.
+    pub(super) fn dead_letter_removed(&mut self) {
+        self.changed = true;
+        self.counts.dead_letters = self.counts.dead_letters.saturating_sub(1);
     }
 
     /// Returns the number of running tasks.
@@ -225,7 +235,7 @@ impl Queue {
     }
 }
 
-/// Reads the ten counts, starting at column `first`.
+/// Reads the eleven counts, starting at column `first`.
 pub(super) fn read_counts(row: &Row<'_>, first: usize) -> rusqlite::Result<QueueStats> {
     Ok(QueueStats {
         pending: count(row, first)?,
@@ -238,6 +248,7 @@ pub(super) fn read_counts(row: &Row<'_>, first: usize) -> rusqlite::Result<Queue
         cancelled: count(row, first + 7)?,
         expired: count(row, first + 8)?,
         retries: count(row, first + 9)?,
+        dead_letters: count(row, first + 10)?,
     })
 }
 

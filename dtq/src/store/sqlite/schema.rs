@@ -7,29 +7,35 @@ use super::errors::{Fault, Outcome};
 /// The application id of dtq's files: the letters `dtq` and a zero byte.
 const APPLICATION: i64 = 0x6474_7100;
 
-/// The version of `schema.sql`, stored as the file's `user_version`. Increment it with each change of the tables.
-const VERSION: i64 = 10;
+/// The version of the tables, stored as the file's `user_version`. Increment it with each change of the tables.
+const VERSION: i64 = 11;
 
-/// Creates the tables in a new file.
+/// The version that `schema.sql` creates. `schema_11.sql` upgrades it.
+const PREVIOUS: i64 = 10;
+
+/// Creates the tables in a new file, or upgrades a file of the previous version.
 pub(super) fn create(conn: &mut Connection) -> Outcome<()> {
     let tx = conn.transaction_with_behavior(TransactionBehavior::Immediate)?;
     if check(&tx)? {
         return Ok(());
     }
-    tx.execute_batch(include_str!("schema.sql"))?;
+    if number(&tx, "application_id")? != APPLICATION {
+        tx.execute_batch(include_str!("schema.sql"))?;
+    }
+    tx.execute_batch(include_str!("schema_11.sql"))?;
     tx.pragma_update(None, "application_id", APPLICATION)?;
     tx.pragma_update(None, "user_version", VERSION)?;
     Ok(tx.commit()?)
 }
 
-/// Returns true if the file has the tables, and false if it is new. Returns an error if it belongs to another program
-/// or another version of dtq.
+/// Returns true if the file has the tables, and false if it is new or can be upgraded. Returns an error if it belongs
+/// to another program or another version of dtq.
 pub(super) fn check(conn: &Connection) -> Outcome<bool> {
-    let number = |name| conn.pragma_query_value(None, name, |row| row.get::<_, i64>(0));
-    let (application, version) = (number("application_id")?, number("user_version")?);
+    let (application, version) = (number(conn, "application_id")?, number(conn, "user_version")?);
     let tables: i64 = conn.query_row("SELECT count(*) FROM sqlite_schema", (), |row| row.get(0))?;
     match (application, version) {
         (0, _) if tables == 0 => Ok(false),
+        (APPLICATION, PREVIOUS) => Ok(false),
         (APPLICATION, VERSION) => Ok(true),
         (APPLICATION, _) => Err(Fault::Data(format!(
             "the file has version {version}, this dtq needs version {VERSION}; use the dtq that wrote it, or choose \
@@ -37,4 +43,8 @@ pub(super) fn check(conn: &Connection) -> Outcome<bool> {
         ))),
         _ => Err(Fault::Data("the database belongs to another program; give dtq a file of its own".into())),
     }
+}
+
+fn number(conn: &Connection, pragma: &str) -> rusqlite::Result<i64> {
+    conn.pragma_query_value(None, pragma, |row| row.get(0))
 }

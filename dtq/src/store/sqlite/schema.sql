@@ -1,4 +1,5 @@
--- The embedded store. All instants are milliseconds since the Unix epoch, by the store's clock.
+-- The embedded store. All instants are milliseconds since the Unix epoch, by the store's clock. schema_11.sql
+-- continues this file.
 --
 -- Columns that change during the life of a task keep their stored width: codes begin at 2, numbers start where SQLite
 -- needs six bytes, and instants are never NULL. A claim or a settle then overwrites the row in place and splits no

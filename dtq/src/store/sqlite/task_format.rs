@@ -226,6 +226,11 @@ impl Head {
         if self.noted.is_workflow() { self.priority.raised() } else { self.priority }
     }
 
+    /// Returns when a queued task became ready.
+    pub(super) fn ready_at(&self) -> Timestamp {
+        self.started_at.max(self.requeued_at)
+    }
+
     /// Returns when the time to live ends. A manual requeue starts it again.
     pub(super) fn expires_at(&self) -> Option<Timestamp> {
         self.policy.ttl.map(|ttl| self.enqueued_at.max(self.requeued_at).plus(ttl))
@@ -299,7 +304,7 @@ pub(super) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -
         policy: head.policy.clone(),
         enqueued_at: head.enqueued_at,
         expires_at: head.expires_at(),
-        ready_at: if reclaimed { grant.at } else { head.started_at.max(head.requeued_at) },
+        ready_at: if reclaimed { grant.at } else { head.ready_at() },
         claimed_at: grant.at,
         reclaimed,
         resumes: head.noted.has_checkpoint(),

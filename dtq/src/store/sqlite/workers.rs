@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
-use super::errors::Outcome;
+use super::errors::{Fault, Outcome};
 use super::inspect::queue_name;
 use super::reader::View;
 use super::task_format::millis;
 use super::transaction::Txn;
 use crate::store::Heartbeat;
-use crate::types::{EventKind, QueueName, Timestamp, WorkerId, WorkerInfo};
+use crate::types::{EventKind, QueueName, Timestamp, Version, WorkerId, WorkerInfo};
 
 /// How long the row of a worker that is gone is kept. It is longer than any lease, so all its tasks were reclaimed
 /// before.
@@ -25,19 +25,41 @@ pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> Outcome<Tim
     let known = "SELECT started_at FROM workers WHERE seq = ?1 AND expires_at > ?2";
     let known = txn.conn.prepare_cached(known)?.query_row([seq, now], |row| row.get::<_, Option<i64>>(0)).optional()?;
     let started_at = known.flatten();
+    if started_at.is_none() && !worker.version.is_empty() {
+        note_version(txn, seq, &worker.version)?;
+    }
     let queues = worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
     let expires_at = now.saturating_add(millis(*ttl));
     let sql = "UPDATE workers SET queues = ?2, concurrency = ?3, running = ?4, started_at = ?5, seen_at = ?6,
-               expires_at = ?7, tasks = ?8, hanging = ?9 WHERE seq = ?1";
+               expires_at = ?7, tasks = ?8, hanging = ?9, version = ?10, longest = ?11 WHERE seq = ?1";
     let since = started_at.unwrap_or(now);
     let tasks = worker.tasks.join(",");
-    let WorkerInfo { concurrency, running, hanging, .. } = worker;
-    let params = params![seq, queues, concurrency, running, since, now, expires_at, tasks, hanging];
+    let WorkerInfo { concurrency, running, hanging, version, .. } = worker;
+    let longest = serde_json::json!(worker.longest).to_string();
+    let params = params![seq, queues, concurrency, running, since, now, expires_at, tasks, hanging, version, longest];
     txn.conn.prepare_cached(sql)?.execute(params)?;
     if started_at.is_none() {
         txn.worker_event(EventKind::WorkerStarted, worker.id.as_str())?;
     }
     Ok(txn.now)
+}
+
+/// Records the start of a worker's version, unless it is the latest one, or this worker or a live one has reported it.
+fn note_version(txn: &Txn<'_>, worker: i64, version: &str) -> Outcome<()> {
+    let sql = "INSERT INTO versions (name, since) SELECT ?1, ?2
+               WHERE ?1 IS NOT (SELECT name FROM versions ORDER BY seq DESC LIMIT 1)
+               AND NOT EXISTS (SELECT 1 FROM workers WHERE version = ?1 AND (expires_at > ?2 OR seq = ?3))";
+    txn.conn.prepare_cached(sql)?.execute(params![version, txn.now.as_millis(), worker])?;
+    let sql = "DELETE FROM versions WHERE seq <= (SELECT max(seq) FROM versions) - ?1";
+    txn.conn.prepare_cached(sql)?.execute([i64::try_from(Version::KEPT).unwrap_or(i64::MAX)])?;
+    Ok(())
+}
+
+/// Returns the starts of versions, oldest first.
+pub(super) fn versions(view: &View<'_>) -> Outcome<Vec<Version>> {
+    let mut statement = view.conn.prepare_cached("SELECT name, since FROM versions ORDER BY seq")?;
+    let read = |row: &Row<'_>| Ok(Version { name: row.get(0)?, since: Timestamp::from_millis(row.get(1)?) });
+    Ok(statement.query_map((), read)?.collect::<rusqlite::Result<_>>()?)
 }
 
 fn forget(conn: &Connection, now: i64) -> Outcome<()> {
@@ -79,8 +101,8 @@ pub(super) fn farewell(txn: &mut Txn<'_>, worker: &WorkerId) -> Outcome<()> {
 
 /// Returns the workers with a current heartbeat, sorted by start time.
 pub(super) fn workers(view: &View<'_>) -> Outcome<Vec<WorkerInfo>> {
-    let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging FROM workers
-               WHERE started_at IS NOT NULL AND expires_at > ?1
+    let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging, version, longest
+               FROM workers WHERE started_at IS NOT NULL AND expires_at > ?1
                ORDER BY started_at, id";
     let mut read = view.conn.prepare_cached(sql)?;
     let mut rows = read.query([view.now.as_millis()])?;
@@ -101,6 +123,9 @@ fn info(row: &Row<'_>) -> Outcome<WorkerInfo> {
         concurrency: row.get(2)?,
         running: row.get(3)?,
         hanging: row.get(7)?,
+        version: row.get(8)?,
+        longest: serde_json::from_str(&row.get::<_, String>(9)?)
+            .map_err(|error| Fault::Data(format!("a heartbeat cannot be read: {error}")))?,
         started_at: Timestamp::from_millis(row.get(4)?),
         seen_at: Timestamp::from_millis(row.get(5)?),
     })

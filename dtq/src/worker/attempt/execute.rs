@@ -45,9 +45,10 @@ impl Executor {
 
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
     pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
+        let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         // Added before the attempt has a slot, because the lease must be renewed while it waits for one.
-        let token = self.worker.leases.add(delivery.lease.clone());
-        if let Some(batch) = self.worker.registry.get(&delivery.task).and_then(|task| task.def.batch) {
+        let token = self.worker.leases.add(delivery.lease.clone(), def.map(|def| (def.name, delivery.claimed_at)));
+        if let Some(batch) = def.and_then(|def| def.batch) {
             return self.join_batch(batch, delivery, token, permits);
         }
         let Permits { running, unsettled, functions } = permits;

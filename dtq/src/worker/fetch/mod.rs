@@ -230,6 +230,7 @@ impl Fetcher {
                 self.monitor.call_succeeded();
                 queue.claimed(claimed);
                 log_lost(&claimed.lost);
+                claimed.lost.iter().for_each(|attempt| worker.counts.lost(attempt));
                 if redeliver {
                     queue.redelivered(Instant::now());
                 }

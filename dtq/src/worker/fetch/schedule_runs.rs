@@ -67,7 +67,7 @@ fn compute(one: &DueSchedule) -> Result<ScheduleRun, TimetableError> {
         next,
         latest: runs.last().copied(),
         missed: count.saturating_sub(runs.len()).try_into().unwrap_or(u32::MAX),
-        tasks: runs.iter().map(|_| spec.new_task()).collect(),
+        tasks: runs.iter().map(|_| spec.task_before(next.unwrap_or(Timestamp::MAX).since(*now))).collect(),
         requested_by: None,
     })
 }
@@ -145,6 +145,19 @@ mod tests {
         assert_eq!(computed(&tick(Missed::Skip, Overlap::Allow, 300)), (1, Some(5), Some(6)));
         let year = 365 * 24 * 60;
         assert_eq!(computed(&tick(Missed::All, Overlap::Allow, year)).0, Missed::MOST);
+    }
+
+    #[test]
+    fn a_task_with_the_default_retention_is_kept_until_the_next_run() {
+        let hours_kept = |expression: &str, retention| {
+            let mut tick = tick(Missed::Once, Overlap::Allow, 60);
+            tick.schedule.spec.timing = Timing::Cron { expression: expression.into(), zone: "UTC".into() };
+            tick.schedule.spec.policy.retention = retention;
+            compute(&tick).unwrap().tasks[0].policy.retention.as_secs() / 3600
+        };
+        let by_default = |expression| hours_kept(expression, Policy::DEFAULT.retention);
+        assert_eq!(["* * * * *", "0 1 * * *", "0 1 1 * *"].map(by_default), [1, 24, 7 * 24]);
+        assert_eq!(hours_kept("0 1 * * *", std::time::Duration::ZERO), 0);
     }
 
     #[test]

@@ -1,115 +1,110 @@
-//! Counts of the attempts that ended in this process, for metrics.
+//! Counts the attempts of a worker in memory, for its metrics and for the time series in the store.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use tokio_util::sync::CancellationToken;
+
 use crate::internal::lock;
-use crate::store::Verdict;
-use crate::types::{Delivery, QueueName};
+use crate::store::{LostAttempt, Measurement, Store, Verdict};
+use crate::types::{Counts, Delivery, QueueName, Status};
 
-/// How an attempt ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum AttemptEnd {
-    Succeeded,
-    Retried,
-    Failed,
-    /// The task was cancelled, suspended or snoozed, or a service refused its call.
-    Other,
-}
+/// How often a worker sends its counts.
+const INTERVAL: Duration = Duration::from_secs(10);
 
-impl AttemptEnd {
-    fn of(verdict: &Verdict) -> Option<Self> {
-        match verdict {
-            Verdict::Succeeded { .. } => Some(Self::Succeeded),
-            Verdict::Retry { .. } => Some(Self::Retried),
-            Verdict::Failed { .. } => Some(Self::Failed),
-            Verdict::Snooze { .. } | Verdict::Suspend(_) | Verdict::Cancelled { .. } | Verdict::RateLimited { .. } => {
-                Some(Self::Other)
-            }
-            Verdict::Release => None,
-        }
-    }
-
-    /// Returns the value of the label `outcome`.
-    #[cfg(feature = "web")]
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Succeeded => "succeeded",
-            Self::Retried => "retried",
-            Self::Failed => "failed",
-            Self::Other => "other",
-        }
-    }
-}
-
-/// The upper limits of the buckets of a [`Histogram`] in seconds. Another bucket counts longer times.
-pub(crate) const LIMITS: [f64; 15] =
-    [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0];
-
-/// A distribution of times.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Histogram {
-    /// The number of times in each bucket.
-    pub(crate) buckets: [u64; LIMITS.len() + 1],
-    pub(crate) sum: Duration,
-}
-
-impl Histogram {
-    fn add(&mut self, time: Duration) {
-        let seconds = time.as_secs_f64();
-        let bucket = LIMITS.iter().position(|limit| seconds <= *limit).unwrap_or(LIMITS.len());
-        self.buckets[bucket] += 1;
-        self.sum += time;
-    }
-}
-
-/// The attempts of one task in one queue.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct TaskCounts {
-    pub(crate) ends: BTreeMap<AttemptEnd, u64>,
-    /// How long the function ran.
-    pub(crate) durations: Histogram,
-}
-
-/// The attempts in one queue.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct QueueCounts {
-    pub(crate) tasks: BTreeMap<&'static str, TaskCounts>,
-    /// How long ready tasks waited for a worker.
-    pub(crate) waits: Histogram,
-}
+/// Counts by queue and task name.
+pub(crate) type ByTask = BTreeMap<QueueName, BTreeMap<String, Counts>>;
 
 /// The attempts of a worker.
 #[derive(Debug, Default)]
-pub(crate) struct AttemptCounts(Mutex<BTreeMap<QueueName, QueueCounts>>);
+pub(crate) struct AttemptCounts(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    unsent: ByTask,
+    sent: ByTask,
+}
 
 impl AttemptCounts {
-    fn change(&self, delivery: &Delivery, change: impl FnOnce(&mut QueueCounts)) {
-        let (queue, mut queues) = (delivery.lease.task_id.queue(), lock(&self.0));
-        match queues.get_mut(queue) {
+    fn change(&self, queue: &QueueName, task: &str, change: impl FnOnce(&mut Counts)) {
+        let unsent = &mut lock(&self.0).unsent;
+        // Allocates only for the first attempt of a name.
+        match unsent.get_mut(queue).and_then(|tasks| tasks.get_mut(task)) {
             Some(counts) => change(counts),
-            None => change(queues.entry(queue.clone()).or_default()),
+            None => change(unsent.entry(queue.clone()).or_default().entry(task.to_owned()).or_default()),
         }
     }
 
     /// Records how long a task function ran, and how long its task waited. A batch counts once, with its first task.
-    pub(crate) fn ran(&self, delivery: &Delivery, task: &'static str, time: Duration) {
-        self.change(delivery, |counts| {
-            counts.waits.add(delivery.claimed_at.since(delivery.ready_at));
-            counts.tasks.entry(task).or_default().durations.add(time);
+    pub(crate) fn ran(&self, delivery: &Delivery, task: &str, time: Duration) {
+        self.change(delivery.lease.task_id.queue(), task, |counts| {
+            counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
+            counts.durations.record(time);
         });
     }
 
     /// Counts the end of an attempt. Does nothing for a task that returns to its queue, such as when its worker stops.
-    pub(crate) fn ended(&self, delivery: &Delivery, task: &'static str, verdict: &Verdict) {
-        let Some(end) = AttemptEnd::of(verdict) else { return };
-        self.change(delivery, |counts| *counts.tasks.entry(task).or_default().ends.entry(end).or_default() += 1);
+    pub(crate) fn ended(&self, delivery: &Delivery, task: &str, verdict: &Verdict) {
+        let count: fn(&mut Counts) = match verdict {
+            Verdict::Succeeded { .. } => |counts| counts.succeeded += 1,
+            Verdict::Retry { .. } => |counts| counts.retried += 1,
+            Verdict::Failed { .. } => |counts| counts.failed += 1,
+            Verdict::Snooze { .. } | Verdict::Suspend(_) | Verdict::Cancelled { .. } | Verdict::RateLimited { .. } => {
+                |counts| counts.other += 1
+            }
+            Verdict::Release => return,
+        };
+        self.change(delivery.lease.task_id.queue(), task, count);
     }
 
-    /// Returns all counts.
+    /// Counts an attempt of another worker that a claim found lost.
+    pub(crate) fn lost(&self, attempt: &LostAttempt) {
+        self.change(attempt.task.queue(), &attempt.name, |counts| match attempt.status {
+            Status::Failed | Status::DeadLettered => counts.failed += 1,
+            Status::Queued => counts.retried += 1,
+            _ => counts.other += 1,
+        });
+    }
+
+    /// Returns the counts since the worker started.
     #[cfg(feature = "web")]
-    pub(crate) fn all(&self) -> BTreeMap<QueueName, QueueCounts> {
-        lock(&self.0).clone()
+    pub(crate) fn all(&self) -> ByTask {
+        let state = lock(&self.0);
+        let mut all = state.sent.clone();
+        add(&mut all, &state.unsent);
+        all
+    }
+
+    /// Sends new counts at each [`INTERVAL`], and once more when the worker leaves. A failed call is not repeated,
+    /// because the store may have applied it.
+    pub(crate) async fn keep_sending(&self, store: &dyn Store, leaving: &CancellationToken) {
+        loop {
+            let is_last = leaving.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none();
+            let calls = self.take_unsent().into_iter().map(|(queue, tasks)| async move {
+                if let Err(error) = store.add_to_series(&queue, Measurement::Counts(tasks)).await {
+                    tracing::debug!(%queue, %error, "counts of attempts could not be stored");
+                }
+            });
+            join_all(calls).await;
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    fn take_unsent(&self) -> ByTask {
+        let mut state = lock(&self.0);
+        let unsent = std::mem::take(&mut state.unsent);
+        add(&mut state.sent, &unsent);
+        unsent
+    }
+}
+
+fn add(sum: &mut ByTask, more: &ByTask) {
+    for (queue, tasks) in more {
+        let sum = sum.entry(queue.clone()).or_default();
+        tasks.iter().for_each(|(task, counts)| sum.entry(task.clone()).or_default().add(counts));
     }
 }

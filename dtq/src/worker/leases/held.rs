@@ -1,6 +1,7 @@
 //! The leases of the running tasks. The renewal thread renews them and cancels the handlers of lost ones.
 
-use std::collections::{HashMap, HashSet};
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -8,10 +9,12 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::internal::lock;
-use crate::types::{Lease, QueueName, TaskId};
+use crate::types::{Lease, QueueName, RunningTask, TaskId, Timestamp, WorkerInfo};
 
 #[derive(Debug)]
 struct HeldLease {
+    /// The task's name and the start of its attempt; `None` if the worker does not know the task.
+    started: Option<(&'static str, Timestamp)>,
     /// When the last renewal began; `None` if the lease must be renewed at once.
     renewed: Option<Instant>,
     token: CancellationToken,
@@ -45,14 +48,14 @@ const LONGEST_CLAIM: Duration = Duration::from_secs(30);
 
 impl HeldLeases {
     /// Adds a lease, and returns the cancellation token for its handler.
-    pub(crate) fn add(&self, lease: Lease) -> CancellationToken {
+    pub(crate) fn add(&self, lease: Lease, started: Option<(&'static str, Timestamp)>) -> CancellationToken {
         let token = CancellationToken::new();
         let mut state = lock(&self.state);
         let renewed = Some(Instant::now()).filter(|_| !state.cancelled.contains_key(&lease.task_id));
         if renewed.is_none() {
             self.urgent.notify_one();
         }
-        state.leases.insert(lease, HeldLease { renewed, token: token.clone(), cancelled: None });
+        state.leases.insert(lease, HeldLease { started, renewed, token: token.clone(), cancelled: None });
         if state.leases.len() == 1 {
             self.first_added.notify_one();
         }
@@ -144,6 +147,15 @@ impl HeldLeases {
         lock(&self.state).leases.keys().filter(|lease| lease.task_id.queue() == queue).cloned().collect()
     }
 
+    /// Returns the tasks that have been running for the longest time, the longest first.
+    pub(crate) fn longest(&self) -> Vec<RunningTask> {
+        let state = lock(&self.state);
+        let started = state.leases.iter().filter_map(|(lease, held)| Some((held.started?, &lease.task_id)));
+        let mut oldest: BinaryHeap<_> = started.map(|((task, since), id)| Reverse((since, id, task))).collect();
+        let first = std::iter::from_fn(|| oldest.pop()).take(WorkerInfo::LONGEST);
+        first.map(|Reverse((since, id, task))| RunningTask { id: id.clone(), task: task.to_owned(), since }).collect()
+    }
+
     /// Returns the queues of all held leases.
     pub(crate) fn queues(&self) -> Vec<QueueName> {
         let mut queues: Vec<_> = lock(&self.state).leases.keys().map(|lease| lease.task_id.queue().clone()).collect();
@@ -169,22 +181,31 @@ mod tests {
     async fn a_task_that_was_cancelled_before_its_lease_was_added_is_renewed_at_once() {
         let held = HeldLeases::default();
         let [first, second, third] = [1, 2, 3].map(|number| lease(number, ""));
-        held.add(first.clone());
-        held.add(third);
+        held.add(first.clone(), None);
+        held.add(third, None);
         held.cancel_requested(vec![first.task_id.clone(), second.task_id.clone()]);
         held.urgent().await;
         assert_eq!(held.take_due(HOUR), [first]);
-        held.add(second.clone());
+        held.add(second.clone(), None);
         held.urgent().await;
         assert_eq!(held.take_due(HOUR), [second]);
         assert_eq!((held.take_due(HOUR).len(), held.take_due(Duration::ZERO).len()), (0, 3));
     }
 
     #[test]
+    fn the_five_oldest_attempts_are_the_longest() {
+        let held = HeldLeases::default();
+        for (number, start) in (0..).zip([7, 3, 9, 1, 8, 2, 5]) {
+            held.add(lease(number, ""), Some(("a", Timestamp::from_millis(start))));
+        }
+        assert!(held.longest().iter().map(|task| task.since.as_millis()).eq([1, 2, 3, 5, 7]));
+    }
+
+    #[test]
     fn removing_a_lease_keeps_the_next_one_of_the_same_attempt() {
         let held = HeldLeases::default();
-        held.add(lease(1, "first"));
-        held.add(lease(1, "second"));
+        held.add(lease(1, "first"), None);
+        held.add(lease(1, "second"), None);
         held.remove(&lease(1, "first"));
         assert_eq!(held.take_due(Duration::ZERO), [lease(1, "second")]);
     }

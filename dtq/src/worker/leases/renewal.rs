@@ -1,4 +1,4 @@
-//! Renews leases and sends heartbeats in a thread of its own.
+//! Renews leases and sends heartbeats and counts in a thread of its own.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::reports;
-use crate::store::{BATCH, CancellationQuery, Heartbeat, Renewal, Renewed, Result, Store};
+use crate::store::{BATCH, CancellationQuery, Heartbeat, Renewal, Renewed, Result, Store, sampling};
 use crate::worker::declared_schedules::DeclaredSchedules;
 use crate::worker::health::outage::Outage;
 use crate::worker::health::readiness::Readiness;
@@ -33,6 +33,8 @@ async fn run(worker: &WorkerState) {
         watch_cancellations(worker, &*store),
         beat(worker, &*store),
         declare(worker, &*store),
+        worker.counts.keep_sending(&*store, &worker.leaving),
+        worker.leaving.run_until_cancelled(sampling::keep_sampling(&*store)),
         worker.leaving.run_until_cancelled(reports::run(worker, &*store)),
     );
 }

@@ -1,14 +1,20 @@
 -- summary.lua: the fields of a task in a list.
 
--- Returns JSON: status, name, options and record (see task.lua), with the latest failure only.
+local task = require('task')
+
+-- As `TaskSummary::PAYLOAD_START`.
+local PAYLOAD_START = 160
+
+-- Returns JSON: status, name, options and record (see task.lua), with the latest failure only, and since when the task is
+-- ready. Then follow a line break and the start of the payload.
 return function(it)
   local record = it.record
   local failures = record.failures
   return cjson.encode({
-    status = it.status, name = it.name, options = it.options,
+    status = it.status, name = it.name, options = it.options, ready = it.status == 'queued' and task.ready_since(it) or nil,
     record = {
       due = record.due, ended = record.ended, cancel = record.cancel, discarded = record.discarded,
       suspended = record.suspended, failures = failures and { failures[#failures] },
     },
-  })
+  }) .. '\n' .. string.sub(it.payload, 1, PAYLOAD_START)
 end

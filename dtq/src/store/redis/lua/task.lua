@@ -53,6 +53,11 @@ function task.deadline(it)
   return ttl and ttl + (requeued and requeued[3] or ready.time(it.id))
 end
 
+-- Returns when the task at an entry became ready.
+function task.ready_since(it)
+  return it.options.ready or ready.time(it.entry)
+end
+
 -- Returns the records of unfinished tasks as text; false for a task without a record.
 function task.records(q, ids)
   return redis.call('HMGET', q.root .. 'tasks', unpack(ids))

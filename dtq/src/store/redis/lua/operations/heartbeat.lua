@@ -1,10 +1,12 @@
 -- heartbeat.lua: stores the heartbeat of a worker. The keys belong to no queue.
 -- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 bound of the event stream, 2 worker, 3 for how many ms the heartbeat counts, 4 description (JSON)
+-- ARGV   1 bound of the event stream, 2 worker, 3 for how many ms the heartbeat counts, 4 description (JSON),
+--        5 version, 6 bound of the list of versions
 -- Reply  time of the store
 --
 --   alive     sorted set: workers by the time at which their heartbeat expires
 --   workers   hash, by worker: `<started> <ms for which a heartbeat counts> <description>`
+--   versions  list, oldest first: `<time> <version>` for each start of a version
 --   events    stream: `worker_started` or `worker_stopped`, and the worker
 
 local queue = require('queue')
@@ -17,6 +19,18 @@ local function remove_gone(q)
   redis.call('ZREM', q.root .. 'alive', unpack(gone))
 end
 
+-- Records the start of a new worker's version, unless it is the latest one or another live worker has it.
+local function note_version(q, worker, version, kept)
+  local key = q.root .. 'versions'
+  if version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == version then return end
+  for _, other in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf')) do
+    local text = other ~= worker and redis.call('HGET', q.root .. 'workers', other)
+    if text and cjson.decode(string.match(text, '{.*')).version == version then return end
+  end
+  redis.call('RPUSH', key, q.now .. ' ' .. version)
+  redis.call('LTRIM', key, -kept, -1)
+end
+
 return function(KEYS, ARGV)
   local q, worker = queue.open(KEYS[1], ARGV[1]), ARGV[2]
   local before = redis.call('HGET', q.root .. 'workers', worker)
@@ -27,6 +41,7 @@ return function(KEYS, ARGV)
   if not before then
     queue.event(q, 'worker_started', worker, 1)
     remove_gone(q)
+    note_version(q, worker, ARGV[5], ARGV[6])
   end
   queue.close(q)
   return q.now

@@ -36,17 +36,36 @@ local function each_entry(stream, low, high, is_newest, visit)
   end
 end
 
+-- Like `each_entry`, for the entries of running tasks.
+local function each_running(stream, low, high, is_newest, visit)
+  local group, bytes = ready.group(stream), 0
+  if not group then return true end
+  -- XPENDING cannot start at the end. There are no more running tasks than the workers have slots.
+  local count = is_newest and group.pending + 1 or queue.BATCH
+  local running = redis.call('XPENDING', stream, ready.GROUP, low, high, count)
+  for i = 1, #running do
+    local id = running[is_newest and #running + 1 - i or i][1]
+    local entry = redis.call('XRANGE', stream, id, id)[1]
+    local handled = visit(id, entry and entry[2])
+    if not handled then return false end
+    bytes = bytes + handled
+    if bytes > ready.BYTES then return false end
+  end
+  return #running < count
+end
+
 -- Lists ready or running tasks of one stream.
 local function list_stream(q, c, priority, from)
   local stream = q.root .. 'p' .. priority
   local low, high = '-', '+'
   if from and c.is_newest then high = '(' .. from elseif from then low = '(' .. from end
-  return each_entry(stream, low, high, c.is_newest, function(id, fields)
+  local each = c.status == 'running' and each_running or each_entry
+  return each(stream, low, high, c.is_newest, function(id, fields)
     if c.left == 0 then return nil end
     local entry = priority .. '-' .. id
-    local is_running = ready.holder(q, entry) ~= nil
     c.left, c.reached = c.left - 1, entry
-    if is_running == (c.status == 'running') then
+    if not fields then return 0 end -- The entry was deleted by hand.
+    if c.status == 'running' or not ready.holder(q, entry) then
       local it = task.load(q, entry, fields)
       it.status = c.status
       c.add(it)

@@ -1,0 +1,72 @@
+//! The stored format of a point of a time series: a JSON array of numbers. Times are in microseconds.
+//!
+//! ```text
+//!  0      1 if the point has a sample
+//!  1-3    ready tasks, running tasks, wait of the oldest ready task
+//!  4-7    attempts: succeeded, retried, failed, other
+//!  8-24   waiting times: their sum, then the buckets
+//! 25-41   durations: the same
+//! ```
+//!
+//! Stores merge two points number by number. They take the maximum of the first [`MAXIMA`], and the sum of the others.
+
+use std::time::Duration;
+
+use super::series::Measurement;
+use crate::types::{Counts, Histogram, Point, Sample, Span, Timestamp};
+
+/// The number of leading numbers that belong to the sample.
+pub(super) const MAXIMA: usize = 4;
+
+/// Numbers to merge into the current point of one series.
+pub(super) struct Addition {
+    /// The task name; empty for the whole queue.
+    pub(super) task: String,
+    pub(super) span: Span,
+    pub(super) numbers: Vec<u64>,
+}
+
+/// Returns an addition for each series that a measurement changes.
+pub(super) fn additions(measurement: &Measurement) -> Vec<Addition> {
+    let mut all = Vec::new();
+    let mut add = |task: &str, numbers: Vec<u64>| {
+        let spans = Span::ALL.into_iter().filter(|span| task.is_empty() || span.of_tasks() == *span);
+        all.extend(spans.map(|span| Addition { task: task.to_owned(), span, numbers: numbers.clone() }));
+    };
+    match measurement {
+        Measurement::Sample(sample) => add("", vec![1, sample.ready, sample.running, micros(sample.oldest)]),
+        Measurement::Counts(tasks) => {
+            add("", numbers(&tasks.values().sum()));
+            tasks.iter().for_each(|(task, counts)| add(task, numbers(counts)));
+        }
+    }
+    all
+}
+
+fn numbers(counts: &Counts) -> Vec<u64> {
+    let mut numbers = vec![0; MAXIMA];
+    numbers.extend([counts.succeeded, counts.retried, counts.failed, counts.other]);
+    for times in [&counts.waits, &counts.durations] {
+        numbers.push(micros(times.sum));
+        numbers.extend(times.buckets);
+    }
+    numbers
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Parses a point. Missing numbers are zero.
+pub(super) fn read(at: Timestamp, text: &str) -> Option<Point> {
+    // Lua writes large numbers with an exponent.
+    let mut numbers = serde_json::from_str::<Vec<f64>>(text).ok()?.into_iter();
+    let mut next = || numbers.next().unwrap_or_default() as u64;
+    let [sampled, ready, running, oldest, succeeded, retried, failed, other] = std::array::from_fn(|_| next());
+    let mut times = || Histogram { sum: Duration::from_micros(next()), buckets: std::array::from_fn(|_| next()) };
+    Some(Point {
+        at,
+        counts: Counts { succeeded, retried, failed, other, waits: times(), durations: times() },
+        sample: (sampled > 0).then_some(Sample { ready, running, oldest: Duration::from_micros(oldest) }),
+    })
+}

@@ -1,0 +1,63 @@
+//! Writes and reads time series. `lua/series.lua` describes their keys.
+
+use redis::{Cmd, Value};
+
+use super::RedisStore;
+use super::library::LIBRARY;
+use super::reply;
+use super::task_format;
+use crate::store::point_text::{self, Addition};
+use crate::store::{BATCH, Measurement, Result, SeriesOf, SeriesQuery, StoredPoints};
+use crate::types::{QueueName, Span, Timestamp};
+
+pub(super) async fn add(store: &RedisStore, queue: &QueueName, measurement: &Measurement) -> Result<()> {
+    for additions in point_text::additions(measurement).chunks(BATCH) {
+        let mut call = LIBRARY.add_to_series.call(&store.keys.root(queue));
+        call.arg(point_text::MAXIMA);
+        for Addition { task, span, numbers } in additions {
+            with_span(&mut call, *span).arg(task).arg(task_format::json(numbers));
+        }
+        store.connections.call("add_to_series", &LIBRARY.add_to_series, &call).await?;
+    }
+    Ok(())
+}
+
+fn with_span(call: &mut Cmd, span: Span) -> &mut Cmd {
+    call.arg(span.as_str()).arg(task_format::millis(span.step())).arg(span.points())
+}
+
+pub(super) async fn read(store: &RedisStore, query: &SeriesQuery) -> Result<StoredPoints> {
+    const OPERATION: &str = "series";
+    let task = match &query.of {
+        SeriesOf::Queue => Some(""),
+        SeriesOf::Task(name) => Some(name.as_str()),
+        SeriesOf::EachTask => None,
+    };
+    let mut call = LIBRARY.series.call(&store.keys.root(&query.queue));
+    with_span(&mut call, query.span).arg(query.steps).arg(task);
+    points(query, store.connections.call(OPERATION, &LIBRARY.series, &call).await?)
+        .ok_or_else(|| store.connections.corrupt(OPERATION, format!("the series of {:?} cannot be read", query.queue)))
+}
+
+fn points(query: &SeriesQuery, answer: Value) -> Option<StoredPoints> {
+    let mut values = reply::list(answer)?.into_iter();
+    let now = Timestamp::from_millis(reply::int(&values.next()?)?);
+    let mut points = Vec::new();
+    while let (Some(task), Some(series)) = (values.next(), values.next()) {
+        let task = reply::text(task)?;
+        for text in reply::list(series)?.into_iter().filter_map(reply::text) {
+            let (at, numbers) = text.split_once(' ')?;
+            let at = Timestamp::from_millis(at.parse().ok()?);
+            if (query.start(now)..=now).contains(&at) {
+                points.push((task.clone(), point_text::read(at, numbers)?));
+            }
+        }
+    }
+    Some(StoredPoints { points, now })
+}
+
+pub(super) async fn take_sampling_turn(store: &RedisStore) -> Result<Option<Timestamp>> {
+    let call = LIBRARY.take_sampling_turn.call(&store.keys.fleet());
+    let answer = store.connections.call("take_sampling_turn", &LIBRARY.take_sampling_turn, &call).await?;
+    Ok(reply::int(&answer).map(Timestamp::from_millis))
+}

@@ -1,0 +1,35 @@
+-- What version 11 adds to schema.sql, in new files and in files of version 10.
+
+-- The current number of dead letters, without discarded ones.
+ALTER TABLE queues ADD COLUMN dead_letters INTEGER NOT NULL DEFAULT 0;
+UPDATE queues SET dead_letters = (SELECT count(*) FROM tasks WHERE queue = queues.id AND status = 8);
+
+-- The trace of the caller that enqueued the task.
+ALTER TABLE tasks ADD COLUMN traceparent TEXT;
+
+-- The version of a worker's program, and its longest running tasks as JSON.
+ALTER TABLE workers ADD COLUMN version TEXT NOT NULL DEFAULT '';
+ALTER TABLE workers ADD COLUMN longest TEXT NOT NULL DEFAULT '[]';
+
+-- The latest starts of versions.
+CREATE TABLE versions (
+    seq   INTEGER PRIMARY KEY,
+    name  TEXT    NOT NULL,
+    since INTEGER NOT NULL
+) STRICT;
+
+-- The points of time series.
+CREATE TABLE series (
+    queue      TEXT    NOT NULL, -- the name
+    span       TEXT    NOT NULL,
+    task       TEXT    NOT NULL, -- the name; empty for the whole queue
+    at         INTEGER NOT NULL, -- the start of the step
+    expires_at INTEGER NOT NULL, -- when the step leaves its span
+    numbers    TEXT    NOT NULL, -- format: point_text.rs
+    PRIMARY KEY (queue, span, task, at)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX series_agenda ON series (expires_at);
+
+-- One row: the start of the latest minute in which a process sampled the queues.
+CREATE TABLE sampled (at INTEGER NOT NULL) STRICT;
+INSERT INTO sampled VALUES (-1);
