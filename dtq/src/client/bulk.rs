@@ -1,12 +1,32 @@
 //! Administrative actions on many tasks.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::validation::{TOO_DEEP, is_too_deep};
 use super::{Client, Queue};
 use crate::store::{ActionOutcome, ActionRequest, RequeueFrom, StoreError, Target, TaskAction};
-use crate::types::TaskId;
+use crate::types::{TaskId, Timestamp};
+
+/// A part of an action on many tasks, such as the part of one HTTP request.
+#[derive(Debug, Clone)]
+pub(crate) struct BulkPart {
+    /// The action affects what its filter matched at this instant of the store's clock. All parts have the same value.
+    pub as_of: Timestamp,
+    /// The position that the previous part returned.
+    pub next: Option<String>,
+    /// After this time, the part ends with its current page. It acts on at least one page.
+    pub time: Duration,
+}
+
+impl BulkPart {
+    /// Returns the only part of an action without a time limit.
+    pub(super) const fn whole(as_of: Timestamp) -> Self {
+        Self { as_of, next: None, time: Duration::MAX }
+    }
+}
 
 /// The result of an administrative action on many tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -182,18 +202,26 @@ impl Client {
 }
 
 impl Queue {
-    /// Applies an action to the tasks of one page and adds the outcomes to the report.
-    pub(super) async fn act_on_page(
+    /// Applies an action page by page. `page` returns the targets after a position, and the position of the next page.
+    /// Returns the position of the next part, or `None` at the end of the list.
+    pub(super) async fn act_on_pages<F: Future<Output = Result<(Vec<Target>, Option<String>), StoreError>>>(
         &self,
-        targets: Vec<Target>,
         action: &TaskAction,
         (description, reason): (&str, &str),
-        report: &mut BulkReport,
-    ) -> Result<(), StoreError> {
-        let ids = targets.iter().map(|target| target.id.clone()).collect();
-        let (queue, action, by) = (self.name()?.clone(), action.clone(), self.client.by(reason));
-        let request = ActionRequest { queue, targets, action, description: description.to_owned(), by };
-        report.count(ids, self.client.store().act(request).await?);
-        Ok(())
+        part: BulkPart,
+        page: impl Fn(Option<String>) -> F,
+    ) -> Result<(BulkReport, Option<String>), StoreError> {
+        let (began, mut report, mut after) = (Instant::now(), BulkReport::default(), part.next);
+        loop {
+            let (targets, next) = page(after).await?;
+            let ids = targets.iter().map(|target| target.id.clone()).collect();
+            let (queue, action, by) = (self.name()?.clone(), action.clone(), self.client.by(reason));
+            let request = ActionRequest { queue, targets, action, description: description.to_owned(), by };
+            report.count(ids, self.client.store().act(request).await?);
+            if next.is_none() || began.elapsed() >= part.time {
+                return Ok((report, next));
+            }
+            after = next;
+        }
     }
 }

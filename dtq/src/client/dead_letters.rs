@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
-use super::{BulkReport, Queue};
+use super::{BulkPart, BulkReport, Queue};
 use crate::store::{DeadLetterPage, DeadLetterQuery, RequeueFrom, StoreError, Target, TaskAction};
-use crate::types::{DeadLetter, DeadLetterFilter, ErrorGroup, ErrorKind, ListOrder, Timestamp};
+use crate::types::{DeadLetter, DeadLetterFilter, ErrorGroup, ErrorKind, ListOrder};
 
 /// The dead letters of a queue that match a filter: see [`Queue::dead_letters`].
 #[derive(Debug, Clone)]
@@ -76,6 +76,11 @@ impl DeadLetters {
     pub fn newest_first(mut self) -> Self {
         self.order = ListOrder::NewestFirst;
         self
+    }
+
+    /// Replaces the filter.
+    pub(crate) fn matching(self, filter: DeadLetterFilter) -> Self {
+        Self { filter, ..self }
     }
 
     /// Returns the filter. The audit log shows it as text.
@@ -168,19 +173,27 @@ impl DeadLetters {
 
     /// Applies an action to every dead letter that existed when the call began.
     async fn all(&self, action: &TaskAction, reason: &str) -> Result<BulkReport, StoreError> {
-        let description = self.filter.to_string();
-        let (mut report, mut after, mut began) = (BulkReport::default(), None, None);
-        loop {
-            let page = self.page(after, PAGE).await?;
-            let began: Timestamp = *began.get_or_insert(page.now);
-            let dead = page.letters.into_iter().filter(|letter| letter.at <= began);
-            let targets = dead.map(|letter| Target { id: letter.id, finished_at: Some(letter.at) }).collect();
-            self.queue.act_on_page(targets, action, (&description, reason), &mut report).await?;
-            after = page.next;
-            if after.is_none() {
-                return Ok(report);
-            }
-        }
+        let now = self.queue.dead_letters().page(None, 1).await?.now;
+        Ok(self.act_part(action, reason, BulkPart::whole(now)).await?.0)
+    }
+
+    /// Applies an action to a part of the dead letters. Returns the position of the next part, if there is one.
+    pub(crate) async fn act_part(
+        &self,
+        action: &TaskAction,
+        reason: &str,
+        part: BulkPart,
+    ) -> Result<(BulkReport, Option<String>), StoreError> {
+        let as_of = part.as_of;
+        // The store would compute ages at its current time.
+        let walk =
+            &self.clone().matching(DeadLetterFilter { older_than: None, newer_than: None, ..self.filter.clone() });
+        let page = |after| async move {
+            let page = walk.page(after, PAGE).await?;
+            let dead = page.letters.into_iter().filter(|letter| letter.at <= as_of && self.filter.fits(letter, as_of));
+            Ok((dead.map(|letter| Target { id: letter.id, finished_at: Some(letter.at) }).collect(), page.next))
+        };
+        self.queue.act_on_pages(action, (&self.filter.to_string(), reason), part, page).await
     }
 }
 

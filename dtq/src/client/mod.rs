@@ -34,6 +34,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(crate) use bulk::BulkPart;
 pub use bulk::{BulkReport, Requeue, RequeueError};
 pub(crate) use call::new_task;
 pub use call::{Call, CallMany};

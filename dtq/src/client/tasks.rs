@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{BulkReport, Queue};
+use super::{BulkPart, BulkReport, Queue};
 use crate::store::{StoreError, Target, TaskAction, TaskPage, TaskQuery};
 use crate::types::{ListOrder, Status, TaskFilter, TaskSummary, Timestamp};
 
@@ -89,6 +89,11 @@ impl Tasks {
         self
     }
 
+    /// Replaces the filter.
+    pub(crate) fn matching(self, filter: TaskFilter) -> Self {
+        Self { filter, ..self }
+    }
+
     /// Returns the filter. The audit log shows it as text.
     pub fn filter(&self) -> &TaskFilter {
         &self.filter
@@ -161,25 +166,28 @@ impl Tasks {
     /// Returns an error when the store fails. What was done until then stays done, and the same call continues with the
     /// rest.
     pub async fn cancel(&self, reason: impl Into<String>) -> Result<BulkReport, StoreError> {
+        let now = self.queue.tasks().status(Status::Queued).page(None, 1).await?.now;
+        Ok(self.cancel_part(&reason.into(), BulkPart::whole(now)).await?.0)
+    }
+
+    /// Cancels a part of the tasks. Returns the position of the next part, if there is one.
+    pub(crate) async fn cancel_part(
+        &self,
+        reason: &str,
+        part: BulkPart,
+    ) -> Result<(BulkReport, Option<String>), StoreError> {
         let statuses: Vec<Status> = UNFINISHED.into_iter().filter(|it| self.wants(*it)).collect();
         if statuses.is_empty() {
-            return Ok(BulkReport::default());
+            return Ok((BulkReport::default(), None));
         }
-        let (description, reason) = (self.description(&statuses), reason.into());
-        let walk = Self { statuses: statuses.clone(), ..self.clone() }.newest_first();
-        let action = TaskAction::Cancel { statuses };
-        let (mut report, mut after, mut began) = (BulkReport::default(), None, None);
-        loop {
+        let description = self.description(&statuses);
+        let filter = self.filter.as_of(part.as_of);
+        let walk = &Self { statuses: statuses.clone(), ..self.clone() }.matching(filter).newest_first();
+        let page = |after| async move {
             let page = walk.page(after, PAGE).await?;
-            let began: Timestamp = *began.get_or_insert(page.now);
-            let there = page.tasks.into_iter().filter(|task| task.enqueued_at <= began);
-            let targets = there.map(|task| Target::from(task.id)).collect();
-            self.queue.act_on_page(targets, &action, (&description, &reason), &mut report).await?;
-            after = page.next;
-            if after.is_none() {
-                return Ok(report);
-            }
-        }
+            Ok((page.tasks.into_iter().map(|task| Target::from(task.id)).collect(), page.next))
+        };
+        self.queue.act_on_pages(&TaskAction::Cancel { statuses }, (&description, reason), part, page).await
     }
 
     fn wants(&self, status: Status) -> bool {

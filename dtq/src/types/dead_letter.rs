@@ -34,6 +34,8 @@ pub struct DeadLetterFilter {
     pub kind: Option<ErrorKind>,
     /// A text that the message of the last failure contains; case matters.
     pub text: Option<String>,
+    /// The [common part](ErrorGroup::shared) of the message of the last failure, as in [`ErrorGroup::message`].
+    pub pattern: Option<String>,
     /// Failed longer ago than this, by the store's clock.
     pub older_than: Option<Duration>,
     /// Failed at most this long ago, by the store's clock.
@@ -47,6 +49,7 @@ impl DeadLetterFilter {
         self.task.as_ref().is_none_or(|task| *task == letter.task)
             && self.kind.is_none_or(|kind| kind == letter.failure.kind)
             && self.text.as_ref().is_none_or(|text| letter.failure.message.contains(text))
+            && self.pattern.as_ref().is_none_or(|pattern| *pattern == ErrorGroup::shared(&letter.failure.message))
             && self.older_than.is_none_or(|limit| age > limit)
             && self.newer_than.is_none_or(|limit| age <= limit)
     }
@@ -60,6 +63,7 @@ impl fmt::Display for DeadLetterFilter {
         words.add("of task", self.task.as_ref())?;
         words.add("of kind", self.kind.map(ErrorKind::as_str).as_ref())?;
         words.add("saying", self.text.as_ref().map(|text| format!("{text:?}")).as_ref())?;
+        words.add("with the error", self.pattern.as_ref().map(|text| format!("{text:?}")).as_ref())?;
         words.add("older than", self.older_than.map(humantime::format_duration).as_ref())?;
         words.add("not older than", self.newer_than.map(humantime::format_duration).as_ref())
     }
@@ -164,7 +168,7 @@ mod tests {
             kind: Some(ErrorKind::Panic),
             text: Some("a \"b\"".into()),
             older_than: Some(Duration::from_secs(3600)),
-            newer_than: None,
+            ..DeadLetterFilter::default()
         };
         let words = "dead letters of task charge, of kind panic, saying \"a \\\"b\\\"\", older than 1h";
         assert_eq!(filter.to_string(), words);

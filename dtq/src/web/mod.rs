@@ -1,9 +1,11 @@
 //! The HTTP API: a router for axum, and a server of its own for workers and for `dtq serve`.
 
 pub(crate) mod access;
+mod api;
+mod extract;
 mod metrics;
+mod probes;
 mod problem;
-mod read;
 pub(crate) mod server;
 
 use std::fmt;
@@ -95,13 +97,13 @@ impl Site {
     /// Returns the router, for [`Router::nest`] at any path except `/`.
     pub fn router(self) -> Router {
         let site = Arc::new(self);
-        let metrics = Router::new().route("/metrics", get(read::process_metrics));
+        let metrics = Router::new().route("/metrics", get(probes::process_metrics));
         Router::new()
-            .nest("/api/v1", read::routes())
+            .nest("/api/v1", api::routes())
             .merge(metrics.route_layer(from_fn_with_state(Role::READERS, access::only)))
             .route_layer(from_fn_with_state(site.clone(), access::check))
             .route("/livez", get(async || "ok\n"))
-            .route("/readyz", get(read::ready))
+            .route("/readyz", get(probes::ready))
             .method_not_allowed_fallback(async || Problem::not_allowed())
             .layer(from_fn(within_time))
             .with_state(site)

@@ -23,6 +23,15 @@ impl Problem {
         Self { status, detail: detail.into() }
     }
 
+    pub(super) const fn status(&self) -> StatusCode {
+        self.status
+    }
+
+    /// Returns what is wrong, and what to do about it.
+    pub(super) fn detail(&self) -> &str {
+        &self.detail
+    }
+
     /// A parameter is invalid.
     pub(super) fn invalid(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
@@ -81,7 +90,7 @@ impl From<StoreError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let Self { status, detail } = self;
+        let (status, detail) = (self.status(), self.detail());
         let body = json!({ "title": status.canonical_reason(), "status": status.as_u16(), "detail": detail });
         let mut response = (status, Json(body)).into_response();
         let headers = response.headers_mut();

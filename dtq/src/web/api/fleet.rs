@@ -1,0 +1,46 @@
+//! Routes about the whole store: status, workers, manual actions and problems.
+
+use axum::extract::State;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::lists::{chosen, limit, page};
+use crate::client::overview::Overview;
+use crate::client::{objects, problems};
+use crate::web::extract::{Params, Reply, Shared};
+use crate::web::{Access, Role};
+
+pub(super) async fn status(State(site): Shared, Extension(access): Extension<Access>) -> Reply {
+    let _alone = site.reads_much.lock().await;
+    let mut overview = Overview::read(&site.client).await?.object();
+    if access.role() == Role::Read {
+        overview["store"]["address"] = Value::Null;
+    }
+    Ok(Json(overview).into_response())
+}
+
+pub(super) async fn workers(State(site): Shared) -> Reply {
+    Ok(page(&site.client.workers().await?.iter().map(objects::worker).collect::<Vec<_>>(), None))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct QueueParams {
+    queue: Option<String>,
+    limit: Option<usize>,
+}
+
+/// Manual actions, newest first.
+pub(super) async fn audit(State(site): Shared, Params(it): Params<QueueParams>) -> Reply {
+    let limit = limit(it.limit)?;
+    let entries = site.client.latest_actions(&chosen(&site.client, it.queue.as_ref()).await?, limit).await?;
+    Ok(page(&entries.iter().map(objects::audit_entry).collect::<Vec<_>>(), None))
+}
+
+pub(super) async fn doctor(State(site): Shared) -> Reply {
+    let _alone = site.reads_much.lock().await;
+    let found = problems::find(&site.client, None, "dtq").await;
+    Ok(page(&found.iter().map(objects::check).collect::<Vec<_>>(), None))
+}

@@ -1,0 +1,85 @@
+//! Pages of lists, and positions in them.
+
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::store::StoreError;
+use crate::types::QueueName;
+use crate::web::extract::{parsed, queue_name};
+use crate::web::problem::Problem;
+
+/// The number of items on a page without a `limit`, and the maximum.
+const PAGE: usize = 50;
+const MOST: usize = 500;
+
+pub(super) fn limit(given: Option<usize>) -> Result<usize, Problem> {
+    match given.unwrap_or(PAGE) {
+        limit @ 1..=MOST => Ok(limit),
+        _ => Err(Problem::invalid(format!("limit: write a number from 1 to {MOST}"))),
+    }
+}
+
+/// A page of a list. `next` is the parameter `after` of the next page.
+pub(super) fn page(items: &[impl Serialize], next: Option<String>) -> Response {
+    #[derive(Serialize)]
+    struct Page<'a, T> {
+        items: &'a [T],
+        next: Option<String>,
+    }
+    Json(Page { items, next }).into_response()
+}
+
+/// Converts the error of a list. The stores cannot read a position that they did not write.
+pub(super) fn of_list(error: StoreError, after: Option<&String>) -> Problem {
+    match error {
+        StoreError::Corrupt { detail, .. } if after.is_some() => Problem::invalid(format!("after: {detail}")),
+        error => error.into(),
+    }
+}
+
+/// Returns one queue, or all.
+pub(super) async fn chosen(client: &Client, queue: Option<&String>) -> Result<Vec<QueueName>, Problem> {
+    match parsed("queue", queue, queue_name)? {
+        Some(queue) => Ok(vec![queue]),
+        None => Ok(client.queues().await?),
+    }
+}
+
+/// A position in the list of one queue, or in the lists of all queues, which follow each other. As text: the queue, a space,
+/// and the position in its list.
+pub(super) struct Position {
+    pub(super) queue: QueueName,
+    pub(super) within: Option<String>,
+    next_queue: Option<QueueName>,
+}
+
+impl Position {
+    /// Returns `None` if there is no queue.
+    pub(super) async fn find(
+        client: &Client,
+        queue: Option<&String>,
+        after: Option<&String>,
+    ) -> Result<Option<Self>, Problem> {
+        let read = |text: &str| {
+            let (queue, within) = text.split_once(' ').ok_or("send the `next` of the page before")?;
+            Ok((queue_name(queue)?, Some(within.to_owned()).filter(|within| !within.is_empty())))
+        };
+        let (reached, within) = parsed("after", after, read)?.unzip();
+        let mut queues = chosen(client, queue).await?;
+        queues.sort();
+        let mut queues = queues.into_iter().skip_while(|queue| reached.as_ref().is_some_and(|reached| queue < reached));
+        let found = queues.next().map(|queue| (queue, queues.next()));
+        Ok(found.map(|(queue, next_queue)| Self { queue, within: within.flatten(), next_queue }))
+    }
+
+    /// Returns the position after a page. `within`: the next page of the same queue.
+    pub(super) fn after(self, within: Option<String>) -> Option<String> {
+        let (queue, within) = match within {
+            Some(within) => (self.queue, within),
+            None => (self.next_queue?, String::new()),
+        };
+        Some(format!("{queue} {within}"))
+    }
+}

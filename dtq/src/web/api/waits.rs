@@ -1,0 +1,22 @@
+//! Limits of requests that wait.
+
+use std::time::Duration;
+
+use tokio::sync::SemaphorePermit;
+
+use crate::internal::times::duration;
+use crate::web::Site;
+use crate::web::extract::parsed;
+use crate::web::problem::Problem;
+
+/// How long a request may wait for the end of a task, or for events. Many proxies end a request after a minute.
+const LONGEST_WAIT: Duration = Duration::from_secs(50);
+
+pub(super) fn waits(text: Option<&String>) -> Result<Duration, Problem> {
+    Ok(parsed("wait", text, duration)?.unwrap_or_default().min(LONGEST_WAIT))
+}
+
+/// Returns the permit of a request that waits.
+pub(super) fn waiting(site: &Site) -> Result<SemaphorePermit<'_>, Problem> {
+    site.waits.try_acquire().map_err(|_| Problem::unavailable("too many requests wait already: ask without `wait`"))
+}

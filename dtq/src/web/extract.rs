@@ -1,0 +1,64 @@
+//! Extractors for the parts of a request. Their errors are problems.
+
+use std::sync::Arc;
+
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{FromRequestParts, Path, Query, State};
+use axum::http::request::Parts;
+use axum::response::Response;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::Site;
+use super::problem::Problem;
+use crate::types::QueueName;
+
+pub(super) type Shared = State<Arc<Site>>;
+pub(super) type Reply = Result<Response, Problem>;
+
+/// The parameters of a request. Unknown ones are an error, because a misspelled filter would show too much.
+pub(super) struct Params<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let read = Query::from_request_parts(parts, state).await;
+        read.map(|Query(params)| Self(params)).map_err(|error: QueryRejection| Problem::invalid(error.body_text()))
+    }
+}
+
+/// A part of the path. An application may have parameters of its own before it.
+pub(super) struct Part<T>(pub(super) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Part<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let read = Path::from_request_parts(parts, state).await;
+        read.map(|Path(part)| Self(part)).map_err(|error: PathRejection| Problem::invalid(error.body_text()))
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct OneQueue {
+    pub(super) queue: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct OneTask {
+    pub(super) id: String,
+}
+
+/// Parses a parameter that may be missing.
+pub(super) fn parsed<T>(
+    name: &str,
+    text: Option<&String>,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, Problem> {
+    text.map(|text| parse(text)).transpose().map_err(|error| Problem::invalid(format!("{name}: {error}")))
+}
+
+pub(super) fn queue_name(text: &str) -> Result<QueueName, String> {
+    QueueName::new(text).map_err(|error| error.to_string())
+}
