@@ -4,6 +4,8 @@
 mod actor;
 mod batching;
 mod bulk;
+#[cfg(feature = "cli")]
+pub(crate) mod by_name;
 mod call;
 mod completion;
 mod current;
@@ -181,7 +183,7 @@ impl Client {
         &self.inner.store
     }
 
-    fn limits(&self) -> &Limits {
+    pub(crate) fn limits(&self) -> &Limits {
         &self.inner.limits
     }
 

@@ -1,17 +1,15 @@
 //! The JSON objects of tasks, queues and workers, as `--json` prints them and the HTTP API returns them. Fields are added and
 //! never renamed.
 
-use std::time::Duration;
-
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::ScheduleInfo;
 use super::problems::CheckResult;
-use crate::task::definition::TaskDef;
+use crate::store::{ActionOutcome, CancelOutcome};
 use crate::types::{
-    AuditEntry, Backoff, DeadLetter, ErrorGroup, Event, Origin, QueueLimits, QueueName, QueueStats, Record, Status,
+    AuditEntry, DeadLetter, ErrorGroup, Event, Origin, QueueLimits, QueueName, QueueStats, Record, Status, TaskId,
     TaskLimit, TaskSummary, Timing, WaitingGroup, WorkerId, WorkerInfo, attempt_limit, raw_json,
 };
 use crate::workflow::FlowStep;
@@ -195,31 +193,6 @@ pub(crate) fn schedule(info: &ScheduleInfo) -> impl Serialize {
     Shape { rest, payload: raw_json(&spec.payload) }
 }
 
-/// Returns the object of a task definition.
-pub(crate) fn definition(def: &TaskDef) -> Value {
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    json!({
-        "name": def.name,
-        "aliases": def.aliases,
-        "queue": def.queue,
-        "priority": def.priority,
-        "max_attempts": def.max_attempts,
-        "timeout_ms": def.timeout.map(millis),
-        "retention_ms": millis(def.retention),
-        "ttl_ms": def.ttl.map(millis),
-        "dead_letter": def.dead_letter,
-        "concurrency": def.concurrency,
-        "backoff": backoff(&def.backoff),
-        "idempotency_key": def.idempotency_key,
-        "unique": def.unique,
-        "blocking": def.blocking,
-        "arguments": def.arguments,
-        "schedule": timetable(def),
-        "file": def.place.file(),
-        "line": def.place.line(),
-    })
-}
-
 /// The object of a schedule. The arguments are kept unchanged.
 #[derive(Serialize)]
 struct Shape {
@@ -235,19 +208,27 @@ pub(crate) fn origin(origin: Origin) -> &'static str {
     }
 }
 
-pub(crate) fn backoff(backoff: &Backoff) -> String {
-    let show = humantime::format_duration;
-    match backoff {
-        Backoff::Exponential { base, factor, cap, jitter } => {
-            format!("exponential {} x{factor} to {} ±{:.0}%", show(*base), show(*cap), jitter * 100.0)
-        }
-        Backoff::Linear { step, cap } => format!("linear {} to {}", show(*step), show(*cap)),
-        Backoff::Fixed(delay) => format!("fixed {}", show(*delay)),
-        Backoff::Custom(_) => "own function".into(),
-    }
+/// Returns the object of the reply to a cancellation.
+pub(crate) fn cancellation(id: &TaskId, outcome: CancelOutcome) -> Value {
+    let (name, status) = match outcome {
+        CancelOutcome::Cancelled => ("cancelled", None),
+        CancelOutcome::Requested => ("requested", None),
+        CancelOutcome::AlreadyFinished(status) => ("already_finished", Some(status)),
+        CancelOutcome::NotFound => ("not_found", None),
+    };
+    json!({ "id": id, "outcome": name, "status": status })
 }
 
-/// Formats the schedule of a task.
-pub(crate) fn timetable(def: &TaskDef) -> Option<String> {
-    Some(def.timetable().ok()??.to_string())
+/// Returns the name of an outcome in JSON.
+pub(crate) fn outcome(outcome: &ActionOutcome) -> &'static str {
+    match outcome {
+        ActionOutcome::Done => "done",
+        ActionOutcome::Requested => "requested",
+        ActionOutcome::Unfit(_) => "unfit",
+        ActionOutcome::Discarded => "discarded",
+        ActionOutcome::Changed => "changed",
+        ActionOutcome::KeyHeld(_) => "key_held",
+        ActionOutcome::HasSteps => "has_steps",
+        ActionOutcome::NotFound => "not_found",
+    }
 }

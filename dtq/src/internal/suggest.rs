@@ -2,7 +2,9 @@
 
 /// Returns the candidate nearest to `word`, if it is similar enough.
 pub(crate) fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str> {
-    let (edits, best) = candidates.iter().map(|known| (edit_distance(word, known), *known)).min()?;
+    // A word from a request can be very long. It is not compared with candidates of less than half its length.
+    let comparable = candidates.iter().filter(|known| word.chars().nth(2 * known.len()).is_none());
+    let (edits, best) = comparable.map(|known| (edit_distance(word, known), *known)).min()?;
     // One edit in three letters counts as a typing error. With more edits it is a different word.
     (edits <= (word.chars().count().max(best.chars().count()) / 3).max(1)).then_some(best)
 }

@@ -75,6 +75,13 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     })
 }
 
+/// Parses an instant in UTC.
+pub(crate) fn utc(text: &str) -> Result<Timestamp, String> {
+    humantime::parse_rfc3339_weak(text)
+        .map(Timestamp::from)
+        .map_err(|_| "write a time in UTC, such as 2026-05-01T08:00:00Z".to_owned())
+}
+
 /// Parses a duration such as `2h`, or an instant such as `2026-11-30T13:22:16Z` or a part of it.
 pub(crate) fn when(text: &str) -> Result<When, String> {
     if let Ok(ago) = humantime::parse_duration(text) {

@@ -30,6 +30,7 @@ mod schedules;
 mod series;
 mod workflows;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -327,6 +328,15 @@ pub trait Store: Send + Sync + 'static {
     /// Returns events after a cursor, oldest first. Waits up to `wait` for the first one. The log is bounded: old
     /// events are dropped, even if no client has read them.
     async fn events(&self, query: EventQuery) -> Result<EventPage>;
+
+    /// Returns true if the event at the cursor was dropped from its log. Later events may then be dropped, too.
+    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool>;
+
+    /// Stores definitions of tasks as JSON, by task name. They replace those with the same names.
+    async fn define(&self, definitions: BTreeMap<String, String>) -> Result<()>;
+
+    /// Returns the definition that is stored for a task name, or all definitions.
+    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>>;
 
     /// Stores a worker's heartbeat, which expires after its `ttl`, and returns the store's time. Until it expires,
     /// tasks in the queues of `holding` are reclaimed only if their lease expires. The first heartbeat is a

@@ -3,6 +3,7 @@
 pub(crate) mod arguments;
 pub(crate) mod batch;
 pub(crate) mod definition;
+pub(crate) mod definition_json;
 pub(crate) mod errors;
 pub(crate) mod handler;
 pub(crate) mod keys;

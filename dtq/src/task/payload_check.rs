@@ -60,12 +60,17 @@ impl Registration {
     }
 }
 
-fn check(task: &Registration, payload: &[u8]) -> Result<(), PayloadError> {
-    let given = object(task, payload)?;
-    let known = |name: &str| task.def.arguments.contains(&name) || task.def.argument_aliases.contains(&name);
-    if let Some(name) = given.keys().find(|name| !known(name)) {
-        return Err(PayloadError::Unknown { name: name.clone(), hint: hint(name, task.def.arguments) });
+/// Checks that a payload is a JSON object whose fields are among these arguments and their aliases.
+pub(crate) fn check_names(payload: &[u8], arguments: &[&str], aliases: &[&str]) -> Result<(), PayloadError> {
+    let known = |name: &str| arguments.contains(&name) || aliases.contains(&name);
+    match object(payload, &example(arguments))?.keys().find(|name| !known(name)) {
+        Some(name) => Err(PayloadError::Unknown { name: name.clone(), hint: hint(name, arguments) }),
+        None => Ok(()),
     }
+}
+
+fn check(task: &Registration, payload: &[u8]) -> Result<(), PayloadError> {
+    check_names(payload, task.def.arguments, task.def.argument_aliases)?;
     // Decodes the arguments like a worker, whose error names the argument.
     let Err(error) = (task.keys)(payload) else { return Ok(()) };
     let quoted = |prefix: &str| error.strip_prefix(prefix)?.split_once('`');
@@ -87,8 +92,9 @@ fn example(arguments: &[&str]) -> String {
     format!("{{{}}}", arguments.join(", "))
 }
 
-fn object(task: &Registration, payload: &[u8]) -> Result<Map<String, Value>, PayloadError> {
-    let not = |detail: String| PayloadError::NotAnObject { example: example(task.def.arguments), detail };
+/// Parses a payload. The error shows `example`.
+pub(crate) fn object(payload: &[u8], example: &str) -> Result<Map<String, Value>, PayloadError> {
+    let not = |detail: String| PayloadError::NotAnObject { example: example.to_owned(), detail };
     match serde_json::from_slice(payload) {
         Ok(Value::Object(given)) => Ok(given),
         Ok(Value::Array(_)) => Err(not("they are an array".into())),
@@ -98,7 +104,7 @@ fn object(task: &Registration, payload: &[u8]) -> Result<Map<String, Value>, Pay
 }
 
 /// Removes the position, such as `at line 1 column 7`, from a decoder's message: it does not refer to the user's text.
-fn without_position(error: &str) -> &str {
+pub(crate) fn without_position(error: &str) -> &str {
     error.rsplit_once(" at line ").map_or(error, |(words, _)| words)
 }
 

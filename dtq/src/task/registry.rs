@@ -5,8 +5,8 @@ use std::panic::Location;
 use std::sync::Arc;
 
 use super::definition::TaskDef;
-use super::linked;
 use super::middleware::Middleware;
+use super::{definition_json, linked};
 use crate::client::new_task;
 use crate::context::shared_state::States;
 use crate::schedule::TimetableError;
@@ -144,6 +144,12 @@ impl Registry {
     /// Returns the names and aliases of all tasks.
     pub(crate) fn all_names(&self) -> impl Iterator<Item = &'static str> {
         self.tasks.keys().chain(self.aliases.keys()).copied()
+    }
+
+    /// Returns the definitions as JSON, by name and by alias.
+    pub(crate) fn definitions(&self) -> BTreeMap<String, String> {
+        let entry = |name: &str| Some((name.to_owned(), definition_json::object(&self.get(name)?.def).to_string()));
+        self.all_names().filter_map(entry).collect()
     }
 
     /// Returns the names of up to `most` tasks for a log line.

@@ -155,6 +155,13 @@ impl EventCursor {
     /// The text of [`EventCursor::end`].
     pub(crate) const END: &'static str = "$";
 
+    /// Returns the same position, from which a queue that is added to the query is read from its start. On Redis, the cursors
+    /// that follow [`EventCursor::end`] would read it from its end.
+    #[cfg(feature = "web")]
+    pub(crate) fn with_new_queues(&self) -> Self {
+        Self::from_text(self.0.strip_prefix("$;").unwrap_or(&self.0))
+    }
+
     /// Creates a cursor from its text.
     pub fn from_text(text: impl Into<String>) -> Self {
         Self(text.into())

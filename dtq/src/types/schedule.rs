@@ -99,7 +99,7 @@ impl Missed {
     /// The maximum number of missed runs that are enqueued at a time.
     pub const MOST: usize = 100;
 
-    #[cfg(any(feature = "redis", feature = "sqlite"))]
+    #[cfg(any(feature = "redis", feature = "sqlite", feature = "web"))]
     pub(crate) const ALL: [Self; 3] = [Self::Skip, Self::Once, Self::All];
 
     /// Returns the name used in options, stores and JSON.
@@ -123,7 +123,7 @@ pub enum Overlap {
 }
 
 impl Overlap {
-    #[cfg(any(feature = "redis", feature = "sqlite"))]
+    #[cfg(any(feature = "redis", feature = "sqlite", feature = "web"))]
     pub(crate) const ALL: [Self; 2] = [Self::Allow, Self::Skip];
 
     /// Returns the name used in options, stores and JSON.

@@ -23,7 +23,7 @@ use super::problem::Problem;
 pub enum Role {
     /// See everything except arguments, results, checkpoints and logs of tasks.
     Read,
-    /// See all of a task whose id the visitor sends, and nothing else. Ids can be guessed.
+    /// Enqueue tasks, send signals, and see all of a task whose id the visitor sends. Ids can be guessed.
     Submit,
     /// Everything.
     Operate,

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::Site;
 use super::problem::Problem;
-use crate::types::QueueName;
+use crate::types::{ParseTaskIdError, QueueName, TaskId};
 
 pub(super) type Shared = State<Arc<Site>>;
 pub(super) type Reply = Result<Response, Problem>;
@@ -48,6 +48,18 @@ pub(super) struct OneQueue {
 #[derive(Deserialize)]
 pub(super) struct OneTask {
     pub(super) id: String,
+}
+
+impl OneQueue {
+    pub(super) fn name(&self) -> Result<QueueName, Problem> {
+        queue_name(&self.queue).map_err(Problem::invalid)
+    }
+}
+
+impl OneTask {
+    pub(super) fn id(&self) -> Result<TaskId, Problem> {
+        self.id.parse().map_err(|error: ParseTaskIdError| Problem::invalid(error.to_string()))
+    }
 }
 
 /// Parses a parameter that may be missing.

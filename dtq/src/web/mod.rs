@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod api;
+mod cross_site;
 mod extract;
 mod metrics;
 mod probes;
@@ -18,9 +19,12 @@ use axum::http::request::Parts;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::get;
+use futures_util::future::{BoxFuture, FutureExt, Shared};
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::client::Client;
+use crate::client::by_name::Definition;
+use crate::task::registry::Registry;
 use crate::worker::lifecycle::Observed;
 use access::Gate;
 pub use access::{Access, Role};
@@ -63,7 +67,11 @@ pub struct Site {
     gate: Gate,
     ready: Ready,
     /// Permits of requests that wait. Each uses a connection to the store.
-    waits: Semaphore,
+    waits: Arc<Semaphore>,
+    /// Completes when event streams must end.
+    shutdown: Shared<BoxFuture<'static, ()>>,
+    /// The tasks that are linked into this program.
+    linked: Option<Registry>,
     /// Held by a request that reads much, so that visitors cannot keep the store busy.
     reads_much: Mutex<()>,
 }
@@ -84,13 +92,28 @@ impl Site {
     }
 
     pub(crate) fn with(client: Client, gate: Gate, ready: Ready) -> Self {
-        Self { client, gate, ready, waits: Semaphore::new(WAITS), reads_much: Mutex::default() }
+        Self {
+            client,
+            gate,
+            ready,
+            waits: Arc::new(Semaphore::new(WAITS)),
+            shutdown: std::future::pending().boxed().shared(),
+            linked: Registry::gather([]).ok(),
+            reads_much: Mutex::default(),
+        }
     }
 
     /// Sets the function that decides what a visitor may do. A request for which it returns `None` gets the status 401.
     #[must_use]
     pub fn access(mut self, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Self {
         self.gate = Gate::Application(Box::new(access));
+        self
+    }
+
+    /// Ends event streams when `signal` completes. Otherwise they delay a graceful shutdown by up to five minutes.
+    #[must_use]
+    pub fn shutdown(mut self, signal: impl Future<Output = ()> + Send + 'static) -> Self {
+        self.shutdown = signal.boxed().shared();
         self
     }
 
@@ -106,7 +129,28 @@ impl Site {
             .route("/readyz", get(probes::ready))
             .method_not_allowed_fallback(async || Problem::not_allowed())
             .layer(from_fn(within_time))
+            .layer(from_fn(cross_site::refuse_writes))
             .with_state(site)
+    }
+
+    /// Returns a client with the name of the visitor in the audit log.
+    fn acting(&self, access: &Access) -> Client {
+        self.client.acting_as(if access.name().is_empty() { "http" } else { access.name() })
+    }
+
+    /// Returns the tasks of this program. A worker also has those that its set-up function registered.
+    fn registry(&self) -> Option<&Registry> {
+        let worker = if let Ready::Worker(worker) = &self.ready { worker.get() } else { None };
+        worker.map(|worker| &worker.registry).or(self.linked.as_ref())
+    }
+
+    async fn definition(&self, task: &str) -> Result<Definition<'_>, Problem> {
+        Ok(Definition::find(&self.client, self.registry(), task).await?)
+    }
+
+    /// Checks arguments against what this program or the store knows about a task.
+    async fn check_payload(&self, task: &str, payload: &[u8]) -> Result<(), Problem> {
+        Ok(self.definition(task).await?.check_payload(payload)?)
     }
 }
 

@@ -3,12 +3,16 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
 
+use crate::client::by_name::KeyError;
+use crate::client::{EnqueueError, RequeueError, ScheduleError};
 use crate::store::StoreError;
+use crate::task::registry::PayloadError;
 
-/// When a client should repeat a request that the store did not answer, in seconds.
-const RETRY_AFTER: HeaderValue = HeaderValue::from_static("5");
+/// When a client should repeat a request that may succeed later, in seconds.
+const RETRY_AFTER: u32 = 5;
 
 /// An error response.
 #[derive(Debug, PartialEq, Eq)]
@@ -16,11 +20,40 @@ pub(super) struct Problem {
     status: StatusCode,
     /// What is wrong, and what to do about it.
     detail: String,
+    /// The part of the body that is wrong, as a JSON pointer.
+    pointer: Option<String>,
+    /// Further fields of the response.
+    fields: Map<String, Value>,
 }
 
 impl Problem {
-    fn new(status: StatusCode, detail: impl Into<String>) -> Self {
-        Self { status, detail: detail.into() }
+    pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
+        Self { status, detail: detail.into(), pointer: None, fields: Map::new() }
+    }
+
+    /// Adds a field to the response.
+    pub(super) fn with(mut self, name: &str, value: impl Serialize) -> Self {
+        self.fields.insert(name.to_owned(), json!(value));
+        self
+    }
+
+    /// Names the field of the body that contains the problem. Further calls name the fields around it.
+    pub(super) fn at(mut self, field: &str) -> Self {
+        let field = field.replace('~', "~0").replace('/', "~1");
+        self.pointer = Some(format!("/{field}{}", self.pointer.unwrap_or_default()));
+        self
+    }
+
+    /// Returns the body of the response.
+    pub(super) fn object(&self) -> Value {
+        let mut object = Value::Object(self.fields.clone());
+        object["title"] = self.status.canonical_reason().into();
+        object["status"] = self.status.as_u16().into();
+        object["detail"] = self.detail().into();
+        if let Some(pointer) = &self.pointer {
+            object["errors"] = json!([{ "pointer": pointer, "detail": self.detail }]);
+        }
+        object
     }
 
     pub(super) const fn status(&self) -> StatusCode {
@@ -39,6 +72,16 @@ impl Problem {
 
     pub(super) fn not_found(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, detail)
+    }
+
+    pub(super) fn no_task() -> Self {
+        Self::not_found("the task never existed, or its retention is over")
+    }
+
+    /// `what` has more bytes than the limit.
+    pub(super) fn too_large(what: &str, size: usize, limit: usize) -> Self {
+        let detail = format!("{what} has more than {limit} bytes: store large data elsewhere, and send a reference");
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, detail).with("size", size).with("limit", limit)
     }
 
     pub(super) fn not_allowed() -> Self {
@@ -88,16 +131,85 @@ impl From<StoreError> for Problem {
     }
 }
 
+impl From<PayloadError> for Problem {
+    fn from(error: PayloadError) -> Self {
+        let problem = Self::invalid(error.to_string());
+        match error {
+            PayloadError::Unknown { name, .. } | PayloadError::Missing { name } | PayloadError::Type { name, .. } => {
+                problem.at(&name).at("payload")
+            }
+            _ => problem.at("payload"),
+        }
+    }
+}
+
+impl From<KeyError> for Problem {
+    fn from(error: KeyError) -> Self {
+        match error {
+            KeyError::NeedsFunction { option, .. } => Self::invalid(error.to_string()).at(option),
+            KeyError::Payload(error) => error.into(),
+        }
+    }
+}
+
+impl From<EnqueueError> for Problem {
+    fn from(error: EnqueueError) -> Self {
+        let detail = error.to_string();
+        match error {
+            EnqueueError::Store { cause, .. } => cause.into(),
+            EnqueueError::InProgress { id, .. } | EnqueueError::Unique { holder: id, .. } => {
+                Self::conflict(detail).with("id", id)
+            }
+            EnqueueError::QueueFull { queue, depth, limit, .. } => {
+                let detail =
+                    format!("the queue {queue} has reached its depth limit: try again later, or raise the limit");
+                let full = Self::new(StatusCode::TOO_MANY_REQUESTS, detail).with("retry_after_ms", RETRY_AFTER * 1000);
+                full.with("depth", depth).with("limit", limit)
+            }
+            EnqueueError::Invalid { option, .. } | EnqueueError::KeyTooLong { option, .. } => {
+                Self::invalid(detail).at(option)
+            }
+            EnqueueError::DelayTooLong { .. } => Self::invalid(detail).at("delay"),
+            _ => Self::invalid(detail),
+        }
+    }
+}
+
+impl From<RequeueError> for Problem {
+    fn from(error: RequeueError) -> Self {
+        match error {
+            RequeueError::Store(error) => error.into(),
+            RequeueError::TooLarge { size, limit } => Self::too_large("the payload", size, limit).at("payload"),
+            error => Self::invalid(error.to_string()).at("payload"),
+        }
+    }
+}
+
+impl From<ScheduleError> for Problem {
+    fn from(error: ScheduleError) -> Self {
+        match error {
+            ScheduleError::Store(error) => error.into(),
+            ScheduleError::Enqueue(error) => error.into(),
+            ScheduleError::NotFound(_) => Self::not_found(error.to_string()),
+            ScheduleError::Name(_) | ScheduleError::Timetable(_) => Self::invalid(error.to_string()),
+            ScheduleError::Exists(_) | ScheduleError::InCode(_) | ScheduleError::Full(_) | ScheduleError::Busy(_) => {
+                Self::conflict(error.to_string())
+            }
+        }
+    }
+}
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let (status, detail) = (self.status(), self.detail());
-        let body = json!({ "title": status.canonical_reason(), "status": status.as_u16(), "detail": detail });
-        let mut response = (status, Json(body)).into_response();
+        let status = self.status();
+        let mut response = (status, Json(self.object())).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         match status {
             StatusCode::UNAUTHORIZED => headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")),
-            StatusCode::SERVICE_UNAVAILABLE => headers.insert(header::RETRY_AFTER, RETRY_AFTER),
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {
+                headers.insert(header::RETRY_AFTER, RETRY_AFTER.into())
+            }
             _ => None,
         };
         response

@@ -53,7 +53,8 @@ impl Server {
         let serve = async move {
             let listener = TcpListener::from_std(listener)?;
             let store = client.store().dedicated().await.map_err(io::Error::other)?;
-            let router = Site::with(Client::with_store(store), gate, ready).router();
+            let router =
+                Site::with(Client::with_store(store), gate, ready).shutdown(stop.clone().cancelled_owned()).router();
             let router = router.fallback(async || Problem::not_found("there is no such path: see docs/http.md"));
             run(&listener, router, &stop).await;
             Ok::<_, io::Error>(())

@@ -137,6 +137,7 @@ pub struct RunningWorker {
 /// What can be observed of a worker, also after it has stopped.
 #[cfg(feature = "web")]
 pub(crate) struct Observed {
+    pub(crate) registry: Registry,
     pub(crate) readiness: Readiness,
     pub(crate) counts: Arc<super::health::counts::AttemptCounts>,
     pub(crate) slots: Arc<super::attempt::slots::Slots>,
@@ -197,7 +198,13 @@ impl RunningWorker {
     #[cfg(feature = "web")]
     pub(crate) fn observed(&self) -> Observed {
         let (counts, slots) = (self.worker.counts.clone(), self.worker.slots.clone());
-        Observed { readiness: self.readiness(), counts, slots, concurrency: self.worker.config.concurrency }
+        Observed {
+            registry: self.worker.registry.clone(),
+            readiness: self.readiness(),
+            counts,
+            slots,
+            concurrency: self.worker.config.concurrency,
+        }
     }
 
     /// Returns the message counters of each subscriber since the worker started.

@@ -8,7 +8,7 @@ use crate::cli::failure::{Done, Failure, exit};
 use crate::cli::filter::TaskArgs;
 use crate::cli::output::note;
 use crate::cli::session::{Keyed, Session};
-use crate::client::{BulkReport, Tasks};
+use crate::client::{BulkReport, Tasks, objects};
 use crate::store::CancelOutcome;
 use crate::types::{QueueName, Status, TaskId};
 
@@ -122,19 +122,15 @@ impl CancelOptions {
     }
 
     fn print(&self, session: &mut Session, id: &TaskId, outcome: CancelOutcome) -> Done {
-        let (name, words) = match outcome {
-            CancelOutcome::Cancelled => ("cancelled", "cancelled".to_owned()),
-            CancelOutcome::Requested => ("requested", "cancellation requested".to_owned()),
-            CancelOutcome::AlreadyFinished(status) => ("already_finished", format!("nothing to do: {status} already")),
-            CancelOutcome::NotFound => ("not_found", "unknown task".to_owned()),
-        };
         if self.json {
-            let status = match outcome {
-                CancelOutcome::AlreadyFinished(status) => Some(status.as_str()),
-                _ => None,
-            };
-            return session.out.json(&json!({ "id": id, "outcome": name, "status": status }));
+            return session.out.json(&objects::cancellation(id, outcome));
         }
+        let words = match outcome {
+            CancelOutcome::Cancelled => "cancelled".to_owned(),
+            CancelOutcome::Requested => "cancellation requested".to_owned(),
+            CancelOutcome::AlreadyFinished(status) => format!("nothing to do: {status} already"),
+            CancelOutcome::NotFound => "unknown task".to_owned(),
+        };
         match outcome {
             CancelOutcome::NotFound => note(&format!("{id}: {words}")),
             _ if self.quiet => {}

@@ -9,11 +9,12 @@ use serde_json::json;
 use crate::cli::failure::{Done, Failure};
 use crate::cli::output::note;
 use crate::cli::session::{Session, unknown};
-use crate::client::{EnqueueError, new_task};
-use crate::internal::times::duration;
+use crate::client::EnqueueError;
+use crate::client::by_name::{Definition, EXAMPLE, NamedCall, no_worker_has};
+use crate::internal::times::{duration, utc};
 use crate::task::registration::Registration;
-use crate::task::registry::{Keys, Registry};
-use crate::types::{Deferral, Idempotency, NewTask, Policy, Priority, QueueName, Timestamp};
+use crate::task::registry::Registry;
+use crate::types::{Deferral, Idempotency, NewTask, Timestamp, Unique};
 
 /// Options of a call. Missing options have the values of the task.
 #[derive(Debug, Clone, Args)]
@@ -57,7 +58,7 @@ pub(in crate::cli) struct Enqueue {
     delay: Option<Duration>,
 
     /// Delay the task until an instant, such as 2026-05-01T08:00:00Z; a past instant means at once
-    #[arg(long, value_name = "TIME", value_parser = instant, conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = utc, conflicts_with = "delay")]
     at: Option<Timestamp>,
 
     /// The time to live: the task expires when it has not started by then, such as 1h [default: the task's]
@@ -68,6 +69,14 @@ pub(in crate::cli) struct Enqueue {
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
 
+    /// The unique key: the call is skipped while an unfinished task has it [default: the task's]
+    #[arg(long, value_name = "KEY")]
+    unique: Option<String>,
+
+    /// The group with which the task takes turns [default: the task's]
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+
     /// Print a JSON object instead of the id
     #[arg(long)]
     json: bool,
@@ -76,15 +85,12 @@ pub(in crate::cli) struct Enqueue {
 impl Enqueue {
     /// Enqueues the task and prints its id.
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let task = self.call.new_task(session).await?;
-        let policy = Policy { ttl: self.ttl.or(task.policy.ttl), ..task.policy };
-        let task = NewTask { deferral: self.deferral(), policy, ..task };
-        let (key, unique, group) = self.call.keys(session, &task.payload)?;
-        let task = NewTask { unique, group, ..task };
-        let task = match self.idempotency_key.as_deref().map(Idempotency::from).or(key) {
-            Some(key) => task.idempotent(key),
-            None => task,
-        };
+        let (definition, call) = self.call.checked(session).await?;
+        let call = NamedCall { ttl: self.ttl, deferral: self.deferral(), ..call };
+        let task = definition.new_task(call).map_err(Failure::usage)?;
+        let idempotency = self.idempotency_key.as_deref().map(Idempotency::from);
+        let keys = (idempotency, self.unique.as_deref().map(Unique::from), self.group.clone());
+        let task = definition.with_keys(task, keys).map_err(|error| self.call.refused(error))?;
         let results = session.client.enqueue_raw(vec![task]).await;
         let handles: Result<Vec<_>, _> = results.and_then(|results| results.into_iter().collect());
         let handles = handles.map_err(|error| match error {
@@ -118,13 +124,6 @@ impl Enqueue {
     }
 }
 
-/// Parses an instant in UTC.
-fn instant(text: &str) -> Result<Timestamp, String> {
-    humantime::parse_rfc3339_weak(text)
-        .map(Timestamp::from)
-        .map_err(|_| "write a time in UTC, such as 2026-05-01T08:00:00Z".to_owned())
-}
-
 impl CallArgs {
     /// Returns the arguments, from the command line, a file or standard input.
     fn payload(&self) -> Done<String> {
@@ -137,19 +136,30 @@ impl CallArgs {
         Ok(text.trim().to_owned())
     }
 
-    /// Returns the task to enqueue.
+    /// Returns the task of the call, without keys.
     pub(super) async fn new_task(&self, session: &Session) -> Done<NewTask> {
+        let (definition, call) = self.checked(session).await?;
+        definition.new_task(call).map_err(Failure::usage)
+    }
+
+    /// Returns the definition of the task, and the call with checked arguments.
+    async fn checked<'a>(&self, session: &'a Session) -> Done<(Definition<'a>, NamedCall)> {
         match &session.registry {
-            Some(registry) => {
-                let task = self.registration(registry)?;
-                self.one_object(&task.example())?;
-                self.checked(task)
-            }
-            None => {
-                self.one_object(r#"{"order": 17}"#)?;
-                self.unchecked(session).await
-            }
+            Some(registry) => self.one_object(&self.registration(registry)?.example())?,
+            None => self.one_object(EXAMPLE)?,
         }
+        let (task, payload) = (self.task.clone(), self.payload()?);
+        let definition = Definition::find(&session.client, session.registry.as_ref(), &task).await?;
+        definition.check_payload(payload.as_bytes()).map_err(|error| self.refused(error))?;
+        if matches!(definition, Definition::Unknown) {
+            let doubt = no_worker_has(&session.client.workers().await?, &task).unwrap_or_default();
+            note(&format!(
+                "{task}: sent by name, with default options: {} does not have this task and cannot check its arguments.{doubt}",
+                session.program
+            ));
+        }
+        let (queue, priority, max_attempts) = (self.queue.clone(), self.priority, self.max_attempts);
+        Ok((definition, NamedCall { task, payload, queue, priority, max_attempts, ..NamedCall::default() }))
     }
 
     /// Returns an error when there are several arguments, because the shell has split an unquoted JSON object.
@@ -167,49 +177,7 @@ impl CallArgs {
         })
     }
 
-    /// Returns the task to enqueue, with its arguments checked against this program's task function.
-    fn checked(&self, task: &Registration) -> Done<NewTask> {
-        let payload = self.payload()?;
-        task.check_payload(payload.as_bytes()).map_err(|error| self.refused(error))?;
-        let def = &task.def;
-        self.make(def.queue, def.priority, def.policy(), payload)
-    }
-
-    /// Returns a task that this program does not have. Its arguments must be a JSON object, and are not checked
-    /// further.
-    async fn unchecked(&self, session: &Session) -> Done<NewTask> {
-        let payload = self.payload()?;
-        serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(&payload).map_err(|error| {
-            self.refused(format!("its arguments are not a JSON object such as {{\"order\": 17}}: {error}"))
-        })?;
-        let workers = session.client.workers().await?;
-        let known: Vec<_> = workers.iter().flat_map(|worker| &worker.tasks).map(String::as_str).collect();
-        let unknown = !known.is_empty() && !known.contains(&self.task.as_str());
-        let meant = crate::internal::suggest::nearest(&self.task, &known).filter(|_| unknown);
-        let meant = meant.map(|name| format!(" Did you mean {name:?}?")).unwrap_or_default();
-        let doubt = if unknown { format!(" No live worker has a task with this name.{meant}") } else { String::new() };
-        note(&format!(
-            "{}: sent by name, with default options: {} does not have this task and cannot check its arguments.{doubt}",
-            self.task, session.program
-        ));
-        self.make(QueueName::DEFAULT, Priority::default().level(), Policy::DEFAULT, payload)
-    }
-
-    /// Returns the keys of the task for these arguments, if the program has the task.
-    fn keys(&self, session: &Session, payload: &[u8]) -> Done<Keys> {
-        match session.registry.as_ref().and_then(|registry| registry.get(&self.task)) {
-            Some(task) => (task.keys)(payload).map_err(|error| self.refused(error)),
-            None => Ok(Keys::default()),
-        }
-    }
-
     fn refused(&self, error: impl ToString) -> Failure {
         Failure::usage(format!("task {:?}: {}", self.task, error.to_string()))
-    }
-
-    fn make(&self, queue: &str, priority: u8, policy: Policy, payload: String) -> Done<NewTask> {
-        let queue = self.queue.as_deref().unwrap_or(queue);
-        let policy = Policy { max_attempts: self.max_attempts.unwrap_or(policy.max_attempts), ..policy };
-        new_task(&self.task, queue, self.priority.unwrap_or(priority), policy, payload).map_err(Failure::usage)
     }
 }

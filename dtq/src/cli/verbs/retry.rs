@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::cli::failure::{Done, Failure, exit};
 use crate::cli::output::note;
 use crate::cli::session::Session;
-use crate::client::RequeueError;
+use crate::client::{RequeueError, objects};
 use crate::store::ActionOutcome;
 use crate::types::TaskId;
 
@@ -80,7 +80,7 @@ pub(super) fn print(session: &mut Session, ids: &[TaskId], outcomes: &[ActionOut
             other => other.to_string(),
         };
         match (json, outcome) {
-            (true, _) => session.out.json(&json!({ "id": id, "outcome": name(outcome), "says": words }))?,
+            (true, _) => session.out.json(&json!({ "id": id, "outcome": objects::outcome(outcome), "says": words }))?,
             (false, ActionOutcome::Done | ActionOutcome::Requested) => session.out.line(&format!("{id}: {words}"))?,
             (false, _) => note(&format!("{id}: {words}")),
         }
@@ -88,19 +88,5 @@ pub(super) fn print(session: &mut Session, ids: &[TaskId], outcomes: &[ActionOut
     match outcomes.iter().all(|outcome| matches!(outcome, ActionOutcome::Done | ActionOutcome::Requested)) {
         true => Ok(()),
         false => Err(Failure::silent(exit::FAILURE)),
-    }
-}
-
-/// Returns the name of an outcome in JSON.
-fn name(outcome: &ActionOutcome) -> &'static str {
-    match outcome {
-        ActionOutcome::Done => "done",
-        ActionOutcome::Requested => "requested",
-        ActionOutcome::Unfit(_) => "unfit",
-        ActionOutcome::Discarded => "discarded",
-        ActionOutcome::Changed => "changed",
-        ActionOutcome::KeyHeld(_) => "key_held",
-        ActionOutcome::HasSteps => "has_steps",
-        ActionOutcome::NotFound => "not_found",
     }
 }

@@ -6,8 +6,8 @@ use super::check;
 use crate::cli::failure::Done;
 use crate::cli::output::{Output, Table, number, prose, word};
 use crate::cli::session::Session;
-use crate::client::objects;
 use crate::task::definition::TaskDef;
+use crate::task::definition_json;
 use crate::task::registry::Registry;
 use crate::types::QueueName;
 
@@ -40,7 +40,7 @@ impl Tasks {
 
     pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> Done {
         if self.json {
-            return registry.iter().try_for_each(|task| out.json(&objects::definition(&task.def)));
+            return registry.iter().try_for_each(|task| out.json(&definition_json::object(&task.def)));
         }
         let headings = [
             word("task"),
@@ -58,7 +58,7 @@ impl Tasks {
                 def.queue.into(),
                 def.priority.into(),
                 def.max_attempts.into(),
-                objects::backoff(&def.backoff).into(),
+                definition_json::backoff(&def.backoff).into(),
                 def.arguments.join(", ").into(),
                 details(def).into(),
             ]);
@@ -73,5 +73,5 @@ fn details(def: &TaskDef) -> String {
     let limit = def.concurrency.map(|most| format!("{most} at once"));
     let unique = def.unique.map(|key| format!("unique {key:?}"));
     let key = def.idempotency_key.map(|key| format!("idempotency key {key:?}"));
-    [objects::timetable(def), aliases, limit, unique, key].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    [definition_json::timetable(def), aliases, limit, unique, key].into_iter().flatten().collect::<Vec<_>>().join("; ")
 }

@@ -19,9 +19,7 @@ const PAGE: usize = 256;
 const FLEET: &str = "@";
 
 pub(super) async fn events(store: &RedisStore, query: &EventQuery) -> Result<EventPage> {
-    let mut cursor = Cursor::read(&query.after).ok_or_else(|| {
-        store.connections.corrupt(OPERATION, format!("{:?} is not an event cursor", query.after.as_str()))
-    })?;
+    let mut cursor = cursor(store, query)?;
     let logs = logs(store, &query.queues);
     resolve_end(store, &logs, &mut cursor).await?;
     let page = page(store, query, &logs, cursor.clone()).await?;
@@ -30,6 +28,27 @@ pub(super) async fn events(store: &RedisStore, query: &EventQuery) -> Result<Eve
     }
     block(store, &logs, &cursor, query.wait).await?;
     self::page(store, query, &logs, cursor).await
+}
+
+pub(super) async fn has_gap(store: &RedisStore, query: &EventQuery) -> Result<bool> {
+    let (cursor, mut commands) = (cursor(store, query)?, redis::pipe());
+    for log in logs(store, &query.queues) {
+        // `0-0` is the position in an empty log.
+        if let Some(id) = cursor.of(&log).filter(|id| id != "0-0") {
+            commands.cmd("XRANGE").arg(&log.key).arg(&id).arg(&id);
+        }
+    }
+    if commands.is_empty() {
+        return Ok(false);
+    }
+    let answers = store.connections.run_all(OPERATION, &commands).await?;
+    Ok(answers.into_iter().filter_map(reply::list_or_nil).any(|entries| entries.is_empty()))
+}
+
+fn cursor(store: &RedisStore, query: &EventQuery) -> Result<Cursor> {
+    Cursor::read(&query.after).ok_or_else(|| {
+        store.connections.corrupt(OPERATION, format!("{:?} is not an event cursor", query.after.as_str()))
+    })
 }
 
 /// An event log: of a queue, or of the workers.

@@ -38,6 +38,11 @@ impl Keys {
         self.fleet() + "versions"
     }
 
+    /// Returns the key of the hash with the definitions of tasks.
+    pub(super) fn definitions(&self) -> String {
+        self.fleet() + "definitions"
+    }
+
     /// Returns the key of the workers' event log.
     pub(super) fn fleet_events(&self) -> String {
         self.fleet() + "events"

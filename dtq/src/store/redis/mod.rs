@@ -26,6 +26,7 @@ mod claim;
 mod connection;
 mod connections;
 mod dead_letters;
+mod definitions;
 mod enqueue;
 mod errors;
 mod events;
@@ -52,6 +53,7 @@ mod wait;
 mod workers;
 mod workflows;
 
+use std::collections::BTreeMap;
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -297,6 +299,18 @@ impl Store for RedisStore {
 
     async fn events(&self, query: EventQuery) -> Result<EventPage> {
         events::events(self, &query).await
+    }
+
+    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool> {
+        events::has_gap(self, query).await
+    }
+
+    async fn define(&self, definitions: BTreeMap<String, String>) -> Result<()> {
+        definitions::define(self, &definitions).await
+    }
+
+    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
+        definitions::read(self, name).await
     }
 
     async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {

@@ -61,6 +61,11 @@ fn page(view: &View<'_>, query: &EventQuery) -> Outcome<EventPage> {
     Ok(page)
 }
 
+pub(super) fn has_gap(view: &View<'_>, cursor: &EventCursor) -> Outcome<bool> {
+    let after = position(view, cursor)?;
+    Ok(after > 0 && !view.conn.prepare_cached("SELECT 1 FROM events WHERE upto = ?1")?.exists([after])?)
+}
+
 fn blob<'r>(row: &'r Row<'_>) -> Outcome<&'r [u8]> {
     row.get_ref(3)?.as_blob().map_err(|error| Fault::Data(format!("an event batch: {error}")))
 }

@@ -10,6 +10,7 @@ mod claim;
 mod cleanup;
 mod connection;
 mod dead_letters;
+mod definitions;
 mod deliveries;
 mod enqueue;
 mod errors;
@@ -54,6 +55,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -423,6 +425,20 @@ impl Store for SqliteStore {
 
     async fn events(&self, query: EventQuery) -> Result<EventPage> {
         self.read_events(query).await
+    }
+
+    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool> {
+        let after = query.after.clone();
+        self.read("events", move |view| events::has_gap(view, &after)).await
+    }
+
+    async fn define(&self, definitions: BTreeMap<String, String>) -> Result<()> {
+        self.write("define", move |txn| definitions::define(txn, &definitions)).await
+    }
+
+    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
+        let name = name.map(str::to_owned);
+        self.read("definitions", move |view| definitions::read(view, name.as_deref())).await
     }
 
     async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {

@@ -258,6 +258,12 @@ CREATE TABLE audit (
 ) STRICT;
 CREATE INDEX audit_by_queue ON audit (queue, seq);
 
+-- The definitions of tasks that workers have stored, for programs that enqueue tasks by name.
+CREATE TABLE definitions (
+    name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
+    json TEXT NOT NULL
+) STRICT;
+
 -- Workers with a heartbeat or a claim within the last day.
 CREATE TABLE workers (
     seq         INTEGER PRIMARY KEY AUTOINCREMENT, -- never reused

@@ -1,4 +1,4 @@
-//! Routes about the whole store: status, workers, manual actions and problems.
+//! Routes about the whole store: status, workers, task definitions, manual actions and problems.
 
 use axum::extract::State;
 use axum::response::IntoResponse;
@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::lists::{chosen, limit, page};
 use crate::client::overview::Overview;
 use crate::client::{objects, problems};
+use crate::task::registry::Registry;
 use crate::web::extract::{Params, Reply, Shared};
 use crate::web::{Access, Role};
 
@@ -23,6 +24,15 @@ pub(super) async fn status(State(site): Shared, Extension(access): Extension<Acc
 
 pub(super) async fn workers(State(site): Shared) -> Reply {
     Ok(page(&site.client.workers().await?.iter().map(objects::worker).collect::<Vec<_>>(), None))
+}
+
+/// The definitions that workers have stored. Those of this program replace them.
+pub(super) async fn definitions(State(site): Shared) -> Reply {
+    let mut all = site.client.store().definitions(None).await?;
+    all.extend(site.registry().into_iter().flat_map(Registry::definitions));
+    let without_aliases =
+        |(name, json): (String, String)| serde_json::from_str(&json).ok().filter(|it: &Value| it["name"] == name);
+    Ok(page(&all.into_iter().filter_map(without_aliases).collect::<Vec<_>>(), None))
 }
 
 #[derive(Deserialize)]

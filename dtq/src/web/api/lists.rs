@@ -3,10 +3,12 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
+use serde_json::{Value, json};
 
+use super::fields::Fields;
 use crate::client::Client;
 use crate::store::StoreError;
-use crate::types::QueueName;
+use crate::types::{QueueName, Timestamp};
 use crate::web::extract::{parsed, queue_name};
 use crate::web::problem::Problem;
 
@@ -29,6 +31,24 @@ pub(super) fn page(items: &[impl Serialize], next: Option<String>) -> Response {
         next: Option<String>,
     }
     Json(Page { items, next }).into_response()
+}
+
+/// A page of a list that a bulk action can follow. `now` is the time of the store, for its `as_of`.
+pub(super) fn page_at(items: &[Value], next: Option<String>, now: Timestamp) -> Response {
+    Json(json!({ "items": items, "next": next, "now": now })).into_response()
+}
+
+/// The parameters that select a page.
+pub(super) struct Paging {
+    queue: Option<String>,
+    after: Option<String>,
+    pub(super) limit: usize,
+}
+
+impl Paging {
+    pub(super) fn read(it: &mut Fields) -> Result<Self, Problem> {
+        Ok(Self { queue: it.take("queue")?, after: it.take("after")?, limit: limit(it.parse("limit", str::parse)?)? })
+    }
 }
 
 /// Converts the error of a list. The stores cannot read a position that they did not write.
@@ -57,17 +77,13 @@ pub(super) struct Position {
 
 impl Position {
     /// Returns `None` if there is no queue.
-    pub(super) async fn find(
-        client: &Client,
-        queue: Option<&String>,
-        after: Option<&String>,
-    ) -> Result<Option<Self>, Problem> {
+    pub(super) async fn find(client: &Client, paging: &Paging) -> Result<Option<Self>, Problem> {
         let read = |text: &str| {
             let (queue, within) = text.split_once(' ').ok_or("send the `next` of the page before")?;
             Ok((queue_name(queue)?, Some(within.to_owned()).filter(|within| !within.is_empty())))
         };
-        let (reached, within) = parsed("after", after, read)?.unzip();
-        let mut queues = chosen(client, queue).await?;
+        let (reached, within) = parsed("after", paging.after.as_ref(), read)?.unzip();
+        let mut queues = chosen(client, paging.queue.as_ref()).await?;
         queues.sort();
         let mut queues = queues.into_iter().skip_while(|queue| reached.as_ref().is_some_and(|reached| queue < reached));
         let found = queues.next().map(|queue| (queue, queues.next()));

@@ -5,66 +5,60 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::lists::{Position, limit, of_list, page};
+use super::fields::Fields;
+use super::filters;
+use super::lists::{Paging, Position, chosen, of_list, page_at};
 use super::waits::{waiting, waits};
-use crate::client::objects;
 use crate::client::unknown_tasks::waits_for_worker;
-use crate::internal::times::when;
+use crate::client::{Client, objects};
 use crate::store::TaskQuery;
-use crate::types::{ListOrder, ParseTaskIdError, Record, Status, TaskFilter, TaskId, TaskSummary, raw_json};
-use crate::web::extract::{OneTask, Params, Part, Reply, Shared, parsed};
+use crate::types::{ListOrder, Record, Status, TaskId, TaskSummary, Timestamp, raw_json};
+use crate::web::extract::{OneTask, Params, Part, Reply, Shared};
 use crate::web::problem::Problem;
 use crate::web::{Access, Role, Site};
 
-/// The statuses of a list of tasks without the parameter `status`.
-const UNFINISHED: [Status; 4] = [Status::Running, Status::Queued, Status::Retrying, Status::Pending];
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TaskParams {
-    queue: Option<String>,
-    /// Separated by commas.
-    status: Option<String>,
-    task: Option<String>,
-    enqueued_from: Option<String>,
-    enqueued_before: Option<String>,
-    finished_from: Option<String>,
-    finished_before: Option<String>,
-    #[serde(default)]
-    newest_first: bool,
-    after: Option<String>,
-    limit: Option<usize>,
-}
-
-pub(super) async fn list(State(site): Shared, Params(it): Params<TaskParams>) -> Reply {
-    let (client, limit) = (&site.client, limit(it.limit)?);
+pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, mut params: Fields) -> Reply {
+    let client = &site.client;
     let now = client.store().describe().await?.now;
-    let time = |name, text: &Option<String>| parsed(name, text.as_ref(), |text| Ok(when(text)?.by(now)));
-    let statuses = |text: &str| text.split(',').map(str::parse::<Status>).collect::<Result<Vec<_>, _>>();
-    let statuses = parsed("status", it.status.as_ref(), statuses)?.unwrap_or_else(|| UNFINISHED.to_vec());
+    if let Some(key) = params.take::<String>("idempotency_key")? {
+        let tasks = with_key(client, params.read(|it| it.take("queue"))?, &key).await?;
+        return listed(client, &tasks, None, now).await;
+    }
+    let (paging, statuses) = (Paging::read(&mut params)?, filters::statuses(&mut params)?);
+    let newest_first = params.parse("newest_first", str::parse)? == Some(true);
+    let filter = params.read(|it| filters::tasks(it, now))?;
+    if filter.text.is_some() {
+        // The filter would reveal payloads.
+        access.needs(&[Role::Operate])?;
+    }
     // Redis has no list of finished tasks, so that the store looks at all keys.
     let reads_much = statuses.iter().any(|status| status.is_terminal());
     let _alone = if reads_much { Some(site.reads_much.lock().await) } else { None };
-    let filter = TaskFilter {
-        enqueued_from: time("enqueued_from", &it.enqueued_from)?,
-        enqueued_before: time("enqueued_before", &it.enqueued_before)?,
-        finished_from: time("finished_from", &it.finished_from)?,
-        finished_before: time("finished_before", &it.finished_before)?,
-        task: it.task,
-        older_than: None,
-        text: None,
-    };
-    let Some(at) = Position::find(client, it.queue.as_ref(), it.after.as_ref()).await? else {
-        return Ok(page(&[] as &[Value], None));
-    };
-    let order = if it.newest_first { ListOrder::NewestFirst } else { ListOrder::default() };
-    let query = TaskQuery { queue: at.queue.clone(), statuses, filter, order, after: at.within.clone(), limit };
+    let Some(at) = Position::find(client, &paging).await? else { return Ok(page_at(&[], None, now)) };
+    let order = if newest_first { ListOrder::NewestFirst } else { ListOrder::default() };
+    let query =
+        TaskQuery { queue: at.queue.clone(), statuses, filter, order, after: at.within.clone(), limit: paging.limit };
     let found = client.store().list(query).await.map_err(|error| of_list(error, at.within.as_ref()))?;
+    listed(client, &found.tasks, at.after(found.next), now).await
+}
+
+/// Returns the tasks with an idempotency key, in one queue or in all.
+async fn with_key(client: &Client, queue: Option<String>, key: &str) -> Result<Vec<TaskSummary>, Problem> {
+    let mut tasks = Vec::new();
+    for queue in chosen(client, queue.as_ref()).await? {
+        if let Some(id) = client.queue(queue).find_by_key(key).await? {
+            tasks.extend(client.get(&id).await?.as_ref().map(TaskSummary::from));
+        }
+    }
+    Ok(tasks)
+}
+
+async fn listed(client: &Client, tasks: &[TaskSummary], next: Option<String>, now: Timestamp) -> Reply {
     let workers = client.workers().await?;
-    let object = |task: &TaskSummary| objects::task(task, waits_for_worker(&workers, task));
-    Ok(page(&found.tasks.iter().map(object).collect::<Vec<_>>(), at.after(found.next)))
+    let object = |task| objects::task(task, waits_for_worker(&workers, task));
+    Ok(page_at(&tasks.iter().map(object).collect::<Vec<_>>(), next, now))
 }
 
 #[derive(Deserialize)]
@@ -75,12 +69,12 @@ pub(super) struct TaskWait {
 
 /// Returns a task when it is finished, or after the wait.
 async fn find(site: &Site, it: &OneTask, wait: &TaskWait) -> Result<(TaskId, Record), Problem> {
-    let id: TaskId = it.id.parse().map_err(|error: ParseTaskIdError| Problem::invalid(error.to_string()))?;
+    let id = it.id()?;
     let wait = waits(wait.wait.as_ref())?;
     let _permit = if wait.is_zero() { None } else { Some(waiting(site)?) };
     match site.client.get_after(&id, wait).await? {
         Some(record) => Ok((id, record)),
-        None => Err(Problem::not_found("the task never existed, or its retention is over")),
+        None => Err(Problem::no_task()),
     }
 }
 
@@ -99,13 +93,7 @@ pub(super) async fn one(
     Ok(Json(objects::record(&record, &steps)).into_response())
 }
 
-pub(super) async fn result(
-    State(site): Shared,
-    Extension(access): Extension<Access>,
-    Part(it): Part<OneTask>,
-    Params(wait): Params<TaskWait>,
-) -> Reply {
-    access.needs(&[Role::Submit, Role::Operate])?;
+pub(super) async fn result(State(site): Shared, Part(it): Part<OneTask>, Params(wait): Params<TaskWait>) -> Reply {
     let (_, record) = find(&site, &it, &wait).await?;
     match record.status {
         Status::Succeeded => Ok(Json(record.result.as_deref().map(raw_json)).into_response()),
@@ -114,7 +102,7 @@ pub(super) async fn result(
         }
         status => {
             let failure = record.attempts.last().map(|attempt| format!(": {}", attempt.failure)).unwrap_or_default();
-            Err(Problem::conflict(format!("the task has the status {status}{failure}")))
+            Err(Problem::conflict(format!("the task has the status {status}{failure}")).with("task_status", status))
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::internal::times::duration;
 use crate::web::Site;
@@ -17,6 +17,9 @@ pub(super) fn waits(text: Option<&String>) -> Result<Duration, Problem> {
 }
 
 /// Returns the permit of a request that waits.
-pub(super) fn waiting(site: &Site) -> Result<SemaphorePermit<'_>, Problem> {
-    site.waits.try_acquire().map_err(|_| Problem::unavailable("too many requests wait already: ask without `wait`"))
+pub(super) fn waiting(site: &Site) -> Result<OwnedSemaphorePermit, Problem> {
+    site.waits
+        .clone()
+        .try_acquire_owned()
+        .map_err(|_| Problem::unavailable("too many requests wait already: ask without `wait`"))
 }

@@ -33,6 +33,7 @@ async fn run(worker: &WorkerState) {
         watch_cancellations(worker, &*store),
         beat(worker, &*store),
         declare(worker, &*store),
+        worker.leaving.run_until_cancelled(define(worker, &*store)),
         worker.counts.keep_sending(&*store, &worker.leaving),
         worker.leaving.run_until_cancelled(sampling::keep_sampling(&*store)),
         worker.leaving.run_until_cancelled(reports::run(worker, &*store)),
@@ -135,6 +136,19 @@ async fn declare(worker: &WorkerState, store: &dyn Store) {
         if pause_after(worker, declarations.declare(store).await, &mut outage).await.is_none() {
             break;
         }
+    }
+}
+
+/// Stores the definitions of the tasks. The repetition restores them after a loss of data, and after a worker of another
+/// version replaced them.
+async fn define(worker: &WorkerState, store: &dyn Store) {
+    const INTERVAL: Duration = Duration::from_secs(300);
+    let definitions = worker.registry.definitions();
+    while !definitions.is_empty() {
+        let stored = store.define(definitions.clone()).await;
+        // The heartbeat reports an outage.
+        let stored = stored.inspect_err(|error| tracing::debug!(%error, "the task definitions could not be stored"));
+        tokio::time::sleep(if stored.is_ok() { INTERVAL } else { worker.config.heartbeat_interval() }).await;
     }
 }
 

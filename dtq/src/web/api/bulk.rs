@@ -1,0 +1,110 @@
+//! Routes that act on many tasks. Each request does a part of the action, and returns the position of the next part.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use serde_json::json;
+
+use super::body::Body;
+use super::fields::{Fields, invalid};
+use super::{filters, queues};
+use crate::client::{BulkPart, BulkReport, Queue, Tasks};
+use crate::internal::times::{duration, utc};
+use crate::store::{RequeueFrom, StoreError, TaskAction};
+use crate::types::QueueName;
+use crate::web::extract::{OneQueue, Part, Reply, Shared};
+use crate::web::problem::Problem;
+use crate::web::{Access, Site};
+
+/// After this time, a request begins no further page.
+const LONGEST_PART: Duration = Duration::from_secs(5);
+
+pub(super) async fn cancel(State(site): Shared, Extension(access): Extension<Access>, Body(mut body): Body) -> Reply {
+    let bulk = Bulk::read(&site, &access, body.require("queue", QueueName::new)?, &mut body).await?;
+    let filter = |it: &mut Fields| Ok((filters::statuses(it)?, filters::tasks(it, bulk.part.as_of)?));
+    let (statuses, filter) = body.read(|it| it.object("filter", filter))?;
+    if let Some(status) = statuses.iter().find(|status| status.is_terminal()) {
+        return Err(invalid("status", format!("{status} tasks are finished and cannot be cancelled")).at("filter"));
+    }
+    bulk.cancel(statuses.into_iter().fold(bulk.queue.tasks().matching(filter), Tasks::status)).await
+}
+
+/// Cancels the waiting tasks of a queue.
+pub(super) async fn purge_queue(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    Part(it): Part<OneQueue>,
+    Body(mut body): Body,
+) -> Reply {
+    let bulk = Bulk::read(&site, &access, it.name()?, &mut body).await?;
+    let task: Option<String> = body.read(|it| it.take("task"))?;
+    bulk.cancel(task.into_iter().fold(bulk.queue.tasks().waiting(), Tasks::task)).await
+}
+
+pub(super) async fn requeue(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+    dead_letters(&site, &access, body, &TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None }).await
+}
+
+pub(super) async fn discard(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+    dead_letters(&site, &access, body, &TaskAction::Discard).await
+}
+
+pub(super) async fn purge(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+    dead_letters(&site, &access, body, &TaskAction::Purge).await
+}
+
+async fn dead_letters(site: &Site, access: &Access, mut body: Fields, action: &TaskAction) -> Reply {
+    let bulk = Bulk::read(site, access, body.require("queue", QueueName::new)?, &mut body).await?;
+    let letters = bulk.queue.dead_letters().matching(body.read(|it| it.object("filter", filters::dead_letters))?);
+    bulk.reply(letters.act_part(action, &bulk.reason, bulk.part.clone()).await)
+}
+
+/// The fields that all bulk actions have.
+struct Bulk {
+    queue: Queue,
+    reason: String,
+    part: BulkPart,
+}
+
+impl Bulk {
+    async fn read(site: &Site, access: &Access, queue: QueueName, it: &mut Fields) -> Result<Self, Problem> {
+        let (reason, next) = (it.reason()?, it.take("next")?);
+        let time = it.parse("time", duration)?.map_or(LONGEST_PART, |time| time.min(LONGEST_PART));
+        let now = site.client.store().describe().await?.now;
+        let as_of = match it.parse("as_of", utc)? {
+            // With a later instant, a task that fails again would be requeued again.
+            Some(as_of) if as_of > now => {
+                return Err(invalid("as_of", format!("it is after {now}, the time of the store")));
+            }
+            None if next.is_some() => {
+                return Err(invalid("as_of", "send the `as_of` of the reply that had this `next`"));
+            }
+            as_of => as_of.unwrap_or(now),
+        };
+        queues::must_exist(site, &queue).await?;
+        Ok(Self { queue: site.acting(access).queue(queue), reason, part: BulkPart { as_of, next, time } })
+    }
+
+    async fn cancel(&self, tasks: Tasks) -> Reply {
+        self.reply(tasks.cancel_part(&self.reason, self.part.clone()).await)
+    }
+
+    fn reply(&self, acted: Result<(BulkReport, Option<String>), StoreError>) -> Reply {
+        let (report, next) = acted.map_err(|error| match error {
+            StoreError::Corrupt { detail, .. } if self.part.next.is_some() => invalid("next", detail),
+            error => Problem::from(error).with("as_of", self.part.as_of),
+        })?;
+        let refused: Vec<_> = report.refused.iter().map(|(id, holder)| json!({ "id": id, "holder": holder })).collect();
+        let object = json!({
+            "done": report.done,
+            "requested": report.requested,
+            "left_alone": report.left_alone,
+            "refused": refused,
+            "as_of": self.part.as_of,
+            "next": next,
+        });
+        Ok(Json(object).into_response())
+    }
+}

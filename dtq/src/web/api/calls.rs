@@ -1,0 +1,38 @@
+//! The fields that describe a call of a task, for a new task and for a schedule.
+
+use serde_json::value::RawValue;
+
+use super::fields::Fields;
+use crate::client::by_name::{Definition, NamedCall};
+use crate::internal::times::duration;
+use crate::types::{Deferral, NewTask, QueueName, check_task_name};
+use crate::web::Site;
+use crate::web::problem::Problem;
+
+/// Reads a call without a delay.
+pub(super) fn read(it: &mut Fields) -> Result<NamedCall, Problem> {
+    Ok(NamedCall {
+        task: it.require("task", |name| check_task_name(name).map(|()| name.to_owned()))?,
+        payload: payload(it)?.unwrap_or_else(|| "{}".into()),
+        queue: it.parse("queue", QueueName::new)?.as_ref().map(QueueName::to_string),
+        priority: it.take("priority")?,
+        max_attempts: it.take("max_attempts")?,
+        ttl: it.parse("ttl", duration)?,
+        deferral: Deferral::None,
+    })
+}
+
+/// Takes the payload, byte for byte.
+pub(super) fn payload(it: &mut Fields) -> Result<Option<String>, Problem> {
+    Ok(it.take::<Box<RawValue>>("payload")?.map(|json| json.get().to_owned()))
+}
+
+/// Checks the payload of a call. Returns its task, without keys.
+pub(super) fn new_task(site: &Site, definition: &Definition<'_>, call: NamedCall) -> Result<NewTask, Problem> {
+    let limit = site.client.limits().max_payload;
+    if call.payload.len() > limit {
+        return Err(Problem::too_large("the payload", call.payload.len(), limit).at("payload"));
+    }
+    definition.check_payload(call.payload.as_bytes())?;
+    Ok(definition.new_task(call)?)
+}

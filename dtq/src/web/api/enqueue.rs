@@ -1,0 +1,198 @@
+//! Routes that enqueue tasks.
+//!
+//! A task without an idempotency key gets one from the token of its request. So a repeated request creates no second task.
+
+use std::collections::hash_map::{Entry, HashMap};
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::header::LOCATION;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::body::Body;
+use super::calls;
+use super::fields::{Fields, invalid, missing};
+use crate::client::by_name::{Definition, NamedCall, no_worker_has};
+use crate::client::{EnqueueError, Handle};
+use crate::internal::times::{duration, utc};
+use crate::task::registry::Keys;
+use crate::types::{Deferral, Idempotency, NewTask, OnConflict, Record, TaskId, Unique, WorkerInfo};
+use crate::web::Site;
+use crate::web::extract::{Reply, Shared};
+use crate::web::problem::Problem;
+
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
+/// How long a token is remembered after the end of its task.
+const TOKEN_KEEP: Duration = Duration::from_secs(300);
+
+/// The maximum length of a token in bytes.
+const MAX_TOKEN: usize = 128;
+
+/// The maximum number of tasks in a batch.
+const MAX_BATCH: usize = 1000;
+
+/// The bytes by which a batch may exceed the limit of one payload.
+const BATCH_EXTRA: usize = 16 * 1024 * 1024;
+
+pub(super) async fn one(State(site): Shared, headers: HeaderMap, Body(body): Body) -> Reply {
+    let (token, (call, mut keys)) = body.read(|it| Ok((token(it)?, call(it)?)))?;
+    if let Some(header) = headers.get(IDEMPOTENCY_KEY) {
+        let key = str::from_utf8(header.as_bytes()).map_err(|_| Problem::invalid("Idempotency-Key: send UTF-8"))?;
+        if keys.0.replace(key.into()).is_some() {
+            return Err(invalid("idempotency_key", "send either this field or the header"));
+        }
+    }
+    let reply = async {
+        let checked = Checked::new(&site, &site.definition(&call.task).await?, (call, keys), &token)?;
+        let accepted = enqueue(&site, &[checked]).await?.pop();
+        let it = accepted.ok_or_else(|| Problem::unavailable("the store returned no reply for the task"))??;
+        // A relative location is right under every prefix.
+        Ok((it.status, [(LOCATION, format!("tasks/{}", it.id))], Json(it.object)).into_response())
+    };
+    reply.await.map_err(|problem| repeatable(problem, &token))
+}
+
+pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): Body<BATCH_EXTRA>) -> Reply {
+    let (token, tasks) = body.read(|it| Ok((token(it)?, it.take::<Vec<Box<RawValue>>>("tasks")?)))?;
+    let tasks = tasks.ok_or_else(|| missing("tasks"))?;
+    if !(1..=MAX_BATCH).contains(&tasks.len()) {
+        return Err(invalid("tasks", format!("send 1 to {MAX_BATCH} tasks")));
+    }
+    if headers.contains_key(IDEMPOTENCY_KEY) {
+        return Err(Problem::invalid("Idempotency-Key: give the batch a `token`, or each task an `idempotency_key`"));
+    }
+    let reply = async {
+        let (mut definitions, mut checked) = (HashMap::new(), Vec::new());
+        for (index, json) in tasks.into_iter().enumerate() {
+            let at_task = |problem: Problem| problem.at(&index.to_string()).at("tasks");
+            let (call, keys) = Fields::of_json(Some(&json)).and_then(|it| it.read(call)).map_err(at_task)?;
+            let definition = match definitions.entry(call.task.clone()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(site.definition(&call.task).await?),
+            };
+            checked.push(Checked::new(&site, definition, (call, keys), &format!("{token}/{index}")).map_err(at_task)?);
+        }
+        let results = enqueue(&site, &checked).await?.into_iter();
+        let items: Vec<_> =
+            results.map(|result| result.map_or_else(|problem| problem.object(), |it| it.object)).collect();
+        Ok((StatusCode::ACCEPTED, Json(json!({ "items": items }))).into_response())
+    };
+    reply.await.map_err(|problem| repeatable(problem, &token))
+}
+
+/// Takes the token of the request, or creates one.
+fn token(it: &mut Fields) -> Result<String, Problem> {
+    let token = it.take("token")?.unwrap_or_else(|| Uuid::new_v4().to_string());
+    match token.len() {
+        1..=MAX_TOKEN => Ok(token),
+        _ => Err(invalid("token", format!("send a random text of 1 to {MAX_TOKEN} bytes, such as a UUID"))),
+    }
+}
+
+/// Adds the token to a failure of the store.
+fn repeatable(problem: Problem, token: &str) -> Problem {
+    if problem.status().is_server_error() { problem.with("token", token).with("may_be_stored", true) } else { problem }
+}
+
+fn call(it: &mut Fields) -> Result<(NamedCall, Keys), Problem> {
+    let call = calls::read(it)?;
+    let deferral = match (it.parse("delay", duration)?, it.parse("at", utc)?) {
+        (Some(_), Some(_)) => return Err(invalid("at", "send either `at` or `delay`")),
+        (delay, at) => delay.map(Deferral::After).or(at.map(Deferral::At)).unwrap_or_default(),
+    };
+    let idempotency = it.take::<String>("idempotency_key")?.map(Idempotency::new);
+    let keys = (idempotency, it.take::<String>("unique")?.map(Unique::new), it.take("group")?);
+    Ok((NamedCall { deferral, ..call }, keys))
+}
+
+/// Enqueues tasks, and returns the result of each.
+async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, Problem>>, Problem> {
+    let workers = if all.iter().any(|it| it.is_unknown) { site.client.workers().await? } else { Vec::new() };
+    let replies = site.client.enqueue_raw(all.iter().map(|it| it.task.clone()).collect()).await?;
+    let mut results = Vec::new();
+    for (checked, reply) in all.iter().zip(replies) {
+        let earlier = match &reply {
+            Ok(handle) if handle.is_duplicate() => site.client.get(handle.id()).await?,
+            Err(EnqueueError::InProgress { id, .. }) => site.client.get(id).await?,
+            _ => None,
+        };
+        results.push(match earlier.filter(|earlier| checked.reuses_key_of(earlier)) {
+            Some(earlier) => {
+                let field = if checked.has_token { "token" } else { "idempotency_key" };
+                Err(invalid(field, "it was used with another task or payload: use a new one").with("id", earlier.id))
+            }
+            None => checked.accepted(reply, &workers),
+        });
+    }
+    Ok(results)
+}
+
+/// A task that is valid.
+struct Checked {
+    task: NewTask,
+    /// True if the idempotency key is made from the token.
+    has_token: bool,
+    /// True if the task has no definition.
+    is_unknown: bool,
+}
+
+/// A task that is in the store.
+struct Accepted {
+    id: TaskId,
+    status: StatusCode,
+    object: Value,
+}
+
+impl Checked {
+    fn new(
+        site: &Site,
+        definition: &Definition<'_>,
+        (call, keys): (NamedCall, Keys),
+        token: &str,
+    ) -> Result<Self, Problem> {
+        let mut task = definition.with_keys(calls::new_task(site, definition, call)?, keys)?;
+        let has_token = task.idempotency.is_none();
+        if has_token {
+            task = task.idempotent(Idempotency::new(format!("http-token:{token}")).keep(TOKEN_KEEP));
+        }
+        site.client.limits().check(&task)?;
+        Ok(Self { task, has_token, is_unknown: matches!(definition, Definition::Unknown) })
+    }
+
+    /// Returns true if an earlier task has the same idempotency key, but is another call.
+    fn reuses_key_of(&self, earlier: &Record) -> bool {
+        let NewTask { task, payload, idempotency, unique, .. } = &self.task;
+        let on_conflict = unique.as_ref().map(|unique| unique.on_conflict);
+        let may_be_replaced = matches!(on_conflict, Some(OnConflict::Replace | OnConflict::Debounce { .. }));
+        // Spaces and the order of the arguments do not matter.
+        let value = |json: &[u8]| serde_json::from_slice::<Value>(json).ok();
+        let is_same_call = earlier.task == *task && (may_be_replaced || value(&earlier.payload) == value(payload));
+        !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|it| &it.key)
+    }
+
+    fn accepted(
+        &self,
+        reply: Result<Handle<Value>, EnqueueError>,
+        workers: &[WorkerInfo],
+    ) -> Result<Accepted, Problem> {
+        let (id, created) = match reply {
+            Ok(handle) => (handle.id().clone(), !handle.is_duplicate()),
+            Err(EnqueueError::InProgress { id, .. }) if self.has_token => (id, false),
+            Err(error) => return Err(error.into()),
+        };
+        let (task, status) = (&self.task.task, if created { StatusCode::ACCEPTED } else { StatusCode::OK });
+        let mut object = json!({ "id": id, "task": task, "queue": id.queue(), "created": created });
+        if self.is_unknown {
+            let doubt = no_worker_has(workers, task).unwrap_or_default();
+            object["warnings"] =
+                json!([format!("{task} has no definition, so it gets default options and no keys.{doubt}")]);
+        }
+        Ok(Accepted { id, status, object })
+    }
+}
