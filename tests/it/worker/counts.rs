@@ -63,7 +63,7 @@ async fn a_heartbeat_has_the_version_and_the_running_tasks(w: &World) {
 async fn counting_takes_no_command_for_each_task() {
     let w = World::redis().await;
     let b = Bench::new(&w);
-    w.enqueue_many(200, || task("tallied").payload(r#"{"fails":false}"#)).await;
+    w.enqueue_new(vec![task("tallied").payload(r#"{"fails":false}"#).build(); 200]).await;
     b.probe.open(200);
     let mut monitor = Monitor::start(w.server());
     let worker = b.worker().await;
