@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Installs the servers and the Python client for the tests of messages into target/servers. Skips those that are there already.
+# Installs the servers and the Python client for the tests of messages, and schemathesis, into target/servers.
+# Skips those that are there already.
 # Needs python3 with pip. On a system with an older C library, it also needs apt-get and dpkg-deb.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -77,4 +78,10 @@ if [ ! -d "$servers/python/redis" ]; then
     rm -rf "$servers/python.part"
     python3 -m pip install --quiet --disable-pip-version-check --no-deps --target "$servers/python.part" "redis==6.4.0" "async-timeout==5.0.1"
     mv "$servers/python.part" "$servers/python"
+fi
+if ! cmp -s tests/schemathesis/requirements.txt "$servers/schemathesis/requirements.txt"; then
+    rm -rf "$servers/schemathesis"
+    python3 -m pip install --quiet --disable-pip-version-check --no-compile --target "$servers/schemathesis" \
+        --requirement tests/schemathesis/requirements.txt
+    cp tests/schemathesis/requirements.txt "$servers/schemathesis/"
 fi

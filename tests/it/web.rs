@@ -1,5 +1,11 @@
 //! The HTTP API in an axum application, on both stores.
 
+mod actions;
+mod bulk;
+mod enqueue;
+mod events;
+mod routes;
+
 use std::collections::BTreeSet;
 
 use axum::Router;
@@ -42,10 +48,56 @@ async fn read(address: &str, path: &str) -> Value {
     response.body
 }
 
+/// The headers of an operator who sends JSON.
+const OPERATOR: [&str; 2] = ["role: operate", "Content-Type: application/json"];
+
+/// An application, and an operator of it.
+struct Api {
+    address: String,
+    client: Client,
+}
+
+impl Api {
+    async fn new(w: &World) -> Self {
+        Self::of(Client::with_store(w.store())).await
+    }
+
+    async fn of(client: Client) -> Self {
+        Self { address: application(&client).await, client }
+    }
+
+    /// Sends a request such as `POST /tasks`.
+    async fn send(&self, request: &str, headers: &[&str], body: &str) -> http::Response {
+        http::send(&self.address, &request.replacen(' ', " /dtq/api/v1", 1), headers, body).await
+    }
+
+    /// Sends a request, checks the status, and returns the body.
+    async fn expect(&self, status: u16, request: &str, body: Value) -> Value {
+        let response = self.send(request, &OPERATOR, &body.to_string()).await;
+        assert_eq!(response.status, status, "{request} {body}: {response:?}");
+        response.body
+    }
+
+    /// Checks that a request is refused because of one field.
+    async fn refuses(&self, request: &str, body: Value, pointer: &str, words: &str) {
+        let problem = self.expect(422, request, body).await;
+        assert_eq!(problem["errors"][0]["pointer"], pointer, "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(words), "{words}: {problem}");
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        read(&self.address, path).await
+    }
+}
+
+fn id_of(object: &Value) -> dtq::types::TaskId {
+    object["id"].as_str().unwrap().parse().unwrap()
+}
+
 async fn the_state_of_the_store_is_shown(w: &World) {
     let b = Bench::new(w);
     let address = application(&b.client).await;
-    assert_eq!(read(&address, "/tasks").await, json!({ "items": [], "next": null }));
+    assert_eq!(read(&address, "/tasks").await["items"], json!([]));
     let worker = b.worker().await;
     let good = web_number::enqueue(9_007_199_254_740_993).on(&b.client).await.unwrap();
     let bad = web_number::enqueue(0).on(&b.client).await.unwrap();
@@ -138,16 +190,7 @@ async fn a_role_permits_what_it_says(w: &World) {
     let waits = w.enqueue(task("x")).await;
     let (task, result) = (format!("/tasks/{}", good.id()), format!("/tasks/{}/result", good.id()));
     for (path, [none, read, submit, operate]) in [
-        ("/status", [401, 200, 403, 200]),
-        ("/queues", [401, 200, 403, 200]),
-        ("/queues/default", [401, 200, 403, 200]),
-        ("/tasks", [401, 200, 403, 200]),
-        ("/dead-letters", [401, 200, 403, 200]),
-        ("/schedules", [401, 200, 403, 200]),
-        ("/workers", [401, 200, 403, 200]),
-        ("/events", [401, 200, 403, 200]),
-        ("/audit", [401, 200, 403, 200]),
-        ("/doctor", [401, 403, 403, 200]),
+        ("/tasks?text=7", [401, 403, 403, 200]),
         (&task, [401, 200, 200, 200]),
         (&result, [401, 403, 200, 200]),
         (&format!("/tasks/{}/result", bad.id()), [401, 403, 409, 409]),

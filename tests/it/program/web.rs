@@ -1,8 +1,8 @@
 //! The HTTP API of a worker program, and of the command `serve`.
 
-use dtq_tests::{TempDir, eventually, http};
+use dtq_tests::{TempDir, World, eventually, http};
 
-use super::{Program, run};
+use super::{Desk, Program, run};
 
 /// The address in the log.
 async fn address(program: &Program) -> String {
@@ -106,6 +106,44 @@ async fn the_command_serve_needs_no_worker() {
     program.signal("TERM");
     assert_eq!(program.exits().await.0, Some(0));
 }
+
+#[tokio::test]
+async fn open_event_streams_end_when_the_worker_stops() {
+    let program = Program::start(&mut Program::command(&["--listen", "127.0.0.1:0"]));
+    let address = address(&program).await;
+    becomes(&address, "/readyz", 200).await;
+    let mut streams = Vec::new();
+    for _ in 0..10 {
+        let mut stream = http::begin(&address, "GET /api/v1/events", &["Accept: text/event-stream"], "").await;
+        http::read_until(&mut stream, "id: ").await;
+        streams.push(stream);
+    }
+    program.signal("TERM");
+    for stream in &mut streams {
+        // A stream that the server had to wait for would be cut before this last chunk.
+        http::read_until(stream, "\r\n0\r\n\r\n").await;
+    }
+    assert_eq!(program.exits().await.0, Some(0));
+}
+
+/// Sends valid and invalid requests by the OpenAPI document, and checks the replies against it.
+async fn schemathesis_finds_no_fault(w: &World) {
+    let desk = Desk::new(w);
+    let dead = w.bring(dtq::types::Status::DeadLettered, dtq_tests::task("x")).await.id;
+    let program = Program::start(Program::command(&["serve", "--listen", "127.0.0.1:0"]).env("DTQ_URL", &desk.url));
+    let (url, tests) = (format!("http://{}/api/v1", address(&program).await), env!("CARGO_MANIFEST_DIR"));
+    let mut command = tokio::process::Command::new("python3");
+    command.args(["-m", "schemathesis.cli", "--config-file", &format!("{tests}/schemathesis/config.toml")]);
+    command.args(["run", &format!("{url}/openapi.json")]).current_dir(desk.folder.path());
+    command.env("PYTHONPATH", format!("{tests}/../target/servers/schemathesis")).env("TASK_ID", dead.to_string());
+    let output = command.env("no_proxy", "*").env("PYTHONHASHSEED", "0").output().await.unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}\n{}", String::from_utf8_lossy(&text), program.log());
+    let actions = desk.client.queue("default").audit(None, 1).await.unwrap();
+    assert_eq!(actions[0].by.actor, "http", "requests have reached the store");
+}
+
+crate::worker::on_both_stores!(schemathesis_finds_no_fault);
 
 #[test]
 fn a_wrong_address_or_key_is_an_error_at_the_start() {

@@ -96,13 +96,14 @@ struct Page {
 impl Reader {
     async fn read(&mut self) -> Result<Page, StoreError> {
         let mut found = self.client.events(self.query.clone()).await?;
-        if self.has_all_queues && self.query.after != EventCursor::end() {
+        while self.has_all_queues {
             let queues = self.client.queues().await?;
-            if queues != self.query.queues {
-                // The page may have passed the first events of a new queue.
-                self.query.queues = queues;
-                found = self.client.events(EventQuery { wait: Duration::ZERO, ..self.query.clone() }).await?;
+            if queues == self.query.queues {
+                break;
             }
+            // The page may have passed the first events of a new queue.
+            self.query.queues = queues;
+            found = self.client.events(EventQuery { wait: Duration::ZERO, ..self.query.clone() }).await?;
         }
         let gap = found.next != self.query.after && self.client.store().has_event_gap(&self.query).await?;
         self.query.after = found.next.with_new_queues();

@@ -44,7 +44,22 @@ async fn what_cannot_be_a_task_is_refused(w: &World) {
     assert!(desk.client.queues().await.unwrap().is_empty(), "nothing was stored");
 }
 
+async fn a_definition_that_a_worker_stored_is_used(w: &World) {
+    let desk = Desk::new(w);
+    let _worker = desk.worker(&[]).await;
+    dtq_tests::eventually("definitions", || async { w.store().definitions(None).await.unwrap().pop_first() }).await;
+    for (arguments, code, words) in [
+        (&["rapid", r#"{"m": 1}"#][..], 2, "did you mean `n`?"),
+        (&["keyed", r#"{"n": 1}"#], 2, "idempotency_key = \"n-{n}\""),
+        (&["keyed", r#"{"n": 1}"#, "--idempotency-key", "n-1"], 0, ""),
+    ] {
+        let ended = desk.dtq(&[&["enqueue"], arguments].concat());
+        assert!(ended.code == Some(code) && ended.err.contains(words), "{arguments:?}: {ended:?}");
+    }
+}
+
 on_both_stores!(
+    a_definition_that_a_worker_stored_is_used,
     a_task_is_sent_by_name_and_that_is_said,
     a_name_that_no_live_worker_knows_is_reported,
     what_cannot_be_a_task_is_refused,

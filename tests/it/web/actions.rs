@@ -1,0 +1,101 @@
+//! Routes that change one task, queue or schedule.
+
+use dtq_tests::unknown_id;
+
+use super::*;
+
+#[dtq::task]
+async fn web_approval(flow: &Flow) -> Result<u128, TaskError> {
+    Ok(flow.signal("amount").await)
+}
+
+async fn a_task_is_cancelled_in_the_name_of_the_visitor(w: &World) {
+    let api = Api::new(w).await;
+    let (running, waiting) = (w.running(task("x")).await.lease.task_id, w.enqueue(task("x")).await);
+    for (id, status, outcome) in
+        [(&running, 202, "requested"), (&waiting, 200, "cancelled"), (&waiting, 200, "already_finished")]
+    {
+        let reply = api.expect(status, &format!("POST /tasks/{id}/cancel"), json!({ "reason": "late" })).await;
+        assert_eq!(reply["outcome"], outcome);
+    }
+    let entry = &api.get("/audit").await["items"][0];
+    assert_eq!(json!([entry["actor"], entry["reason"]]), json!(["ann", "late"]));
+    for action in ["cancel", "requeue", "signals/a"] {
+        api.expect(404, &format!("POST /tasks/{}/{action}", unknown_id("default")), json!({})).await;
+    }
+}
+
+async fn a_task_is_requeued_with_a_checked_payload(w: &World) {
+    let api = Api::new(w).await;
+    let delivery = w.running(task("web_number")).await;
+    let requeue = format!("POST /tasks/{}/requeue", delivery.lease.task_id);
+    assert_eq!(api.expect(409, &requeue, json!({})).await["task_status"], "running");
+    w.fail(&delivery).await;
+    api.refuses(&requeue, json!({ "payload": { "number": -1 } }), "/payload/number", "u64").await;
+    api.expect(200, &requeue, json!({ "payload": { "number": 5 } })).await;
+    let delivery = w.claim_one().await;
+    assert_eq!(delivery.payload, r#"{"number":5}"#);
+    w.succeed(&delivery).await;
+    api.expect(409, &requeue, json!({})).await;
+    api.expect(200, &requeue, json!({ "even_succeeded": true })).await;
+}
+
+async fn a_signal_reaches_its_workflow_with_every_digit(w: &World) {
+    let (api, worker) = (Api::new(w).await, Bench::new(w).worker().await);
+    let id = id_of(&api.expect(202, "POST /tasks", json!({ "task": "web_approval" })).await);
+    let (signal, amount) = (format!("POST /tasks/{id}/signals/amount"), u128::MAX.to_string());
+    assert_eq!(api.send(&signal, &OPERATOR, &amount).await.status, 202);
+    assert_eq!(api.send(&format!("GET /tasks/{id}/result?wait=20s"), &OPERATOR, "").await.text, amount);
+    assert_eq!(api.expect(409, &signal, json!(1)).await["task_status"], "succeeded");
+    worker.stop().await;
+}
+
+async fn a_queue_is_paused_and_limited(w: &World) {
+    let api = Api::new(w).await;
+    let id = w.enqueue(task("x")).await;
+    assert_eq!(id_of(&api.get("/queues/default").await["next_ready"]), id);
+    for (action, changed, claimed) in [("pause", true, 0), ("pause", false, 0), ("resume", true, 1)] {
+        let reply = api.send(&format!("POST /queues/default/{action}"), &["role: operate"], "").await;
+        assert_eq!((reply.body, w.claim(1).await.len()), (json!({ "changed": changed }), claimed));
+    }
+    let patch = "PATCH /queues/default/limits";
+    let limits = async |changes| {
+        let it = api.expect(200, patch, changes).await;
+        json!([it["max_depth"], it["concurrency"], it["rate"], it["tasks"][0]["set"], it["tasks"][0]["rate"]])
+    };
+    let all =
+        json!({ "max_depth": 9, "concurrency": 3, "rate": "5/s", "tasks": { "x": { "limit": 2, "rate": "1/m" } } });
+    assert_eq!(limits(all).await, json!([9, 3, "5/s", 2, "1/m"]));
+    let some = json!({ "max_depth": null, "rate": "none", "tasks": { "x": { "limit": "none", "rate": null } } });
+    assert_eq!(limits(some).await, json!([null, 3, null, "none", null]));
+    api.refuses(patch, json!({ "tasks": { "x": { "rate": 5 } } }), "/tasks/x/rate", "100/m").await;
+}
+
+async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
+    let (api, add) = (Api::new(w).await, "POST /schedules");
+    let nightly = |cron| json!({ "name": "a.b:c", "queue": "high", "task": "x", "cron": cron, "overlap": "skip" });
+    api.refuses(add, nightly("61 2 * * *"), "/cron", "61").await;
+    api.refuses(add, json!({ "name": "a", "task": "web_order", "every": "1h" }), "/task", "`unique`").await;
+    assert_eq!(api.expect(200, add, nightly("30 2 * * *")).await["overlap"], "skip");
+    api.expect(409, add, nightly("30 3 * * *")).await;
+    let path = "/schedules/high:a.b:c";
+    let hourly = json!({ "task": "web_number", "payload": { "number": 7 }, "every": "1h" });
+    assert_eq!(api.expect(200, &format!("PUT {path}"), hourly).await["every_ms"], 3_600_000);
+    let for_reader = api.send(&format!("GET {path}"), &["role: read"], "").await.body;
+    assert_eq!(json!([for_reader["task"], for_reader["payload"]]), json!(["web_number", null]));
+    assert_eq!(api.expect(200, &format!("POST {path}/pause"), json!({})).await["paused"], true);
+    assert_eq!(api.expect(200, &format!("POST {path}/resume"), json!({})).await["paused"], false);
+    api.expect(200, &format!("POST {path}/run"), json!({})).await;
+    assert_eq!(w.claim_one_of("high").await.payload, r#"{"number":7}"#);
+    assert_eq!(api.send(&format!("DELETE {path}?reason=over"), &OPERATOR, "").await.status, 200);
+    assert_eq!(api.send(&format!("GET {path}"), &OPERATOR, "").await.status, 404);
+    assert_eq!(api.get("/audit").await["items"][0]["reason"], "over");
+}
+
+on_both_stores!(
+    a_task_is_cancelled_in_the_name_of_the_visitor,
+    a_task_is_requeued_with_a_checked_payload,
+    a_signal_reaches_its_workflow_with_every_digit,
+    a_queue_is_paused_and_limited,
+    a_schedule_is_added_changed_run_and_removed,
+);

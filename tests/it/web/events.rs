@@ -1,0 +1,57 @@
+//! Streams of events.
+
+use dtq_tests::http::read_until;
+use tokio::net::TcpStream;
+
+use super::*;
+
+async fn open(api: &Api, last: Option<&str>) -> TcpStream {
+    let last = last.map(|id| format!("Last-Event-ID: {id}"));
+    let headers: Vec<_> = ["role: read", "Accept: text/event-stream"].into_iter().chain(last.as_deref()).collect();
+    let mut stream = http::begin(&api.address, "GET /dtq/api/v1/events", &headers, "").await;
+    read_until(&mut stream, "content-type: text/event-stream").await;
+    stream
+}
+
+/// Returns the text before the next id, and the id.
+async fn page(stream: &mut TcpStream) -> (String, String) {
+    (read_until(stream, "\nid: ").await, read_until(stream, "\n\n").await.trim().to_owned())
+}
+
+async fn a_stream_begins_now_and_continues_after_its_last_id(w: &World) {
+    let api = Api::new(w).await;
+    w.enqueue(task("x")).await;
+    let mut stream = open(&api, None).await;
+    let in_new_queue = w.enqueue(task("x").queue("new")).await;
+    let in_old_queue = w.enqueue(task("x")).await;
+    let (mut text, mut last) = page(&mut stream).await;
+    assert!(!text.contains("data:"), "{text}");
+    while !text.contains(&in_old_queue.to_string()) {
+        let (more, id) = page(&mut stream).await;
+        (text, last) = (text + &more, id);
+    }
+    assert!(text.contains(&in_new_queue.to_string()) && text.matches("data:").count() == 2, "{text}");
+    drop(stream);
+    let missed = w.enqueue(task("x")).await;
+    let (text, _) = page(&mut open(&api, Some(&last)).await).await;
+    assert!(text.contains(&missed.to_string()) && text.matches("data:").count() == 1, "{text}");
+}
+
+async fn dropped_events_are_a_gap(w: &World) {
+    let client = match w.place() {
+        url if url.contains("://") => Client::redis(&url, dtq::RedisOptions { event_log: 10, ..Default::default() }),
+        file => Client::sqlite(file, dtq::SqliteOptions { event_log: 10, ..Default::default() }),
+    };
+    let api = Api::of(client.unwrap()).await;
+    web_number::enqueue(1).on(&api.client).await.unwrap();
+    let (_, last) = page(&mut open(&api, None).await).await;
+    for _ in 0..300 {
+        web_number::enqueue(1).on(&api.client).await.unwrap();
+    }
+    let (text, later) = page(&mut open(&api, Some(&last)).await).await;
+    assert!(text.contains("event: gap\ndata: {}\n\ndata: "), "{text}");
+    assert_eq!(api.get(&format!("/events?after={last}")).await["gap"], true);
+    assert_eq!(api.get(&format!("/events?after={later}")).await["gap"], false);
+}
+
+on_both_stores!(a_stream_begins_now_and_continues_after_its_last_id, dropped_events_are_a_gap,);
