@@ -22,6 +22,7 @@ pages! {
     Chain "docs/how-to/chain.md"
     Observability "docs/observability.md"
     HttpApi "docs/http.md"
+    Dashboard "docs/dashboard.md"
     Workflows "docs/workflows.md"
     Tasks "docs/tasks.md"
     CompilerErrors "docs/compiler-errors.md"

@@ -6,6 +6,7 @@ mod conformance;
 mod counts;
 mod crash_windows;
 mod crates;
+mod dashboard;
 mod dependencies;
 mod exhaustive;
 mod faults;

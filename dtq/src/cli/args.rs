@@ -112,9 +112,13 @@ pub(super) struct WorkerArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) ready_file: Option<PathBuf>,
 
-    /// The address of the HTTP API, such as 127.0.0.1:8420 [env: DTQ_LISTEN] [default: none]
+    /// The address of the dashboard and the HTTP API, such as 127.0.0.1:8420 [env: DTQ_LISTEN] [default: none]
     #[arg(long, value_name = "ADDRESS")]
     pub(super) listen: Option<String>,
+
+    /// A name in the header of the dashboard, such as production [env: DTQ_LABEL]
+    #[arg(long, value_name = "TEXT")]
+    pub(super) label: Option<String>,
 
     /// The log format, text or json [env: DTQ_LOG_FORMAT] [default: text]; RUST_LOG sets the level [default: info]
     #[arg(long, value_name = "FORMAT")]
@@ -137,6 +141,7 @@ impl WorkerArgs {
             unknown_task_timeout: self.unknown_task_timeout.or(others.unknown_task_timeout),
             ready_file: self.ready_file.or(others.ready_file),
             listen: self.listen.or(others.listen),
+            label: self.label.or(others.label),
             log_format: self.log_format.or(others.log_format),
         }
     }
@@ -148,6 +153,10 @@ pub(super) struct ServeArgs {
     /// The address [env: DTQ_LISTEN] [default: 127.0.0.1:8420]
     #[arg(long, value_name = "ADDRESS")]
     pub(super) listen: Option<String>,
+
+    /// A name in the header of the dashboard, such as production [env: DTQ_LABEL]
+    #[arg(long, value_name = "TEXT")]
+    pub(super) label: Option<String>,
 }
 
 /// The key to create.
@@ -169,9 +178,9 @@ pub(super) enum Command {
     Tasks(Tasks),
     #[command(flatten)]
     Verb(Verb),
-    /// Serve the HTTP API without a worker
+    /// Serve the dashboard and the HTTP API without a worker
     Serve(ServeArgs),
-    /// Create a key for the HTTP API
+    /// Create a key for the dashboard and the HTTP API
     Key(KeyArgs),
     /// Print completions for a shell
     Completions(Completions),

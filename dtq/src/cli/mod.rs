@@ -75,7 +75,9 @@ fn run_program(
             }
             return worker::run(settings, || choice.client(), set_up);
         }
-        Command::Serve(flags) => serve(&choice?, flags.listen.or(args.worker.listen))?,
+        Command::Serve(flags) => {
+            serve(&choice?, flags.listen.or(args.worker.listen), flags.label.or(args.worker.label))?;
+        }
         Command::Key(key) => web::create_key(&key)?,
         Command::Tasks(tasks) => {
             let choice = choice?;
@@ -108,7 +110,7 @@ fn run_tool(name: &'static str, args: ToolArgs) -> Done<ExitCode> {
         Command::Worker(_) => return Err(without_tasks("worker")),
         Command::Tasks(_) => return Err(without_tasks("tasks")),
         Command::Completions(completions) => completions.run::<ToolArgs>(name)?,
-        Command::Serve(flags) => serve(&StoreChoice::read(&args.store)?, flags.listen)?,
+        Command::Serve(flags) => serve(&StoreChoice::read(&args.store)?, flags.listen, flags.label)?,
         Command::Key(key) => web::create_key(&key)?,
         Command::Verb(verb) => run_verb(name, verb, &StoreChoice::read(&args.store)?, None)?,
     }
@@ -116,8 +118,8 @@ fn run_tool(name: &'static str, args: ToolArgs) -> Done<ExitCode> {
 }
 
 /// Runs the HTTP API without a worker, until a signal arrives.
-fn serve(choice: &StoreChoice, listen: Option<String>) -> Done {
-    let web = Web::listen(&choice.sources.web(listen, "127.0.0.1:8420").map_err(Failure::usage)?)?;
+fn serve(choice: &StoreChoice, listen: Option<String>, label: Option<String>) -> Done {
+    let web = Web::listen(&choice.sources.web(listen, label, "127.0.0.1:8420").map_err(Failure::usage)?)?;
     choice.exists()?;
     let _ = tracing::dispatcher::set_global_default(settings::logging(false));
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::work)?;

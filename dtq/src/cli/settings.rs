@@ -52,11 +52,17 @@ impl Sources {
     /// Returns the settings of the HTTP API. Without an address, it gets the given one.
     ///
     /// The address in the settings file is ignored without the feature, because programs may share the file.
-    pub(super) fn web(&self, flag: Option<String>, default: &str) -> Result<WebSettings, String> {
+    pub(super) fn web(
+        &self,
+        flag: Option<String>,
+        label: Option<String>,
+        default: &str,
+    ) -> Result<WebSettings, String> {
         let in_file = self.file.listen.clone().filter(|_| cfg!(feature = "web"));
         let listen = self.pick("listen", flag, in_file)?.filter(|found| !found.value.is_empty());
         let listen = listen.unwrap_or_else(|| Found { value: default.into(), source: "the default".into() });
-        Ok(WebSettings { listen, keys: self.pick("keys", None, self.file.keys.clone())? })
+        let label = self.pick("label", label, self.file.label.clone())?.map(|found| found.value).unwrap_or_default();
+        Ok(WebSettings { listen, label, keys: self.pick("keys", None, self.file.keys.clone())? })
     }
 
     /// Returns the value from the first source that has one.
@@ -101,6 +107,8 @@ impl Variable for Vec<String> {
 #[derive(Debug)]
 pub(super) struct WebSettings {
     pub(super) listen: Found<String>,
+    #[cfg_attr(not(feature = "web"), expect(dead_code, reason = "no server reads it"))]
+    pub(super) label: String,
     #[cfg_attr(not(feature = "web"), expect(dead_code, reason = "no server reads them"))]
     pub(super) keys: Option<Found<Vec<String>>>,
 }
@@ -155,7 +163,7 @@ impl Settings {
         let ready_file = ready_file.filter(|found| !found.value.as_os_str().is_empty());
         let json_logs = sources.pick("log-format", flags.log_format, file.log_format.clone())?;
         let json_logs = json_logs.map_or(Ok(false), |found| json("log-format", &found))?;
-        let web = Some(sources.web(flags.listen, "")?).filter(|web| !web.listen.value.is_empty());
+        let web = Some(sources.web(flags.listen, flags.label, "")?).filter(|web| !web.listen.value.is_empty());
         Ok(Self { worker, ready_file, web, json_logs })
     }
 

@@ -21,11 +21,12 @@ pub(super) struct Web {
     listener: TcpListener,
     address: SocketAddr,
     gate: Gate,
+    label: String,
 }
 
 impl Web {
     pub(super) fn listen(settings: &WebSettings) -> Done<Self> {
-        let WebSettings { listen, keys } = settings;
+        let WebSettings { listen, label, keys } = settings;
         let wrong = |error: &dyn std::fmt::Display| Failure::usage(format!("listen (from {}): {error}", listen.source));
         let address: SocketAddr = listen.value.parse().map_err(|_| {
             wrong(&format!("{:?} is no address with a port, such as 127.0.0.1:8420 or [::]:8420", listen.value))
@@ -41,7 +42,7 @@ impl Web {
         let listener = TcpListener::bind(address).map_err(|error| wrong(&format!("{address}: {error}")))?;
         // The port 0 stands for any free one.
         let address = listener.local_addr().unwrap_or(address);
-        Ok(Self { listener, address, gate })
+        Ok(Self { listener, address, gate, label: label.clone() })
     }
 
     /// Returns the address of the server.
@@ -51,14 +52,15 @@ impl Web {
 
     /// Starts the server of a worker, which can be observed later.
     pub(super) fn start(self, client: Client, worker: Arc<OnceLock<Observed>>) -> Done<Server> {
-        Server::start(self.listener, client, self.gate, Ready::Worker(worker)).map_err(Failure::work)
+        Server::start(self.listener, client, self.gate, self.label, Ready::Worker(worker)).map_err(Failure::work)
     }
 
     /// Runs the command `serve`, until a signal arrives.
     pub(super) async fn serve(self, client: Client) -> Done {
         let mut signals = Signals::listen().map_err(Failure::work)?;
-        tracing::info!("HTTP API on http://{}/api/v1", self.address);
-        let _server = Server::start(self.listener, client.clone(), self.gate, Ready::Store).map_err(Failure::work)?;
+        tracing::info!("dashboard and HTTP API on http://{}/", self.address);
+        let _server =
+            Server::start(self.listener, client.clone(), self.gate, self.label, Ready::Store).map_err(Failure::work)?;
         tokio::select! {
             () = signals.next() => {}
             // Charts show a growing backlog also when no worker runs.

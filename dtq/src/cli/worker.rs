@@ -54,7 +54,7 @@ fn work(
     let _runtime = handlers.enter();
     let _kept = handlers.block_on(set_up::run(set_up(&mut app), settings.logging())).map_err(Failure::set_up)?;
     if let Some(address) = address {
-        tracing::info!("HTTP API on http://{address}/api/v1");
+        tracing::info!("dashboard and HTTP API on http://{address}/");
     }
     // Signals and the time limits of the shutdown are handled on this thread. Handlers that block every thread of their
     // runtime therefore cannot delay the exit.

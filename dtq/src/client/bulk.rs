@@ -156,7 +156,7 @@ impl Client {
     }
 
     /// Applies an action to tasks, queue by queue. Returns the outcomes in the order of the ids.
-    async fn act_on_ids(
+    pub(crate) async fn act_on_ids(
         &self,
         ids: &[TaskId],
         action: &TaskAction,

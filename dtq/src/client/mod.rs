@@ -10,6 +10,8 @@ mod call;
 mod completion;
 mod current;
 mod dead_letters;
+#[cfg(feature = "cli")]
+pub(crate) mod doctor;
 mod errors;
 mod handle;
 #[cfg(feature = "cli")]

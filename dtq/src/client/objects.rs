@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::ScheduleInfo;
-use super::problems::CheckResult;
+use super::doctor::CheckResult;
 use crate::store::{ActionOutcome, CancelOutcome};
 use crate::types::{
     AuditEntry, DeadLetter, ErrorGroup, Event, Origin, QueueLimits, QueueName, QueueStats, Record, Status, TaskId,

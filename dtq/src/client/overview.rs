@@ -1,74 +1,157 @@
 //! The state of all queues and workers at one time.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::unknown_tasks::UnknownTasks;
-use super::{Client, objects, unknown_tasks};
+use super::{Client, ScheduleInfo, objects, unknown_tasks};
 use crate::store::{Description, StoreError};
-use crate::types::{QueueName, QueueStats, Status, Timestamp, WorkerInfo};
+use crate::types::{Point, QueueLimits, QueueName, QueueStats, Span, Timestamp, Version, WorkerInfo};
 
-/// The number of tasks in each queue that are checked for unknown names. Workers skip such tasks, so that they are soon
-/// among the first.
-const CHECKED_TASKS: usize = 100;
+/// The number of queues that are read at the same time.
+const AT_ONCE: usize = 32;
+
+/// How many tasks the checks of a queue read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effort {
+    /// 1,000 of each queue, for a command that runs once.
+    Full,
+    /// About 200 of all queues together, for a view that is refreshed.
+    Light,
+}
 
 /// All queues and workers of a store.
 pub(crate) struct Overview {
     pub(crate) store: Description,
     /// The address of the store, without its password.
     pub(crate) address: String,
-    pub(crate) counts: Vec<(QueueName, QueueStats)>,
-    /// How long ago the next task of each queue was enqueued; `None` if no task is ready.
-    pub(crate) waits: Vec<Option<Duration>>,
-    /// The tasks of each queue that no live worker has.
-    pub(crate) unknown: Vec<Vec<UnknownTasks>>,
+    /// How long the store took to describe itself.
+    pub(crate) latency: Duration,
+    /// Sorted by name.
+    pub(crate) queues: Vec<QueueState>,
+    /// The queues whose data is damaged. They are not in `queues`.
+    pub(crate) unreadable: Vec<(QueueName, StoreError)>,
     pub(crate) workers: Vec<WorkerInfo>,
+    /// Oldest first.
+    pub(crate) versions: Vec<Version>,
+    /// The number of tasks that a check reads in each queue.
+    pub(super) checked_tasks: usize,
+}
+
+/// One queue.
+pub(crate) struct QueueState {
+    pub(crate) name: QueueName,
+    pub(crate) stats: QueueStats,
+    pub(crate) limits: QueueLimits,
+    /// How long the oldest ready task has waited; `None` if no task is ready.
+    pub(crate) oldest: Option<Duration>,
+    /// The last hour.
+    pub(crate) minutes: Vec<Point>,
+    pub(crate) schedules: Vec<ScheduleInfo>,
+    /// The next tasks that no live worker has.
+    pub(crate) unknown: Vec<UnknownTasks>,
+}
+
+impl QueueState {
+    /// Returns the number of ready, delayed and retrying tasks.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.stats.unfinished() - self.stats.running
+    }
+
+    /// Returns the attempts of the last complete minute.
+    #[cfg(feature = "web")]
+    pub(crate) fn last_minute(&self) -> crate::types::Counts {
+        self.minutes.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default()
+    }
 }
 
 impl Overview {
     /// Reads the state from the store.
-    pub(crate) async fn read(client: &Client) -> Result<Self, StoreError> {
-        let (store, address) = (client.store().describe().await?, client.store().address().to_owned());
-        let (mut counts, mut waits, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
-        let workers = client.workers().await?;
-        for queue in client.queues().await? {
-            let stats = client.queue(&queue).stats().await?;
-            waits.push(next_waits(client, &queue, &stats, store.now).await?);
-            unknown.push(unknown_tasks::find(client, &queue, &stats, &workers, CHECKED_TASKS).await?);
-            counts.push((queue, stats));
+    pub(crate) async fn read(client: &Client, effort: Effort) -> Result<Self, StoreError> {
+        let names = client.queues().await?;
+        let began = Instant::now();
+        let mut overview = Self {
+            store: client.store().describe().await?,
+            latency: began.elapsed(),
+            address: client.store().address().to_owned(),
+            queues: Vec::new(),
+            unreadable: Vec::new(),
+            workers: client.workers().await?,
+            versions: client.versions().await?,
+            checked_tasks: match effort {
+                Effort::Full => 1000,
+                Effort::Light => (200 / names.len().max(1)).clamp(1, 100),
+            },
+        };
+        let states = read_each(&names, |name| overview.read_queue(client, name)).await;
+        for (name, state) in names.into_iter().zip(states) {
+            match state {
+                Ok(state) => overview.queues.push(state),
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) => overview.unreadable.push((name, error)),
+            }
         }
-        Ok(Self { store, address, counts, waits, unknown, workers })
+        Ok(overview)
+    }
+
+    async fn read_queue(&self, client: &Client, name: &QueueName) -> Result<QueueState, StoreError> {
+        let queue = client.queue(name);
+        let (stats, limits, minutes, schedules) =
+            tokio::try_join!(queue.stats(), queue.limits(), queue.series(Span::Hour), queue.schedules())?;
+        let ready_at = if stats.queued > 0 { queue.oldest_ready().await? } else { None };
+        let oldest = ready_at.map(|at| self.now().since(at));
+        let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.checked_tasks).await?;
+        Ok(QueueState { name: name.clone(), stats, limits, oldest, minutes, schedules, unknown })
+    }
+
+    /// Returns the error of the first unreadable queue, for callers that cannot show a part of the state.
+    pub(crate) fn complete(&self) -> Result<&Self, StoreError> {
+        self.unreadable.first().map_or(Ok(self), |(_, error)| Err(error.clone()))
+    }
+
+    /// Returns when the state was read, by the store's clock.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.store.now
+    }
+
+    /// Returns the bytes of memory that the store uses, and its limit, if it has one.
+    pub(crate) fn memory(&self) -> Option<(u64, u64)> {
+        let setting = |name| self.store.settings.iter().find(|(key, _)| *key == name)?.1.parse::<u64>().ok();
+        setting("used_memory").zip(setting("maxmemory").filter(|limit| *limit > 0))
     }
 
     /// Returns the JSON object.
     pub(crate) fn object(&self) -> Value {
-        let now = self.store.now;
-        let mut queues = Vec::new();
-        for (((name, stats), wait), unknown) in self.counts.iter().zip(&self.waits).zip(&self.unknown) {
-            let mut queue = objects::queue(name, stats);
-            queue["next_waits_ms"] = wait.map(|wait| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)).into();
-            queue["unknown_tasks"] = unknown.iter().map(|tasks| tasks.shape(now)).collect();
-            queues.push(queue);
-        }
+        let queue = |it: &QueueState| {
+            let mut queue = objects::queue(&it.name, &it.stats);
+            queue["next_waits_ms"] = it.oldest.map(|wait| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)).into();
+            queue["unknown_tasks"] = it.unknown.iter().map(|tasks| tasks.shape(self.now())).collect();
+            queue
+        };
         json!({
             "store": { "address": self.address, "product": self.store.product, "version": self.store.version },
-            "at": now,
-            "queues": queues,
+            "at": self.now(),
+            "queues": self.queues.iter().map(queue).collect::<Vec<_>>(),
             "workers": self.workers.iter().map(objects::worker).collect::<Vec<_>>(),
         })
     }
 }
 
-async fn next_waits(
-    client: &Client,
-    queue: &QueueName,
-    stats: &QueueStats,
-    now: Timestamp,
-) -> Result<Option<Duration>, StoreError> {
-    if stats.queued == 0 {
-        return Ok(None);
+/// Calls `read` for each item, several at the same time. Returns the results in order. They end early if the store does not
+/// reply.
+pub(crate) async fn read_each<'a, I, T, F: Future<Output = Result<T, StoreError>>>(
+    items: &'a [I],
+    read: impl Fn(&'a I) -> F,
+) -> Vec<Result<T, StoreError>> {
+    let mut results = Vec::with_capacity(items.len());
+    for items in items.chunks(AT_ONCE) {
+        let reads: Vec<_> = items.iter().map(&read).collect();
+        results.extend(join_all(reads).await);
+        if matches!(results.last(), Some(Err(error)) if error.is_transient()) {
+            break;
+        }
     }
-    let next = client.queue(queue).tasks().status(Status::Queued).list(1).await?;
-    Ok(next.first().map(|task| now.since(task.enqueued_at)))
+    results
 }

@@ -180,14 +180,35 @@ impl Tasks {
         if statuses.is_empty() {
             return Ok((BulkReport::default(), None));
         }
-        let description = self.description(&statuses);
-        let filter = self.filter.as_of(part.as_of);
-        let walk = &Self { statuses: statuses.clone(), ..self.clone() }.matching(filter).newest_first();
+        self.act_part(statuses.clone(), &TaskAction::Cancel { statuses }, reason, part).await
+    }
+
+    async fn act_part(
+        &self,
+        statuses: Vec<Status>,
+        action: &TaskAction,
+        reason: &str,
+        part: BulkPart,
+    ) -> Result<(BulkReport, Option<String>), StoreError> {
+        let (description, as_of) = (self.description(&statuses), part.as_of);
+        let walk = &Self { statuses, ..self.clone() }.matching(self.filter.as_of(as_of)).newest_first();
         let page = |after| async move {
             let page = walk.page(after, PAGE).await?;
-            Ok((page.tasks.into_iter().map(|task| Target::from(task.id)).collect(), page.next))
+            let tasks = page.tasks.into_iter().filter(|task| task.finished_at.is_none_or(|at| at <= as_of));
+            Ok((tasks.map(|task| Target { id: task.id, finished_at: task.finished_at }).collect(), page.next))
         };
-        self.queue.act_on_pages(&TaskAction::Cancel { statuses }, (&description, reason), part, page).await
+        self.queue.act_on_pages(action, (&description, reason), part, page).await
+    }
+
+    /// Applies an action to a part of the dead letters that match the filter. Returns the position of the next part.
+    #[cfg(feature = "web")]
+    pub(crate) async fn act_on_dead_letters(
+        &self,
+        action: &TaskAction,
+        reason: &str,
+        part: BulkPart,
+    ) -> Result<(BulkReport, Option<String>), StoreError> {
+        self.act_part(vec![Status::DeadLettered], action, reason, part).await
     }
 
     fn wants(&self, status: Status) -> bool {

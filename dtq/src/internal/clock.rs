@@ -33,7 +33,12 @@ pub struct ManualClock(Arc<AtomicI64>);
 impl ManualClock {
     /// Creates a clock that shows the current time.
     pub fn new() -> Self {
-        Self(Arc::new(AtomicI64::new(Timestamp::from(SystemTime::now()).as_millis())))
+        Self::starting_at(SystemTime::now().into())
+    }
+
+    /// Creates a clock that shows another time.
+    pub fn starting_at(time: Timestamp) -> Self {
+        Self(Arc::new(AtomicI64::new(time.as_millis())))
     }
 
     /// Returns the time of this clock.

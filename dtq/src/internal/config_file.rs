@@ -23,6 +23,7 @@ pub(crate) struct ConfigFile {
     pub(crate) ready_file: Option<PathBuf>,
     pub(crate) log_format: Option<String>,
     pub(crate) listen: Option<String>,
+    pub(crate) label: Option<String>,
     pub(crate) keys: Option<Vec<String>>,
 }
 

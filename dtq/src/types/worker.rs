@@ -29,6 +29,12 @@ impl WorkerId {
         Self(name.into())
     }
 
+    /// Returns the host name, or the whole id if it has none.
+    #[cfg(feature = "web")]
+    pub(crate) fn host(&self) -> &str {
+        self.0.rsplit_once('-').filter(|(_, number)| number.len() == 16).map_or(&self.0, |(host, _)| host)
+    }
+
     /// Returns the id as text.
     pub fn as_str(&self) -> &str {
         &self.0

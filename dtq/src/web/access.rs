@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, FORWARDED, HOST, VIA};
+use axum::http::header::{AUTHORIZATION, COOKIE, FORWARDED, HOST, VIA};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::Response;
@@ -141,15 +141,22 @@ pub(crate) enum Gate {
 }
 
 impl Gate {
-    fn open(&self, request: &Parts) -> Result<Access, Problem> {
+    pub(super) fn has_keys(&self) -> bool {
+        matches!(self, Self::Keys(_))
+    }
+
+    pub(super) fn access_of_key(&self, secret: &str) -> Option<Access> {
+        let Self::Keys(keys) = self else { return None };
+        // A difference in time could only reveal hashes.
+        let hash = hash(secret.trim());
+        keys.iter().find(|key| key.hash == hash).map(|key| key.access.clone())
+    }
+
+    /// Returns the access of a request, or refuses it.
+    pub(super) fn open(&self, request: &Parts) -> Result<Access, Problem> {
         let access = match self {
             Self::Application(access) => access(request),
-            Self::Keys(keys) => {
-                let header = request.headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok());
-                let hash = header.and_then(|header| header.strip_prefix("Bearer ")).map(|secret| hash(secret.trim()));
-                // A difference in time could only reveal hashes.
-                keys.iter().find(|key| Some(&key.hash) == hash.as_ref()).map(|key| key.access.clone())
-            }
+            Self::Keys(_) => sent_key(request).and_then(|secret| self.access_of_key(secret)),
             // A page of another site can make a browser send requests to this machine, but under the name of that site.
             // Behind a proxy, all visitors seem to be on this machine.
             Self::Machine if !is_this_machine(request) => return Err(Problem::misdirected()),
@@ -157,6 +164,17 @@ impl Gate {
         };
         access.ok_or_else(Problem::unauthorized)
     }
+}
+
+/// The name of the cookie in which a browser keeps its key.
+pub(super) const KEY_COOKIE: &str = "dtq_key";
+
+/// Returns the key in the header of a program, or in the cookie of a browser.
+fn sent_key(request: &Parts) -> Option<&str> {
+    let values = |name| request.headers.get_all(name).iter().filter_map(|value| str::from_utf8(value.as_bytes()).ok());
+    let mut cookies = values(COOKIE).flat_map(|cookies| cookies.split(';'));
+    let in_cookie = || cookies.find_map(|cookie| cookie.trim().strip_prefix(KEY_COOKIE)?.strip_prefix('='));
+    values(AUTHORIZATION).find_map(|value| value.strip_prefix("Bearer ")).or_else(in_cookie)
 }
 
 fn is_this_machine(request: &Parts) -> bool {

@@ -1,13 +1,15 @@
-//! The HTTP API: a router for axum, and a server of its own for workers and for `dtq serve`.
+//! The dashboard and the HTTP API: a router for axum, and a server of its own for workers and for `dtq serve`.
 
 pub(crate) mod access;
 mod api;
 mod cross_site;
+mod dashboard;
 mod extract;
 mod metrics;
 mod probes;
 mod problem;
 pub(crate) mod server;
+mod snapshot;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -24,11 +26,14 @@ use tokio::sync::{Mutex, Semaphore};
 
 use crate::client::Client;
 use crate::client::by_name::Definition;
+use crate::store::StoreError;
 use crate::task::registry::Registry;
 use crate::worker::lifecycle::Observed;
 use access::Gate;
 pub use access::{Access, Role};
+use dashboard::Dashboard;
 use problem::Problem;
+use snapshot::{Cache, Snapshot};
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,18 +41,18 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of requests that wait for tasks or events.
 const WAITS: usize = 64;
 
-/// Returns a router with the HTTP API of a store. Every visitor has the role [`Role::Read`].
+/// Returns a router with the dashboard and the HTTP API of a store. Every visitor has the role [`Role::Read`].
 ///
 /// ```
 /// # fn app(client: dtq::Client) -> axum::Router {
-/// axum::Router::new().nest("/dtq", dtq::web::router(client))
+/// axum::Router::new().nest_service("/dtq", dtq::web::router(client))
 /// # }
 /// ```
 pub fn router(client: Client) -> Router {
     Site::new(client).router()
 }
 
-/// The HTTP API of a store, with the access that an application gives to its visitors.
+/// The dashboard and the dashboard and the HTTP API of a store, with the access that an application gives to its visitors.
 ///
 /// ```
 /// use dtq::web::{Access, Role, Site};
@@ -59,7 +64,7 @@ pub fn router(client: Client) -> Router {
 /// # fn app(client: dtq::Client) -> axum::Router {
 /// let site = Site::new(client)
 ///     .access(|request| request.extensions.get::<User>().map(|user| Access::new(&user.email, Role::Operate)));
-/// axum::Router::new().nest("/dtq", site.router())
+/// axum::Router::new().nest_service("/dtq", site.router())
 /// # }
 /// ```
 pub struct Site {
@@ -74,6 +79,8 @@ pub struct Site {
     linked: Option<Registry>,
     /// Held by a request that reads much, so that visitors cannot keep the store busy.
     reads_much: Mutex<()>,
+    snapshots: Cache<(), Result<Arc<Snapshot>, StoreError>>,
+    dashboard: Dashboard,
 }
 
 /// What `/readyz` reports.
@@ -85,7 +92,7 @@ pub(crate) enum Ready {
 }
 
 impl Site {
-    /// Creates the HTTP API of a client's store.
+    /// Creates the dashboard and the HTTP API of a client's store.
     pub fn new(client: Client) -> Self {
         let readers = |_: &Parts| Some(Access::new("", Role::Read));
         Self::with(client, Gate::Application(Box::new(readers)), Ready::Store)
@@ -100,6 +107,8 @@ impl Site {
             shutdown: std::future::pending().boxed().shared(),
             linked: Registry::gather([]).ok(),
             reads_much: Mutex::default(),
+            snapshots: Cache::default(),
+            dashboard: Dashboard::default(),
         }
     }
 
@@ -117,7 +126,14 @@ impl Site {
         self
     }
 
-    /// Returns the router, for [`Router::nest`] at any path except `/`.
+    /// Sets a name for the header of the dashboard, such as `production`. The default is none.
+    #[must_use]
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.dashboard.label = label.into();
+        self
+    }
+
+    /// Returns the router. Serve it as it is, or add it to an application with [`Router::nest_service`].
     pub fn router(self) -> Router {
         let site = Arc::new(self);
         let metrics = Router::new().route("/metrics", get(probes::process_metrics));
@@ -125,6 +141,7 @@ impl Site {
             .nest("/api/v1", api::routes())
             .merge(metrics.route_layer(from_fn_with_state(Role::READERS, access::only)))
             .route_layer(from_fn_with_state(site.clone(), access::check))
+            .merge(dashboard::routes())
             .route("/livez", get(async || "ok\n"))
             .route("/readyz", get(probes::ready))
             .method_not_allowed_fallback(async || Problem::not_allowed())

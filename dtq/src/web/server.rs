@@ -45,7 +45,13 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts a server on a socket that listens. It works without logging: the caller logs the address.
-    pub(crate) fn start(listener: StdListener, client: Client, gate: Gate, ready: Ready) -> io::Result<Self> {
+    pub(crate) fn start(
+        listener: StdListener,
+        client: Client,
+        gate: Gate,
+        label: String,
+        ready: Ready,
+    ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let stopping = CancellationToken::new();
@@ -53,8 +59,10 @@ impl Server {
         let serve = async move {
             let listener = TcpListener::from_std(listener)?;
             let store = client.store().dedicated().await.map_err(io::Error::other)?;
-            let router =
-                Site::with(Client::with_store(store), gate, ready).shutdown(stop.clone().cancelled_owned()).router();
+            let router = Site::with(Client::with_store(store), gate, ready)
+                .label(label)
+                .shutdown(stop.clone().cancelled_owned())
+                .router();
             let router = router.fallback(async || Problem::not_found("there is no such path: see docs/http.md"));
             run(&listener, router, &stop).await;
             Ok::<_, io::Error>(())

@@ -40,6 +40,7 @@ const OWNED: &[(&str, &str)] = &[
     ("jiff::", "schedule/"),
     ("axum::", "web/"),
     ("hyper::", "web/"),
+    ("maud::", "web/dashboard/"),
     ("clap::", "cli/"),
     ("tracing_subscriber::", "cli/"),
     ("SystemTime::now", "internal/clock.rs"),

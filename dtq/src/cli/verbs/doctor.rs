@@ -4,8 +4,8 @@ use clap::Args;
 
 use crate::cli::failure::{Done, Failure, exit};
 use crate::cli::session::Session;
-use crate::client::problems::{CheckResult, Level};
-use crate::client::{objects, problems};
+use crate::client::doctor::{CheckResult, Level};
+use crate::client::{doctor, objects};
 
 /// Output options.
 #[derive(Debug, Clone, Args)]
@@ -22,7 +22,7 @@ pub(in crate::cli) struct Doctor {
 impl Doctor {
     /// Runs all checks. The exit code is 1 when there is a problem.
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let results = problems::find(&session.client, session.registry.as_ref(), session.program).await;
+        let results = doctor::report(&session.client, session.registry.as_ref(), session.program).await;
         for result in results.iter().filter(|result| !self.quiet || result.level == Level::Finding) {
             self.print(session, result)?;
         }

@@ -10,7 +10,6 @@ use crate::cli::failure::Done;
 use crate::cli::output::{Cell, Paint, Table, escape, instant, number, span, word};
 use crate::cli::session::Session;
 use crate::client::objects;
-use crate::client::problems::count_dead_letters;
 use crate::types::{By, Pause, QueueLimits, QueueName, QueueStats, Status, Timestamp};
 
 /// Commands for queues.
@@ -78,23 +77,22 @@ impl List {
         if self.json {
             return counts.iter().try_for_each(|(queue, stats)| session.out.json(&objects::queue(queue, stats)));
         }
-        let dead = dead_letters(session, &counts).await?;
-        session.out.table(&table(&counts, dead), "no queue ever held a task")?;
-        print_pauses(session, &counts).await
+        session.out.table(&table(&counts), "no queue ever held a task")?;
+        let now = session.now().await?;
+        for (queue, _) in &counts {
+            let limits = session.client.queue(queue).limits().await?;
+            print_pauses(session, queue, &limits, now)?;
+        }
+        Ok(())
     }
 }
 
-/// Prints why tasks wait: a line for each paused queue, and for each task whose calls a service refuses.
-pub(super) async fn print_pauses(session: &mut Session, counts: &[(QueueName, QueueStats)]) -> Done {
-    let now = session.now().await?;
-    for (queue, _) in counts {
-        let limits = session.client.queue(queue).limits().await?;
-        if let Some(pause) = &limits.paused {
-            session.out.line(&format!("{queue:?} is paused {}", since(pause, now)))?;
-        }
-        print_held(session, queue, &limits, now)?;
+/// Prints why tasks wait: a line if the queue is paused, and one for each task whose calls a service refuses.
+pub(super) fn print_pauses(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> Done {
+    if let Some(pause) = &limits.paused {
+        session.out.line(&format!("{queue:?} is paused {}", since(pause, now)))?;
     }
-    Ok(())
+    print_held(session, queue, limits, now)
 }
 
 fn print_held(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> Done {
@@ -116,21 +114,12 @@ fn since(pause: &Pause, now: Timestamp) -> String {
     format!("since {} by {}{reason}", instant(pause.since, now), escape(actor))
 }
 
-/// Returns the current number of dead letters in each queue. ([`QueueStats`] count all dead letters since the queue was
-/// created.)
-pub(super) async fn dead_letters(session: &Session, counts: &[(QueueName, QueueStats)]) -> Done<Vec<Cell>> {
-    let mut dead = Vec::new();
-    for (queue, stats) in counts {
-        let count =
-            if stats.dead_lettered > 0 { count_dead_letters(&session.client, queue).await? } else { "0".into() };
-        let paint = if count == "0" { Paint::Plain } else { Paint::Bad };
-        dead.push(Cell::painted(count, paint));
-    }
-    Ok(dead)
+pub(super) fn dead_letters(stats: &QueueStats) -> Cell {
+    Cell::painted(stats.dead_letters, if stats.dead_letters > 0 { Paint::Bad } else { Paint::Plain })
 }
 
 /// Formats queues as a table.
-fn table(counts: &[(QueueName, QueueStats)], dead: Vec<Cell>) -> Table {
+fn table(counts: &[(QueueName, QueueStats)]) -> Table {
     let mut table = Table::new(&[
         word("queue"),
         number("ready"),
@@ -141,7 +130,7 @@ fn table(counts: &[(QueueName, QueueStats)], dead: Vec<Cell>) -> Table {
         number("failed"),
         number("dead letters"),
     ]);
-    for ((queue, stats), dead) in counts.iter().zip(dead) {
+    for (queue, stats) in counts {
         table.row([
             queue.into(),
             stats.queued.into(),
@@ -150,7 +139,7 @@ fn table(counts: &[(QueueName, QueueStats)], dead: Vec<Cell>) -> Table {
             stats.retrying.into(),
             stats.succeeded.into(),
             Cell::painted(stats.failed, if stats.failed > 0 { Paint::Bad } else { Paint::Plain }),
-            dead,
+            dead_letters(stats),
         ]);
     }
     table
@@ -165,8 +154,9 @@ impl Stats {
         for (place, (queue, stats)) in counts.iter().enumerate() {
             session.out.write(if place > 0 { "\n" } else { "" })?;
             let mut rows = vec![("queue", Cell::from(queue))];
-            let now = count_dead_letters(&session.client, queue).await?;
-            rows.extend(Status::ALL.map(|status| (status.as_str(), count(status, stats.of(status), &now).into())));
+            rows.extend(
+                Status::ALL.map(|status| (status.as_str(), count(status, stats.of(status), stats.dead_letters).into())),
+            );
             rows.push(("retries", format!("{} ever", stats.retries).into()));
             session.out.sheet(&rows)?;
         }
@@ -176,7 +166,7 @@ impl Stats {
 
 /// Formats a count: `3` for tasks with this status now, `24 ever` for all tasks that ended with it since the queue was
 /// created.
-fn count(status: Status, count: u64, dead_letters: &str) -> String {
+fn count(status: Status, count: u64, dead_letters: u64) -> String {
     match status {
         Status::DeadLettered => format!("{count} ever, {dead_letters} now"),
         status if status.is_terminal() => format!("{count} ever"),

@@ -6,15 +6,12 @@ use clap::Args;
 
 use super::{queue, workers};
 use crate::cli::failure::{Done, Failure};
-use crate::cli::output::{Cell, Table, ago, number, prose, span, word};
+use crate::cli::output::{Table, ago, number, prose, span, word};
 use crate::cli::session::Session;
-use crate::client::overview::Overview;
+use crate::client::overview::{Effort, Overview, QueueState};
 use crate::internal::signals::Signals;
 use crate::internal::times::{absolute, duration};
-use crate::types::{QueueName, QueueStats, Timestamp, WorkerInfo};
-
-/// The counts of each queue.
-type Counts = [(QueueName, QueueStats)];
+use crate::types::{QueueName, Timestamp, WorkerInfo};
 
 /// Output options.
 #[derive(Debug, Clone, Args)]
@@ -54,21 +51,24 @@ impl Status {
     }
 
     async fn show(&self, session: &mut Session) -> Done {
-        let it = Overview::read(&session.client).await?;
+        let it = Overview::read(&session.client, Effort::Light).await?;
+        let it = it.complete()?;
         if self.json {
             return session.out.json(&it.object());
         }
-        let Overview { store, address, counts, waits, unknown, workers } = &it;
+        let Overview { store, address, queues, workers, .. } = it;
         let (running, slots) = (sum(workers, |it| it.running), sum(workers, |it| it.concurrency));
         session.out.line(&format!("{} {} at {address}, {}", store.product, store.version, absolute(store.now)))?;
         session.out.write("\n")?;
-        match counts.is_empty() {
+        match queues.is_empty() {
             true => session.out.line("no queue ever held a task")?,
             false => {
-                let dead = queue::dead_letters(session, counts).await?;
-                session.out.table(&queue_table(counts, waits, dead), "")?;
-                queue::print_pauses(session, counts).await?;
-                for ((queue, _), tasks) in counts.iter().zip(unknown).filter(|(_, tasks)| !tasks.is_empty()) {
+                session.out.table(&queue_table(queues), "")?;
+                for QueueState { name: queue, limits, unknown: tasks, .. } in queues {
+                    queue::print_pauses(session, queue, limits, store.now)?;
+                    if tasks.is_empty() {
+                        continue;
+                    }
                     let names = tasks.iter().map(|tasks| tasks.line(store.now)).collect::<Vec<_>>().join(", ");
                     session.out.line(&format!("{queue}: no live worker has {names}"))?;
                 }
@@ -86,25 +86,25 @@ impl Status {
     }
 }
 
-fn queue_table(counts: &Counts, waits: &[Option<Duration>], dead: Vec<Cell>) -> Table {
+fn queue_table(queues: &[QueueState]) -> Table {
     let mut table = Table::new(&[
         word("queue"),
         number("ready"),
-        number("next waits"),
+        number("oldest"),
         number("running"),
         number("delayed"),
         number("retrying"),
         number("dead letters"),
     ]);
-    for (((queue, stats), wait), dead) in counts.iter().zip(waits).zip(dead) {
+    for QueueState { name, stats, oldest, .. } in queues {
         table.row([
-            queue.into(),
+            name.into(),
             stats.queued.into(),
-            wait.map(span).unwrap_or_default().into(),
+            oldest.map(span).unwrap_or_default().into(),
             stats.running.into(),
             stats.pending.into(),
             stats.retrying.into(),
-            dead,
+            queue::dead_letters(stats),
         ]);
     }
     table

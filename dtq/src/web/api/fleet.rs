@@ -7,15 +7,15 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::lists::{chosen, limit, page};
-use crate::client::overview::Overview;
-use crate::client::{objects, problems};
+use crate::client::overview::{Effort, Overview};
+use crate::client::{doctor, objects};
 use crate::task::registry::Registry;
 use crate::web::extract::{Params, Reply, Shared};
 use crate::web::{Access, Role};
 
 pub(super) async fn status(State(site): Shared, Extension(access): Extension<Access>) -> Reply {
     let _alone = site.reads_much.lock().await;
-    let mut overview = Overview::read(&site.client).await?.object();
+    let mut overview = Overview::read(&site.client, Effort::Light).await?.complete()?.object();
     if access.role() == Role::Read {
         overview["store"]["address"] = Value::Null;
     }
@@ -51,6 +51,6 @@ pub(super) async fn audit(State(site): Shared, Params(it): Params<QueueParams>) 
 
 pub(super) async fn doctor(State(site): Shared) -> Reply {
     let _alone = site.reads_much.lock().await;
-    let found = problems::find(&site.client, None, "dtq").await;
+    let found = doctor::report(&site.client, None, "dtq").await;
     Ok(page(&found.iter().map(objects::check).collect::<Vec<_>>(), None))
 }

@@ -52,7 +52,7 @@ impl Paging {
 }
 
 /// Converts the error of a list. The stores cannot read a position that they did not write.
-pub(super) fn of_list(error: StoreError, after: Option<&String>) -> Problem {
+pub(in crate::web) fn of_list(error: StoreError, after: Option<&String>) -> Problem {
     match error {
         StoreError::Corrupt { detail, .. } if after.is_some() => Problem::invalid(format!("after: {detail}")),
         error => error.into(),

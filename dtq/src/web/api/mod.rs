@@ -11,7 +11,7 @@ mod events;
 mod fields;
 mod filters;
 mod fleet;
-mod lists;
+pub(super) mod lists;
 mod queues;
 mod schedules;
 mod task_actions;

@@ -32,7 +32,7 @@ async fn a_queue_that_no_worker_reads_is_found(w: &World) {
     assert_eq!((ended.code, ended.err.as_str()), (Some(1), ""), "{ended:?}");
     let found = lines(
         "
-        WRONG  queues        no live worker reads \"left-alone\", and 1 task of it is not finished
+        WRONG  queues        No worker reads left-alone. 1 task is waiting.
                              -> start a worker with --queues left-alone
         ",
     );
@@ -48,7 +48,7 @@ async fn tasks_that_no_live_worker_knows_are_found(w: &World) {
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let look = objects(&ended.out).remove(0);
     assert_eq!(look["check"], "tasks", "{look}");
-    let says = "no live worker of queue \"default\" has these waiting tasks: chrage (2, oldest ";
+    let says = "No worker knows the task chrage. Of the next tasks in default, no live worker has chrage (2, oldest ";
     assert!(look["says"].as_str().unwrap().starts_with(says), "{look}");
     assert!(look["remedy"].as_str().unwrap().contains("aliases"), "{look}");
 }
@@ -82,7 +82,7 @@ async fn workflows_that_cannot_continue_are_found(w: &World) {
     let findings = objects(&desk.dtq(&["doctor", "--json"]).out);
     let look = findings.iter().find(|look| look["check"] == "workflows").unwrap();
     let says = look["says"].as_str().unwrap();
-    assert!(says.starts_with("1 workflow of queue \"default\" cannot continue, such as fulfill default:"), "{says}");
+    assert!(says.starts_with("1 workflow in default cannot continue, such as fulfill default:"), "{says}");
     assert!(says.ends_with(": error: not yet"), "{says}");
 }
 

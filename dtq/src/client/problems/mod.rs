@@ -1,0 +1,110 @@
+//! Finds the problems of a store, its queues and its workers. `doctor` and the dashboard show the same ones.
+//! docs/operations.md has a section for each kind.
+
+pub(crate) mod incident;
+mod of_queues;
+mod of_store;
+mod of_workers;
+
+use super::Client;
+use super::overview::{Overview, read_each};
+use crate::store::StoreError;
+use crate::types::QueueName;
+use incident::Incident;
+
+/// The kinds of problems, the most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    RejectedWrites,
+    Unreadable,
+    NoWorker,
+    Failing,
+    Behind,
+    Paused,
+    /// The concurrency limit of a queue is zero.
+    Stopped,
+    /// A queue failed earlier, and dead letters are left.
+    Failed,
+    UnknownTask,
+    StuckWorkflow,
+    BlockedWorker,
+    LongRunning,
+    LateSchedule,
+    Memory,
+    Settings,
+    MixedVersions,
+}
+
+/// A problem that a check found.
+#[derive(Debug, Clone)]
+pub(crate) struct Finding {
+    pub(crate) kind: Kind,
+    pub(crate) queue: Option<QueueName>,
+    /// What is wrong, such as `mails has been paused since 01:12`.
+    pub(crate) headline: String,
+    /// The text that follows the headline.
+    pub(crate) detail: String,
+    /// The cause and the start, for [`Kind::Failing`] and [`Kind::Failed`].
+    pub(crate) incident: Option<Incident>,
+}
+
+impl Finding {
+    fn new(kind: Kind, headline: impl Into<String>, detail: impl Into<String>) -> Self {
+        Self { kind, queue: None, headline: headline.into(), detail: detail.into(), incident: None }
+    }
+
+    fn in_queue(self, queue: &QueueName) -> Self {
+        Self { queue: Some(queue.clone()), ..self }
+    }
+
+    /// Returns what to do. `program` is the name of the command.
+    pub(crate) fn remedy(&self, program: &str) -> String {
+        let queue = self.queue.as_ref().map_or("", QueueName::as_str);
+        match self.kind {
+            Kind::RejectedWrites => "repair the store: no task can be enqueued or executed until then".into(),
+            Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
+            Kind::NoWorker => format!("start a worker with --queues {queue}"),
+            Kind::Failing => format!("remove the cause; until then: {program} queue pause {queue}"),
+            Kind::Behind => "start more workers, or raise the limits of the queue".into(),
+            Kind::Paused => format!("{program} queue resume {queue}"),
+            Kind::Stopped => format!("{program} queue limits {queue} --concurrency N"),
+            Kind::Failed => format!("{program} dlq requeue --queue {queue}"),
+            Kind::UnknownTask => {
+                "start a worker whose program has them; if a task was renamed, add the old name to its `aliases`".into()
+            }
+            Kind::StuckWorkflow => {
+                "correct the program: workers try again, at most ten minutes apart, and nothing is lost".into()
+            }
+            Kind::BlockedWorker => {
+                "restart it, and set a time limit for the operations of these functions; its log names them".into()
+            }
+            Kind::LongRunning => "cancel the tasks if they hang, and give their function a `timeout`".into(),
+            Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
+            Kind::Memory => "raise maxmemory, purge dead letters, or shorten the `retention` of tasks".into(),
+            Kind::Settings => "see docs/guarantee.md".into(),
+            Kind::MixedVersions => "finish the deployment, or roll it back".into(),
+        }
+    }
+}
+
+/// Returns all problems, the most urgent first. Returns an error if the store does not reply.
+pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Finding>, StoreError> {
+    let mut found = of_store::find(client, overview).await?;
+    found.extend(overview.unreadable.iter().map(|(queue, error)| unreadable(queue, error)));
+    let of_queues = read_each(&overview.queues, |queue| of_queues::find(client, overview, queue)).await;
+    for (queue, findings) in overview.queues.iter().zip(of_queues) {
+        match findings {
+            Ok(findings) => found.extend(findings),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) => found.push(unreadable(&queue.name, &error)),
+        }
+    }
+    found.extend(of_workers::find(overview));
+    // Of several failing queues, the one that failed first is the likely cause.
+    found.sort_by_key(|finding| (finding.kind, finding.incident.as_ref().map(|incident| incident.start)));
+    Ok(found)
+}
+
+fn unreadable(queue: &QueueName, error: &StoreError) -> Finding {
+    Finding::new(Kind::Unreadable, format!("{queue} cannot be read."), error.to_string()).in_queue(queue)
+}

@@ -1,0 +1,160 @@
+//! Problems of one queue, its tasks and its schedules.
+
+use std::time::Duration;
+
+use super::incident::{self, Incident};
+use super::{Finding, Kind};
+use crate::client::Client;
+use crate::client::overview::{Overview, QueueState};
+use crate::internal::phrases::{count, count_are, duration, minute};
+use crate::store::StoreError;
+use crate::types::{By, Counts, Missed, Span, Status, TaskSummary, Timestamp, attempt_limit};
+
+/// Shorter waits and attempts are never reported.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// For how many minutes the wait must have grown in a queue that is falling behind.
+const GROWING: usize = 5;
+
+/// An attempt is reported if it takes this many times as long as 95 % of the attempts of its task.
+const TIMES_AS_LONG: u32 = 10;
+
+/// Fewer attempts do not show how long a task usually takes.
+const ENOUGH_ATTEMPTS: u64 = 10;
+
+/// The number of failed attempts after which a workflow is reported. An outage of the store causes fewer.
+const STUCK_AFTER: u32 = 3;
+
+pub(super) async fn find(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Vec<Finding>, StoreError> {
+    let now = overview.now();
+    let incident = incident::find(client, overview, queue).await?.map(|incident| failure(queue, incident, now));
+    let causes = [no_worker(overview, queue), incident, paused(queue, now), stopped(queue), unknown(queue, now)];
+    let mut found: Vec<_> = causes.into_iter().flatten().collect();
+    // A backlog is a problem of its own only if nothing else explains it.
+    if found.iter().all(|finding| finding.kind == Kind::Failed) {
+        found.extend(behind(queue));
+    }
+    found.extend(stuck_workflows(client, overview, queue).await?);
+    found.extend(long_running(client, overview, queue).await?);
+    found.extend(late_schedules(queue, now));
+    Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
+}
+
+fn waiting(tasks: u64) -> String {
+    format!("{} waiting.", count_are(tasks, "task"))
+}
+
+fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
+    let (name, tasks) = (&queue.name, queue.stats.unfinished());
+    (tasks > 0 && !overview.workers.iter().any(|worker| worker.queues.contains(name)))
+        .then(|| Finding::new(Kind::NoWorker, format!("No worker reads {name}."), waiting(tasks)))
+}
+
+fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
+    let (name, start, stats) = (&queue.name, minute(incident.start, now), &queue.stats);
+    let finding = if let Some(end) = incident.end {
+        let left = format!("{} left.", count_are(stats.dead_letters, "dead letter"));
+        Finding::new(Kind::Failed, format!("{name} failed from {start} to {}.", minute(end, now)), left)
+    } else {
+        let damage = match (incident.has_dead_letters, stats.retrying) {
+            (true, _) => count(stats.dead_letters, "dead letter"),
+            (false, 0) => count(incident.failures, "failed attempt"),
+            (false, retrying) => count(retrying, "retrying task"),
+        };
+        let share = incident.cause.as_ref().and_then(|cause| cause.main_kind.as_ref());
+        let detail = share.map_or_else(|| format!("{damage}."), |share| format!("{damage}, {share}."));
+        Finding::new(Kind::Failing, format!("{name} has been failing since {start}."), detail)
+    };
+    Finding { incident: Some(incident), ..finding }
+}
+
+fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
+    let pause = queue.limits.paused.as_ref()?;
+    let By { actor, reason } = &pause.by;
+    let reason = if reason.is_empty() { String::new() } else { format!(": “{reason}”") };
+    let headline = format!("{} has been paused since {}", queue.name, minute(pause.since, now));
+    Some(Finding::new(Kind::Paused, headline, format!("by {actor}{reason}. {}", waiting(queue.waiting()))))
+}
+
+fn stopped(queue: &QueueState) -> Option<Finding> {
+    (queue.limits.concurrency == Some(0) && queue.stats.queued > 0).then(|| {
+        let headline = format!("The concurrency limit of {} is 0.", queue.name);
+        Finding::new(Kind::Stopped, headline, waiting(queue.stats.queued))
+    })
+}
+
+fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
+    let headline = format!("No worker knows the task {}.", queue.unknown.first()?.task);
+    let names = queue.unknown.iter().map(|tasks| tasks.line(now)).collect::<Vec<_>>().join(", ");
+    let detail = format!("Of the next tasks in {}, no live worker has {names}.", queue.name);
+    Some(Finding::new(Kind::UnknownTask, headline, detail))
+}
+
+/// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.
+fn behind(queue: &QueueState) -> Option<Finding> {
+    let oldest = queue.oldest.filter(|oldest| *oldest > PATIENCE)?;
+    // One minute may lack its sample.
+    let before = queue.minutes.iter().rev().skip(GROWING).take(2).find_map(|point| point.sample)?;
+    (before.ready > 0 && oldest > before.oldest + PATIENCE / 2 && queue.stats.queued >= before.ready).then(|| {
+        let detail = format!("The oldest task has waited {}.", duration(oldest));
+        Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)
+    })
+}
+
+/// Reports workflows whose attempts fail again and again. They never become dead letters.
+async fn stuck_workflows(
+    client: &Client,
+    overview: &Overview,
+    queue: &QueueState,
+) -> Result<Option<Finding>, StoreError> {
+    if queue.stats.retrying == 0 {
+        return Ok(None);
+    }
+    let retrying = client.queue(&queue.name).tasks().status(Status::Retrying);
+    let mut tasks = retrying.page(None, overview.checked_tasks).await?.tasks;
+    tasks.retain(|task| attempt_limit(task.max_attempts).is_none() && task.attempt >= STUCK_AFTER);
+    Ok(tasks.first().map(|TaskSummary { id, task, failure, .. }| {
+        let headline = format!("{} in {} cannot continue,", count(tasks.len() as u64, "workflow"), queue.name);
+        let error = failure.as_ref().map(ToString::to_string).unwrap_or_default();
+        Finding::new(Kind::StuckWorkflow, headline, format!("such as {task} {id}: {error}"))
+    }))
+}
+
+/// Reports the first task name whose attempts run much longer than on the last day.
+async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+    let mut running = Vec::new();
+    for task in overview.workers.iter().flat_map(|worker| &worker.longest) {
+        let time = overview.now().since(task.since);
+        if time > PATIENCE && *task.id.queue() == queue.name {
+            running.push((task.task.as_str(), time));
+        }
+    }
+    running.sort();
+    let by_name: Vec<_> = running.chunk_by(|one, other| one.0 == other.0).collect();
+    for attempts in by_name {
+        let (name, mut day) = (attempts[0].0, Counts::default());
+        client.queue(&queue.name).task_series(name, Span::Day).await?.iter().for_each(|point| day.add(&point.counts));
+        let Some(usual) = usual_duration(&day) else { continue };
+        let long = &attempts[attempts.partition_point(|(_, time)| *time <= usual * TIMES_AS_LONG)..];
+        let Some((_, shortest)) = long.first() else { continue };
+        let (tasks, have) = (count(long.len() as u64, "task"), if long.len() == 1 { "has" } else { "have" });
+        let headline = format!("{tasks} in {} {have} been running for over {}.", queue.name, duration(*shortest));
+        let detail = format!("{name} usually takes up to {}.", duration(usual));
+        return Ok(Some(Finding::new(Kind::LongRunning, headline, detail)));
+    }
+    Ok(None)
+}
+
+/// Returns the time within which 95 % of the attempts ended. The mean stands in for times beyond the last bucket.
+fn usual_duration(counts: &Counts) -> Option<Duration> {
+    let attempts = Some(counts.durations.count()).filter(|attempts| *attempts >= ENOUGH_ATTEMPTS)?;
+    Some(counts.durations.quantile(0.95)?.max(counts.durations.sum.div_f64(attempts as f64)))
+}
+
+fn late_schedules(queue: &QueueState, now: Timestamp) -> impl Iterator<Item = Finding> {
+    queue.schedules.iter().filter(|_| queue.limits.paused.is_none()).filter_map(move |info| {
+        let due = info.next.filter(|due| now.since(*due) > Missed::LATE)?;
+        let headline = format!("The schedule {} is {} late.", info.schedule.spec.id.name(), duration(now.since(due)));
+        Some(Finding::new(Kind::LateSchedule, headline, format!("It was due at {}.", minute(due, now))))
+    })
+}

@@ -1,0 +1,90 @@
+//! Applies the forms for a queue, for a schedule, and for tasks with their ids.
+
+use axum::response::{IntoResponse, Redirect, Response};
+
+use super::bulk::Progress;
+use super::fields::{Fields, task_link};
+use super::visit::Visit;
+use crate::client::{NewSchedule, ScheduleError};
+use crate::internal::times::duration;
+use crate::schedule::Timetable;
+use crate::store::{ActionOutcome, RequeueFrom, TaskAction};
+use crate::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
+use crate::web::problem::Problem;
+
+pub(super) async fn apply(visit: Visit) -> Result<Response, Problem> {
+    let (fields, client) = (&visit.fields, visit.client());
+    let reason = fields.text("reason");
+    let queue = || fields.required::<QueueName>("queue").map(|name| client.queue(name));
+    let (schedules, schedule) = (client.schedules().because(reason), || fields.required::<ScheduleId>("schedule"));
+    let mut back = fields.back();
+    match fields.text("action") {
+        "pause" => _ = queue()?.pause(reason).await?,
+        "resume" => _ = queue()?.resume(reason).await?,
+        "limits" => queue()?.set_limits(changed_limits(fields)?, reason).await?,
+        "run-schedule" => back = task_link(schedules.run_now(&schedule()?).await?.id()),
+        "pause-schedule" => schedules.pause(&schedule()?).await?,
+        "resume-schedule" => schedules.resume(&schedule()?).await?,
+        "change-schedule" => schedules.change(changed_schedule(&visit, schedule()?).await?).await?,
+        "cancel" => return on_tasks(&visit, TaskAction::Cancel { statuses: Vec::new() }).await,
+        "discard" => return on_tasks(&visit, TaskAction::Discard).await,
+        "requeue" => {
+            return on_tasks(&visit, TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None }).await;
+        }
+        "requeue-changed" => requeue_changed(&visit).await?,
+        other => return Err(Problem::invalid(format!("{other:?} is no action"))),
+    }
+    Ok(Redirect::to(&back).into_response())
+}
+
+/// Applies an action to the tasks in the fields `id`.
+async fn on_tasks(visit: &Visit, action: TaskAction) -> Result<Response, Problem> {
+    let ids: Vec<TaskId> = visit.fields.all("id")?;
+    match visit.client().act_on_ids(&ids, &action, visit.fields.text("reason")).await?.as_slice() {
+        [] => Err(Problem::invalid("select at least one task")),
+        [outcome] => applied(outcome).map(|()| Redirect::to(&visit.here).into_response()),
+        outcomes => {
+            let done = outcomes.iter().filter(|outcome| applied(outcome).is_ok()).count() as u64;
+            Ok(Progress { done, unchanged: outcomes.len() as u64 - done }.finished(visit))
+        }
+    }
+}
+
+fn applied(outcome: &ActionOutcome) -> Result<(), Problem> {
+    match outcome {
+        ActionOutcome::Done | ActionOutcome::Requested => Ok(()),
+        ActionOutcome::NotFound => Err(super::pages::task::not_found()),
+        outcome => Err(Problem::conflict(outcome.to_string())),
+    }
+}
+
+/// Requeues a task with another payload.
+async fn requeue_changed(visit: &Visit) -> Result<(), Problem> {
+    let (record, payload) = (super::pages::task::requested(visit).await?, visit.fields.text("payload"));
+    visit.site.check_payload(&record.task, payload.as_bytes()).await?;
+    let requeue = visit.client().requeue([record.id]).arguments(payload.to_owned());
+    requeue.send(visit.fields.text("reason")).await?.iter().try_for_each(applied)
+}
+
+/// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile.
+fn changed_limits(fields: &Fields) -> Result<LimitChanges, Problem> {
+    fn edited<T>(fields: &Fields, name: &str, value: Option<T>) -> Option<Limit<T>> {
+        (fields.text(name) != fields.text(&format!("old_{name}")))
+            .then(|| value.map_or(Limit::Unlimited, Limit::AtMost))
+    }
+    Ok(LimitChanges {
+        concurrency: edited(fields, "concurrency", fields.optional("concurrency")?),
+        rate: edited(fields, "rate", fields.optional("rate")?),
+        depth: edited(fields, "depth", fields.optional("depth")?),
+        ..LimitChanges::default()
+    })
+}
+
+/// Returns a schedule with other times.
+async fn changed_schedule(visit: &Visit, id: ScheduleId) -> Result<NewSchedule, Problem> {
+    let spec = visit.client().schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?.schedule.spec;
+    let when = visit.fields.text("when");
+    let timetable = duration(when).map_or_else(|_| Timetable::cron(when, visit.fields.text("zone")), Timetable::every);
+    let schedule = NewSchedule::of(spec.id.name(), timetable.map_err(ScheduleError::from)?, spec.new_task())?;
+    Ok(schedule.missed(spec.missed).overlap(spec.overlap))
+}

@@ -1,0 +1,109 @@
+// The dashboard works without this script. It adds live updates, the cursor of the time axis, keys and the copy button.
+// It never reads the clock of the browser: all times come from the store.
+
+const find = selector => document.querySelector(selector);
+
+// ---- Live updates
+
+const INTERVAL = 5000;
+
+// Changes only the nodes that differ, so that focus and scroll position stay.
+function patch(old, fresh) {
+  if (old.isEqualNode(fresh)) return;
+  if (old.nodeName !== fresh.nodeName || old.nodeType !== Node.ELEMENT_NODE) return old.replaceWith(fresh);
+  for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  const olds = [...old.childNodes], freshes = [...fresh.childNodes];
+  freshes.forEach((child, i) => olds[i] ? patch(olds[i], child) : old.append(child));
+  olds.slice(freshes.length).forEach(child => child.remove());
+}
+
+// Rows must not move while a person fills in a form, or has selected tasks or text.
+const isInUse = () => find("details[open], input:checked") || !getSelection().isCollapsed;
+
+// Keeps the old data, in grey, below a sentence.
+function showStale(headline, detail) {
+  const notice = find("#stale") ?? Object.assign(document.createElement("p"), { id: "stale", role: "alert" });
+  const time = find("header time");
+  const bold = Object.assign(document.createElement("b"), { textContent: headline });
+  notice.replaceChildren(bold, ` ${time ? `This page is from ${time.textContent}.` : ""} ${detail}`);
+  find("main").classList.add("stale");
+  find("main").before(notice);
+}
+
+async function refresh() {
+  if (document.hidden || !find("main[data-live]") || isInUse()) return;
+  const response = await fetch(location.href, { signal: AbortSignal.timeout(20000) });
+  if (response.redirected) return location.assign(response.url);
+  const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  if (!page.querySelector("header .home")) throw new Error(`status ${response.status}`);
+  if (response.status >= 500 && find("header time")) {
+    const [headline, detail] = page.querySelector("h1").childNodes;
+    return showStale(headline.textContent, detail.textContent);
+  }
+  if (isInUse()) return;
+  find("#stale")?.remove();
+  for (const part of ["title", "link[rel=icon]", "header", "main", "footer"]) patch(find(part), page.querySelector(part));
+}
+
+const refreshOrReport = () => refresh().catch(error => showStale("The dashboard's server does not reply.", error.message));
+const keepFresh = () => setTimeout(() => refreshOrReport().then(keepFresh), INTERVAL);
+keepFresh();
+document.addEventListener("visibilitychange", refreshOrReport);
+
+// A bulk action continues while its page is open. The pause lets the browser show the progress.
+if (find("#next-part")) {
+  const timer = setTimeout(() => find("#next-part").submit(), 200);
+  addEventListener("beforeunload", () => clearTimeout(timer));
+}
+
+// ---- The numbers at the pointer
+
+const cursor = document.createElement("div");
+const numbers = document.createElement("output");
+cursor.className = "cursor";
+cursor.append(numbers);
+
+document.addEventListener("pointermove", event => {
+  const chart = event.target.closest?.("td.chart")?.querySelector(".bars");
+  if (!chart) return cursor.remove();
+  const table = chart.closest("table"), from = table.getBoundingClientRect(), box = chart.getBoundingClientRect();
+  const [start, step, bars] = ["start", "step", "bars"].map(name => Number(table.dataset[name]));
+  const bar = Math.max(0, Math.min(bars - 1, Math.floor((event.clientX - box.left) / box.width * bars)));
+  const [, day, month, , time] = new Date(start + bar * step).toUTCString().split(" ");
+  const parts = [(step * bars > 86400000 ? `${day} ${month} ` : "") + time.slice(0, 5)];
+  chart.dataset.names.split(",").forEach((name, side) => {
+    const value = Number(chart.dataset[side ? "down" : "up"]?.split(" ")[bar]);
+    if (!Number.isNaN(value)) parts.push(`${value.toLocaleString("en")} ${name}`);
+  });
+  numbers.value = parts.join("   ");
+  numbers.style.top = `${box.bottom - from.top + 2}px`;
+  cursor.style.left = `${box.left - from.left + (bar + 0.5) * box.width / bars}px`;
+  cursor.classList.toggle("left", bar > bars / 2);
+  table.append(cursor);
+});
+
+// ---- Keys and buttons
+
+let previousKey;
+
+document.addEventListener("keydown", event => {
+  if (event.key === "Escape") find("details[open]")?.removeAttribute("open");
+  if (event.target.matches("input, textarea") || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.key === "/") {
+    event.preventDefault();
+    (find("#filter") ?? find("header input")).focus();
+  }
+  if (event.key === "?") find("#keys").togglePopover();
+  if (previousKey === "g" && /^[a-z]$/.test(event.key)) find(`nav a[href^=${event.key}]`)?.click();
+  previousKey = event.key;
+});
+
+document.addEventListener("click", ({ target }) => {
+  if (!target.closest("details[open], input")) find("details[open]")?.removeAttribute("open");
+  if (!target.matches(".copy")) return;
+  // navigator.clipboard does not exist over plain HTTP.
+  getSelection().selectAllChildren(target.previousElementSibling);
+  if (document.execCommand("copy")) target.textContent = "Copied";
+  getSelection().removeAllRanges();
+});

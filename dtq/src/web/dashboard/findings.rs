@@ -1,0 +1,117 @@
+//! Shows problems with their cause, their start and the next step.
+
+use maud::{Markup, html};
+
+use super::fields::{queue_link, task_link, tasks_link};
+use super::forms::{Form, pause_or_resume, requeue_all};
+use super::parts::{Tone, fact, next, sentence};
+use super::visit::Visit;
+use crate::client::problems::incident::Incident;
+use crate::client::problems::{Finding, Kind};
+use crate::internal::phrases::minute;
+
+pub(super) fn tone(finding: &Finding) -> Tone {
+    if finding.kind <= Kind::Failing { Tone::Bad } else { Tone::Warning }
+}
+
+/// Returns the first problem of a page.
+pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
+    let facts = html! {
+        @if let Some(incident) = &finding.incident {
+            (cause_and_start(visit, incident))
+        } @else if finding.kind != Kind::Paused {
+            (fact("Remedy", finding.remedy("dtq")))
+        }
+        (next(buttons))
+    };
+    sentence(tone(finding), &finding.headline, detail(visit, finding), facts)
+}
+
+/// Returns a further problem, on one line.
+pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
+    html! {
+        section.problem.(tone(finding).class()) {
+            h2 { b { (finding.headline) } " " (detail(visit, finding)) }
+            div.actions { (buttons) }
+        }
+    }
+}
+
+fn detail<'a>(visit: &Visit, finding: &'a Finding) -> &'a str {
+    let may_have_address = matches!(finding.kind, Kind::RejectedWrites | Kind::Unreadable | Kind::Settings);
+    if may_have_address && !visit.operates() { "The role operate sees the details." } else { &finding.detail }
+}
+
+fn cause_and_start(visit: &Visit, incident: &Incident) -> Markup {
+    let started = html! {
+        (minute(incident.start, visit.now())) ", "
+        @if let Some(change) = &incident.change {
+            (change.distance(incident.start)) " "
+            a href=(if change.is_version { "workers" } else { "activity" }) { (change.subject) } " " (change.rest)
+        } @else {
+            "no change before"
+        }
+    };
+    html! {
+        @if let Some(cause) = &incident.cause { (fact("Cause", html! { code { (cause.error) } " " span { (cause.tasks) } })) }
+        (fact("Started", started))
+    }
+}
+
+/// Returns the buttons that lead to the tasks or workers of a problem, or that requeue its dead letters.
+pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
+    let open = |link: &str, label: &str| html! { a.button href=(link) { (label) } };
+    let queue = finding.queue.as_ref().and_then(|name| visit.queue(name));
+    let latest = finding.incident.as_ref().and_then(|incident| incident.cause.as_ref()).map(|cause| &cause.latest);
+    match (finding.kind, queue, latest) {
+        (Kind::Failing, _, Some(id)) => html! { a.button.primary href=(task_link(id)) { "Open latest failure" } },
+        (Kind::Failed, Some(queue), Some(id)) => html! {
+            // The page of the task shows whether the cause is gone.
+            (Form::new(visit).leading_to(&task_link(id)).hidden("id", id).button("requeue", "Requeue one"))
+            (requeue_all(visit, &queue.name, queue.stats.dead_letters))
+        },
+        (Kind::UnknownTask, Some(queue), _) => {
+            let names = queue.unknown.first().map(|tasks| format!(" task:{}", tasks.task)).unwrap_or_default();
+            open(&tasks_link(&format!("queue:{}{names}", queue.name)), "Open tasks")
+        }
+        (Kind::StuckWorkflow, Some(queue), _) => {
+            open(&tasks_link(&format!("queue:{} status:retrying", queue.name)), "Open tasks")
+        }
+        (Kind::NoWorker | Kind::BlockedWorker | Kind::LongRunning | Kind::MixedVersions, ..) => {
+            open("workers", "Open workers")
+        }
+        (Kind::LateSchedule, ..) => open("schedules", "Open schedules"),
+        _ => html! {},
+    }
+}
+
+/// Returns the button for the queue of a problem, on pages that are not about this queue.
+pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
+    let Some(queue) = finding.queue.as_ref().and_then(|name| visit.queue(name)) else { return html! {} };
+    match finding.kind {
+        Kind::Failing if queue.limits.paused.is_none() => pause_or_resume(visit, queue),
+        Kind::Paused => pause_or_resume(visit, queue),
+        Kind::Behind | Kind::Stopped => html! { a.button href=(queue_link(&queue.name)) { "Open " (queue.name) } },
+        _ => html! {},
+    }
+}
+
+/// Returns the problem of a queue in a few words, with its shape.
+pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
+    let pause = finding.queue.as_ref().and_then(|name| visit.queue(name)?.limits.paused.as_ref());
+    let (shape, words, since) = match finding.kind {
+        Kind::Failing => ("failing", "failing", finding.incident.as_ref().map(|incident| incident.start)),
+        Kind::Paused => ("paused", "paused", pause.map(|pause| pause.since)),
+        Kind::NoWorker => ("failing", "no worker", None),
+        Kind::Stopped => ("paused", "limit is 0", None),
+        Kind::Behind => ("retrying", "falling behind", None),
+        Kind::Failed => ("retrying", "failed earlier", None),
+        Kind::UnknownTask => ("retrying", "unknown task", None),
+        Kind::LongRunning => ("retrying", "slow tasks", None),
+        Kind::LateSchedule => ("retrying", "late schedule", None),
+        _ => ("retrying", "needs attention", None),
+    };
+    html! {
+        span.status.(shape) { (words) @if let Some(since) = since { span.wide { " since " (minute(since, visit.now())) } } }
+    }
+}

@@ -1,0 +1,123 @@
+//! The buttons of actions. Only visitors with the role `operate` see them.
+
+use maud::{Markup, html};
+
+use super::visit::Visit;
+use crate::client::overview::QueueState;
+use crate::internal::phrases::{count, number, time_of_day};
+use crate::types::QueueName;
+
+/// An action on more tasks asks for the name of the queue.
+const MANY: u64 = 1000;
+
+/// A form for `actions.rs` or `bulk.rs`.
+pub(super) struct Form<'a> {
+    visit: &'a Visit,
+    path: &'static str,
+    id: Option<&'static str>,
+    /// The class of the button that opens the form.
+    class: &'static str,
+    /// The page to show after the action.
+    back: &'a str,
+    inputs: Vec<Markup>,
+}
+
+impl<'a> Form<'a> {
+    pub(super) fn new(visit: &'a Visit) -> Self {
+        Self { visit, path: "act", id: None, class: "button", back: &visit.here, inputs: Vec::new() }
+    }
+
+    /// Begins a form for the tasks that match a filter at the time of the page. `tasks` is their number at most. For many
+    /// tasks, the visitor must type `word`.
+    pub(super) fn bulk(visit: &'a Visit, filter: &str, tasks: u64, word: &str) -> Self {
+        let form = Self { path: "bulk", ..Self::new(visit) };
+        let form = form.hidden("filter", filter).hidden("as_of", visit.now().as_millis());
+        let confirm =
+            html! { label { "Type “" (word) "” to confirm" input name="confirm" required autocomplete="off"; } };
+        if tasks > MANY { form.hidden("word", word).with(confirm) } else { form }
+    }
+
+    pub(super) fn with(mut self, input: Markup) -> Self {
+        self.inputs.push(input);
+        self
+    }
+
+    pub(super) fn hidden(self, name: &str, value: impl ToString) -> Self {
+        self.with(html! { input type="hidden" name=(name) value=(value.to_string()); })
+    }
+
+    pub(super) fn input(self, label: &str, name: &str, value: &str) -> Self {
+        self.with(html! { label { (label) input name=(name) value=(value); } })
+    }
+
+    pub(super) fn class(self, class: &'static str) -> Self {
+        Self { class, ..self }
+    }
+
+    /// Sets the id by which inputs elsewhere on the page join the form.
+    pub(super) fn id(self, id: &'static str) -> Self {
+        Self { id: Some(id), ..self }
+    }
+
+    pub(super) fn leading_to(self, back: &'a str) -> Self {
+        Self { back, ..self }
+    }
+
+    fn inputs(&self) -> Markup {
+        html! { input type="hidden" name="back" value=(self.back); @for input in &self.inputs { (input) } }
+    }
+
+    /// Returns a button that applies an action at once.
+    pub(super) fn button(self, action: &str, label: &str) -> Markup {
+        html! {
+            @if self.visit.operates() {
+                form method="post" action=(self.path) {
+                    (self.inputs())
+                    button name="action" value=(action) { (label) }
+                }
+            }
+        }
+    }
+
+    /// Returns a button that first shows the effect and asks for a reason. `actions` are names with their labels.
+    pub(super) fn ask(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
+        html! {
+            @if self.visit.operates() {
+                details.ask name="ask" {
+                    summary class=(self.class) { (label) }
+                    form id=[self.id] method="post" action=(self.path) {
+                        p { (effect) }
+                        (self.inputs())
+                        label { "Reason" input name="reason" required; }
+                        @for (index, (action, label)) in actions.iter().enumerate() {
+                            button.primary[index == 0] name="action" value=(action) { (label) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the button that pauses a queue, or that resumes a paused one.
+pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
+    let form = Form::new(visit).hidden("queue", &queue.name);
+    if queue.limits.paused.is_some() {
+        return form.button("resume", &format!("Resume {}", queue.name));
+    }
+    let (running, ready) = (count(queue.stats.running, "running task"), count(queue.stats.queued, "ready task"));
+    let label = format!("Pause {}", queue.name);
+    let effect = format!("{running} will continue. {ready} will wait until you resume the queue.");
+    form.ask(&label, &effect, &[("pause", &label)])
+}
+
+/// Returns the button that requeues or discards all dead letters of a queue.
+pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, letters: u64) -> Markup {
+    let effect = format!("{} of {queue}, until {}.", count(letters, "dead letter"), time_of_day(visit.now()));
+    requeue_or_discard(Form::bulk(visit, &format!("queue:{queue}"), letters, queue.as_str()), &number(letters), &effect)
+}
+
+pub(super) fn requeue_or_discard(form: Form<'_>, letters: &str, effect: &str) -> Markup {
+    let (requeue, discard) = (format!("Requeue {letters}"), format!("Discard {letters}"));
+    form.ask(&requeue, effect, &[("requeue", &requeue), ("discard", &discard)])
+}

@@ -1,0 +1,128 @@
+//! The header and the footer of all pages.
+
+use axum::http::StatusCode;
+use axum::response::Html;
+use bytes::Bytes;
+use maud::{DOCTYPE, Markup, html};
+
+use super::parts::{Tone, sentence};
+use crate::client::overview::{Overview, QueueState};
+use crate::internal::phrases::{number, percent, time_of_day};
+use crate::web::problem::Problem;
+use crate::web::snapshot::Snapshot;
+use crate::web::{Role, Site};
+
+const SECTIONS: [&str; 6] = ["Overview", "Failures", "Tasks", "Workers", "Schedules", "Activity"];
+
+/// The content of a page.
+pub(super) struct Page {
+    pub(super) status: StatusCode,
+    /// Whether the script reloads the content every five seconds.
+    pub(super) is_live: bool,
+    /// The link of the header that is marked.
+    pub(super) section: &'static str,
+    pub(super) title: String,
+    pub(super) main: Markup,
+}
+
+impl From<Problem> for Page {
+    fn from(problem: Problem) -> Self {
+        let (headline, detail) = match problem.status() {
+            StatusCode::SERVICE_UNAVAILABLE => ("The store does not reply.", problem.detail()),
+            StatusCode::UNAUTHORIZED => ("Log in first.", "The application decides who may see this page."),
+            StatusCode::FORBIDDEN => ("Not permitted:", problem.detail()),
+            StatusCode::NOT_FOUND => ("Not found.", problem.detail()),
+            _ => ("That did not work:", problem.detail()),
+        };
+        let tone = if problem.status().is_server_error() { Tone::Bad } else { Tone::Plain };
+        let main = sentence(tone, headline, detail, html! {});
+        Self { status: problem.status(), is_live: problem.status().is_server_error(), ..Self::new("", headline, main) }
+    }
+}
+
+impl Page {
+    pub(super) fn new(section: &'static str, title: &str, main: Markup) -> Self {
+        let title = title.trim_end_matches(['.', ':', ',']).to_owned();
+        Self { status: StatusCode::OK, is_live: true, section, title, main }
+    }
+
+    /// Returns the document. `state` is `None` if the visitor may not see the store, or if the store does not reply.
+    pub(super) fn render(self, site: &Site, state: Option<(&Snapshot, Role)>) -> (StatusCode, Html<Bytes>) {
+        let label = &site.dashboard.label;
+        let has_problems = self.status.is_server_error() || state.is_some_and(|(it, _)| !it.findings.is_empty());
+        let document = html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width";
+                    title { (self.title) " · " @if !label.is_empty() { (label) " · " } "dtq" }
+                    link rel="icon" href=(if has_problems { "icon-failing.svg" } else { "icon.svg" });
+                    link rel="stylesheet" href="dtq.css";
+                    script src="dtq.js" defer {}
+                }
+                body {
+                    (header(label, self.section, state.map(|(it, _)| &it.overview)))
+                    main data-live[self.is_live] { (self.main) }
+                    footer {
+                        @if let Some((it, role)) = state {
+                            (about_store(&it.overview, role))
+                            span { "dtq " (env!("CARGO_PKG_VERSION")) }
+                            @if site.gate.has_keys() { form method="post" action="logout" { button.plain { "Log out" } } }
+                        }
+                    }
+                    (shortcuts())
+                }
+            }
+        };
+        (self.status, Html(document.into_string().into()))
+    }
+}
+
+fn header(label: &str, current: &str, overview: Option<&Overview>) -> Markup {
+    let failures: u64 = overview.iter().flat_map(|it| &it.queues).map(new_dead_letters).sum();
+    html! {
+        header {
+            a.home href="overview" { b { "dtq" } span { (label) } }
+            nav {
+                @for name in SECTIONS {
+                    // On phones, the name at the left is the link to the overview.
+                    a.wide[name == "Overview"] href=(name.to_lowercase()) aria-current=[(name == current).then_some("page")] {
+                        (name)
+                        @if name == "Failures" && failures > 0 { " " b { (number(failures)) } }
+                    }
+                }
+            }
+            form action="search" {
+                input name="q" type="search" placeholder="Search  /" aria-label="Search a task id, key, queue or task name";
+            }
+            @if let Some(it) = overview { time datetime=(it.now()) { (time_of_day(it.now())) " UTC" } }
+        }
+    }
+}
+
+/// Estimates the number of dead letters from the last hour, without reading them.
+fn new_dead_letters(queue: &QueueState) -> u64 {
+    queue.minutes.iter().map(|point| point.counts.failed).sum::<u64>().min(queue.stats.dead_letters)
+}
+
+fn about_store(it: &Overview, role: Role) -> Markup {
+    html! {
+        span { (it.store.product) " " (it.store.version) }
+        @if role == Role::Operate { span { (it.address) } }
+        span { (format!("replies in {:.1} ms", it.latency.as_secs_f64() * 1000.0)) }
+        @if let Some((used, limit)) = it.memory() {
+            span { "uses " (percent(used, limit)) " % of " (number(limit >> 20)) " MiB" }
+        }
+    }
+}
+
+fn shortcuts() -> Markup {
+    html! {
+        dl #keys popover {
+            dt { "/" } dd { "Search" }
+            @for name in SECTIONS { dt { "g " (name[..1].to_lowercase()) } dd { (name) } }
+            dt { "?" } dd { "This list" }
+        }
+    }
+}

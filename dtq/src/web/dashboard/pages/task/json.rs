@@ -1,0 +1,51 @@
+//! Indents stored JSON without parsing its values, so that numbers keep every digit and fields keep their order.
+
+use serde::de::IgnoredAny;
+
+/// Deeper levels get no further indentation, which would multiply the size.
+const LEVELS: usize = 8;
+
+/// Returns the indented JSON. Other text is not changed.
+pub(super) fn indent(json: &[u8]) -> String {
+    let text = String::from_utf8_lossy(json);
+    if serde_json::from_str::<IgnoredAny>(&text).is_err() {
+        return text.into_owned();
+    }
+    let (mut out, mut depth, mut in_string, mut is_escaped) = (String::new(), 0, false, false);
+    for letter in text.chars() {
+        if in_string {
+            in_string = is_escaped || letter != '"';
+            is_escaped = !is_escaped && letter == '\\';
+            out.push(letter);
+        } else if !letter.is_whitespace() {
+            let (is_first, closes) = (out.ends_with(['{', '[']), matches!(letter, '}' | ']'));
+            depth -= usize::from(closes);
+            // An empty object or array stays on its line.
+            if is_first != closes || out.ends_with(',') {
+                out.push('\n');
+                out.push_str(&"  ".repeat(depth.min(LEVELS)));
+            }
+            out.push(letter);
+            match letter {
+                '{' | '[' => depth += 1,
+                ':' => out.push(' '),
+                '"' => in_string = true,
+                _ => {}
+            }
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_spaces_change() {
+        let indented = indent(br#"{"z":[9007199254740993, 1e-320],"a":"\",{ \\","e":{}}"#);
+        let lines = ["{", r#"  "z": ["#, "    9007199254740993,", "    1e-320", "  ],", r#"  "a": "\",{ \\","#];
+        assert_eq!(indented, lines.join("\n") + "\n  \"e\": {}\n}");
+        assert_eq!(indent(b"}} no json"), "}} no json");
+    }
+}

@@ -1,0 +1,101 @@
+//! A request for a page or an action, after the check of the visitor's role.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequest, Request};
+use axum::http::{Method, StatusCode};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use bytes::Bytes;
+
+use super::fields::{Fields, link};
+use super::layout::Page;
+use crate::client::Client;
+use crate::client::overview::{Overview, QueueState};
+use crate::client::problems::Finding;
+use crate::types::{QueueName, Timestamp};
+use crate::web::problem::Problem;
+use crate::web::snapshot::Snapshot;
+use crate::web::{Access, Role, Site};
+
+/// The maximum size of a form in bytes.
+const MAX_FORM: usize = 4 << 20;
+
+/// A request of a visitor, with the state of the store.
+#[derive(Clone)]
+pub(super) struct Visit {
+    pub(super) site: Arc<Site>,
+    pub(super) access: Access,
+    pub(super) snapshot: Arc<Snapshot>,
+    /// The query of a page, or the content of a form.
+    pub(super) fields: Fields,
+    /// The link to the requested page, or to the page of the form.
+    pub(super) here: String,
+}
+
+impl FromRequest<Arc<Site>> for Visit {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Response> {
+        let refuse = |problem: Problem| Page::from(problem).render(site, None).into_response();
+        let (request, body) = request.into_parts();
+        let is_form = request.method == Method::POST;
+        let mut fields = Fields::read(request.uri.query().unwrap_or_default().as_bytes());
+        let mut here = link(request.uri.path().trim_start_matches('/'), fields.iter());
+        let access = site.gate.open(&request).map_err(|problem| match site.gate.has_keys() {
+            true => Redirect::to(&link("login", [("back", here.as_str())])).into_response(),
+            false => refuse(problem),
+        })?;
+        access.needs(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
+        if is_form {
+            let form = axum::body::to_bytes(body, MAX_FORM).await;
+            fields = Fields::read(&form.map_err(|error| refuse(Problem::invalid(format!("the form: {error}"))))?);
+            here = fields.back();
+        }
+        let snapshot = site.snapshot().await.map_err(|error| {
+            // The error has the address of the store.
+            let detail = if access.role() == Role::Operate { error.to_string() } else { String::new() };
+            refuse(Problem::unavailable(detail))
+        })?;
+        Ok(Self { site: site.clone(), access, snapshot, fields, here })
+    }
+}
+
+impl Visit {
+    /// Returns a client whose actions have the visitor's name in the audit log.
+    pub(super) fn client(&self) -> Client {
+        self.site.acting(&self.access)
+    }
+
+    /// Returns true if the visitor may see payloads and use buttons.
+    pub(super) fn operates(&self) -> bool {
+        self.access.role() == Role::Operate
+    }
+
+    pub(super) fn overview(&self) -> &Overview {
+        &self.snapshot.overview
+    }
+
+    /// Returns the time of the data, by the store's clock.
+    pub(super) fn now(&self) -> Timestamp {
+        self.overview().now()
+    }
+
+    pub(super) fn queue(&self, name: &QueueName) -> Option<&QueueState> {
+        self.overview().queues.iter().find(|queue| queue.name == *name)
+    }
+
+    /// Returns the problems of a queue, the most urgent first.
+    pub(super) fn findings_of<'a>(&'a self, queue: &'a QueueName) -> impl Iterator<Item = &'a Finding> {
+        self.snapshot.findings.iter().filter(move |finding| finding.queue.as_ref() == Some(queue))
+    }
+
+    /// Returns the link to this page with another value of one field.
+    pub(super) fn link_with(&self, name: &str, value: &str) -> String {
+        let page = self.here.split('?').next().unwrap_or_default();
+        link(page, self.fields.iter().filter(|(key, _)| *key != name).chain([(name, value)]))
+    }
+
+    pub(super) fn render(&self, page: Page) -> (StatusCode, Html<Bytes>) {
+        page.render(&self.site, Some((&self.snapshot, self.access.role())))
+    }
+}

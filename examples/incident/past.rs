@@ -1,0 +1,129 @@
+//! Fills the store with 70 minutes of history, so that nobody has to wait for the incident.
+//!
+//! This file plays the workers, on a clock that it moves. It uses the internal store contract, which programs do not need.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use dtq::clock::{Clock, ManualClock};
+use dtq::store::{Claim, Heartbeat, Measurement, Settlement, Verdict, sampling};
+use dtq::types::{Counts, Delivery, ErrorKind, Failure, LimitChanges, WorkerId, WorkerInfo};
+use dtq::{Client, SqliteOptions, Synchronous};
+
+use crate::shop::{self, BROKEN, CONNECT_TIMEOUT, LOAD, STABLE};
+
+const MINUTES: u64 = 70;
+/// The minutes in which the broken version starts, and in which its first calls fail.
+const DEPLOYMENT: u64 = 36;
+const FAILURES: u64 = 39;
+
+const HOURS: Duration = Duration::from_secs(2 * 3600);
+
+pub(crate) async fn simulate(file: &Path) -> anyhow::Result<()> {
+    let clock = ManualClock::starting_at((SystemTime::now() - Duration::from_secs(MINUTES * 60)).into());
+    let options =
+        SqliteOptions { clock: Clock::Manual(clock.clone()), synchronous: Synchronous::Normal, ..Default::default() };
+    let client = Client::sqlite(file, options)?.acting_as("on-call");
+    client.queue("gateway").set_limits(LimitChanges::new().concurrency(12), "limit of the provider").await?;
+    client.queue("mails").pause("provider is down").await?;
+    start_version(&client, STABLE).await?;
+    for minute in 0..MINUTES {
+        if minute == DEPLOYMENT {
+            start_version(&client, BROKEN).await?;
+        }
+        for _ in 0..6 {
+            add_load(&client).await?;
+            let running = client.store().claim(claim()?).await?.deliveries;
+            sampling::sample_queues(&**client.store()).await?;
+            clock.advance(CONNECT_TIMEOUT);
+            end_attempts(&client, running, if minute < FAILURES { STABLE } else { BROKEN }).await?;
+        }
+    }
+    for (queue, _) in LOAD {
+        shop::enqueue(&client, queue, 1).await?;
+    }
+    Ok(())
+}
+
+/// Removes the simulated workers once the real ones are there. Without both, each version would seem to start again.
+pub(crate) async fn remove_workers(client: &Client, real: usize) -> anyhow::Result<()> {
+    while client.workers().await?.len() < real + 2 {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    for version in [STABLE, BROKEN] {
+        client.store().farewell(&WorkerId::named(version)).await?;
+    }
+    Ok(())
+}
+
+async fn start_version(client: &Client, version: &str) -> anyhow::Result<()> {
+    let worker = WorkerInfo {
+        id: WorkerId::named(version),
+        version: version.into(),
+        queues: Vec::new(),
+        tasks: Vec::new(),
+        longest: Vec::new(),
+        concurrency: 0,
+        running: 0,
+        hanging: 0,
+        started_at: Default::default(),
+        seen_at: Default::default(),
+    };
+    client.store().heartbeat(Heartbeat { worker, ttl: HOURS, holding: Vec::new() }).await?;
+    Ok(())
+}
+
+/// Adds the load of ten seconds. Of healthy queues, only the counts remain.
+async fn add_load(client: &Client) -> anyhow::Result<()> {
+    for (queue, per_minute) in LOAD {
+        let tasks = shop::arrivals(per_minute, 10);
+        if ["gateway", "mails"].contains(&queue) {
+            shop::enqueue(client, queue, tasks).await?;
+            continue;
+        }
+        let retried = u64::from(queue == "webhooks" && fastrand::u8(..10) == 0);
+        let mut counts = Counts { succeeded: tasks as u64, retried, ..Counts::default() };
+        for _ in 0..tasks {
+            counts.waits.record(Duration::from_millis(fastrand::u64(..20)));
+            counts.durations.record(Duration::from_millis(fastrand::u64(100..1500)));
+        }
+        client.store().add_to_series(&queue.parse()?, Measurement::Counts([("work".into(), counts)].into())).await?;
+    }
+    Ok(())
+}
+
+fn claim() -> anyhow::Result<Claim> {
+    Ok(Claim {
+        queue: "gateway".parse()?,
+        worker: WorkerId::named(STABLE),
+        max: 12,
+        lease: HOURS,
+        heartbeat_timeout: HOURS,
+        reclaim_until: None,
+        sweep: false,
+        holding: None,
+        unknown: Vec::new(),
+    })
+}
+
+/// Settles and counts calls of the gateway.
+async fn end_attempts(client: &Client, running: Vec<Delivery>, version: &str) -> anyhow::Result<()> {
+    let (mut by_task, mut settlements) = (BTreeMap::<String, Counts>::new(), Vec::new());
+    for delivery in running {
+        let counts = by_task.entry(delivery.task.clone()).or_default();
+        let failure = shop::gateway_error(version).map(|error| Failure::new(ErrorKind::Error, error));
+        counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
+        counts.durations.record(if failure.is_some() { CONNECT_TIMEOUT } else { Duration::from_millis(300) });
+        let is_last = delivery.lease.attempt == delivery.policy.max_attempts;
+        let (count, verdict) = match failure {
+            None => (&mut counts.succeeded, Verdict::Succeeded { result: None }),
+            Some(failure) if is_last => (&mut counts.failed, Verdict::Failed { failure }),
+            Some(failure) => (&mut counts.retried, Verdict::Retry { delay: Duration::from_secs(2), failure }),
+        };
+        *count += 1;
+        settlements.push(Settlement { delivery, verdict });
+    }
+    client.store().settle(settlements).await?;
+    Ok(client.store().add_to_series(&"gateway".parse()?, Measurement::Counts(by_task)).await?)
+}
