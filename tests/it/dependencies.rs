@@ -113,7 +113,7 @@ fn a_program_that_only_enqueues_compiles_no_command_line() {
 #[test]
 fn a_program_without_the_http_api_compiles_no_http() {
     let tree = tree(&["-e", "normal,build"]);
-    for unused in ["axum", "hyper", "sha2"] {
+    for unused in ["axum", "hyper", "opentelemetry", "sha2"] {
         assert!(!tree.lines().any(|line| line.split(' ').next() == Some(unused)), "the default features need {unused}");
     }
 }

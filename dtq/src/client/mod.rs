@@ -55,7 +55,7 @@ pub use validation::Limits;
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::internal::failpoint;
+use crate::internal::{failpoint, traces};
 #[cfg(feature = "redis")]
 use crate::store::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
@@ -204,11 +204,12 @@ impl Client {
     /// Returns an error when a task exceeds a limit (then nothing is sent), or when the store fails.
     pub async fn enqueue_raw(
         &self,
-        tasks: Vec<NewTask>,
+        mut tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
         for (index, task) in tasks.iter().enumerate() {
             self.inner.limits.check(task).map_err(|error| error.of_many(index, tasks.len()))?;
         }
+        traces::note_caller(&mut tasks);
         failpoint::reach("enqueue", "before");
         let (count, names) = (tasks.len(), replies::Names::of(&tasks));
         let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));

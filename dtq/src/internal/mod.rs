@@ -13,6 +13,8 @@ pub(crate) mod signals;
 pub(crate) mod suggest;
 #[cfg(feature = "cli")]
 pub(crate) mod times;
+#[cfg_attr(not(feature = "otel"), path = "no_traces.rs")]
+pub(crate) mod traces;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

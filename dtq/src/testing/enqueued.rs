@@ -242,6 +242,7 @@ mod tests {
             claimed_at: Timestamp::default(),
             reclaimed: false,
             resumes: false,
+            traceparent: None,
         };
         let mut sent = Sent::default();
         sent.note_run(&delivery);

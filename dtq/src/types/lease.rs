@@ -53,4 +53,6 @@ pub struct Delivery {
     pub reclaimed: bool,
     /// True when the task's record has a checkpoint.
     pub resumes: bool,
+    /// The span that enqueued the task.
+    pub traceparent: Option<String>,
 }

@@ -79,6 +79,8 @@ pub struct NewTask {
     pub group: Option<String>,
     /// The step of a workflow that the task performs.
     pub step: Option<StepOf>,
+    /// The span of the caller, as in W3C Trace Context. With the feature `otel`, the default is the current span.
+    pub traceparent: Option<String>,
 }
 
 impl NewTask {
@@ -95,6 +97,7 @@ impl NewTask {
             unique: None,
             group: None,
             step: None,
+            traceparent: None,
         }
     }
 

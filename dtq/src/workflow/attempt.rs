@@ -13,7 +13,7 @@ use super::calls::{Next, Stop};
 use super::replay::Replay;
 use super::steps::{Batch, Decision, call_of};
 use crate::context::Context;
-use crate::internal::{codec, lock};
+use crate::internal::{codec, lock, traces};
 use crate::store::{ActionRequest, Advance, Store, StoreError, Suspension, TaskAction};
 use crate::task::handler::{ExecutionCall, HandlerFuture};
 use crate::task::outcome::Ended;
@@ -59,7 +59,8 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended
     if !dropped.is_empty() {
         cancel(&*store, &id, |number| dropped.contains(&call_of(number))).await.map_err(unavailable)?;
     }
-    for Batch { entries, tasks: steps, .. } in batches {
+    for Batch { entries, tasks: mut steps, .. } in batches {
+        traces::note_caller(&mut steps);
         let entries: Vec<_> = entries.iter().map(codec::encode).collect::<Result<_, _>>().map_err(again)?;
         let count = entries.len();
         advance(&*store, Advance { lease: ctx.lease().clone(), known, entries, steps }).await?;

@@ -114,6 +114,7 @@ fn delivery(
         claimed_at: now,
         reclaimed: options.reclaimed,
         resumes: options.checkpoint,
+        traceparent: options.traceparent,
         lease: Lease { task_id: id, attempt, token },
     })
 }

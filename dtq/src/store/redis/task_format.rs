@@ -90,6 +90,8 @@ pub(super) struct Options {
     group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<Step>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) traceparent: Option<String>,
 }
 
 /// The queue and the id of the workflow, the number of the call, and for one of many tasks its position and their number.
@@ -187,7 +189,13 @@ pub(super) fn policy(policy: &Policy) -> String {
 /// Returns the options of a new task.
 pub(super) fn options(task: &NewTask) -> String {
     let options = Options::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
-    Options { group: task.group.clone(), step: task.step.as_ref().map(Step::of), ..options }.write()
+    Options {
+        group: task.group.clone(),
+        step: task.step.as_ref().map(Step::of),
+        traceparent: task.traceparent.clone(),
+        ..options
+    }
+    .write()
 }
 
 /// The delay and the conflict rule of a new task, see `lua/operations/enqueue.lua`.

@@ -22,7 +22,7 @@ macro_rules! head {
 /// The columns of a [`Head`] and a [`Body`].
 macro_rules! head_and_body {
     () => {
-        concat!($crate::store::sqlite::task_format::head!(), ", name, payload, grp")
+        concat!($crate::store::sqlite::task_format::head!(), ", name, payload, grp, traceparent")
     };
 }
 pub(super) use {head, head_and_body};
@@ -31,7 +31,7 @@ pub(super) use {head, head_and_body};
 pub(super) const HEAD: usize = 19;
 
 /// The number of columns in [`head_and_body!`].
-pub(super) const HEAD_AND_BODY: usize = HEAD + 3;
+pub(super) const HEAD_AND_BODY: usize = HEAD + 4;
 
 /// A bit in the key of a queued task that was skipped because its name may not start. It is higher than all other bits,
 /// so skipped tasks sort last.
@@ -187,11 +187,12 @@ pub(super) struct Head {
     pub(super) requeued_at: Timestamp,
 }
 
-/// The name, payload and group of a task.
+/// The name, payload, group and trace of a task.
 pub(super) struct Body {
     pub(super) name: String,
     pub(super) payload: Bytes,
     pub(super) group: Option<String>,
+    traceparent: Option<String>,
 }
 
 impl Head {
@@ -281,7 +282,7 @@ impl Body {
     /// Reads the columns after [`head!`].
     pub(super) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         let payload = Bytes::copy_from_slice(row.get_ref(HEAD + 1)?.as_blob()?);
-        Ok(Self { name: row.get(HEAD)?, payload, group: row.get(HEAD + 2)? })
+        Ok(Self { name: row.get(HEAD)?, payload, group: row.get(HEAD + 2)?, traceparent: row.get(HEAD + 3)? })
     }
 }
 
@@ -308,6 +309,7 @@ pub(super) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -
         claimed_at: grant.at,
         reclaimed,
         resumes: head.noted.has_checkpoint(),
+        traceparent: body.traceparent,
     }
 }
 

@@ -7,11 +7,13 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+use tracing::field::Empty;
 
 use super::batches::{Batches, Member};
 use super::settle::Finished;
 use super::{policy, run_handler};
 use crate::context::Context;
+use crate::internal::traces;
 use crate::store::{Settlement, Verdict};
 use crate::task::definition::Batch;
 use crate::task::handler::ExecutionCall;
@@ -184,11 +186,14 @@ impl Executor {
         let lease = &delivery.lease;
         // At the level `ERROR`, so that filters keep it.
         let span = tracing::error_span!(target: "dtq::attempt", "attempt", task = registration.def.name,
-            id = %lease.task_id, attempt = lease.attempt, queue = %lease.task_id.queue());
+            id = %lease.task_id, attempt = lease.attempt, queue = %lease.task_id.queue(),
+            otel.name = Empty, otel.kind = Empty);
+        traces::attempt_begins(&span, registration.def.name, delivery);
         tracing::debug!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, "started");
-        let handler = || worker.registry.run(registration, call).instrument(span);
+        let handler = || worker.registry.run(registration, call).instrument(span.clone());
         let began = Instant::now();
         let ended = run_handler(worker, &token, delivery.policy.timeout, handler).await;
+        traces::attempt_ended(span, ended.as_ref().and_then(Ended::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
         match returned.filter(|returned| !returned.is_cancelled()) {
             Some(returned) => {

@@ -27,6 +27,7 @@
 --   max_attempts, timeout, retention, dead_letter, ttl
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
+--   traceparent                            the span that enqueued the task
 --   step, was_step                         see flow.lua; `was_step`: it was a step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 

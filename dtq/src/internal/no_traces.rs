@@ -1,0 +1,11 @@
+//! Replaces `traces.rs` if the feature `otel` is disabled.
+
+use tracing::Span;
+
+use crate::types::{Delivery, Failure, NewTask};
+
+pub(crate) fn note_caller(_: &mut [NewTask]) {}
+
+pub(crate) fn attempt_begins(_: &Span, _: &'static str, _: &Delivery) {}
+
+pub(crate) fn attempt_ended(_: Span, _: Option<&Failure>) {}
