@@ -23,6 +23,19 @@ need cc gcc
 need luacheck lua-check
 need python3 python3
 python3 -m pip --version >/dev/null 2>&1 || need pip3 python3-pip
+if ! command -v promtool >/dev/null 2>&1; then
+    # Unpacked and not installed, because the package would start a server.
+    command -v apt-get >/dev/null 2>&1 || { echo "test.sh: please install prometheus (for promtool)" >&2; exit 1; }
+    unpacked="$PWD/target/prometheus"
+    if [ ! -x "$unpacked/usr/bin/promtool" ]; then
+        as_root apt-get update -qq
+        # Since Debian 13, promtool has a package of its own.
+        package=$(apt-cache pkgnames promtool | grep -x promtool || echo prometheus)
+        mkdir -p "$unpacked"
+        (cd "$unpacked" && apt-get download -qq "$package" && dpkg-deb -x ./*.deb . && rm ./*.deb)
+    fi
+    export PATH="$unpacked/usr/bin:$PATH"
+fi
 redis-server --version
 ./tests/fetch-servers.sh
 

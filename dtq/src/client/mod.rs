@@ -12,6 +12,8 @@ mod current;
 mod dead_letters;
 #[cfg(feature = "cli")]
 pub(crate) mod doctor;
+#[cfg(feature = "web")]
+pub(crate) mod enqueue_counts;
 mod errors;
 mod handle;
 #[cfg(feature = "cli")]
@@ -212,11 +214,15 @@ impl Client {
         traces::note_caller(&mut tasks);
         failpoint::reach("enqueue", "before");
         let (count, names) = (tasks.len(), replies::Names::of(&tasks));
+        #[cfg(feature = "web")]
+        let counters = enqueue_counts::Counters::of(&tasks);
         let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));
         let (store, after) = (&self.inner.store, self.inner.limits.time_for(count));
         let too_late = || Err(StoreError::Timeout { operation: "enqueue", store: store.address().to_owned(), after });
         let replies = within(after, self.inner.batcher.enqueue(tasks)).await.unwrap_or_else(too_late);
         let replies = replies.map_err(|cause| EnqueueError::Store { tasks: count, cause })?;
+        #[cfg(feature = "web")]
+        counters.count(&replies);
         if let Some((recorder, tasks)) = recorded {
             tasks.into_iter().zip(&replies).for_each(|(task, reply)| recorder(task, reply));
         }

@@ -23,6 +23,8 @@ pub(crate) fn worker(worker: &WorkerInfo) -> Value {
         "concurrency": worker.concurrency,
         "running": worker.running,
         "hanging": worker.hanging,
+        "version": worker.version,
+        "longest": worker.longest,
         "started_at": worker.started_at,
         "seen_at": worker.seen_at,
     })

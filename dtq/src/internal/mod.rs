@@ -7,6 +7,8 @@ pub(crate) mod codec;
 pub(crate) mod config_file;
 pub(crate) mod failpoint;
 pub(crate) mod finite_numbers;
+#[cfg(feature = "web")]
+pub(crate) mod labels;
 #[cfg(feature = "cli")]
 pub(crate) mod phrases;
 pub(crate) mod signals;

@@ -11,6 +11,7 @@
 //! - The work of one call is bounded: it promotes, reclaims or expires at most [`BATCH`] tasks.
 
 mod actions;
+pub(crate) mod call_counts;
 pub mod connect;
 mod errors;
 mod operations;
@@ -293,6 +294,9 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns since when the oldest ready task is ready. Examines the first tasks of each priority, also skipped ones.
     async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>>;
+
+    /// Returns the time until a claim has to promote a task or to process a schedule; zero if that is overdue.
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>>;
 
     /// Adds a measurement to the current point of each span. A point is kept for the length of its span. Counts that are
     /// sent twice count twice.

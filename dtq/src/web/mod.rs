@@ -8,6 +8,7 @@ mod extract;
 mod metrics;
 mod probes;
 mod problem;
+mod scale;
 pub(crate) mod server;
 mod snapshot;
 
@@ -26,6 +27,7 @@ use tokio::sync::{Mutex, Semaphore};
 
 use crate::client::Client;
 use crate::client::by_name::Definition;
+use crate::internal::labels::Labels;
 use crate::store::StoreError;
 use crate::task::registry::Registry;
 use crate::worker::lifecycle::Observed;
@@ -71,6 +73,8 @@ pub struct Site {
     client: Client,
     gate: Gate,
     ready: Ready,
+    /// The names that metrics have shown.
+    labels: std::sync::Mutex<Labels>,
     /// Permits of requests that wait. Each uses a connection to the store.
     waits: Arc<Semaphore>,
     /// Completes when event streams must end.
@@ -103,6 +107,7 @@ impl Site {
             client,
             gate,
             ready,
+            labels: Default::default(),
             waits: Arc::new(Semaphore::new(WAITS)),
             shutdown: std::future::pending().boxed().shared(),
             linked: Registry::gather([]).ok(),
@@ -136,7 +141,9 @@ impl Site {
     /// Returns the router. Serve it as it is, or add it to an application with [`Router::nest_service`].
     pub fn router(self) -> Router {
         let site = Arc::new(self);
-        let metrics = Router::new().route("/metrics", get(probes::process_metrics));
+        let metrics = Router::new()
+            .route("/metrics", get(metrics::process::get))
+            .route("/metrics/fleet", get(metrics::fleet::get));
         Router::new()
             .nest("/api/v1", api::routes())
             .merge(metrics.route_layer(from_fn_with_state(Role::READERS, access::only)))

@@ -4,20 +4,12 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
-use axum::response::IntoResponse;
 
+use super::Ready;
 use super::extract::Shared;
-use super::{Ready, metrics};
 
 /// How long the store may take for a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The metrics of this process.
-pub(super) async fn process_metrics(State(site): Shared) -> impl IntoResponse {
-    let worker = if let Ready::Worker(worker) = &site.ready { worker.get() } else { None };
-    ([(CONTENT_TYPE, metrics::FORMAT)], metrics::text(worker))
-}
 
 /// The probe `/readyz`.
 pub(super) async fn ready(State(site): Shared) -> (StatusCode, &'static str) {

@@ -140,6 +140,7 @@ pub(crate) struct Observed {
     pub(crate) registry: Registry,
     pub(crate) readiness: Readiness,
     pub(crate) counts: Arc<super::health::counts::AttemptCounts>,
+    pub(crate) subscribers: Vec<Arc<std::sync::Mutex<SubscriberStats>>>,
     pub(crate) slots: Arc<super::attempt::slots::Slots>,
     pub(crate) concurrency: usize,
 }
@@ -201,6 +202,7 @@ impl RunningWorker {
         Observed {
             registry: self.worker.registry.clone(),
             readiness: self.readiness(),
+            subscribers: self.subscribed.counters(),
             counts,
             slots,
             concurrency: self.worker.config.concurrency,

@@ -8,6 +8,7 @@ mod enqueue;
 mod examples;
 mod fan_out;
 mod fencing;
+mod metrics;
 mod observed;
 mod photos;
 mod poison;

@@ -5,7 +5,7 @@ use dtq_tests::{TempDir, World, eventually, http};
 use super::{Desk, Program, run};
 
 /// The address in the log.
-async fn address(program: &Program) -> String {
+pub(super) async fn address(program: &Program) -> String {
     program.logs("HTTP API on http://", 1).await;
     let line = program.lines("HTTP API on http://").remove(0);
     line.split("http://").nth(1).unwrap().split('/').next().unwrap().to_owned()

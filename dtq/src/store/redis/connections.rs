@@ -5,7 +5,7 @@ use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use redis::aio::AsyncPushSender;
 use redis::{Cmd, ErrorKind, Pipeline, RedisError, RedisResult, ServerErrorKind, Value};
@@ -19,6 +19,7 @@ use super::library::{Function, LIBRARY};
 use super::script::Script;
 use crate::internal::failpoint;
 use crate::internal::lock;
+use crate::store::call_counts::counted;
 use crate::store::{Result, StoreError};
 
 /// The number of runtimes whose connections are kept. Only test programs use more than one.
@@ -178,9 +179,11 @@ impl Connections {
         operation: &'static str,
         work: impl FnOnce(Connection) -> F,
     ) -> Result<T> {
-        let (connection, number) = self.shared(operation).await?;
+        let began = Instant::now();
+        let (connection, number) =
+            self.shared(operation).await.or_else(|error| counted(operation, began, Err(error)))?;
         let driver = connection.driver();
-        match work(connection).await {
+        let result = match work(connection).await {
             Ok(answer) => {
                 driver.answered();
                 Ok(answer)
@@ -191,7 +194,8 @@ impl Connections {
                 }
                 Err(errors::explain(operation, &self.address, self.options.response_timeout, &error))
             }
-        }
+        };
+        counted(operation, began, result)
     }
 
     /// Returns the TLS version of the shared connection, or `None` if it is not encrypted.

@@ -1,5 +1,7 @@
 //! Reads tasks, counts and queues.
 
+use std::time::Duration;
+
 use redis::Value;
 
 use super::RedisStore;
@@ -78,6 +80,15 @@ pub(super) async fn oldest_ready(store: &RedisStore, queue: &QueueName) -> Resul
     let call = LIBRARY.oldest_ready.call(&store.keys.root(queue));
     let answer = store.connections.call("oldest_ready", &LIBRARY.oldest_ready, &call).await?;
     Ok(reply::int(&answer).map(Timestamp::from_millis))
+}
+
+pub(super) async fn next_due(store: &RedisStore, queue: &QueueName) -> Result<Option<Duration>> {
+    let mut command = redis::cmd("GET");
+    command.arg(store.keys.next(queue));
+    let due = reply::text(store.connections.run("next_due", &command).await?);
+    // The text is a score, which may have an exponent.
+    let Some(due) = due.and_then(|due| due.parse::<f64>().ok()) else { return Ok(None) };
+    Ok(Some(Timestamp::from_millis(due as i64).since(now(store).await?)))
 }
 
 pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {

@@ -63,6 +63,11 @@ impl Keys {
         self.root(queue) + "audit"
     }
 
+    /// Returns the key of the queue's first due time.
+    pub(super) fn next(&self, queue: &QueueName) -> String {
+        self.root(queue) + "next"
+    }
+
     /// Returns the key of the queue's dead letters.
     pub(super) fn dead(&self, queue: &QueueName) -> String {
         self.root(queue) + "dead"

@@ -261,6 +261,10 @@ impl Store for RedisStore {
         inspect::oldest_ready(self, queue).await
     }
 
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
+        inspect::next_due(self, queue).await
+    }
+
     async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
         series::add(self, queue, &measurement).await
     }

@@ -1,5 +1,7 @@
 //! `get`, `stats`, `queues`: read-only queries.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rusqlite::{OptionalExtension, Row, params};
 
@@ -129,6 +131,17 @@ pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> Outcome<Option
         after = head.key | TURN_MASK;
     }
     Ok(times.into_iter().min())
+}
+
+/// Returns the time until the first task or schedule is due.
+pub(super) fn next_due(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Duration>> {
+    let sql = "SELECT schedules_at, (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?2),
+               (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?3) FROM queues WHERE name = ?1";
+    let params = params![queue.as_str(), status_code(Status::Pending), status_code(Status::Retrying)];
+    let first =
+        |row: &Row<'_>| Ok([row.get::<_, Option<i64>>(0)?, row.get(1)?, row.get(2)?].into_iter().flatten().min());
+    let due = view.conn.prepare_cached(sql)?.query_row(params, first).optional()?.flatten();
+    Ok(due.map(|due| Timestamp::from_millis(due).since(view.now)))
 }
 
 /// Returns all queues, sorted by name.

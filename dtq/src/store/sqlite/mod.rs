@@ -59,6 +59,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use tokio::sync::oneshot;
@@ -75,6 +76,7 @@ use transaction::Txn;
 use waiters::{Waiters, Watcher};
 use writer::{Call, Message, Writer};
 
+use super::call_counts::counted;
 use super::{
     ActionOutcome, ActionRequest, Advance, AuditQuery, BATCH, CancellationQuery, Cancellations, Claim, Claimed,
     DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
@@ -231,7 +233,8 @@ impl SqliteStore {
     }
 
     async fn await_answer<T>(&self, operation: &'static str, answer: Answer<T>) -> Result<T> {
-        answer.await.unwrap_or_else(|_| Err(self.ended(operation)))
+        let began = Instant::now();
+        counted(operation, began, answer.await.unwrap_or_else(|_| Err(self.ended(operation))))
     }
 
     /// The error of a store whose thread has ended. Only a panic ends a thread before its last handle is dropped.
@@ -383,6 +386,11 @@ impl Store for SqliteStore {
     async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
         let queue = queue.clone();
         self.read("oldest_ready", move |view| inspect::oldest_ready(view, &queue)).await
+    }
+
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
+        let queue = queue.clone();
+        self.read("next_due", move |view| inspect::next_due(view, &queue)).await
     }
 
     async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {

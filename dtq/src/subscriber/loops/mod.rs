@@ -80,6 +80,12 @@ impl Running {
         }
     }
 
+    /// Returns the counters of each subscriber, which keep changing.
+    #[cfg(feature = "web")]
+    pub(crate) fn counters(&self) -> Vec<Arc<std::sync::Mutex<SubscriberStats>>> {
+        self.subscribed.iter().map(|one| one.stats.clone()).collect()
+    }
+
     pub(crate) fn stats(&self) -> Vec<SubscriberStats> {
         self.subscribed.iter().map(|one| *lock(&one.stats)).collect()
     }

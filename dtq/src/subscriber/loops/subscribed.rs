@@ -22,7 +22,7 @@ pub(super) struct Subscribed {
     pub(super) order: Option<OrderKey>,
     pub(super) turns: Arc<Turns>,
     pub(super) in_progress: InProgress,
-    pub(super) stats: Mutex<SubscriberStats>,
+    pub(super) stats: Arc<Mutex<SubscriberStats>>,
     /// Fires when the reader has stopped. A message that is released earlier would be read by this worker
     /// again.
     pub(super) reading_over: CancellationToken,
@@ -51,7 +51,10 @@ impl Subscribed {
             order,
             turns: Arc::default(),
             in_progress: InProgress::default(),
-            stats: Mutex::new(SubscriberStats { subscriber: registration.def.name, ..SubscriberStats::default() }),
+            stats: Arc::new(Mutex::new(SubscriberStats {
+                subscriber: registration.def.name,
+                ..SubscriberStats::default()
+            })),
             reading_over: CancellationToken::new(),
         }
     }

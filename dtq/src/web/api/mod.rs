@@ -14,6 +14,7 @@ mod fleet;
 pub(super) mod lists;
 mod queues;
 mod schedules;
+mod series;
 mod task_actions;
 mod tasks;
 mod waits;
@@ -33,6 +34,8 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/status", get(fleet::status))
         .route("/queues", get(queues::list))
         .route("/queues/{queue}", get(queues::one))
+        .route("/queues/{queue}/series", get(series::points))
+        .route("/queues/{queue}/scale", get(series::scale))
         .route("/tasks", get(tasks::list))
         .route("/dead-letters", get(dead_letters::list))
         .route("/dead-letters/groups", get(dead_letters::groups))

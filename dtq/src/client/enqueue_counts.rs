@@ -1,0 +1,55 @@
+//! Counts the tasks that the clients of this process have enqueued, for `/metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
+
+use crate::internal::labels::Labels;
+use crate::internal::lock;
+use crate::store::Enqueued;
+use crate::types::NewTask;
+
+static COUNTS: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
+
+#[derive(Default)]
+struct State {
+    /// Limits the memory, because names may come from requests.
+    labels: Labels,
+    /// By queue and task name.
+    counters: BTreeMap<String, BTreeMap<String, Arc<AtomicU64>>>,
+}
+
+/// The counter of each task of a call. A call with one task needs no allocation.
+pub(super) struct Counters {
+    first: Option<Arc<AtomicU64>>,
+    others: Vec<Arc<AtomicU64>>,
+}
+
+impl Counters {
+    pub(super) fn of(tasks: &[NewTask]) -> Self {
+        let State { labels, counters } = &mut *lock(&COUNTS);
+        let counter = |task: &NewTask| {
+            let (queue, task) = (labels.queue(task.queue.as_str()), labels.task(&task.task));
+            let known = counters.get(queue).and_then(|tasks| tasks.get(task)).cloned();
+            known.unwrap_or_else(|| counters.entry(queue.into()).or_default().entry(task.into()).or_default().clone())
+        };
+        let mut all = tasks.iter().map(counter);
+        Self { first: all.next(), others: all.collect() }
+    }
+
+    /// Counts the tasks that the store has created.
+    pub(super) fn count(self, replies: &[Enqueued]) {
+        for (counter, reply) in self.first.iter().chain(&self.others).zip(replies) {
+            counter.fetch_add(matches!(reply, Enqueued::New(_)).into(), Ordering::Relaxed);
+        }
+    }
+}
+
+/// Returns the queue, the task name and the value of each counter.
+pub(crate) fn all() -> Vec<(String, String, u64)> {
+    let mut all = Vec::new();
+    for (queue, tasks) in &lock(&COUNTS).counters {
+        all.extend(tasks.iter().map(|(task, count)| (queue.clone(), task.clone(), count.load(Ordering::Relaxed))));
+    }
+    all
+}

@@ -1,0 +1,50 @@
+//! Counts the store calls of this process, for `/metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use super::{Result, StoreError};
+use crate::internal::lock;
+use crate::types::Histogram;
+
+static CALLS: Mutex<BTreeMap<&str, Calls>> = Mutex::new(BTreeMap::new());
+
+/// The calls of one operation.
+#[derive(Clone, Default)]
+pub(crate) struct Calls {
+    pub(crate) durations: Histogram,
+    /// By kind.
+    pub(crate) errors: BTreeMap<&'static str, u64>,
+}
+
+/// Counts a call that has ended, and returns its result.
+pub(super) fn counted<T>(operation: &'static str, began: Instant, result: Result<T>) -> Result<T> {
+    if cfg!(feature = "web") {
+        let (time, mut all) = (began.elapsed(), lock(&CALLS));
+        let calls = all.entry(operation).or_default();
+        calls.durations.record(time);
+        if let Err(error) = &result {
+            *calls.errors.entry(kind(error)).or_default() += 1;
+        }
+    }
+    result
+}
+
+fn kind(error: &StoreError) -> &'static str {
+    match error {
+        StoreError::Unreachable { .. } => "unreachable",
+        StoreError::Timeout { .. } => "timeout",
+        StoreError::Refused { .. } => "refused",
+        StoreError::Unusable { .. } => "unusable",
+        StoreError::Rejected { .. } | StoreError::Name(_) => "rejected",
+        StoreError::Corrupt { .. } => "corrupt",
+        StoreError::Partly(error) => kind(error),
+    }
+}
+
+/// Returns the calls by operation.
+#[cfg(feature = "web")]
+pub(crate) fn all() -> BTreeMap<&'static str, Calls> {
+    lock(&CALLS).clone()
+}

@@ -1,0 +1,51 @@
+# Alert rules for the metrics of /metrics/fleet: see docs/metrics.md.
+groups:
+  - name: dtq
+    rules:
+      - alert: DtqStoreDown
+        expr: dtq_store_up == 0 or absent(dtq_store_up)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The store does not reply, or Prometheus cannot read /metrics/fleet."
+
+      - alert: DtqNoWorker
+        expr: dtq_fleet_workers == 0 and sum without (queue) (dtq_queue_slots_wanted) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Tasks are waiting, and no worker is running."
+
+      - alert: DtqTasksWait
+        expr: dtq_queue_oldest_ready_seconds > 300 unless dtq_queue_paused > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The oldest ready task of {{ $labels.queue }} has waited {{ $value | humanizeDuration }}."
+
+      - alert: DtqNewDeadLetters
+        expr: increase(dtq_queue_finished_total{status="dead_lettered"}[15m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.queue }} has new dead letters."
+
+      - alert: DtqQueuePaused
+        expr: dtq_queue_paused > 0
+        for: 12h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.queue }} has been paused for over 12 hours."
+
+      - alert: DtqScheduleLate
+        expr: dtq_schedule_late_seconds > 60
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The schedule {{ $labels.schedule }} is {{ $value | humanizeDuration }} late."
