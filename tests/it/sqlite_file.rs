@@ -103,6 +103,8 @@ async fn a_file_of_version_10_is_upgraded_with_its_tasks() {
     let path = dir.path().join("dtq.db");
     let file = Connection::open(&path).unwrap();
     file.execute_batch(include_str!("../../dtq/src/store/sqlite/schema.sql")).unwrap();
+    let tables = "SELECT count(*) FROM sqlite_schema WHERE type = 'table'";
+    assert_eq!(file.query_row(tables, (), |row| row.get(0)), Ok(20), "version 10 never changes");
     // A ready task, a dead letter and a discarded one.
     file.execute_batch(
         "PRAGMA application_id = 0x64747100; PRAGMA user_version = 10;

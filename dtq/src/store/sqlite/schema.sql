@@ -1,5 +1,5 @@
--- The embedded store. All instants are milliseconds since the Unix epoch, by the store's clock. schema_11.sql
--- continues this file.
+-- The embedded store. All instants are milliseconds since the Unix epoch, by the store's clock.
+-- This is version 10, and existing files have it: do not change it. schema_11.sql continues it.
 --
 -- Columns that change during the life of a task keep their stored width: codes begin at 2, numbers start where SQLite
 -- needs six bytes, and instants are never NULL. A claim or a settle then overwrites the row in place and splits no
@@ -257,12 +257,6 @@ CREATE TABLE audit (
     reason TEXT    NOT NULL
 ) STRICT;
 CREATE INDEX audit_by_queue ON audit (queue, seq);
-
--- The definitions of tasks that workers have stored, for programs that enqueue tasks by name.
-CREATE TABLE definitions (
-    name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
-    json TEXT NOT NULL
-) STRICT;
 
 -- Workers with a heartbeat or a claim within the last day.
 CREATE TABLE workers (

@@ -33,3 +33,9 @@ CREATE INDEX series_agenda ON series (expires_at);
 -- One row: the start of the latest minute in which a process sampled the queues.
 CREATE TABLE sampled (at INTEGER NOT NULL) STRICT;
 INSERT INTO sampled VALUES (-1);
+
+-- The definitions of tasks that workers have stored, for programs that enqueue tasks by name.
+CREATE TABLE definitions (
+    name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
+    json TEXT NOT NULL
+) STRICT;
