@@ -90,7 +90,7 @@ impl Api {
     }
 }
 
-fn id_of(object: &Value) -> dtq::types::TaskId {
+fn id_of(object: &Value) -> TaskId {
     object["id"].as_str().unwrap().parse().unwrap()
 }
 

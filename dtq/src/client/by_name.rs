@@ -104,13 +104,23 @@ impl<'a> Definition<'a> {
         }
     }
 
+    /// Returns whether the task is a workflow, if that is known.
+    pub(crate) fn is_workflow(&self) -> Option<bool> {
+        match self {
+            Self::Own(task) => Some(task.def.workflow),
+            Self::Stored(it) => Some(it.workflow),
+            Self::Unknown => None,
+        }
+    }
+
     /// Returns the task of a call, without keys.
     pub(crate) fn new_task(&self, call: NamedCall) -> Result<NewTask, EnqueueError> {
-        let (queue, priority, policy, is_workflow) = match self {
-            Self::Own(Registration { def, .. }) => (def.queue, def.priority, def.policy(), def.workflow),
-            Self::Stored(it) => (it.queue.as_str(), it.priority, it.policy(), it.workflow),
-            Self::Unknown => (QueueName::DEFAULT, Priority::default().level(), Policy::DEFAULT, false),
+        let (queue, priority, policy) = match self {
+            Self::Own(Registration { def, .. }) => (def.queue, def.priority, def.policy()),
+            Self::Stored(it) => (it.queue.as_str(), it.priority, it.policy()),
+            Self::Unknown => (QueueName::DEFAULT, Priority::default().level(), Policy::DEFAULT),
         };
+        let is_workflow = self.is_workflow() == Some(true);
         let max_attempts = if is_workflow { u32::MAX } else { call.max_attempts.unwrap_or(policy.max_attempts) };
         let policy = Policy { max_attempts, ttl: call.ttl.or(policy.ttl), ..policy };
         let (queue, priority) = (call.queue.as_deref().unwrap_or(queue), call.priority.unwrap_or(priority));

@@ -66,6 +66,10 @@ impl When {
 
 /// Parses a duration such as `30s`, `10m` or `1h30m`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    // humantime panics on some sums near the longest duration. Texts within these limits stay below it.
+    if text.len() > 64 || text.split(char::is_alphabetic).any(|number| number.trim().len() > 10) {
+        return Err("it is too long: write short numbers with their units, such as 30s, 10m or 1h30m".into());
+    }
     humantime::parse_duration(text).map_err(|_| {
         let bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         match bare {
@@ -84,7 +88,7 @@ pub(crate) fn utc(text: &str) -> Result<Timestamp, String> {
 
 /// Parses a duration such as `2h`, or an instant such as `2026-11-30T13:22:16Z` or a part of it.
 pub(crate) fn when(text: &str) -> Result<When, String> {
-    if let Ok(ago) = humantime::parse_duration(text) {
+    if let Ok(ago) = duration(text) {
         return Ok(When::Ago(ago));
     }
     let day = |text: &str| humantime::parse_rfc3339_weak(&format!("{text} 00:00:00"));

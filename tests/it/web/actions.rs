@@ -46,8 +46,10 @@ async fn a_signal_reaches_its_workflow_with_every_digit(w: &World) {
     let (signal, amount) = (format!("POST /tasks/{id}/signals/amount"), u128::MAX.to_string());
     assert_eq!(api.send(&signal, &OPERATOR, &amount).await.status, 202);
     assert_eq!(api.send(&format!("GET /tasks/{id}/result?wait=20s"), &OPERATOR, "").await.text, amount);
-    assert_eq!(api.expect(409, &signal, json!(1)).await["task_status"], "succeeded");
+    api.expect(409, &signal, json!(1)).await;
     worker.stop().await;
+    let no_workflow = w.enqueue(task("web_number")).await;
+    api.expect(409, &format!("POST /tasks/{no_workflow}/signals/amount"), json!(1)).await;
 }
 
 async fn a_queue_is_paused_and_limited(w: &World) {

@@ -10,7 +10,7 @@ use super::*;
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Makes dead letters of all ready tasks. Returns their ids.
-async fn fail_all(w: &World, message: &str) -> Vec<dtq::types::TaskId> {
+async fn fail_all(w: &World, message: &str) -> Vec<TaskId> {
     let deliveries = w.drain(want(128)).await;
     let ids = deliveries.iter().map(|delivery| delivery.lease.task_id.clone()).collect();
     let failed = |delivery| Settlement { delivery, verdict: Verdict::Failed { failure: failure(message) } };

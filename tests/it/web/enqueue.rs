@@ -37,7 +37,7 @@ async fn a_task_has_the_options_of_its_definition_or_of_the_request(w: &World) {
     assert_eq!(response.body, json!({ "id": id, "task": "web_order", "queue": "web-orders", "created": true }));
     assert!(response.status == 202 && response.head.contains(&format!("location: tasks/{id}")), "{response:?}");
     let record = w.record(&id).await;
-    assert_eq!((record.priority.level(), record.policy), (7, <web_order as dtq::Task>::DEF.policy()));
+    assert_eq!((record.priority.level(), record.policy), (7, web_order::DEF.policy()));
     assert_eq!(record.unique_key.as_deref(), Some("order-17"));
     // A record does not show its group.
     let long_group = with(order.clone(), "payload", json!({ "shop": "x".repeat(600), "order": 18 }));
@@ -133,6 +133,7 @@ async fn an_invalid_request_stores_nothing(w: &World) {
         ("max_attempts", json!(0), "/max_attempts", "at least 1"),
         ("delay", json!("10"), "/delay", "no unit"),
         ("delay", json!("400d"), "/delay", "366d"),
+        ("delay", json!("18446744073709551615s 999999999ns 1ns"), "/delay", "too long"),
         ("dealy", json!("1s"), "/dealy", "did you mean `delay`?"),
         ("unique", json!(""), "/unique", "empty"),
         ("token", json!(""), "/token", "random"),
@@ -185,7 +186,7 @@ async fn a_stored_definition_gives_options_and_demands_keys(w: &World) {
     api.refuses(POST, call.clone(), "/group", "shop-{shop}").await;
     let reply = api.expect(202, POST, with(call, "group", "shop-3")).await;
     let record = w.record(&id_of(&reply)).await;
-    assert_eq!((record.priority.level(), record.policy), (7, <web_order as dtq::Task>::DEF.policy()));
+    assert_eq!((record.priority.level(), record.policy), (7, web_order::DEF.policy()));
     assert_eq!((record.id.queue().as_str(), reply.get("warnings")), ("web-orders", None));
 }
 

@@ -74,9 +74,12 @@ pub(super) async fn signal(
     request: Request,
 ) -> Reply {
     let (id, value) = (it.id()?, body::json(request, site.client.limits().max_payload).await?);
-    if site.client.signal(&id, &signal.name, &value).await? {
-        return Ok((StatusCode::ACCEPTED, Json(json!({ "id": id, "signal": signal.name }))).into_response());
+    let task = site.client.get(&id).await?.ok_or_else(Problem::no_task)?.task;
+    if site.definition(&task).await?.is_workflow() == Some(false) {
+        return Err(Problem::conflict(format!("{task} is no workflow, so it receives no signals")));
     }
-    let status = site.client.get(&id).await?.ok_or_else(Problem::no_task)?.status;
-    Err(Problem::conflict("the workflow is finished: the signal was not sent").with("task_status", status))
+    match site.client.signal(&id, &signal.name, &value).await? {
+        true => Ok((StatusCode::ACCEPTED, Json(json!({ "id": id, "signal": signal.name }))).into_response()),
+        false => Err(Problem::conflict("the workflow is finished: the signal was not sent")),
+    }
 }
