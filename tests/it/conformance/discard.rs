@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{ActionOutcome, RequeueFrom, TaskAction};
-use dtq::types::{Status, TaskId};
+use dtq::types::{QueueStats, Status, TaskId};
 use dtq_tests::{World, task};
 use futures_util::future::join_all;
 
@@ -30,7 +30,7 @@ pub(crate) async fn a_discarded_letter_leaves_the_list_and_keeps_its_record(w: &
     let at = after.discarded_at.expect("it is marked");
     w.assert_passed(at.since(before.finished_at.expect("it is dead")), Duration::from_secs(5));
     assert_eq!(dtq::types::Record { discarded_at: None, ..after }, before);
-    assert_eq!((w.stats().await, w.events_of(&id).await), (counts, events));
+    assert_eq!((w.stats().await, w.events_of(&id).await), (QueueStats { dead_letters: 0, ..counts }, events));
 }
 
 pub(crate) async fn a_discarded_letter_is_discarded_once(w: &World) {
@@ -71,7 +71,7 @@ pub(crate) async fn a_purged_letter_leaves_nothing(w: &World) {
     let counts = w.stats().await;
     assert_eq!(w.act_on(&id, TaskAction::Purge).await, ActionOutcome::Done);
     assert_eq!((w.get(&id).await, w.dead_letters().await), (None, vec![]));
-    assert_eq!(w.stats().await, counts, "the counts of the past stay");
+    assert_eq!(w.stats().await, QueueStats { dead_letters: 0, ..counts }, "the counts of the past stay");
     for action in [TaskAction::Discard, TaskAction::Purge, requeue()] {
         assert_eq!(w.act_on(&id, action).await, ActionOutcome::NotFound);
     }

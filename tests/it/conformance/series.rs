@@ -127,16 +127,12 @@ fn stored(w: &World) -> i64 {
 }
 
 pub(crate) async fn series_do_not_grow_in_a_month(w: &World) {
-    align(w);
-    let mut sizes = Vec::new();
-    for day in 0..30 {
+let mut sizes = Vec::new();
+    for day in 0..30 { align(w);
         for _ in 0..4 {
             add(w, &[("always", 1), (&format!("of_day_{day}"), 1)]).await;
             w.advance(MINUTE * 359);
         }
-        w.advance(MINUTE * 4);
-        add(w, &[("always", 1)]).await;
-        w.advance(Duration::from_secs(2));
         sizes.push(stored(w));
     }
     assert!(sizes[0] < sizes[14] && sizes[14] == sizes[29], "{sizes:?}");

@@ -399,10 +399,13 @@ impl Model {
             letters.sort_by_key(|&(task, attempt, _)| (task, attempt));
             letters
         });
+        let dead_letters: Vec<_> = letters.collect();
+        let mut stats = self.stats.to_vec();
+        stats.iter_mut().zip(&dead_letters).for_each(|(stats, listed)| stats.dead_letters = listed.len() as u64);
         Seen {
             tasks: tasks.iter().map(|&it| (it, self.tasks[it].as_ref().map(SeenTask::of))).collect(),
-            stats: self.stats.to_vec(),
-            dead_letters: letters.collect(),
+            stats,
+            dead_letters,
             events: self.events.clone(),
         }
     }

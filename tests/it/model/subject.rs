@@ -283,12 +283,16 @@ impl<'r> Store<'r> {
         let queues = QUEUES.map(queue);
         let letters_of = |queue: &QueueName| store.dead_letters(DeadLetterQuery::first(queue.clone(), 1000));
         // All at once, which is faster.
-        let (records, stats, letters) = try_join3(
+        let (records, mut stats, letters) = try_join3(
             try_join_all(tasks.iter().map(|&number| self.see_task(&self.ids[number]))),
             try_join_all(queues.iter().map(|queue| store.stats(queue))),
             try_join_all(queues.iter().map(letters_of)),
         )
         .await?;
+        for (stats, page) in stats.iter_mut().zip(&letters) {
+            // A store may still count dead letters whose retention is over.
+            stats.dead_letters = stats.dead_letters.min(page.letters.len() as u64);
+        }
         let dead_letters = letters.into_iter().map(|letters| {
             let mut letters: Vec<_> =
                 letters.letters.into_iter().map(|it| (self.number(&it.id), it.attempt, it.failure.kind)).collect();

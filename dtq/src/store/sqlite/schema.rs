@@ -8,7 +8,7 @@ use super::errors::{Fault, Outcome};
 const APPLICATION: i64 = 0x6474_7100;
 
 /// The version of the tables, stored as the file's `user_version`. Increment it with each change of the tables.
-const VERSION: i64 = 12;
+const VERSION: i64 = 11;
 
 /// The version that `schema.sql` creates. `schema_11.sql` upgrades it.
 const PREVIOUS: i64 = 10;
