@@ -94,6 +94,17 @@ pub(crate) async fn a_group_runs_no_more_tasks_than_its_limit(w: &World) {
     assert!(start(w, 10).await.is_empty());
 }
 
+pub(crate) async fn a_requeued_task_keeps_its_group(w: &World) {
+    declare(w, Some(1), None).await;
+    let ids = w.enqueue_many(2, || task("a").group("A")).await;
+    w.fail(&start(w, 10).await[0]).await;
+    let held = start(w, 10).await;
+    w.requeue(&ids[0]).await;
+    assert!(start(w, 10).await.is_empty());
+    w.succeed(&held[0]).await;
+    assert_eq!(start(w, 10).await[0].lease.task_id, ids[0]);
+}
+
 pub(crate) async fn each_group_has_its_own_rate(w: &World) {
     declare(w, None, Some(Rate::per_hour(6))).await;
     let mut groups = HashMap::new();
@@ -490,6 +501,7 @@ checks! { groups:
     a_group_with_many_tasks_does_not_delay_the_others,
     tasks_of_a_group_keep_their_order_and_priority,
     a_group_runs_no_more_tasks_than_its_limit,
+    a_requeued_task_keeps_its_group,
     each_group_has_its_own_rate,
     the_limits_of_the_name_apply_too,
     tasks_without_a_group_keep_their_place,

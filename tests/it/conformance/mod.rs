@@ -38,5 +38,5 @@ topics! {
     cancel_requests cancel_races report schedules schedule_runs declarations idempotence concurrency payload bounds
     state crash extremes requeue requeue_history discard bulk_actions dead_letter_list listing cancel_many describe
     pause depth purge queue_limit task_limit rate groups debounce limits skipped combinations unknown batches batches_in_parts
-    batches_held_back series
+    batches_held_back series group_model
 }
