@@ -1,4 +1,4 @@
-//! An API that counts the calls of each customer.
+//! A slow API that counts the calls of each customer.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,6 +8,9 @@ use tokio::sync::Notify;
 
 /// The calls that a customer may make in each second.
 pub(crate) const PERMITTED: usize = 5;
+
+/// How long an answer takes.
+const LATENCY: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(crate) struct Api {
@@ -19,7 +22,7 @@ pub(crate) struct Api {
 struct Calls {
     /// When each customer called.
     of: HashMap<u64, Vec<Instant>>,
-    refused: usize,
+    refused: HashMap<u64, usize>,
 }
 
 impl Api {
@@ -27,14 +30,22 @@ impl Api {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) async fn call(&self, customer: u64) -> Result<(), &'static str> {
+        let answer = self.admit(customer);
+        tokio::time::sleep(LATENCY).await;
+        answer
+    }
+
     /// Refuses a call if the customer has made too many within the last second. A store and a worker add some milliseconds to
     /// the time between two calls, or take them from it, so the API permits one more.
-    pub(crate) fn call(&self, customer: u64) -> Result<(), &'static str> {
+    fn admit(&self, customer: u64) -> Result<(), &'static str> {
         let (mut state, now) = (self.state(), Instant::now());
+        // Every hundredth customer has used up its first second with another program.
+        let is_used_up = customer % 100 == 1 && !state.refused.contains_key(&customer);
         let calls = state.of.entry(customer).or_default();
         let recent = calls.iter().rev().take_while(|time| now - **time < Duration::from_secs(1)).count();
-        if recent > PERMITTED {
-            state.refused += 1;
+        if is_used_up || recent > PERMITTED {
+            *state.refused.entry(customer).or_default() += 1;
             return Err("429: too many calls");
         }
         calls.push(now);
@@ -58,11 +69,9 @@ impl Api {
         }
     }
 
-    pub(crate) fn calls(&self, customer: u64) -> usize {
-        self.state().of.get(&customer).map_or(0, Vec::len)
-    }
-
-    pub(crate) fn refused(&self) -> usize {
-        self.state().refused
+    /// Returns how many calls of a customer were served, and how many were refused.
+    pub(crate) fn answers(&self, customer: u64) -> (usize, usize) {
+        let state = self.state();
+        (state.of.get(&customer).map_or(0, Vec::len), state.refused.get(&customer).copied().unwrap_or(0))
     }
 }
