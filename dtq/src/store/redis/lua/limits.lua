@@ -28,6 +28,8 @@
 -- A running task has a `permit` in its record if its end may let another task start: the lane, or an empty text if
 -- only the queue has a limit. Tasks that run already when their name gets its first limit are given permits step by
 -- step (`adopt`: where the next step begins). No limited task starts meanwhile.
+--
+-- Commands that run for each task get their numbers as text: the server is slow to format a number.
 
 local due = require('due')
 local queue = require('queue')
@@ -78,11 +80,19 @@ function limits.is_by_name(q)
   return all.declared or all.set or all.declared_rate or all.set_rate or all.held or all.groups or all.freed
 end
 
--- Returns the concurrency limit and the rate of each group of a task name.
-local function of_groups(q, name)
-  local groups = limits.read(q).groups
-  local limit, starts, seconds, burst = unpack(groups and groups[name] or { 0, 0 })
-  return limit > 0 and limit or nil, starts > 0 and { starts, seconds, burst } or nil
+-- Returns the limits of a task name and of each of its groups. A call computes them once, so it must change limits before.
+local function rules_of(q, name)
+  local rules = q.rules and q.rules[name]
+  if rules then return rules end
+  local of_groups = (limits.read(q).groups or {})[name]
+  local limit, starts, seconds, burst = unpack(of_groups or { 0, 0 })
+  rules = {
+    limit = limits.of(q, name), rate = rate_of(q, name), has_groups = of_groups and true,
+    group_limit = limit > 0 and limit, group_rate = starts > 0 and { starts, seconds, burst },
+  }
+  q.rules = q.rules or {}
+  q.rules[name] = rules
+  return rules
 end
 
 -- The longest time to live of a key in ms.
@@ -117,7 +127,8 @@ end
 
 -- Returns when the rate of a name permits the next start and the name is no longer held; nil if that is now.
 local function wait_of(q, name)
-  local held, rate = limits.read(q).held, rate_of(q, name)
+  local held, rate = limits.read(q).held, rules_of(q, name).rate
+  if not held and not rate then return nil end
   local time = math.max(held and held[name] or 0, rate and used_until(q, name, rate) - ahead(rate) or 0)
   return time > q.now and math.ceil(time) or nil
 end
@@ -156,8 +167,7 @@ local function held(q, name) return q.root .. 'held:' .. name end
 
 -- Returns the lane of a task, and its group.
 local function lane_of(q, it)
-  local all = limits.read(q)
-  local group = all.groups and all.groups[it.name] and it.options.group
+  local group = rules_of(q, it.name).has_groups and it.options.group
   return group and it.name .. ' ' .. group or it.name, group
 end
 
@@ -178,6 +188,17 @@ local function place(entry)
   return string.format('%02d%015.0f%020.0f %s', ready.FRONT - priority, time, number, entry)
 end
 
+-- Returns the place of a task among the waiting tasks of all names. `rank`: 0 for the highest priority.
+local function position(rank, time)
+  return rank * 1e13 + time
+end
+
+-- Compares two results of `next_of`. Within one ms, the number of the entry decides.
+local function is_before(a, b)
+  if a.at ~= b.at then return a.at < b.at end
+  return string.sub(a.member, 18) < string.sub(b.member, 18)
+end
+
 -- A group that started a task comes after all tasks that became ready in the same ms.
 local AFTER = 0.5
 
@@ -189,11 +210,12 @@ local function in_order(q, time)
 end
 
 -- Returns the place of a group in the turns: `time`, or later if its rate or a refused call requires it.
-local function turn(q, name, group, time)
-  local _, rate = of_groups(q, name)
-  local held_until = tonumber(redis.call('ZSCORE', held(q, name), group) or 0)
+-- `held_until`: its score in `held` or false, if the caller has read it.
+local function turn(q, name, group, time, held_until)
+  local rate = rules_of(q, name).group_rate
+  if held_until == nil then held_until = redis.call('ZSCORE', held(q, name), group) end
   local by_rate = rate and used_until(q, name .. ' ' .. group, rate) - ahead(rate) or 0
-  return string.format('%.4f', math.max(time, held_until, by_rate))
+  return string.format('%.4f', math.max(time, tonumber(held_until or 0), by_rate))
 end
 
 -- Returns the changes of this call to the waiting tasks of a lane.
@@ -201,48 +223,93 @@ local function changes_of(q, lane)
   q.lanes = q.lanes or {}
   local changes = q.lanes[lane]
   if not changes then
-    changes = { added = {}, removed = 0 }
-    changes.name, changes.group = parse(lane)
+    local name, group = parse(lane)
+    changes = { name = name, group = group, added = {}, growth = 0 }
     q.lanes[lane] = changes
-    limits.touch(q, changes.name)
+    limits.touch(q, name)
   end
   return changes
 end
 
--- Writes the changes of a group, and adds it to the groups that are `gone`, or to the `turns`.
-local function write_group(q, it, added, gone, new_turns)
-  local by = added - it.removed
-  local left = tonumber(redis.call('ZINCRBY', groups(q, it.name), by, it.group))
-  local time = it.started or left == by and it.joined
-  if left < 1 then
-    gone[#gone + 1] = it.group
-  elseif time then
-    new_turns[#new_turns + 1] = turn(q, it.name, it.group, time)
-    new_turns[#new_turns + 1] = it.group
+-- A page is the first waiting tasks of a group, as this call has read them. Those that are `taken` stay in the set until the
+-- page is closed.
+local function close_page(q, lane)
+  local page = q.pages and q.pages[lane]
+  if not page then return end
+  if page.taken > 0 then redis.call('ZREM', waiting(q, lane), unpack(page, 1, page.taken)) end
+  q.pages[lane] = nil
+end
+
+-- Returns the first waiting task of a group. `more`: how many others of it this call will probably need.
+local function first_waiting(q, lane, more)
+  local page = q.pages[lane]
+  if not page or page.taken == #page then
+    close_page(q, lane)
+    page = redis.call('ZRANGE', waiting(q, lane), '0', string.format('%d', more))
+    q.pages[lane], page.taken = page, 0
+  end
+  return page[page.taken + 1]
+end
+
+-- Removes a waiting task. Returns false if it did not wait in the lane.
+local function remove_waiting(q, lane, member)
+  local page = q.pages and q.pages[lane]
+  if page and page[page.taken + 1] == member then
+    page.taken = page.taken + 1
+    return true
+  end
+  close_page(q, lane)
+  return redis.call('ZREM', waiting(q, lane), member) == 1
+end
+
+-- Adds to the arguments of a ZADD.
+local function add_scored(list, score, member)
+  local last = #list
+  list[last + 1], list[last + 2] = score, member
+end
+
+-- Writes the sizes and turns of the changed groups of a name.
+local function write_groups(q, name, changed)
+  local members, new_sizes, new_turns, gone = {}, {}, {}, {}
+  for i, it in ipairs(changed) do members[i] = it.group end
+  local sizes = redis.call('ZMSCORE', groups(q, name), unpack(members))
+  local held_until = redis.call('ZMSCORE', held(q, name), unpack(members))
+  for i, it in ipairs(changed) do
+    local size, time = (sizes[i] or 0) + it.growth, it.started or not sizes[i] and it.joined
+    if size < 1 then
+      gone[#gone + 1] = it.group
+    else
+      add_scored(new_sizes, string.format('%d', size), it.group)
+      if time then add_scored(new_turns, turn(q, name, it.group, time, held_until[i]), it.group) end
+    end
+  end
+  if new_sizes[1] then redis.call('ZADD', groups(q, name), unpack(new_sizes)) end
+  if new_turns[1] then redis.call('ZADD', turns(q, name), unpack(new_turns)) end
+  if gone[1] then
+    redis.call('ZREM', groups(q, name), unpack(gone))
+    redis.call('ZREM', turns(q, name), unpack(gone))
   end
 end
 
 -- Writes the changes to waiting tasks.
 local function write_lanes(q)
-  local gone, new_turns = {}, {}
+  local by_name = {}
   for lane, it in pairs(q.lanes or {}) do
-    local added = it.added[1] and redis.call('ZADD', waiting(q, lane), unpack(it.added)) or 0
+    close_page(q, lane)
+    if it.added[1] then it.growth = it.growth + redis.call('ZADD', waiting(q, lane), unpack(it.added)) end
     if it.group then
-      gone[it.name], new_turns[it.name] = gone[it.name] or {}, new_turns[it.name] or {}
-      write_group(q, it, added, gone[it.name], new_turns[it.name])
+      by_name[it.name] = by_name[it.name] or {}
+      table.insert(by_name[it.name], it)
     end
   end
-  for name in pairs(gone) do
-    if new_turns[name][1] then redis.call('ZADD', turns(q, name), unpack(new_turns[name])) end
-    if gone[name][1] then
-      redis.call('ZREM', groups(q, name), unpack(gone[name]))
-      redis.call('ZREM', turns(q, name), unpack(gone[name]))
-    end
-  end
-  q.lanes, q.upcoming, q.empty = nil, {}, {}
+  for name, changed in pairs(by_name) do write_groups(q, name, changed) end
+  q.lanes, q.upcoming, q.empty, q.pages = nil, {}, {}, {}
 end
 
--- Returns the group whose turn it is, and the time from which it may start a task.
+-- A call reads a turn for each task that it may still start (`q.slots`), and so many more.
+local SPARE_TURNS = 4
+
+-- Returns the group whose turn it is, the time from which it may start a task, and how many groups were read with it.
 local function next_group(q, name)
   local list = q.upcoming and q.upcoming[name]
   local time = list and tonumber(list[list.at + 1])
@@ -250,11 +317,12 @@ local function next_group(q, name)
   local is_outdated = q.lanes and (not time or math.floor(time) > q.now)
   if not list or is_outdated or not time and not list.has_all then
     write_lanes(q)
-    list = redis.call('ZRANGE', turns(q, name), 0, queue.BATCH - 1, 'WITHSCORES')
-    list.at, list.has_all = 1, #list < 2 * queue.BATCH
-    q.upcoming[name] = list
+    local count = q.slots + SPARE_TURNS
+    list = redis.call('ZRANGE', turns(q, name), 0, count - 1, 'WITHSCORES')
+    list.at, list.groups, list.has_all = 1, #list / 2, #list < 2 * count
+    q.upcoming[name], time = list, tonumber(list[2])
   end
-  return list[list.at], tonumber(list[list.at + 1])
+  return list[list.at], time, list.groups
 end
 
 -- Continues with the group after the one whose turn it is. `started`: its next time, if it started a task.
@@ -263,61 +331,62 @@ local function end_turn(q, name, started)
   if not list then return end
   local last = #list
   -- If the list has all groups, this one comes after them, and `turns` need not be read again.
-  if started and list.has_all and tonumber(list[last]) <= started and not select(2, of_groups(q, name)) then
+  if started and list.has_all and tonumber(list[last]) <= started and not rules_of(q, name).group_rate then
     list[last + 1], list[last + 2] = list[list.at], started
   end
   list.at = list.at + 2
 end
 
--- Returns the first task of the group whose turn it is: its place among the waiting tasks of all names, the lane, its member
--- in the set of waiting tasks, and the time from which it may start.
-local function next_turn(q, name)
-  local limit = of_groups(q, name)
+-- Returns the first task of the group whose turn it is, in the form of `next_of`. `limit`: of each group.
+local function next_turn(q, name, limit)
   while true do
-    local group, time = next_group(q, name)
+    local group, time, count = next_group(q, name)
     if not group then return nil end
     local lane = name .. ' ' .. group
     local has_permit = not limit or redis.call('SCARD', permits(q, lane)) < limit
-    local first = has_permit and redis.call('ZRANGE', waiting(q, lane), 0, 0)[1]
+    local first = has_permit and first_waiting(q, lane, math.floor(q.slots / count))
     if first then
       -- Its place is that of a task with the default priority which became ready at that time. With the priority of its first
       -- task, one group could delay the others.
-      return string.format('05%015.0f', math.floor(time + 0.5)) .. string.sub(first, 18), lane, first, time
+      local at = position(5, math.floor(time + 0.5))
+      return { name = name, lane = lane, member = first, at = at, time = math.floor(time) }
     end
     redis.call('ZREM', turns(q, name), group)
     end_turn(q, name)
   end
 end
 
--- Returns the next task of a name, with or without a group, in the form of `next_turn`.
-local function next_of(q, name)
-  local all, empty = limits.read(q), q.empty or {}
+-- Returns the next task of a name, with or without a group: its `name`, `lane`, `member` in the set of waiting tasks, position
+-- (`at`), and the `time` from which it may start.
+local function next_of(q, name, rules)
+  local empty = q.empty
   local first = not empty[name] and redis.call('ZRANGE', waiting(q, name), 0, 0)[1]
-  q.empty, empty[name] = empty, not first
-  local at, lane, member, time
-  if all.groups and all.groups[name] then at, lane, member, time = next_turn(q, name) end
-  if first and (not at or math.floor(time) > q.now or first < at) then return first, name, first, 0 end
-  return at, lane, member, time
+  empty[name] = not first
+  local grouped = rules.has_groups and next_turn(q, name, rules.group_limit)
+  if not first then return grouped end
+  local at = position(string.sub(first, 1, 2), string.sub(first, 3, 17))
+  local own = { name = name, lane = name, member = first, at = at, time = 0 }
+  return grouped and grouped.time <= q.now and is_before(grouped, own) and grouped or own
 end
 
--- Returns the result of `next_of` if the name has a free permit, else nil. The time is nil if the task may start now.
+-- Returns the result of `next_of` if that task may start now. Else nil, and a time if the task waits only for that.
 local function next_permitted(q, name)
-  local all, limit = limits.read(q), limits.of(q, name)
-  if all.adopt and (limit or all.groups) then return nil end
-  if limit and redis.call('SCARD', permits(q, name)) >= limit then return nil end
-  local at, lane, member, time = next_of(q, name)
-  if not at then return nil end
-  time = math.max(wait_of(q, name) or 0, math.floor(time))
-  return at, lane, member, time > q.now and time or nil
+  local all, rules = limits.read(q), rules_of(q, name)
+  if all.adopt and (rules.limit or all.groups) then return nil end
+  if rules.limit and redis.call('SCARD', permits(q, name)) >= rules.limit then return nil end
+  local found = next_of(q, name, rules)
+  if not found then return nil end
+  local time = math.max(wait_of(q, name) or 0, found.time)
+  if time > q.now then return nil, time end
+  return found
 end
 
 -- Updates `free` for a task name.
 local function refresh(q, name)
-  local at, _, _, time = next_permitted(q, name)
+  local found, time = next_permitted(q, name)
   if time then due.set(q, '~' .. name, time) end
-  if at and not time then
-    -- 15 digits: priority and ms. The order of names within one ms does not matter.
-    redis.call('ZADD', q.root .. 'free', string.sub(at, 1, 2) .. string.sub(at, 5, 17), name)
+  if found then
+    redis.call('ZADD', q.root .. 'free', found.at, name)
   else
     redis.call('ZREM', q.root .. 'free', name)
   end
@@ -325,6 +394,7 @@ end
 
 -- Writes the changes to waiting tasks, and updates `free` for the names whose tasks, permits or times changed in this call.
 function limits.update(q)
+  q.slots = 0
   write_lanes(q)
   local names = q.touched or {}
   q.touched = q.touched and {}
@@ -351,7 +421,7 @@ function limits.hold(q, it, time)
     due.set(q, '~' .. it.name, all.held[it.name])
     return limits.write(q)
   end
-  local key, _, rate = held(q, it.name), of_groups(q, it.name)
+  local key, rate = held(q, it.name), rules_of(q, it.name).group_rate
   if time <= tonumber(redis.call('ZSCORE', key, group) or 0) then return end
   -- After that, its tasks start at the even rate.
   if rate then write_used_until(q, lane, math.max(used_until(q, lane, rate), time + ahead(rate))) end
@@ -430,9 +500,9 @@ function limits.may_start(q, it)
 end
 
 -- Assigns permits to a running task.
-local function take_permits(q, it)
-  local lane, group = lane_of(q, it)
-  local is_limited, has_limited_group = limits.of(q, it.name), group and of_groups(q, it.name)
+local function take_permits(q, it, lane, group)
+  local rules = rules_of(q, it.name)
+  local is_limited, has_limited_group = rules.limit, group and rules.group_limit
   if is_limited then redis.call('SADD', permits(q, it.name), it.entry) end
   if has_limited_group then redis.call('SADD', permits(q, lane), it.entry) end
   if not is_limited and not has_limited_group and not limits.read(q).concurrency then return end
@@ -443,9 +513,9 @@ end
 
 -- Called when a waiting task starts, or is not ready any more. Returns false if it did not wait in the lane.
 function limits.stop_waiting(q, lane, member, has_started)
-  if redis.call('ZREM', waiting(q, lane), member) == 0 then return false end
+  if not remove_waiting(q, lane, member) then return false end
   local changes = changes_of(q, lane)
-  changes.removed = changes.removed + 1
+  changes.growth = changes.growth - 1
   if has_started and changes.group then
     changes.started = in_order(q, q.now + AFTER)
     end_turn(q, changes.name, changes.started)
@@ -456,12 +526,13 @@ end
 -- Called for each task that starts. `found`: what `limits.first_free` returned, if it waited.
 function limits.start(q, it, found)
   local own, group = lane_of(q, it)
-  local rate = rate_of(q, it.name)
-  count_starts(q, rate, it.name, 1)
-  if group then count_starts(q, select(2, of_groups(q, it.name)), own, 1) end
-  take_permits(q, it)
+  local rules = rules_of(q, it.name)
+  count_starts(q, rules.rate, it.name, 1)
+  if group then count_starts(q, rules.group_rate, own, 1) end
+  take_permits(q, it, own, group)
+  q.slots = q.slots and math.max(0, q.slots - 1)
   if found then return limits.stop_waiting(q, found.lane, found.member, true) end
-  if rate or limits.of(q, it.name) then limits.stop_waiting(q, own, place(it.entry), true) end
+  if rules.rate or rules.limit then limits.stop_waiting(q, own, place(it.entry), true) end
 end
 
 -- Releases the permit of an attempt that ends.
@@ -485,8 +556,7 @@ end
 -- Adds a ready task to the waiting ones of its lane. The caller acknowledges its entry.
 function limits.park(q, it)
   local changes = changes_of(q, (lane_of(q, it)))
-  local added = changes.added
-  added[#added + 1], added[#added + 2] = 0, place(it.entry)
+  add_scored(changes.added, '0', place(it.entry))
   -- An entry that this call added may be later than `now`.
   changes.joined = changes.joined or in_order(q, math.min(q.now, ready.time(it.entry)))
 end
@@ -527,13 +597,14 @@ end
 
 -- Updates the waiting task of a name that may start now, in a table of such tasks by name.
 function limits.find_free(q, free, name)
-  local at, lane, member, time = next_permitted(q, name)
-  free[name] = at and not time and { at = at, lane = lane, member = member, name = name } or nil
+  free[name] = next_permitted(q, name)
 end
 
 -- Returns the waiting tasks that may start now: the first of each name. `unknown`: a set of task names to skip.
-function limits.free(q, unknown)
+-- `slots`: how many tasks the caller wants to start.
+function limits.free(q, unknown, slots)
   limits.update(q)
+  q.slots = math.min(slots, queue.BATCH)
   local free = {}
   for _, name in ipairs(redis.call('ZRANGE', q.root .. 'free', 0, -1)) do
     if not unknown[name] then limits.find_free(q, free, name) end
@@ -545,7 +616,7 @@ end
 function limits.first_free(free)
   local best
   for _, found in pairs(free) do
-    if not best or found.at < best.at then best = found end
+    if not best or is_before(found, best) then best = found end
   end
   return best, best and string.sub(best.member, 39)
 end
@@ -564,7 +635,8 @@ function limits.adopt(q)
         local entry = priority .. '-' .. pending[1]
         local fields = ready.read(q, entry)
         if fields then
-          take_permits(q, task.load(q, entry, fields))
+          local it = task.load(q, entry, fields)
+          take_permits(q, it, lane_of(q, it))
         end
       end
       from, left = '(' .. page[#page][1], left - #page

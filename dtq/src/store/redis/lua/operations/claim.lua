@@ -47,7 +47,7 @@ end
 -- `limits.first_free` returned, if it waited. Returns whether it started.
 local function start(q, c, entry, fields, waited)
   local it = task.open(entry, fields)
-  if it.options.id or it.options.unique_key or waited then task.attach(it, task.text(q, it.id)) end
+  if it.options.id or it.options.unique_key then task.attach(it, task.text(q, it.id)) end
   local is_duplicate = it.options.id and it.record.entry ~= entry
   local is_late = not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
   if it.is_readable and not is_duplicate and not is_late then
@@ -81,12 +81,12 @@ end
 
 -- Starts skipped tasks that may start now, down to a priority. They are older than all tasks that were never delivered.
 local function start_waiting(q, c, least)
-  c.free = c.free or limits.free(q, c.unknown)
+  c.free = c.free or limits.free(q, c.unknown, c.left)
   while c.left > 0 and c.skips > 0 and c.bytes > 0 do
     local found, entry = limits.first_free(c.free)
-    if not found or tonumber(string.match(entry, '^%d+')) < least then return end
+    if not found or least > 0 and tonumber(string.match(entry, '^%d+')) < least then return end
     local stream, id = ready.locate(q, entry)
-    local claimed = redis.call('XCLAIM', stream, ready.GROUP, c.consumer, 0, id, 'FORCE')[1]
+    local claimed = redis.call('XCLAIM', stream, ready.GROUP, c.consumer, '0', id, 'FORCE')[1]
     if not claimed then ready.remove(q, entry) end
     if not claimed or not start(q, c, entry, claimed[2], found) then
       limits.stop_waiting(q, found.lane, found.member)
@@ -188,7 +188,7 @@ end
 
 -- Returns whether a task could start now.
 local function has_ready(q, c, priorities)
-  return ready.has_unread(q, priorities) or limits.is_by_name(q) and next(limits.free(q, c.unknown)) ~= nil
+  return ready.has_unread(q, priorities) or limits.is_by_name(q) and next(limits.free(q, c.unknown, 0)) ~= nil
 end
 
 -- Returns the number of running tasks in the queue, without those that end in this call.
