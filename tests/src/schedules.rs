@@ -28,6 +28,7 @@ pub fn every(seconds: u64, id: &str) -> ScheduleSpec {
         task: "report".to_owned(),
         payload: Bytes::from_static(b"{}"),
         priority: Priority::default(),
+        group: None,
         policy: Policy::DEFAULT,
     }
 }

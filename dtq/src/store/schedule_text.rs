@@ -22,6 +22,8 @@ struct Text {
     missed: Cow<'static, str>,
     overlap: Cow<'static, str>,
     priority: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
     max_attempts: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     timeout_ms: Option<u64>,
@@ -46,6 +48,7 @@ pub(super) fn write(spec: &ScheduleSpec) -> String {
         missed: spec.missed.as_str().into(),
         overlap: spec.overlap.as_str().into(),
         priority: spec.priority.level(),
+        group: spec.group.clone(),
         max_attempts: policy.max_attempts,
         timeout_ms: policy.timeout.map(millis),
         retention_ms: millis(policy.retention),
@@ -76,6 +79,7 @@ pub(super) fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<Schedul
         task: text.task,
         payload,
         priority: Priority::new(text.priority).ok()?,
+        group: text.group,
         policy: Policy {
             max_attempts: text.max_attempts,
             timeout: text.timeout_ms.map(Duration::from_millis),
@@ -104,6 +108,7 @@ mod tests {
             task: "report".into(),
             payload: Bytes::from_static(b"{}"),
             priority: Priority::HIGHEST,
+            group: Some("tenant".into()),
             policy: Policy { ttl: Some(Duration::from_millis(5)), ..Policy::DEFAULT },
         }
     }

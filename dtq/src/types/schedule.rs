@@ -152,6 +152,8 @@ pub struct ScheduleSpec {
     pub payload: Bytes,
     /// The priority of the task.
     pub priority: Priority,
+    /// The group of the task.
+    pub group: Option<String>,
     /// The options that are stored with each task.
     pub policy: Policy,
 }
@@ -170,6 +172,7 @@ impl ScheduleSpec {
             task: task.task,
             payload: task.payload,
             priority: task.priority,
+            group: task.group,
             policy: task.policy,
         })
     }
@@ -179,6 +182,7 @@ impl ScheduleSpec {
         let queue = self.id.queue.clone();
         NewTask {
             priority: self.priority,
+            group: self.group.clone(),
             policy: self.policy.clone(),
             ..NewTask::new(queue, self.task.as_str(), self.payload.clone())
         }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use dtq::clock::{Clock, ManualClock};
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::store::{Claim, DeclaredLimits, Store, Verdict};
-use dtq::types::{Delivery, ErrorKind, Failure, GroupLimits, LimitChanges, Rate, Status, TaskId};
-use dtq_tests::{DEFAULT, LEASE, World, task, want, worker};
+use dtq::types::{Delivery, ErrorKind, Failure, GroupLimits, LimitChanges, Rate, ScheduleSpec, Status, TaskId};
+use dtq_tests::{DEFAULT, LEASE, NIGHTLY, World, due_run, every, task, want, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -103,6 +103,15 @@ pub(crate) async fn a_requeued_task_keeps_its_group(w: &World) {
     assert!(start(w, 10).await.is_empty());
     w.succeed(&held[0]).await;
     assert_eq!(start(w, 10).await[0].lease.task_id, ids[0]);
+}
+
+pub(crate) async fn the_tasks_of_a_schedule_have_its_group(w: &World) {
+    declare(w, Some(1), None).await;
+    let spec = ScheduleSpec { task: "a".into(), group: Some("A".into()), ..every(60, NIGHTLY) };
+    w.planned(spec, MINUTE).await;
+    w.advance(MINUTE);
+    w.ran(due_run(&w.due_schedule().await, 3, MINUTE)).await;
+    assert_eq!(start(w, 10).await.len(), 1);
 }
 
 pub(crate) async fn each_group_has_its_own_rate(w: &World) {
@@ -502,6 +511,7 @@ checks! { groups:
     tasks_of_a_group_keep_their_order_and_priority,
     a_group_runs_no_more_tasks_than_its_limit,
     a_requeued_task_keeps_its_group,
+    the_tasks_of_a_schedule_have_its_group,
     each_group_has_its_own_rate,
     the_limits_of_the_name_apply_too,
     tasks_without_a_group_keep_their_place,

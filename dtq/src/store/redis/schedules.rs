@@ -85,11 +85,9 @@ pub(super) async fn run_schedule(store: &RedisStore, run: &ScheduleRun) -> Resul
         .arg(run.missed)
         .arg(run.tasks.len());
     match run.tasks.first() {
-        Some(task) => call
-            .arg(task.priority.level())
-            .arg(&task.task)
-            .arg(&task.payload[..])
-            .arg(task_format::policy(&task.policy)),
+        Some(task) => {
+            call.arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]).arg(task_format::options(task))
+        }
         None => call.arg("").arg("").arg("").arg(""),
     };
     if let Some(by) = &run.requested_by {

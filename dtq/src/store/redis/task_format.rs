@@ -181,11 +181,6 @@ impl Options {
     }
 }
 
-/// Returns the options of a task that only has a policy.
-pub(super) fn policy(policy: &Policy) -> String {
-    Options::of_policy(policy).write()
-}
-
 /// Returns the options of a new task.
 pub(super) fn options(task: &NewTask) -> String {
     let options = Options::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());

@@ -101,6 +101,7 @@ mod tests {
             task: "a".into(),
             payload: Bytes::new(),
             priority: Priority::default(),
+            group: None,
             policy: Policy::DEFAULT,
         };
         let next = Some(Timestamp::from_millis(HOUR));
