@@ -310,6 +310,8 @@ pub(crate) async fn a_task_of_low_priority_delays_no_other_group(w: &World) {
     let mut groups = HashMap::new();
     let low = w.enqueue(task("a").group("A").priority(0)).await;
     groups.insert(low, "A".to_owned());
+    // Within one ms, Redis does not know the order of tasks with different priorities.
+    w.advance(Duration::from_millis(2));
     let high = w.enqueue(task("a").group("B").priority(9)).await;
     groups.insert(high, "B".to_owned());
     w.advance(Duration::from_millis(2));
