@@ -366,10 +366,10 @@ mod tests {
             dead_letter: false,
             ttl: Some(Duration::from_secs(9)),
         };
-        let text = super::policy(&policy);
+        let text = Options::of_policy(&policy).write();
         assert_eq!(text, r#"{"max_attempts":7,"timeout":1500,"retention":0,"dead_letter":false,"ttl":9000}"#);
         assert_eq!(Options::read(text.as_bytes()).unwrap().policy(), policy);
-        assert_eq!(super::policy(&Policy::DEFAULT), "");
+        assert_eq!(Options::of_policy(&Policy::DEFAULT).write(), "");
         assert_eq!(Options::read(b"").unwrap().policy(), Policy::DEFAULT);
         assert!(Options::read(br#"{"of_a_newer_version":1}"#).is_some());
         assert!(Options::read(b"{").is_none());
