@@ -45,7 +45,7 @@ async fn child_on_a_small_disk() {
     // Do nothing when a user runs all ignored tests.
     let Some(dir) = std::env::var_os(DISK).map(PathBuf::from) else { return };
     let ballast = dir.join("ballast");
-    std::fs::write(&ballast, vec![0; 512 * 1024]).unwrap();
+    std::fs::write(&ballast, vec![0; 384 * 1024]).unwrap();
     let store = SqliteStore::open(dir.join("dtq.db"), SqliteOptions::default()).unwrap();
     let mut accepted = 0;
     let error = loop {
