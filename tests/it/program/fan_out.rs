@@ -17,10 +17,13 @@ async fn each_of_10_000_steps_is_created_once_although_the_worker_is_killed(w: &
         Program::start(command.env("DTQ_URL", &desk.url).env("TEXTS", &texts))
     };
     let queue = desk.client.queue("default");
-    let succeeded = |count: u64| {
-        let queue = &queue;
-        let has = move || async move { (queue.stats().await.unwrap().succeeded >= count).then_some(()) };
-        async move { eventually("steps have ended", has).await }
+    // The time limit applies to each progress, because a busy machine can take any time for thousands of steps.
+    let succeeded = async |count: u64| {
+        let mut done = 0;
+        while done < count {
+            let more = || async { Some(queue.stats().await.unwrap().succeeded).filter(|now| *now > done) };
+            done = eventually("more steps have ended", more).await;
+        }
     };
     let mut program = start();
     for round in 0..5 {
