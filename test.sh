@@ -21,6 +21,7 @@ need redis-server redis-server
 need openssl openssl
 need cc gcc
 need luacheck lua-check
+need chromium chromium
 need python3 python3
 python3 -m pip --version >/dev/null 2>&1 || need pip3 python3-pip
 if ! command -v promtool >/dev/null 2>&1; then
@@ -57,6 +58,9 @@ cargo build --workspace --examples --bins --locked
 
 step "unit, conformance and end-to-end tests"
 cargo test --workspace --lib --bins --tests --locked
+
+step "the dashboard in a browser"
+./tests/browser/run.sh incident
 
 step "doc tests"
 cargo test --workspace --doc --locked

@@ -35,6 +35,11 @@ impl Histogram {
         self.buckets.iter().sum()
     }
 
+    /// Returns the exact mean; `None` if there are no times.
+    pub fn mean(&self) -> Option<Duration> {
+        Duration::try_from_secs_f64(self.sum.as_secs_f64() / self.count() as f64).ok()
+    }
+
     /// Estimates the time that this share of the times does not exceed, such as `0.95`. Returns `None` without times.
     ///
     /// The estimate is interpolated within its bucket. In the last bucket, which has no limit, it is about the mean of

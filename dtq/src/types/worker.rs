@@ -29,10 +29,11 @@ impl WorkerId {
         Self(name.into())
     }
 
-    /// Returns the host name, or the whole id if it has none.
+    /// Returns the host name with the first four digits of the number, or the whole id if it has another form.
     #[cfg(feature = "web")]
-    pub(crate) fn host(&self) -> &str {
-        self.0.rsplit_once('-').filter(|(_, number)| number.len() == 16).map_or(&self.0, |(host, _)| host)
+    pub(crate) fn short(&self) -> &str {
+        let parts = self.0.rsplit_once('-').filter(|(_, number)| number.len() == 16);
+        parts.and_then(|(host, _)| self.0.get(..host.len() + 5)).unwrap_or(&self.0)
     }
 
     /// Returns the id as text.

@@ -35,7 +35,7 @@ async fn fill(w: &World) -> TaskId {
         w.enqueue_new(vec![task("charge").build(); 10_000]).await;
     }
     let payload = Bytes::from(format!(r#"{{"a":"{}"}}"#, "x".repeat((1 << 20) - 8)));
-    let large = w.enqueue_many(50, || task("charge").queue("large").payload(payload.clone())).await.remove(0);
+    let large = w.enqueue_new(vec![task("charge").queue("large").payload(payload).build(); 50]).await.remove(0);
     w.enqueue_new(names[..298].iter().map(|name| task("charge").queue(name).build()).collect()).await;
     // 40 queues were busy for the whole hour.
     for _ in 0..60 {

@@ -141,7 +141,7 @@ impl Page {
 
 /// Makes dead letters in a queue without ready tasks.
 async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, error: &str) -> Vec<TaskId> {
-    let ids = w.enqueue_many(count, like).await;
+    let ids = w.enqueue_new(vec![like().build(); count]).await;
     let running = w.drain(Claim { queue: ids[0].queue().clone(), ..want(128) }).await;
     let failed = |delivery| Settlement { delivery, verdict: Verdict::Failed { failure: failure(error) } };
     w.store().settle(running.into_iter().map(failed).collect()).await.unwrap();

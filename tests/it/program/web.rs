@@ -93,6 +93,27 @@ async fn a_key_is_needed_where_keys_are_set() {
 }
 
 #[tokio::test]
+async fn a_link_leads_through_the_login_to_its_page() {
+    let created = run(&mut Program::command(&["key", "ann", "--role", "read"]));
+    let (secret, keys) = (created.out.trim(), created.err.split("DTQ_KEYS=").nth(1).unwrap().trim());
+    let program =
+        Program::start(Program::command(&["--listen", "127.0.0.1:0", "--label", "staging"]).env("DTQ_KEYS", keys));
+    let address = address(&program).await;
+    let back = "back=workers%3fspan%3d8h";
+    assert!(http::get(&address, "/workers?span=8h", &[]).await.head.contains(&format!("location: login?{back}")));
+    assert_eq!(http::get(&address, "/dtq.css", &[]).await.status, 200);
+    assert_eq!(http::send(&address, "POST /login", &[], "key=dtq_0").await.status, 403);
+    for (origin, is_secure) in [("Origin: http://localhost", false), ("Origin: https://localhost", true)] {
+        let head = http::send(&address, "POST /login", &[origin], &format!("key={secret}&{back}")).await.head;
+        assert!(head.contains(&format!("set-cookie: dtq_key={secret}; httponly; samesite=lax")), "{head}");
+        assert!(head.contains("location: workers?span=8h") && head.contains("; secure") == is_secure, "{head}");
+    }
+    let page = http::get(&address, "/workers", &[&format!("Cookie: other=1; dtq_key={secret}")]).await;
+    assert!(page.text.contains("<title>Workers · staging · dtq</title>"), "{page:?}");
+    assert!(http::send(&address, "POST /logout", &[], "").await.head.contains("dtq_key=;"));
+}
+
+#[tokio::test]
 async fn the_command_serve_needs_no_worker() {
     let dir = TempDir::new();
     let without_store = run(Program::command(&["serve"]).current_dir(dir.path()));

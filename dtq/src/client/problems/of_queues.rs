@@ -147,8 +147,8 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
 
 /// Returns the time within which 95 % of the attempts ended. The mean stands in for times beyond the last bucket.
 fn usual_duration(counts: &Counts) -> Option<Duration> {
-    let attempts = Some(counts.durations.count()).filter(|attempts| *attempts >= ENOUGH_ATTEMPTS)?;
-    Some(counts.durations.quantile(0.95)?.max(counts.durations.sum.div_f64(attempts as f64)))
+    let times = &counts.durations;
+    times.quantile(0.95).max(times.mean()).filter(|_| times.count() >= ENOUGH_ATTEMPTS)
 }
 
 fn late_schedules(queue: &QueueState, now: Timestamp) -> impl Iterator<Item = Finding> {

@@ -121,7 +121,7 @@ fn event_table(events: &[Event]) -> Markup {
                 td { (event.kind.as_str().trim_start_matches("TASK_").replace('_', " ").to_lowercase()) }
                 td {
                     @if let Some(id) = &event.task { a href=(task_link(id)) { code { (id) } } }
-                    @if let Some(worker) = &event.worker { (worker.host()) }
+                    @if let Some(worker) = &event.worker { (worker.short()) }
                 }
             } } }
         }

@@ -175,15 +175,15 @@ fn charts(visit: &Visit, queue: &QueueState, span: Span, points: &[Point]) -> Ma
 }
 
 /// Returns the chart of how long the tasks had waited when they started. `last` is the last complete step.
+///
+/// It shows the mean, because the buckets are too wide for quantiles of long waits.
 fn waiting_time(timeline: &Timeline, queue: &QueueState, points: &[Point], last: &Counts) -> Chart<'static> {
-    let up = Series::new("s", timeline.values(points, |point| Some(point.counts.waits.quantile(0.95)?.as_secs_f64())));
-    let facts = [("median", last.waits.quantile(0.5)), ("oldest", queue.oldest)];
-    let facts = facts.into_iter().filter_map(|(name, time)| Some(format!("{name} {}", duration(time?))));
+    let up = Series::new("s", timeline.values(points, |point| Some(point.counts.waits.mean()?.as_secs_f64())));
     Chart {
-        unit: "p95",
-        now: html! { (last.waits.quantile(0.95).map_or("–".into(), duration)) },
+        unit: "mean",
+        now: html! { (last.waits.mean().map_or("–".into(), duration)) },
         highest: duration(Duration::from_secs_f64(up.highest())),
-        note: facts.collect::<Vec<_>>().join(", "),
+        note: queue.oldest.map(|time| format!("the oldest ready task: {}", duration(time))).unwrap_or_default(),
         ..Chart::new(Row::HIGH, "Waiting time", Bars { up, ..Bars::default() }, 0)
     }
 }
@@ -200,14 +200,15 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
         @if !tasks.is_empty() {
             table {
                 thead { tr {
-                    th { "Task, last " (duration(time)) } (heads(&["Per min", "Failed", "Median", "p95", "Slots", "Limit"]))
+                    th { "Task, last " (duration(time)) } (heads(&["Per min", "Failed", "Mean", "p95", "Slots", "Limit"]))
                 } }
                 tbody { @for (name, counts) in &tasks { tr {
                     @let failed = percent(counts.failures(), counts.attempts());
                     th { a href=(tasks_link(&format!("queue:{} task:{name}", queue.name))) { (name) } }
                     (Cell::number((counts.attempts() * 60).div_ceil(time.as_secs().max(60))))
                     (Cell::text(if failed == 0 { "0".into() } else { format!("{failed} %") }).red_if(failed >= 20))
-                    @for share in [0.5, 0.95] { (Cell::optional(counts.durations.quantile(share).map(duration))) }
+                    (Cell::optional(counts.durations.mean().map(duration)))
+                    (Cell::optional(counts.durations.quantile(0.95).map(|time| format!("≈ {}", duration(time)))))
                     (Cell::text(format!("{} %", percent(busy(counts), all_busy))))
                     (Cell::optional(limit(name).map(|limit| number(limit.into()))))
                 } } }

@@ -91,7 +91,7 @@ fn filter_form(visit: &Visit, rest: Markup) -> Markup {
             label for="filter" { "Filter" }
             form action="search" {
                 input #filter name="q" value=(visit.fields.text("filter")) autocomplete="off" autocapitalize="off"
-                    placeholder="queue:high status:running task:charge older:1h newer:2d text";
+                    placeholder="such as: queue:high status:running task:charge older:1h";
             }
             (rest)
         }

@@ -64,7 +64,7 @@ fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup
     lines.extend(longest.map(|task| ("task", timeline.line(task.since, now, 25.5))));
     let kind = if worker.hanging > 0 { Row::DEEP } else { Row::PLAIN };
     let name = html! {
-        span title=(worker.id) { (worker.id.host()) }
+        span title=(worker.id) { (worker.id.short()) }
         @if worker.hanging > 0 { small { span.status.retrying { (count(worker.hanging.into(), "blocked slot")) } } }
     };
     let cells = html! {

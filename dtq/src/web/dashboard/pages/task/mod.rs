@@ -70,7 +70,7 @@ fn head(visit: &Visit, task: &Record) -> Markup {
     let facts = html! {
         @if let Some(failure) = task.last_failure().filter(|_| task.status != Status::Succeeded) {
             @let label = if task.status == Status::Cancelled { "Reason" } else { "Error" };
-            (fact(label, html! { code { (failure.message) } " " span { (failure.kind) } }))
+            (fact(label, html! { code { (failure.message) } }))
         }
         @if let Some(progress) = &task.progress { (fact("Progress", format!("{} {}", progress.done, progress.message))) }
         (fact("Queue", html! {
