@@ -75,6 +75,8 @@ pub(crate) enum KeyError {
          set the option in the call"
     )]
     NeedsFunction { option: &'static str, template: String },
+    #[error("the tasks of a schedule cannot have the option `{0}`: schedule a task that enqueues this one")]
+    InSchedule(&'static str),
     #[error(transparent)]
     Payload(PayloadError),
 }
@@ -128,13 +130,21 @@ impl<'a> Definition<'a> {
     }
 
     /// Returns the options that give a task its keys, each with its template, in the order of [`Keys`].
-    pub(crate) fn templates(&self) -> [(&'static str, Option<&str>); 3] {
+    fn templates(&self) -> [(&'static str, Option<&str>); 3] {
         let (idempotency, unique, group) = match self {
             Self::Own(Registration { def, .. }) => (def.idempotency_key, def.unique, def.group),
             Self::Stored(it) => (it.idempotency_key.as_deref(), it.unique.as_deref(), it.group.as_deref()),
             Self::Unknown => (None, None, None),
         };
         [("idempotency_key", idempotency), ("unique", unique), ("group", group)]
+    }
+
+    /// Adds the group to the task of a schedule, which can have no other key.
+    pub(crate) fn scheduled(&self, task: NewTask, group: Option<String>) -> Result<NewTask, KeyError> {
+        match self.templates() {
+            [(option, Some(_)), _, _] | [_, (option, Some(_)), _] => Err(KeyError::InSchedule(option)),
+            _ => self.with_keys(task, (None, None, group)),
+        }
     }
 
     /// Adds the keys to a task. Given keys replace those of the templates.

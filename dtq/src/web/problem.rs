@@ -147,6 +147,7 @@ impl From<KeyError> for Problem {
     fn from(error: KeyError) -> Self {
         match error {
             KeyError::NeedsFunction { option, .. } => Self::invalid(error.to_string()).at(option),
+            KeyError::InSchedule(_) => Self::invalid(error.to_string()).at("task"),
             KeyError::Payload(error) => error.into(),
         }
     }

@@ -77,12 +77,19 @@ async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
     let (api, add) = (Api::new(w).await, "POST /schedules");
     let nightly = |cron| json!({ "name": "a.b:c", "queue": "high", "task": "x", "cron": cron, "overlap": "skip" });
     api.refuses(add, nightly("61 2 * * *"), "/cron", "61").await;
-    api.refuses(add, json!({ "name": "a", "task": "web_order", "every": "1h" }), "/task", "`unique`").await;
+    api.refuses(
+        add,
+        json!({ "name": "a", "task": "web_order", "payload": { "shop": "3", "order": 17 }, "every": "1h" }),
+        "/task",
+        "`unique`",
+    )
+    .await;
     assert_eq!(api.expect(200, add, nightly("30 2 * * *")).await["overlap"], "skip");
     api.expect(409, add, nightly("30 3 * * *")).await;
     let path = "/schedules/high:a.b:c";
-    let hourly = json!({ "task": "web_number", "payload": { "number": 7 }, "every": "1h" });
+    let hourly = json!({ "task": "web_number", "payload": { "number": 7 }, "group": "g", "every": "1h" });
     assert_eq!(api.expect(200, &format!("PUT {path}"), hourly).await["every_ms"], 3_600_000);
+    assert_eq!(api.client.schedules().list().await.unwrap()[0].schedule.spec.new_task().group.as_deref(), Some("g"));
     let for_reader = api.send(&format!("GET {path}"), &["role: read"], "").await.body;
     assert_eq!(json!([for_reader["task"], for_reader["payload"]]), json!(["web_number", null]));
     assert_eq!(api.expect(200, &format!("POST {path}/pause"), json!({})).await["paused"], true);

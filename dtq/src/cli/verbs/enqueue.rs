@@ -42,6 +42,10 @@ pub(in crate::cli) struct CallArgs {
     #[arg(long, value_name = "0..9")]
     priority: Option<u8>,
 
+    /// The group with which the task takes turns [default: the task's]
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+
     /// The maximum number of attempts [default: the task's]
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
@@ -73,10 +77,6 @@ pub(in crate::cli) struct Enqueue {
     #[arg(long, value_name = "KEY")]
     unique: Option<String>,
 
-    /// The group with which the task takes turns [default: the task's]
-    #[arg(long, value_name = "NAME")]
-    group: Option<String>,
-
     /// Print a JSON object instead of the id
     #[arg(long)]
     json: bool,
@@ -89,7 +89,7 @@ impl Enqueue {
         let call = NamedCall { ttl: self.ttl, deferral: self.deferral(), ..call };
         let task = definition.new_task(call).map_err(Failure::usage)?;
         let idempotency = self.idempotency_key.as_deref().map(Idempotency::from);
-        let keys = (idempotency, self.unique.as_deref().map(Unique::from), self.group.clone());
+        let keys = (idempotency, self.unique.as_deref().map(Unique::from), self.call.group.clone());
         let task = definition.with_keys(task, keys).map_err(|error| self.call.refused(error))?;
         let results = session.client.enqueue_raw(vec![task]).await;
         let handles: Result<Vec<_>, _> = results.and_then(|results| results.into_iter().collect());
@@ -136,10 +136,11 @@ impl CallArgs {
         Ok(text.trim().to_owned())
     }
 
-    /// Returns the task of the call, without keys.
-    pub(super) async fn new_task(&self, session: &Session) -> Done<NewTask> {
+    /// Returns the task of the call, for a schedule.
+    pub(super) async fn scheduled(&self, session: &Session) -> Done<NewTask> {
         let (definition, call) = self.checked(session).await?;
-        definition.new_task(call).map_err(Failure::usage)
+        let task = definition.new_task(call).map_err(Failure::usage)?;
+        definition.scheduled(task, self.group.clone()).map_err(|error| self.refused(error))
     }
 
     /// Returns the definition of the task, and the call with checked arguments.

@@ -132,13 +132,10 @@ fn object(info: &mut ScheduleInfo, role: Role) -> impl Serialize {
 async fn new_schedule(site: &Site, name: &str, call: NamedCall, mut body: Fields) -> Result<NewSchedule, Problem> {
     let missed = body.parse("missed", |text| one_of(text, Missed::ALL, Missed::as_str))?.unwrap_or_default();
     let overlap = body.parse("overlap", |text| one_of(text, Overlap::ALL, Overlap::as_str))?.unwrap_or_default();
-    let timetable = body.read(timetable)?;
+    let (group, timetable) = (body.take("group")?, body.read(timetable)?);
     let definition = site.definition(&call.task).await?;
-    if let Some((option, _)) = definition.templates().into_iter().find(|(_, template)| template.is_some()) {
-        let remedy = "schedule a task that enqueues this one";
-        return Err(invalid("task", format!("the tasks of a schedule cannot have the option `{option}`: {remedy}")));
-    }
-    Ok(NewSchedule::of(name, timetable, calls::new_task(site, &definition, call)?)?.missed(missed).overlap(overlap))
+    let task = definition.scheduled(calls::new_task(site, &definition, call)?, group)?;
+    Ok(NewSchedule::of(name, timetable, task)?.missed(missed).overlap(overlap))
 }
 
 fn timetable(it: &mut Fields) -> Result<Timetable, Problem> {

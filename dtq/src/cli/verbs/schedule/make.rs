@@ -84,7 +84,7 @@ impl Make {
         let timetable = timetable.map_err(Failure::usage)?;
         let words = timetable.to_string();
         let next = timetable.next_after(session.now().await?);
-        let task = self.call.new_task(session).await?;
+        let task = self.call.scheduled(session).await?;
         let schedule = NewSchedule::of(&self.name, timetable, task).map_err(Failure::usage)?;
         let schedule = schedule.missed(self.missed()).overlap(self.overlap());
         let id = schedule.id().clone();
