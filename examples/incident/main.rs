@@ -27,9 +27,9 @@ async fn main() -> anyhow::Result<()> {
 
     let client = Client::sqlite(&file, Default::default())?;
     let others: Vec<_> = LOAD.iter().map(|(queue, _)| *queue).filter(|queue| *queue != "gateway").collect();
-    start(&client, STABLE, &others, 4).await?;
+    let stable = start(&client, STABLE, &others, 4).await?;
     let payments = start(&client, BROKEN, &["gateway"], 3).await?;
-    past::remove_workers(&client, 7).await?;
+    past::remove_workers(&client, stable.len() + payments.len()).await?;
 
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     println!("Something is wrong in the shop. Find out what: http://{}/", listener.local_addr()?);

@@ -18,6 +18,9 @@ const MINUTES: u64 = 70;
 const DEPLOYMENT: u64 = 36;
 const FAILURES: u64 = 39;
 
+/// One step of the simulation, in which a failing call ends.
+const STEP_SECONDS: u32 = CONNECT_TIMEOUT.as_secs() as u32;
+
 const HOURS: Duration = Duration::from_secs(2 * 3600);
 
 pub(crate) async fn simulate(file: &Path) -> anyhow::Result<()> {
@@ -32,7 +35,7 @@ pub(crate) async fn simulate(file: &Path) -> anyhow::Result<()> {
         if minute == DEPLOYMENT {
             start_version(&client, BROKEN).await?;
         }
-        for _ in 0..6 {
+        for _ in 0..60 / STEP_SECONDS {
             add_load(&client).await?;
             let running = client.store().claim(claim()?).await?.deliveries;
             sampling::sample_queues(&**client.store()).await?;
@@ -74,10 +77,10 @@ async fn start_version(client: &Client, version: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds the load of ten seconds. Of healthy queues, only the counts remain.
+/// Adds the load of one step. Of healthy queues, only the counts remain.
 async fn add_load(client: &Client) -> anyhow::Result<()> {
     for (queue, per_minute) in LOAD {
-        let tasks = shop::arrivals(per_minute, 10);
+        let tasks = shop::arrivals(per_minute, STEP_SECONDS);
         if ["gateway", "mails"].contains(&queue) {
             shop::enqueue(client, queue, tasks).await?;
             continue;

@@ -12,7 +12,8 @@ const LICENCES: [&str; 9] =
     ["MIT", "Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "BSL-1.0", "ISC", "Zlib", "Unicode-3.0", "Unlicense"];
 
 /// Crates that may occur in two versions, with the reason.
-const TWICE: [(&str, &str); 1] = [("getrandom", "ring needs an older version")];
+const TWICE: [(&str, &str); 2] =
+    [("getrandom", "ring needs an older version"), ("syn", "the macros of maud need version 2")];
 
 fn output(command: &mut Command) -> String {
     let output = command.output().unwrap();

@@ -27,6 +27,7 @@ use tokio::sync::{Mutex, Semaphore};
 
 use crate::client::Client;
 use crate::client::by_name::Definition;
+use crate::client::overview::Overview;
 use crate::internal::labels::Labels;
 use crate::store::StoreError;
 use crate::task::registry::Registry;
@@ -54,7 +55,7 @@ pub fn router(client: Client) -> Router {
     Site::new(client).router()
 }
 
-/// The dashboard and the dashboard and the HTTP API of a store, with the access that an application gives to its visitors.
+/// The dashboard and the HTTP API of a store, with the access that an application gives to its visitors.
 ///
 /// ```
 /// use dtq::web::{Access, Role, Site};
@@ -83,6 +84,7 @@ pub struct Site {
     linked: Option<Registry>,
     /// Held by a request that reads much, so that visitors cannot keep the store busy.
     reads_much: Mutex<()>,
+    overviews: Cache<(), Result<Arc<Overview>, StoreError>>,
     snapshots: Cache<(), Result<Arc<Snapshot>, StoreError>>,
     dashboard: Dashboard,
 }
@@ -112,6 +114,7 @@ impl Site {
             shutdown: std::future::pending().boxed().shared(),
             linked: Registry::gather([]).ok(),
             reads_much: Mutex::default(),
+            overviews: Cache::default(),
             snapshots: Cache::default(),
             dashboard: Dashboard::default(),
         }

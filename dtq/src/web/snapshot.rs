@@ -18,16 +18,22 @@ const FRESH: Duration = Duration::from_secs(2);
 
 /// The state of the store, and its problems.
 pub(super) struct Snapshot {
-    pub(super) overview: Overview,
+    pub(super) overview: Arc<Overview>,
     /// The most urgent first.
     pub(super) findings: Vec<Finding>,
 }
 
 impl Site {
     /// Returns a state that is at most two seconds old.
+    pub(super) async fn overview(&self) -> Result<Arc<Overview>, StoreError> {
+        let read = async { Overview::read(&self.client, Effort::Light).await.map(Arc::new) };
+        self.overviews.get((), Box::pin(read)).await
+    }
+
+    /// Returns a recent state with its problems.
     pub(super) async fn snapshot(&self) -> Result<Arc<Snapshot>, StoreError> {
         let read = async {
-            let overview = Overview::read(&self.client, Effort::Light).await?;
+            let overview = self.overview().await?;
             let findings = problems::find(&self.client, &overview).await?;
             Ok(Arc::new(Snapshot { overview, findings }))
         };

@@ -56,6 +56,8 @@ async fn a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons(w: &Wo
     assert_eq!(done.headline(), "4 requeued.");
     assert_eq!(done.follow("Back").await.press("Cancel all", &[]).await.headline(), "4 cancelled.");
     assert_eq!(w.stats_of("c").await.dead_letters, 4);
+    assert!(open(w, "/api/v1/audit").await.html.contains("ada"));
+    assert!(!get(&site(w, Role::Read), "/api/v1/audit").await.html.contains("ada"));
 }
 
 async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {

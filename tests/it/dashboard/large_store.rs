@@ -1,6 +1,9 @@
 //! The dashboard with 1,000,000 ready tasks, 200,000 dead letters, 300 queues and payloads of 1 MiB.
 //!
-//! The checks count bytes and commands. Times depend on the machine, so they are only printed: run with `--nocapture`.
+//! A debug build takes minutes to fill such a store. So `test.sh` has a fiftieth of the tasks, with the same bounds. For all:
+//! `cargo test --workspace --test it large_store -- --ignored --nocapture --test-threads 1`.
+//!
+//! The checks count bytes and commands. Times depend on the machine, so they are only printed.
 
 use std::time::Instant;
 
@@ -23,16 +26,20 @@ const PAGES: [&str; 9] = [
     "/activity",
 ];
 
+/// The tasks in one fiftieth of the store.
+const READY: usize = 20_000;
+const DEAD: usize = 4_000;
+
 /// Returns one of the large tasks.
-async fn fill(w: &World) -> TaskId {
+async fn fill(w: &World, parts: usize) -> TaskId {
     let names: Vec<_> = (2..300).map(|number| format!("q{number}")).chain(["default".into(), "large".into()]).collect();
     let queues = names.iter().map(|name| queue(name)).collect();
     w.beat(WorkerInfo { queues, tasks: vec!["charge".into()], ..info("w1") }, ALIVE).await;
-    for _ in 0..40 {
-        fail_many(w, 5000, || task("charge"), "timed out").await;
+    for _ in 0..parts {
+        fail_many(w, DEAD, || task("charge"), "timed out").await;
     }
-    for _ in 0..100 {
-        w.enqueue_new(vec![task("charge").build(); 10_000]).await;
+    for _ in 0..parts {
+        w.enqueue_new(vec![task("charge").build(); READY]).await;
     }
     let payload = Bytes::from(format!(r#"{{"a":"{}"}}"#, "x".repeat((1 << 20) - 8)));
     let large = w.enqueue_new(vec![task("charge").queue("large").payload(payload).build(); 50]).await.remove(0);
@@ -62,27 +69,25 @@ async fn large_payloads_are_downloads(w: &World, id: &TaskId) {
     assert_eq!(page.follow("Download 1,048,576 bytes").await.html.len(), 1 << 20);
 }
 
-async fn all_dead_letters_are_requeued_once(w: &World) {
+async fn all_dead_letters_are_requeued_once(w: &World, parts: usize) {
     let page = open(w, "/failures").await.press("Requeue 2,000+", &[("confirm", "default")]).await;
-    assert_eq!(page.headline(), "200,000 requeued.");
-    assert_eq!((w.stats().await.queued, w.stats().await.dead_letters), (1_200_000, 0));
+    assert_eq!(page.headline(), format!("{},000 requeued.", parts * DEAD / 1000));
+    assert_eq!((w.stats().await.queued, w.stats().await.dead_letters), ((parts * (READY + DEAD)) as u64, 0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sqlite() {
+async fn on_sqlite(parts: usize) {
     let w = &World::sqlite().await;
-    let large = fill(w).await;
+    let large = fill(w, parts).await;
     for path in PAGES {
         println!("SQLite {path}: {:.0?}", view(w, path).await);
     }
     large_payloads_are_downloads(w, &large).await;
-    all_dead_letters_are_requeued_once(w).await;
+    all_dead_letters_are_requeued_once(w, parts).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redis() {
+async fn on_redis(parts: usize) {
     let w = &World::redis().await;
-    let large = fill(w).await;
+    let large = fill(w, parts).await;
     let server_time = || {
         let info: String = w.server().command(&["INFO", "cpu"]);
         let seconds = |name| between(&info, name, "\r").next().unwrap().parse::<f64>().unwrap();
@@ -94,8 +99,30 @@ async fn redis() {
         let stats: String = w.server().command(&["INFO", "commandstats"]);
         let commands: u64 = between(&stats, ":calls=", ",").map(|calls| calls.parse::<u64>().unwrap()).sum();
         println!("Redis {path}: {time:.0?}, {:.0?} of the server, {commands} commands", server_time() - before);
-        assert!(commands < 300 * 60 && !stats.contains("cmdstat_scan"), "{path}: {stats}");
+        assert!(commands < 300 * 45 && !stats.contains("cmdstat_scan"), "{path}: {stats}");
     }
     large_payloads_are_downloads(w, &large).await;
-    all_dead_letters_are_requeued_once(w).await;
+    all_dead_letters_are_requeued_once(w, parts).await;
+}
+
+#[tokio::test]
+async fn sqlite() {
+    on_sqlite(1).await;
+}
+
+#[tokio::test]
+#[ignore = "takes minutes"]
+async fn sqlite_with_a_million_tasks() {
+    on_sqlite(50).await;
+}
+
+#[tokio::test]
+async fn redis() {
+    on_redis(1).await;
+}
+
+#[tokio::test]
+#[ignore = "takes minutes"]
+async fn redis_with_a_million_tasks() {
+    on_redis(50).await;
 }

@@ -35,7 +35,7 @@ async fn problems(w: &World) -> Vec<String> {
 }
 
 async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
-    w.bring(Status::Succeeded, task("charge")).await;
+    fail_many(w, 3, || task("charge"), "not of this incident").await;
     minutes(w, 5, 50, 1).await;
     w.beat(WorkerInfo { version: "1.8.0".into(), ..info("w1") }, ALIVE).await;
     minutes(w, 3, 50, 1).await;
@@ -50,7 +50,7 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     assert_eq!(problems(w).await, [format!("default has been failing since {start}.")]);
     let page = open(w, "/").await;
     page.shows("10 dead letters, 90 % with the same error.").shows("timed out after # s 7 charge, 2 refund");
-    page.shows(" min after version 1.8.0 started on 1 worker").shows("Failures 10");
+    page.shows(" min after version 1.8.0 started on 1 worker");
     page.follow("Open latest failure").await.shows(&latest.to_string());
 
     minutes(w, 5, 50, 0).await;
@@ -58,17 +58,24 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     w.advance(3 * HOUR);
     open(w, "/").await.shows("10 dead letters are left.").press("Requeue one", &[]).await.shows("charge is ready.");
     assert_eq!(open(w, "/").await.press("Requeue 9", &[]).await.headline(), "9 requeued.");
+    let later = w.claim_one().await;
+    w.fail(&later).await;
     assert_eq!(problems(w).await, [""; 0]);
 }
 
 async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
     w.beat(info("w1"), ALIVE).await;
-    w.bring(Status::Retrying, task("charge")).await;
+    for _ in 0..2 {
+        let running = w.running(task("charge")).await;
+        w.retry(&running, ALIVE).await;
+    }
     let start = std::iter::repeat_with(|| next_minute(w)).find(|minute| minute.ends_with('0')).unwrap();
     minutes(w, 90, 0, 9).await;
     let page = open(w, "/").await;
-    page.shows(&format!("failing since {start}. 1 retrying task")).shows("not yet 1 charge").shows("no change before");
+    page.shows(&format!("failing since {start}. 2 retrying tasks")).shows("not yet 2 charge").shows("no change before");
     assert!(page.html.contains("aria-current=\"true\">8 h"));
+    fail_many(w, 1, || task("other"), "unrelated").await;
+    open(w, "/").await.shows("not yet 2 charge");
 }
 
 async fn a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not(w: &World) {
@@ -147,6 +154,8 @@ async fn damaged_data_hides_only_its_part_of_a_page() {
         w.enqueue(task("charge").queue(queue)).await;
         w.server().command::<()>(&["SET", &format!("dtq:{{{queue}}}:{key}"), "text"]);
     }
+    w.server().command::<()>(&["HSET", "dtq:{default}:series:1h", "0", "no point"]);
+    open(w, "/tasks").await.press("Cancel all", &[]).await.shows("damaged cannot be read; nothing was changed");
     open(w, "/").await.shows("damaged cannot be read.").shows("No worker reads default.");
     open(w, "/queue?name=default").await.shows("Manual actions cannot be shown").shows("Waiting time");
     assert!(!get(&site(w, Role::Read), "/").await.html.contains("127.0.0.1"));

@@ -9,7 +9,7 @@ use crate::client::overview::{Overview, QueueState};
 use crate::client::{Client, Queue};
 use crate::internal::phrases::{count, duration, percent};
 use crate::store::StoreError;
-use crate::types::{ErrorGroup, ErrorKind, Failure, Point, Span, Status, TaskId, Timestamp};
+use crate::types::{Counts, DeadLetter, ErrorGroup, ErrorKind, Failure, Point, Span, Status, TaskId, Timestamp};
 
 /// A queue fails if, within `WINDOW`, `FAILURES` attempts and `SHARE` percent of all attempts fail.
 const WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -22,8 +22,14 @@ const GAP: Duration = Duration::from_secs(3 * 60);
 /// How long before the start a change counts as a possible cause.
 const SUSPECT: Duration = Duration::from_secs(15 * 60);
 
-/// The number of failed tasks, and of manual actions, that are read.
+/// How much later than its end an attempt may be counted.
+const COUNTED_WITHIN: Duration = Duration::from_secs(15);
+
+/// The number of dead letters, and of manual actions, that are read.
 const EXAMINED: usize = 200;
+
+/// The number of retries that are read. They are fewer, because Redis reads them with their payloads.
+const RETRIES: usize = 25;
 
 /// A time in which many attempts of a queue failed.
 #[derive(Debug, Clone)]
@@ -33,8 +39,10 @@ pub(crate) struct Incident {
     pub(crate) end: Option<Timestamp>,
     /// The number of failed attempts.
     pub(super) failures: u64,
-    /// True if the queue has dead letters from this time.
-    pub(super) has_dead_letters: bool,
+    /// The number of dead letters since the start.
+    pub(crate) dead_letters: u64,
+    /// Dead letters up to this age are those since the start.
+    pub(crate) age: Duration,
     pub(crate) cause: Option<Cause>,
     /// The last change before the start.
     pub(crate) change: Option<Change>,
@@ -85,55 +93,95 @@ pub(super) async fn find(
     state: &QueueState,
 ) -> Result<Option<Incident>, StoreError> {
     let queue = client.queue(&state.name);
-    let Some(mut incident) = period(&queue, state).await? else { return Ok(None) };
-    let letters = queue.dead_letters().newest_first().page(None, EXAMINED).await?.letters;
-    let letters = letters.into_iter().filter(|letter| letter.at >= incident.start);
-    let mut failed: Vec<FailedTask> = letters.map(|letter| (letter.id, letter.task, letter.failure)).collect();
-    incident.has_dead_letters = !failed.is_empty();
-    if !incident.has_dead_letters {
-        if incident.end.is_some() {
-            return Ok(None);
-        }
-        // Retries that are due wait at the end of the queue.
-        let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
-        let tasks = retries.page(None, EXAMINED).await?.tasks;
-        failed.extend(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.failure?))));
+    let Some(period) = latest_period(&queue, state).await? else { return Ok(None) };
+    let Period { start, end, lasts, counts, .. } = extend_start(&queue, period).await?;
+    let from = start.minus(COUNTED_WITHIN);
+    let mut letters = queue.dead_letters().newest_first().page(None, EXAMINED).await?.letters;
+    letters.retain(|letter| letter.at >= from);
+    let dead_letters = match letters.len() {
+        EXAMINED => many_dead_letters(&queue, state, from, &counts).await?,
+        all => all as u64,
+    };
+    letters.retain(|letter| lasts || letter.at <= end.plus(WINDOW));
+    if !lasts && letters.is_empty() {
+        return Ok(None);
     }
-    incident.cause = cause(&failed);
-    incident.change = last_change(&queue, overview, &incident).await?;
-    Ok(Some(incident))
+    let cause = cause(&failed_tasks(&queue, letters, lasts).await?);
+    let change = last_change(&queue, overview, start).await?;
+    let (end, age) = (Some(end).filter(|_| !lasts), overview.now().since(from));
+    Ok(Some(Incident { start, end, failures: counts.failures(), dead_letters, age, cause, change }))
 }
 
-/// Returns the times of the latest incident. Reads longer spans until one contains its start.
-async fn period(queue: &Queue, state: &QueueState) -> Result<Option<Incident>, StoreError> {
-    let mut found: Option<Incident> = None;
+/// Returns the number of dead letters since an instant, without reading them. It is an estimate if there are many older ones.
+async fn many_dead_letters(
+    queue: &Queue,
+    state: &QueueState,
+    from: Timestamp,
+    counts: &Counts,
+) -> Result<u64, StoreError> {
+    let oldest = queue.dead_letters().page(None, EXAMINED).await?.letters;
+    let older = oldest.iter().filter(|letter| letter.at < from).count();
+    let others = state.stats.dead_letters.saturating_sub(older as u64);
+    Ok(if older < EXAMINED { others } else { others.min(counts.failed) })
+}
+
+/// Returns the tasks that show the cause: dead letters, and while there are few of them, retries.
+async fn failed_tasks(queue: &Queue, letters: Vec<DeadLetter>, lasts: bool) -> Result<Vec<FailedTask>, StoreError> {
+    let mut failed: Vec<_> = letters.into_iter().map(|letter| (letter.id, letter.task, letter.failure)).collect();
+    if lasts && failed.len() < RETRIES {
+        // Retries that are due wait at the end of the queue.
+        let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
+        let tasks = retries.page(None, RETRIES).await?.tasks;
+        failed.extend(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.failure?))));
+    }
+    Ok(failed)
+}
+
+/// The failing points of one series.
+struct Period {
+    span: Span,
+    start: Timestamp,
+    end: Timestamp,
+    /// True if it reaches the last five minutes.
+    lasts: bool,
+    /// True if it reaches the beginning of the series.
+    may_start_earlier: bool,
+    counts: Counts,
+}
+
+impl Period {
+    fn latest(points: &[Point], span: Span) -> Option<Self> {
+        let (first, last) = latest_run(points, span.step())?.into_inner();
+        Some(Self {
+            span,
+            start: points[first].at,
+            end: points[last].at.plus(span.step()),
+            lasts: span == Span::Hour && last + steps(WINDOW, span.step()) >= points.len(),
+            may_start_earlier: first <= steps(GAP, span.step()),
+            counts: points[first..=last].iter().map(|point| &point.counts).sum(),
+        })
+    }
+}
+
+async fn latest_period(queue: &Queue, state: &QueueState) -> Result<Option<Period>, StoreError> {
+    let recent = Period::latest(&state.minutes, Span::Hour);
+    if recent.is_some() || state.stats.dead_letters == 0 {
+        return Ok(recent);
+    }
+    Ok(Period::latest(&queue.series(Span::EightHours).await?, Span::EightHours))
+}
+
+/// Reads longer series until one contains the start.
+async fn extend_start(queue: &Queue, mut period: Period) -> Result<Period, StoreError> {
     for span in Span::ALL {
-        let longer = if span == Span::Hour { None } else { Some(queue.series(span).await?) };
-        let points = longer.as_ref().unwrap_or(&state.minutes);
-        let Some(run) = latest_run(points, span.step()) else {
-            if span == Span::Hour && state.stats.dead_letters > 0 {
-                continue;
-            }
-            break;
-        };
-        let (first, last) = (*run.start(), *run.end());
-        let (start, end) = (points[first].at, points[last].at.plus(span.step()));
-        let failures = points[run].iter().map(|point| point.counts.failures()).sum();
-        match &mut found {
-            // Sums over longer steps can hide a short incident, and show an earlier one.
-            Some(incident) if end < incident.start || start > incident.start => break,
-            Some(incident) => (incident.start, incident.failures) = (start, failures),
-            None => {
-                let lasts = span == Span::Hour && last + steps(WINDOW, span.step()) >= points.len();
-                let end = Some(end).filter(|_| !lasts);
-                found = Some(Incident { start, end, failures, has_dead_letters: false, cause: None, change: None });
-            }
-        }
-        if first > steps(GAP, span.step()) {
-            break;
+        if span > period.span && period.may_start_earlier {
+            // Sums over longer steps can hide a short period, and show another one.
+            let longer = Period::latest(&queue.series(span).await?, span);
+            let Some(longer) = longer.filter(|it| (it.start..=it.end).contains(&period.start)) else { break };
+            period = Period { end: period.end, lasts: period.lasts, ..longer };
         }
     }
-    Ok(found)
+    Ok(period)
 }
 
 fn steps(time: Duration, step: Duration) -> usize {
@@ -142,15 +190,15 @@ fn steps(time: Duration, step: Duration) -> usize {
 
 /// Returns the first and the last point of the latest incident.
 fn latest_run(points: &[Point], step: Duration) -> Option<RangeInclusive<usize>> {
-    let fail = |points: &[Point], at_least: u64| {
+    let have_failures = |points: &[Point], at_least: u64| {
         let failures = points.iter().map(|point| point.counts.failures()).sum();
         failures >= at_least && percent(failures, points.iter().map(|point| point.counts.attempts()).sum()) >= SHARE
     };
-    let fails = |at: &usize| fail(&points[*at..=*at], 1);
+    let is_failing = |at: &usize| have_failures(&points[*at..=*at], 1);
     let width = steps(WINDOW, step).max(1);
-    let window = points.windows(width).rposition(|window| fail(window, FAILURES))?;
-    let (mut first, last) = ((window..window + width).find(fails)?, (window..window + width).rfind(fails)?);
-    while let Some(earlier) = (first.saturating_sub(steps(GAP, step) + 1)..first).find(fails) {
+    let window = points.windows(width).rposition(|window| have_failures(window, FAILURES))?;
+    let (mut first, last) = ((window..window + width).find(is_failing)?, (window..window + width).rfind(is_failing)?);
+    while let Some(earlier) = (first.saturating_sub(steps(GAP, step) + 1)..first).find(is_failing) {
         first = earlier;
     }
     Some(first..=last)
@@ -164,8 +212,8 @@ fn cause(failed: &[FailedTask]) -> Option<Cause> {
     let latest = alike.peek()?.0.clone();
     let names = by_frequency(alike.map(|(_, name, _)| name));
     let mut tasks = names.iter().take(3).map(|(name, tasks)| format!("{tasks} {name}")).collect::<Vec<_>>().join(", ");
-    if failed.len() == EXAMINED {
-        tasks += &format!(" of the latest {EXAMINED}");
+    if failed.len() >= RETRIES {
+        tasks += &format!(" of the latest {}", failed.len());
     }
     let kinds = by_frequency(failed.iter().filter_map(|(.., failure)| plural(failure.kind)));
     let kinds = kinds.into_iter().chain([("with the same error", with_error)]);
@@ -194,7 +242,7 @@ fn plural(kind: ErrorKind) -> Option<&'static str> {
     }
 }
 
-async fn last_change(queue: &Queue, overview: &Overview, incident: &Incident) -> Result<Option<Change>, StoreError> {
+async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Result<Option<Change>, StoreError> {
     let actions = queue.audit(None, EXAMINED).await?.into_iter().map(|entry| Change {
         at: entry.at,
         subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
@@ -212,7 +260,7 @@ async fn last_change(queue: &Queue, overview: &Overview, incident: &Incident) ->
     });
     // The start is rounded down to a step of its span. A version within that step may be the cause, while a manual action
     // there is more likely a response.
-    let (start, step) = (incident.start, span_since(incident.start, overview.now()).step());
+    let step = span_since(start, overview.now()).step();
     let before = actions.filter(|it| it.at < start).chain(versions.filter(|it| it.at < start.plus(step)));
     Ok(before.filter(|change| start.since(change.at) <= SUSPECT).max_by_key(|change| change.at))
 }
@@ -225,7 +273,6 @@ pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> Span {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Counts;
 
     /// Each digit is a minute with ten attempts, of which so many failed.
     fn run(minutes: &str) -> Option<RangeInclusive<usize>> {

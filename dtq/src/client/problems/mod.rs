@@ -68,7 +68,10 @@ impl Finding {
             Kind::Behind => "start more workers, or raise the limits of the queue".into(),
             Kind::Paused => format!("{program} queue resume {queue}"),
             Kind::Stopped => format!("{program} queue limits {queue} --concurrency N"),
-            Kind::Failed => format!("{program} dlq requeue --queue {queue}"),
+            Kind::Failed => {
+                let minutes = self.incident.as_ref().map_or(0, |incident| incident.age.as_secs().div_ceil(60));
+                format!("{program} dlq requeue --queue {queue} --newer-than {minutes}m")
+            }
             Kind::UnknownTask => {
                 "start a worker whose program has them; if a task was renamed, add the old name to its `aliases`".into()
             }

@@ -53,13 +53,13 @@ fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
 fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
     let (name, start, stats) = (&queue.name, minute(incident.start, now), &queue.stats);
     let finding = if let Some(end) = incident.end {
-        let left = format!("{} left.", count_are(stats.dead_letters, "dead letter"));
+        let left = format!("{} left.", count_are(incident.dead_letters, "dead letter"));
         Finding::new(Kind::Failed, format!("{name} failed from {start} to {}.", minute(end, now)), left)
     } else {
-        let damage = match (incident.has_dead_letters, stats.retrying) {
-            (true, _) => count(stats.dead_letters, "dead letter"),
-            (false, 0) => count(incident.failures, "failed attempt"),
-            (false, retrying) => count(retrying, "retrying task"),
+        let damage = match (incident.dead_letters, stats.retrying) {
+            (letters @ 1.., _) => count(letters, "dead letter"),
+            (0, 0) => count(incident.failures, "failed attempt"),
+            (0, retrying) => count(retrying, "retrying task"),
         };
         let share = incident.cause.as_ref().and_then(|cause| cause.main_kind.as_ref());
         let detail = share.map_or_else(|| format!("{damage}."), |share| format!("{damage}, {share}."));
@@ -132,8 +132,8 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
     running.sort();
     let by_name: Vec<_> = running.chunk_by(|one, other| one.0 == other.0).collect();
     for attempts in by_name {
-        let (name, mut day) = (attempts[0].0, Counts::default());
-        client.queue(&queue.name).task_series(name, Span::Day).await?.iter().for_each(|point| day.add(&point.counts));
+        let name = attempts[0].0;
+        let day = client.queue(&queue.name).task_series(name, Span::Day).await?.iter().map(|point| &point.counts).sum();
         let Some(usual) = usual_duration(&day) else { continue };
         let long = &attempts[attempts.partition_point(|(_, time)| *time <= usual * TIMES_AS_LONG)..];
         let Some((_, shortest)) = long.first() else { continue };

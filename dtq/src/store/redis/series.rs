@@ -45,13 +45,14 @@ fn points(query: &SeriesQuery, answer: Value) -> Option<StoredPoints> {
     let mut points = Vec::new();
     while let (Some(task), Some(series)) = (values.next(), values.next()) {
         let task = reply::text(task)?;
-        for text in reply::list(series)?.into_iter().filter_map(reply::text) {
+        // A damaged point counts as missing.
+        let point = |text: String| {
             let (at, numbers) = text.split_once(' ')?;
-            let at = Timestamp::from_millis(at.parse().ok()?);
-            if (query.start(now)..=now).contains(&at) {
-                points.push((task.clone(), point_text::read(at, numbers)?));
-            }
-        }
+            let at =
+                Some(Timestamp::from_millis(at.parse().ok()?)).filter(|at| (query.start(now)..=now).contains(at))?;
+            Some((task.clone(), point_text::read(at, numbers)?))
+        };
+        points.extend(reply::list(series)?.into_iter().filter_map(reply::text).filter_map(point));
     }
     Some(StoredPoints { points, now })
 }

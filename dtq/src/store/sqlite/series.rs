@@ -1,9 +1,9 @@
-//! Writes and reads time series.
+//! Writes and reads time series. A damaged point counts as missing.
 
 use rusqlite::{OptionalExtension, params};
 use serde_json::Value;
 
-use super::errors::{Fault, Outcome};
+use super::errors::Outcome;
 use super::reader::View;
 use super::transaction::Txn;
 use crate::store::point_text::{self, Addition};
@@ -26,8 +26,7 @@ fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Ad
     let sql = "SELECT numbers FROM series WHERE queue = ?1 AND span = ?2 AND task = ?3 AND at = ?4";
     let key = params![queue.as_str(), span.as_str(), task, at];
     let before: Option<String> = txn.conn.prepare_cached(sql)?.query_row(key, |row| row.get(0)).optional()?;
-    let mut merged: Vec<u64> =
-        serde_json::from_str(before.as_deref().unwrap_or("[]")).map_err(|_| unreadable(queue))?;
+    let mut merged: Vec<u64> = before.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
     merged.resize(merged.len().max(numbers.len()), 0);
     for (index, (stored, &number)) in merged.iter_mut().zip(numbers).enumerate() {
         *stored = if index < point_text::MAXIMA { number.max(*stored) } else { number.saturating_add(*stored) };
@@ -53,13 +52,10 @@ pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> Outcome<StoredPoints
     let mut points = Vec::new();
     while let Some(row) = rows.next()? {
         let point = point_text::read(Timestamp::from_millis(row.get(1)?), &row.get::<_, String>(2)?);
-        points.push((row.get(0)?, point.ok_or_else(|| unreadable(&query.queue))?));
+        let task = row.get(0)?;
+        points.extend(point.map(|point| (task, point)));
     }
     Ok(StoredPoints { points, now: view.now })
-}
-
-fn unreadable(queue: &QueueName) -> Fault {
-    Fault::Data(format!("the series of {queue:?} cannot be read"))
 }
 
 pub(super) fn take_sampling_turn(txn: &mut Txn<'_>) -> Outcome<Option<Timestamp>> {

@@ -7,15 +7,14 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::lists::{chosen, limit, page};
-use crate::client::overview::{Effort, Overview};
 use crate::client::{doctor, objects};
 use crate::task::registry::Registry;
+use crate::types::AuditEntry;
 use crate::web::extract::{Params, Reply, Shared};
 use crate::web::{Access, Role};
 
 pub(super) async fn status(State(site): Shared, Extension(access): Extension<Access>) -> Reply {
-    let _alone = site.reads_much.lock().await;
-    let mut overview = Overview::read(&site.client, Effort::Light).await?.complete()?.object();
+    let mut overview = site.overview().await?.complete()?.object();
     if access.role() == Role::Read {
         overview["store"]["address"] = Value::Null;
     }
@@ -43,9 +42,18 @@ pub(super) struct QueueParams {
 }
 
 /// Manual actions, newest first.
-pub(super) async fn audit(State(site): Shared, Params(it): Params<QueueParams>) -> Reply {
+pub(super) async fn audit(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    Params(it): Params<QueueParams>,
+) -> Reply {
     let limit = limit(it.limit)?;
-    let entries = site.client.latest_actions(&chosen(&site.client, it.queue.as_ref()).await?, limit).await?;
+    let mut entries = site.client.latest_actions(&chosen(&site.client, it.queue.as_ref()).await?, limit).await?;
+    // The filter of an action on many tasks can quote payloads.
+    let is_filter = |entry: &&mut AuditEntry| entry.tasks > 0 && entry.target.contains(' ');
+    if access.role() == Role::Read {
+        entries.iter_mut().filter(is_filter).for_each(|entry| entry.target = "tasks".into());
+    }
     Ok(page(&entries.iter().map(objects::audit_entry).collect::<Vec<_>>(), None))
 }
 

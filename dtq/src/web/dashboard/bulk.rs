@@ -27,6 +27,9 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, Problem> {
     }
     let as_of = Timestamp::from_millis(fields.required("as_of")?);
     let filter = Filter::parse(fields.text("filter"), as_of)?;
+    if let Some((queue, _)) = visit.overview().unreadable.iter().find(|(queue, _)| filter.has_queue(queue)) {
+        return Err(Problem::conflict(format!("{queue} cannot be read; nothing was changed")));
+    }
     let so_far = |name| fields.optional::<u32>(name).map(|count| u64::from(count.unwrap_or(0)));
     let mut progress = Progress { done: so_far("done")?, unchanged: so_far("unchanged")? };
     let reached = fields.text("queue");

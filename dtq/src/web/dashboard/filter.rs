@@ -33,6 +33,7 @@ impl Filter {
                 Some(("task", name)) => filter.tasks.task = Some(name.to_owned()),
                 Some(("older", age)) => filter.tasks.enqueued_before = Some(ago(age)?),
                 Some(("newer", age)) => filter.tasks.enqueued_from = Some(ago(age)?),
+                Some(("finished", age)) => filter.tasks.finished_from = Some(ago(age)?),
                 _ => words.push(word),
             }
         }
@@ -43,9 +44,13 @@ impl Filter {
         Ok(filter)
     }
 
+    pub(super) fn has_queue(&self, queue: &QueueName) -> bool {
+        self.queues.is_empty() || self.queues.contains(queue)
+    }
+
     /// Returns the selected queues, sorted by name.
     pub(super) fn select<'a>(&self, overview: &'a Overview) -> Vec<&'a QueueState> {
-        overview.queues.iter().filter(|queue| self.queues.is_empty() || self.queues.contains(&queue.name)).collect()
+        overview.queues.iter().filter(|queue| self.has_queue(&queue.name)).collect()
     }
 }
 

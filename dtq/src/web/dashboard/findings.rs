@@ -11,7 +11,10 @@ use crate::client::problems::{Finding, Kind};
 use crate::internal::phrases::minute;
 
 pub(super) fn tone(finding: &Finding) -> Tone {
-    if finding.kind <= Kind::Failing { Tone::Bad } else { Tone::Warning }
+    match finding.kind {
+        Kind::RejectedWrites | Kind::Unreadable | Kind::NoWorker | Kind::Failing => Tone::Bad,
+        _ => Tone::Warning,
+    }
 }
 
 /// Returns the first problem of a page.
@@ -68,7 +71,7 @@ pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
         (Kind::Failed, Some(queue), Some(id)) => html! {
             // The page of the task shows whether the cause is gone.
             (Form::new(visit).leading_to(&task_link(id)).hidden("id", id).button("requeue", "Requeue one"))
-            (requeue_all(visit, &queue.name, queue.stats.dead_letters))
+            @if let Some(incident) = &finding.incident { (requeue_all(visit, &queue.name, incident)) }
         },
         (Kind::UnknownTask, Some(queue), _) => {
             let names = queue.unknown.first().map(|tasks| format!(" task:{}", tasks.task)).unwrap_or_default();

@@ -4,7 +4,8 @@ use maud::{Markup, html};
 
 use super::visit::Visit;
 use crate::client::overview::QueueState;
-use crate::internal::phrases::{count, number, time_of_day};
+use crate::client::problems::incident::Incident;
+use crate::internal::phrases::{count, minute, number, time_of_day};
 use crate::types::QueueName;
 
 /// An action on more tasks asks for the name of the queue.
@@ -111,10 +112,16 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
     form.ask(&label, &effect, &[("pause", &label)])
 }
 
-/// Returns the button that requeues or discards all dead letters of a queue.
-pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, letters: u64) -> Markup {
-    let effect = format!("{} of {queue}, until {}.", count(letters, "dead letter"), time_of_day(visit.now()));
-    requeue_or_discard(Form::bulk(visit, &format!("queue:{queue}"), letters, queue.as_str()), &number(letters), &effect)
+/// Returns the button that requeues or discards the dead letters since the start of an incident.
+pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, incident: &Incident) -> Markup {
+    let (from, until) = (minute(incident.start, visit.now()), time_of_day(visit.now()));
+    let filter = format!("queue:{queue} finished:{}ms", incident.age.as_millis());
+    let form = Form::bulk(visit, &filter, incident.dead_letters, queue.as_str());
+    requeue_or_discard(
+        form,
+        &number(incident.dead_letters),
+        &format!("All dead letters of {queue} from {from} until {until}."),
+    )
 }
 
 pub(super) fn requeue_or_discard(form: Form<'_>, letters: &str, effect: &str) -> Markup {

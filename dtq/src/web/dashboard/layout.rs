@@ -62,7 +62,7 @@ impl Page {
                     script src="dtq.js" defer {}
                 }
                 body {
-                    (header(label, self.section, state.map(|(it, _)| &it.overview)))
+                    (header(label, self.section, state.map(|(it, _)| &*it.overview)))
                     main data-live[self.is_live] { (self.main) }
                     footer {
                         @if let Some((it, role)) = state {

@@ -69,7 +69,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/schedules", page(pages::schedules::show_all))
         .route("/schedule", page(pages::schedules::show_one))
         .route("/activity", page(pages::activity::show))
-        .route("/search", get(pages::search::find))
+        .route("/search", get(async |visit: Visit| or_error_page(&visit, pages::search::find(&visit).await)))
         .route("/download", get(async |visit: Visit| or_error_page(&visit, pages::task::download(&visit).await)))
         .route("/act", form(actions::apply))
         .route("/bulk", form(bulk::apply))
@@ -104,6 +104,7 @@ fn form<F: Future<Output = Result<Response, Problem>> + Send + 'static>(
 ) -> MethodRouter<Arc<Site>> {
     let submit = move |visit: Visit| async move {
         let response = apply(visit.clone()).await;
+        visit.site.overviews.clear();
         visit.site.snapshots.clear();
         visit.site.dashboard.pages.clear();
         or_error_page(&visit, response)

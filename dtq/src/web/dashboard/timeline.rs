@@ -42,7 +42,7 @@ impl Timeline {
     /// Creates an axis that ends now, with one unit for each bar. It marks new versions.
     pub(super) fn of_span(visit: &Visit, span: Span) -> Self {
         let (step, width) = (span.step().as_millis() as i64, span.points());
-        let start = Timestamp::from_millis((visit.now().as_millis() / step + 1 - width as i64) * step);
+        let start = span.step_start(visit.now(), width - 1);
         let versions = visit.overview().versions.iter().filter(|version| version.since >= start);
         let events = versions.map(|version| (version.since, format!("version {}", version.name))).collect();
         let choice = html! {

@@ -51,7 +51,10 @@ impl FromRequest<Arc<Site>> for Visit {
             fields = Fields::read(&form.map_err(|error| refuse(Problem::invalid(format!("the form: {error}"))))?);
             here = fields.back();
         }
-        let snapshot = site.snapshot().await.map_err(|error| {
+        // An action must not wait for the search for problems.
+        let without_findings = |overview| Arc::new(Snapshot { overview, findings: Vec::new() });
+        let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
+        let snapshot = snapshot.map_err(|error| {
             // The error has the address of the store.
             let detail = if access.role() == Role::Operate { error.to_string() } else { String::new() };
             refuse(Problem::unavailable(detail))

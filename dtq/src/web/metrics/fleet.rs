@@ -19,14 +19,15 @@ use crate::web::{Site, scale};
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(in crate::web) async fn get(State(site): Shared) -> Response {
-    let read = tokio::time::timeout(TIMEOUT, read(&site)).await.ok().and_then(Result::ok);
+    let read = tokio::time::timeout(TIMEOUT, read(&site)).await.ok();
+    let read = read.and_then(|read| read.inspect_err(|error| tracing::warn!(%error, "metrics could not be read")).ok());
     let (is_up, mut all) = (read.is_some(), read.unwrap_or_default());
     all.gauge("dtq_store_up", "Whether the store replies.").value(&[], u8::from(is_up));
     all.into_response()
 }
 
 async fn read(site: &Site) -> Result<Metrics, StoreError> {
-    let overview = &site.snapshot().await?.overview;
+    let overview = &site.overview().await?;
     let wanted = read_each(&overview.queues, |it| {
         scale::slots_wanted(&site.client, &it.name, &it.stats, &it.limits, &it.minutes)
     });

@@ -162,12 +162,12 @@ fn charts(visit: &Visit, queue: &QueueState, span: Span, points: &[Point]) -> Ma
         note: if is_at_limit { "at the limit".into() } else { String::new() },
         ..Chart::new(Row::HIGH, "Running", sampled("running", |sample| sample.running), stats.running)
     };
-    let down = Series::counts("dead letters", timeline.values(points, |point| point.counts.failed));
+    let down = Series::counts("failed for good", timeline.values(points, |point| point.counts.failed));
     let dead_letters = Chart {
         unit: &per_step,
         status: Some("dead-letter"),
-        note: format!("{} in total, kept for 30 days", number(stats.dead_letters)),
-        ..Chart::new(Row::DEEP, "Dead letters", Bars { down, ..Bars::default() }, last.failed)
+        note: format!("{} in total", count(stats.dead_letters, "dead letter")),
+        ..Chart::new(Row::DEEP, "Failed for good", Bars { down, ..Bars::default() }, last.failed)
     };
     let all = [attempts, waiting_time(&timeline, queue, points, &last), ready, running, dead_letters];
     let rows = html! { @for chart in all { (chart.row(&timeline, &queue.name)) } };

@@ -78,8 +78,10 @@ local function list_streams(q, c, cursor)
   local priority, from = string.match(cursor, '^(%d+)%-(.+)$')
   local first, last, step = ready.FRONT, 0, -1
   if c.is_newest then first, last, step = 0, ready.FRONT, 1 end
+  local existing = redis.call('GET', q.root .. 'priorities')
   for p = tonumber(priority) or first, last, step do
-    if not list_stream(q, c, p, tostring(p) == priority and from or nil) then return false end
+    local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. p .. ' ', 1, true)
+    if may_exist and not list_stream(q, c, p, tostring(p) == priority and from or nil) then return false end
   end
   return true
 end

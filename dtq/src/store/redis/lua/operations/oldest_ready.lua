@@ -8,7 +8,7 @@ local ready = require('ready')
 local task = require('task')
 
 -- How many running tasks of a stream are examined. Skipped tasks behind more of them are not found.
-local RUNNING = 2048
+local RUNNING = 512
 
 local function first_between(stream, low, high)
   return redis.call('XRANGE', stream, low, high, 'COUNT', 1)[1]
