@@ -23,6 +23,7 @@ use shop::{BROKEN, LOAD, Release, STABLE};
 async fn main() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("shop.db");
+    eprintln!("Simulating the last 70 minutes ..");
     past::simulate(&file).await?;
 
     let client = Client::sqlite(&file, Default::default())?;

@@ -20,7 +20,8 @@ def the_first_screen_has_cause_start_and_next_step(shop):
     for width, theme in [(1440, "light"), (1440, "dark"), (390, "light"), (390, "dark")]:
         page = shop.open(width=width, theme=theme)
         for text in [r"gateway has been failing since \d\d:\d\d", "connect: timed out after # s",
-                     "after version 1.8.0 started on 3 workers", "Open latest failure", "Pause gateway"]:
+                     "after version 1.8.0 started on 3 workers", "roll version 1.8.0 back", "Open latest failure",
+                     "Pause gateway"]:
             expect(page.get_by_text(re.compile(text)).first).to_be_in_viewport()
         page.get_by_text("Open latest failure").click()
         expect(page.locator("h1")).to_contain_text("failed for good")
@@ -109,8 +110,7 @@ def the_queue_is_paused_on_a_phone_without_a_script(shop):
 def after_the_rollback_the_dead_letters_are_requeued(shop):
     shop.roll_back()
     page = shop.open()
-    with page.expect_navigation():
-        page.get_by_role("button", name="Resume gateway").click()
+    act(page, "Resume gateway", "rolled back")
     for width in (390, 1440):
         page = shop.open("failures", width=width)
         letters = page.locator("summary").first.inner_text().split()[1]

@@ -94,6 +94,8 @@ pub(super) fn create_key(args: &KeyArgs) -> Done {
     let role = args.role.parse().map_err(Failure::usage)?;
     let (key, secret) = Key::create(&args.name, role);
     Output::standard().line(&secret)?;
-    note(&format!("This key is not stored. Add its hash to dtq.toml: keys = [\"{key}\"], or to DTQ_KEYS={key}"));
+    note(&format!(
+        "This key is not stored. Before the server starts, add its hash to dtq.toml: keys = [\"{key}\"], or to DTQ_KEYS={key}"
+    ));
     Ok(())
 }

@@ -105,7 +105,7 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::Unreadable | Kind::Memory => "store",
         Kind::Settings => "settings",
         Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
-        Kind::UnknownTask | Kind::LongRunning => "tasks",
+        Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
         Kind::StuckWorkflow => "workflows",
         Kind::BlockedWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",

@@ -36,6 +36,7 @@ pub(crate) struct Overview {
     pub(crate) workers: Vec<WorkerInfo>,
     /// Oldest first.
     pub(crate) versions: Vec<Version>,
+    pub(super) effort: Effort,
     /// The number of tasks that a check reads in each queue.
     pub(super) checked_tasks: usize,
 }
@@ -80,6 +81,7 @@ impl Overview {
             unreadable: Vec::new(),
             workers: client.workers().await?,
             versions: client.versions().await?,
+            effort,
             checked_tasks: match effort {
                 Effort::Full => 1000,
                 Effort::Light => (200 / names.len().max(1)).clamp(1, 100),
@@ -98,8 +100,12 @@ impl Overview {
 
     async fn read_queue(&self, client: &Client, name: &QueueName) -> Result<QueueState, StoreError> {
         let queue = client.queue(name);
+        // A queue with damaged charts can still be operated.
+        let minutes = async {
+            queue.series(Span::Hour).await.or_else(|it| if it.is_transient() { Err(it) } else { Ok(Vec::new()) })
+        };
         let (stats, limits, minutes, schedules) =
-            tokio::try_join!(queue.stats(), queue.limits(), queue.series(Span::Hour), queue.schedules())?;
+            tokio::try_join!(queue.stats(), queue.limits(), minutes, queue.schedules())?;
         let ready_at = if stats.queued > 0 { queue.oldest_ready().await? } else { None };
         let oldest = ready_at.map(|at| self.now().since(at));
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.checked_tasks).await?;

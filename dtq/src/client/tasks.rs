@@ -194,7 +194,7 @@ impl Tasks {
         let walk = &Self { statuses, ..self.clone() }.matching(self.filter.as_of(as_of)).newest_first();
         let page = |after| async move {
             let page = walk.page(after, PAGE).await?;
-            let tasks = page.tasks.into_iter().filter(|task| task.finished_at.is_none_or(|at| at <= as_of));
+            let tasks = page.tasks.into_iter().filter(|task| walk.had(task, as_of));
             Ok((tasks.map(|task| Target { id: task.id, finished_at: task.finished_at }).collect(), page.next))
         };
         self.queue.act_on_pages(action, (&description, reason), part, page).await
@@ -209,6 +209,16 @@ impl Tasks {
         part: BulkPart,
     ) -> Result<(BulkReport, Option<String>), StoreError> {
         self.act_part(vec![Status::DeadLettered], action, reason, part).await
+    }
+
+    /// Returns false if a task has joined the selection after an instant. Lists do not show since when a task is running or
+    /// retrying.
+    fn had(&self, task: &TaskSummary, as_of: Timestamp) -> bool {
+        let status_before = if task.attempt > 1 { Status::Retrying } else { Status::Pending };
+        let was_requeued = task.requeues > 0 && task.attempt == 1;
+        let waited_in_selection = self.wants(status_before) && !was_requeued;
+        task.finished_at.is_none_or(|at| at <= as_of)
+            && task.ready_at.is_none_or(|at| at <= as_of || waited_in_selection)
     }
 
     fn wants(&self, status: Status) -> bool {

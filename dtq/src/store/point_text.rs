@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!  0      1 if the point has a sample
-//!  1-3    ready tasks, running tasks, wait of the oldest ready task
-//!  4-7    attempts: succeeded, retried, failed, other
-//!  8-24   waiting times: their sum, then the buckets
-//! 25-41   durations: the same
+//!  1-4    ready tasks, running tasks, wait of the oldest ready task, total of expired tasks
+//!  5-8    attempts: succeeded, retried, failed, other
+//!  9-25   waiting times: their sum, then the buckets
+//! 26-42   durations: the same
 //! ```
 //!
 //! Stores merge two points number by number. They take the maximum of the first [`MAXIMA`], and the sum of the others.
@@ -16,7 +16,7 @@ use super::series::Measurement;
 use crate::types::{Counts, Histogram, Point, Sample, Span, Timestamp};
 
 /// The number of leading numbers that belong to the sample.
-pub(super) const MAXIMA: usize = 4;
+pub(super) const MAXIMA: usize = 5;
 
 /// Numbers to merge into the current point of one series.
 pub(super) struct Addition {
@@ -34,7 +34,9 @@ pub(super) fn additions(measurement: &Measurement) -> Vec<Addition> {
         all.extend(spans.map(|span| Addition { task: task.to_owned(), span, numbers: numbers.clone() }));
     };
     match measurement {
-        Measurement::Sample(sample) => add("", vec![1, sample.ready, sample.running, micros(sample.oldest)]),
+        Measurement::Sample(sample) => {
+            add("", vec![1, sample.ready, sample.running, micros(sample.oldest), sample.expired]);
+        }
         Measurement::Counts(tasks) => {
             add("", numbers(&tasks.values().sum()));
             tasks.iter().for_each(|(task, counts)| add(task, numbers(counts)));
@@ -62,11 +64,11 @@ pub(super) fn read(at: Timestamp, text: &str) -> Option<Point> {
     // Lua writes large numbers with an exponent.
     let mut numbers = serde_json::from_str::<Vec<f64>>(text).ok()?.into_iter();
     let mut next = || numbers.next().unwrap_or_default() as u64;
-    let [sampled, ready, running, oldest, succeeded, retried, failed, other] = std::array::from_fn(|_| next());
+    let [sampled, ready, running, oldest, expired, succeeded, retried, failed, other] = std::array::from_fn(|_| next());
     let mut times = || Histogram { sum: Duration::from_micros(next()), buckets: std::array::from_fn(|_| next()) };
     Some(Point {
         at,
         counts: Counts { succeeded, retried, failed, other, waits: times(), durations: times() },
-        sample: (sampled > 0).then_some(Sample { ready, running, oldest: Duration::from_micros(oldest) }),
+        sample: (sampled > 0).then_some(Sample { ready, running, oldest: Duration::from_micros(oldest), expired }),
     })
 }

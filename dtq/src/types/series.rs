@@ -8,6 +8,7 @@ use super::timestamp::Timestamp;
 
 /// The state of a queue at one time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Sample {
     /// The number of ready tasks.
     pub ready: u64,
@@ -15,6 +16,8 @@ pub struct Sample {
     pub running: u64,
     /// How long the oldest ready task has been ready.
     pub oldest: Duration,
+    /// Tasks that have expired since the queue was created.
+    pub expired: u64,
 }
 
 /// One step of a time series.

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use super::Site;
-use super::problem::Problem;
+use super::errors::HttpError;
 
 /// What a visitor of the HTTP API may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -76,12 +76,12 @@ impl Access {
     }
 
     /// Returns an error if the visitor has none of these roles.
-    pub(super) fn needs(&self, roles: &[Role]) -> Result<(), Problem> {
+    pub(super) fn needs(&self, roles: &[Role]) -> Result<(), HttpError> {
         if roles.contains(&self.role) {
             return Ok(());
         }
         let names: Vec<_> = roles.iter().map(|role| role.as_str()).collect();
-        Err(Problem::forbidden(format!("this needs the role {}", names.join(" or "))))
+        Err(HttpError::forbidden(format!("this needs the role {}", names.join(" or "))))
     }
 }
 
@@ -153,16 +153,16 @@ impl Gate {
     }
 
     /// Returns the access of a request, or refuses it.
-    pub(super) fn open(&self, request: &Parts) -> Result<Access, Problem> {
+    pub(super) fn open(&self, request: &Parts) -> Result<Access, HttpError> {
         let access = match self {
             Self::Application(access) => access(request),
             Self::Keys(_) => sent_key(request).and_then(|secret| self.access_of_key(secret)),
             // A page of another site can make a browser send requests to this machine, but under the name of that site.
             // Behind a proxy, all visitors seem to be on this machine.
-            Self::Machine if !is_this_machine(request) => return Err(Problem::misdirected()),
+            Self::Machine if !is_this_machine(request) => return Err(HttpError::misdirected()),
             Self::Machine => Some(Access::new("", Role::Operate)),
         };
-        access.ok_or_else(Problem::unauthorized)
+        access.ok_or_else(HttpError::unauthorized)
     }
 }
 
@@ -191,7 +191,7 @@ fn is_this_machine(request: &Parts) -> bool {
 }
 
 /// Adds the access of the visitor to the request, or refuses it.
-pub(super) async fn check(State(site): State<Arc<Site>>, request: Request, next: Next) -> Result<Response, Problem> {
+pub(super) async fn check(State(site): State<Arc<Site>>, request: Request, next: Next) -> Result<Response, HttpError> {
     let (mut parts, body) = request.into_parts();
     let access = site.gate.open(&parts)?;
     parts.extensions.insert(access);
@@ -204,7 +204,7 @@ pub(super) async fn only(
     Extension(access): Extension<Access>,
     request: Request,
     next: Next,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpError> {
     access.needs(roles)?;
     Ok(next.run(request).await)
 }

@@ -5,12 +5,12 @@ use axum::http::uri::Authority;
 use axum::middleware::Next;
 use axum::response::Response;
 
-use super::problem::Problem;
+use super::errors::HttpError;
 
-pub(super) async fn refuse_writes(request: Request, next: Next) -> Result<Response, Problem> {
+pub(super) async fn refuse_writes(request: Request, next: Next) -> Result<Response, HttpError> {
     if !request.method().is_safe() && is_cross_site(&request) {
         let remedy = "a proxy must keep the header Host with its port, or send it as X-Forwarded-Host";
-        return Err(Problem::forbidden(format!("a page of another site may not change anything; {remedy}")));
+        return Err(HttpError::forbidden(format!("a page of another site may not change anything; {remedy}")));
     }
     Ok(next.run(request).await)
 }

@@ -10,21 +10,21 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::Site;
-use super::problem::Problem;
+use super::errors::HttpError;
 use crate::types::{ParseTaskIdError, QueueName, TaskId};
 
 pub(super) type Shared = State<Arc<Site>>;
-pub(super) type Reply = Result<Response, Problem>;
+pub(super) type Reply = Result<Response, HttpError>;
 
 /// The parameters of a request. Unknown ones are an error, because a misspelled filter would show too much.
 pub(super) struct Params<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
-    type Rejection = Problem;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let read = Query::from_request_parts(parts, state).await;
-        read.map(|Query(params)| Self(params)).map_err(|error: QueryRejection| Problem::invalid(error.body_text()))
+        read.map(|Query(params)| Self(params)).map_err(|error: QueryRejection| HttpError::invalid(error.body_text()))
     }
 }
 
@@ -32,11 +32,11 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
 pub(super) struct Part<T>(pub(super) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Part<T> {
-    type Rejection = Problem;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let read = Path::from_request_parts(parts, state).await;
-        read.map(|Path(part)| Self(part)).map_err(|error: PathRejection| Problem::invalid(error.body_text()))
+        read.map(|Path(part)| Self(part)).map_err(|error: PathRejection| HttpError::invalid(error.body_text()))
     }
 }
 
@@ -51,14 +51,14 @@ pub(super) struct OneTask {
 }
 
 impl OneQueue {
-    pub(super) fn name(&self) -> Result<QueueName, Problem> {
-        queue_name(&self.queue).map_err(Problem::invalid)
+    pub(super) fn name(&self) -> Result<QueueName, HttpError> {
+        queue_name(&self.queue).map_err(HttpError::invalid)
     }
 }
 
 impl OneTask {
-    pub(super) fn id(&self) -> Result<TaskId, Problem> {
-        self.id.parse().map_err(|error: ParseTaskIdError| Problem::invalid(error.to_string()))
+    pub(super) fn id(&self) -> Result<TaskId, HttpError> {
+        self.id.parse().map_err(|error: ParseTaskIdError| HttpError::invalid(error.to_string()))
     }
 }
 
@@ -67,8 +67,8 @@ pub(super) fn parsed<T>(
     name: &str,
     text: Option<&String>,
     parse: impl FnOnce(&str) -> Result<T, String>,
-) -> Result<Option<T>, Problem> {
-    text.map(|text| parse(text)).transpose().map_err(|error| Problem::invalid(format!("{name}: {error}")))
+) -> Result<Option<T>, HttpError> {
+    text.map(|text| parse(text)).transpose().map_err(|error| HttpError::invalid(format!("{name}: {error}")))
 }
 
 pub(super) fn queue_name(text: &str) -> Result<QueueName, String> {

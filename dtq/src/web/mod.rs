@@ -4,10 +4,10 @@ pub(crate) mod access;
 mod api;
 mod cross_site;
 mod dashboard;
+mod errors;
 mod extract;
 mod metrics;
 mod probes;
-mod problem;
 mod scale;
 pub(crate) mod server;
 mod snapshot;
@@ -35,7 +35,7 @@ use crate::worker::lifecycle::Observed;
 use access::Gate;
 pub use access::{Access, Role};
 use dashboard::Dashboard;
-use problem::Problem;
+use errors::HttpError;
 use snapshot::{Cache, Snapshot};
 
 /// How long a request may take.
@@ -154,7 +154,7 @@ impl Site {
             .merge(dashboard::routes())
             .route("/livez", get(async || "ok\n"))
             .route("/readyz", get(probes::ready))
-            .method_not_allowed_fallback(async || Problem::not_allowed())
+            .method_not_allowed_fallback(async || HttpError::not_allowed())
             .layer(from_fn(within_time))
             .layer(from_fn(cross_site::refuse_writes))
             .with_state(site)
@@ -171,18 +171,20 @@ impl Site {
         worker.map(|worker| &worker.registry).or(self.linked.as_ref())
     }
 
-    async fn definition(&self, task: &str) -> Result<Definition<'_>, Problem> {
+    async fn definition(&self, task: &str) -> Result<Definition<'_>, HttpError> {
         Ok(Definition::find(&self.client, self.registry(), task).await?)
     }
 
     /// Checks arguments against what this program or the store knows about a task.
-    async fn check_payload(&self, task: &str, payload: &[u8]) -> Result<(), Problem> {
+    async fn check_payload(&self, task: &str, payload: &[u8]) -> Result<(), HttpError> {
         Ok(self.definition(task).await?.check_payload(payload)?)
     }
 }
 
-async fn within_time(request: Request, next: Next) -> Result<Response, Problem> {
-    tokio::time::timeout(TIMEOUT, next.run(request)).await.map_err(|_| Problem::unavailable("it took longer than 60 s"))
+async fn within_time(request: Request, next: Next) -> Result<Response, HttpError> {
+    tokio::time::timeout(TIMEOUT, next.run(request))
+        .await
+        .map_err(|_| HttpError::unavailable("it took longer than 60 s"))
 }
 
 impl fmt::Debug for Site {

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::access::Gate;
-use super::problem::Problem;
+use super::errors::HttpError;
 use super::{Ready, Site, TIMEOUT};
 use crate::client::Client;
 
@@ -63,7 +63,7 @@ impl Server {
                 .label(label)
                 .shutdown(stop.clone().cancelled_owned())
                 .router();
-            let router = router.fallback(async || Problem::not_found("there is no such path: see docs/http.md"));
+            let router = router.fallback(async || HttpError::not_found("there is no such path: see docs/http.md"));
             run(&listener, router, &stop).await;
             Ok::<_, io::Error>(())
         };

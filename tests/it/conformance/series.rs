@@ -94,7 +94,7 @@ pub(crate) async fn task_names_are_counted_apart(w: &World) {
 
 pub(crate) async fn queues_with_unfinished_tasks_are_sampled_once_a_minute(w: &World) {
     let last = async |name, span| {
-        let Sample { ready, running, oldest } = read(w, name, span).await.pop().unwrap().sample?;
+        let Sample { ready, running, oldest, .. } = read(w, name, span).await.pop().unwrap().sample?;
         Some((ready, running, (oldest + MINUTE / 2).as_secs() / 60))
     };
     w.succeed(&w.running(task("a").queue("empty")).await).await;

@@ -107,7 +107,21 @@ async fn neither_a_reader_nor_another_site_can_send_a_form(w: &World) {
     open(w, "/activity").await.shows("No manual actions.");
 }
 
+async fn tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_them(w: &World) {
+    let dead = w.bring(Status::DeadLettered, task("a")).await.id;
+    w.enqueue(task("a")).await;
+    w.enqueue_many(3, || task("a").delay(HOUR)).await;
+    let (ready, waiting) = (open(w, "/tasks?filter=status:ready").await, open(w, "/queue?name=default").await);
+    w.advance(2 * HOUR);
+    w.requeue(&dead).await;
+    w.claim(0).await;
+    assert_eq!(w.stats().await.queued, 5);
+    assert_eq!(ready.press("Cancel all", &[]).await.headline(), "1 cancelled.");
+    assert_eq!(waiting.press("Purge default", &[]).await.headline(), "3 cancelled.");
+}
+
 on_both_stores!(
+    tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_them,
     a_queue_is_paused_limited_and_purged,
     a_row_of_failures_requeues_only_what_it_showed,
     a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons,

@@ -5,6 +5,8 @@
 //!
 //! The checks count bytes and commands. Times depend on the machine, so they are only printed.
 
+#![allow(clippy::print_stdout, reason = "the times are for people")]
+
 use std::time::Instant;
 
 use bytes::Bytes;

@@ -53,7 +53,7 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     page.shows(" min after version 1.8.0 started on 1 worker");
     page.follow("Open latest failure").await.shows(&latest.to_string());
 
-    minutes(w, 5, 50, 0).await;
+    minutes(w, 1, 50, 0).await;
     assert_eq!(problems(w).await, [format!("default failed from {start} to {end}.")]);
     w.advance(3 * HOUR);
     open(w, "/").await.shows("10 dead letters are left.").press("Requeue one", &[]).await.shows("charge is ready.");
@@ -123,7 +123,30 @@ async fn problems_come_in_the_order_of_their_urgency(w: &World) {
     open(w, "/").await.shows("by ben: “provider is down”. 0 tasks are waiting.").shows(" more problem");
 }
 
+async fn one_failing_task_is_found_in_a_busy_queue(w: &World) {
+    w.beat(info("w1"), ALIVE).await;
+    fail_many(w, 9, || task("resize"), "no such format").await;
+    count_attempts(w, "default", 300, 0).await;
+    let failed = Measurement::Counts([("resize".into(), Counts { failed: 9, ..Counts::default() })].into());
+    w.store().add_to_series(&queue("default"), failed).await.unwrap();
+    assert_eq!(problems(w).await, ["The task resize is failing in default."]);
+    open(w, "/").await.follow("Open tasks").await.shows("no such format");
+}
+
+async fn expiring_tasks_are_a_problem(w: &World) {
+    w.beat(info("w1"), ALIVE).await;
+    w.enqueue_many(9, || task("alert").ttl(MINUTE)).await;
+    sample_queues(&*w.store()).await.unwrap();
+    w.advance(2 * MINUTE);
+    assert!(w.claim(9).await.is_empty());
+    assert_eq!(problems(w).await, ["Tasks are expiring in default."]);
+    w.advance(5 * MINUTE);
+    assert_eq!(problems(w).await, [""; 0]);
+}
+
 on_both_stores!(
+    one_failing_task_is_found_in_a_busy_queue,
+    expiring_tasks_are_a_problem,
     an_incident_is_followed_from_its_start_to_the_requeue,
     the_axis_contains_the_start_of_a_long_incident,
     a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not,
@@ -137,7 +160,10 @@ async fn a_store_without_problems_has_a_summary() {
     assert_eq!(open(w, "/").await.headline(), "No tasks yet. 1 worker is ready.");
     w.enqueue(task("charge")).await;
     minutes(w, 2, 600, 0).await;
-    assert_eq!(open(w, "/").await.headline(), "No problems. 1 worker, 1 queue, 1,200 tasks in the last hour.");
+    assert_eq!(
+        open(w, "/").await.headline(),
+        "No problems. 1 worker, 1 queue, 1,200 tasks succeeded in the last hour."
+    );
 }
 
 #[tokio::test]
@@ -148,13 +174,30 @@ async fn a_nearly_full_server_is_reported() {
 }
 
 #[tokio::test]
+async fn a_queue_can_be_paused_on_a_full_server() {
+    let w = World::redis().await;
+    w.enqueue(task("charge")).await;
+    let w = &w.reopened().await;
+    w.server().command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    open(w, "/queue?name=default").await.press("Pause default", &[]).await.shows("default has been paused");
+}
+
+#[tokio::test]
+async fn a_user_that_may_only_read_causes_no_alarm() {
+    let w = &World::redis_with(&["--appendonly", "yes"]).await;
+    w.bring(Status::Succeeded, task("charge")).await;
+    w.server().command::<()>(&["ACL", "SETUSER", "dtq", "-@write"]);
+    open(w, "/").await.shows("No problems.");
+}
+
+#[tokio::test]
 async fn damaged_data_hides_only_its_part_of_a_page() {
     let w = &World::redis().await;
     for (queue, key) in [("damaged", "counters"), ("default", "audit")] {
         w.enqueue(task("charge").queue(queue)).await;
         w.server().command::<()>(&["SET", &format!("dtq:{{{queue}}}:{key}"), "text"]);
     }
-    w.server().command::<()>(&["HSET", "dtq:{default}:series:1h", "0", "no point"]);
+    w.server().command::<()>(&["SET", "dtq:{default}:series:1h", "no series"]);
     open(w, "/tasks").await.press("Cancel all", &[]).await.shows("damaged cannot be read; nothing was changed");
     open(w, "/").await.shows("damaged cannot be read.").shows("No worker reads default.");
     open(w, "/queue?name=default").await.shows("Manual actions cannot be shown").shows("Waiting time");

@@ -13,8 +13,11 @@ use crate::types::{Counts, DeadLetter, ErrorGroup, ErrorKind, Failure, Point, Sp
 
 /// A queue fails if, within `WINDOW`, `FAILURES` attempts and `SHARE` percent of all attempts fail.
 const WINDOW: Duration = Duration::from_secs(5 * 60);
-const FAILURES: u64 = 5;
-const SHARE: u64 = 20;
+pub(super) const FAILURES: u64 = 5;
+pub(super) const SHARE: u64 = 20;
+
+/// So many successes end an incident early, after a whole minute with few failures.
+const RECOVERY: u64 = 10;
 
 /// A time without failures that does not end an incident.
 const GAP: Duration = Duration::from_secs(3 * 60);
@@ -69,7 +72,6 @@ pub(crate) struct Change {
     pub(crate) subject: String,
     /// Such as `started on 6 workers`.
     pub(crate) rest: String,
-    #[cfg_attr(not(feature = "web"), expect(dead_code, reason = "it selects a link of the dashboard"))]
     pub(crate) is_version: bool,
 }
 
@@ -142,7 +144,7 @@ struct Period {
     span: Span,
     start: Timestamp,
     end: Timestamp,
-    /// True if it reaches the last five minutes.
+    /// True if it reaches the last five minutes, and the queue has not recovered since.
     lasts: bool,
     /// True if it reaches the beginning of the series.
     may_start_earlier: bool,
@@ -152,11 +154,14 @@ struct Period {
 impl Period {
     fn latest(points: &[Point], span: Span) -> Option<Self> {
         let (first, last) = latest_run(points, span.step())?.into_inner();
+        let later = &points[last + 1..];
+        let has_recovered =
+            later.len() > 1 && later.iter().map(|point| point.counts.succeeded).sum::<u64>() >= RECOVERY;
         Some(Self {
             span,
             start: points[first].at,
             end: points[last].at.plus(span.step()),
-            lasts: span == Span::Hour && last + steps(WINDOW, span.step()) >= points.len(),
+            lasts: span == Span::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_recovered,
             may_start_earlier: first <= steps(GAP, span.step()),
             counts: points[first..=last].iter().map(|point| &point.counts).sum(),
         })
@@ -213,7 +218,7 @@ fn cause(failed: &[FailedTask]) -> Option<Cause> {
     let names = by_frequency(alike.map(|(_, name, _)| name));
     let mut tasks = names.iter().take(3).map(|(name, tasks)| format!("{tasks} {name}")).collect::<Vec<_>>().join(", ");
     if failed.len() >= RETRIES {
-        tasks += &format!(" of the latest {}", failed.len());
+        tasks = format!("in the latest {}: {tasks}", failed.len());
     }
     let kinds = by_frequency(failed.iter().filter_map(|(.., failure)| plural(failure.kind)));
     let kinds = kinds.into_iter().chain([("with the same error", with_error)]);
@@ -253,7 +258,7 @@ async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Re
         at: version.since,
         subject: format!("version {}", version.name),
         rest: match overview.workers.iter().filter(|worker| worker.version == version.name).count() {
-            0 => "started".into(),
+            0 => "started, which no longer runs".into(),
             workers => format!("started on {}", count(workers as u64, "worker")),
         },
         is_version: true,

@@ -19,6 +19,9 @@ pub(crate) enum Kind {
     Unreadable,
     NoWorker,
     Failing,
+    /// One task name fails in a queue that works otherwise.
+    FailingTask,
+    Expiring,
     Behind,
     Paused,
     /// The concurrency limit of a queue is zero.
@@ -40,6 +43,9 @@ pub(crate) enum Kind {
 pub(crate) struct Finding {
     pub(crate) kind: Kind,
     pub(crate) queue: Option<QueueName>,
+    /// The task name, if the problem concerns only one.
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "it selects a link of the dashboard"))]
+    pub(crate) task: Option<String>,
     /// What is wrong, such as `mails has been paused since 01:12`.
     pub(crate) headline: String,
     /// The text that follows the headline.
@@ -50,7 +56,7 @@ pub(crate) struct Finding {
 
 impl Finding {
     fn new(kind: Kind, headline: impl Into<String>, detail: impl Into<String>) -> Self {
-        Self { kind, queue: None, headline: headline.into(), detail: detail.into(), incident: None }
+        Self { kind, queue: None, task: None, headline: headline.into(), detail: detail.into(), incident: None }
     }
 
     fn in_queue(self, queue: &QueueName) -> Self {
@@ -64,8 +70,14 @@ impl Finding {
             Kind::RejectedWrites => "repair the store: no task can be enqueued or executed until then".into(),
             Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
             Kind::NoWorker => format!("start a worker with --queues {queue}"),
-            Kind::Failing => format!("remove the cause; until then: {program} queue pause {queue}"),
-            Kind::Behind => "start more workers, or raise the limits of the queue".into(),
+            Kind::Failing => {
+                let change = self.incident.as_ref().and_then(|incident| incident.change.as_ref());
+                let suspect = change.filter(|change| change.is_version);
+                let roll_back = suspect.map(|version| format!("roll {} back or ", version.subject)).unwrap_or_default();
+                format!("pause the queue, {roll_back}remove the cause, then resume it and requeue its dead letters")
+            }
+            Kind::FailingTask => "correct the task, then requeue its dead letters".into(),
+            Kind::Expiring | Kind::Behind => "start more workers, or raise the limits of the queue".into(),
             Kind::Paused => format!("{program} queue resume {queue}"),
             Kind::Stopped => format!("{program} queue limits {queue} --concurrency N"),
             Kind::Failed => {

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use super::incident::{self, Incident};
+use super::incident::{self, FAILURES, Incident, SHARE};
 use super::{Finding, Kind};
 use crate::client::Client;
 use crate::client::overview::{Overview, QueueState};
-use crate::internal::phrases::{count, count_are, duration, minute};
+use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
 use crate::store::StoreError;
-use crate::types::{By, Counts, Missed, Span, Status, TaskSummary, Timestamp, attempt_limit};
+use crate::types::{By, Counts, Missed, Point, Span, Status, TaskSummary, Timestamp, attempt_limit};
 
 /// Shorter waits and attempts are never reported.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// For how many minutes the wait must have grown in a queue that is falling behind.
-const GROWING: usize = 5;
+/// The number of minutes that the checks examine.
+const RECENT: usize = 5;
 
 /// An attempt is reported if it takes this many times as long as 95 % of the attempts of its task.
 const TIMES_AS_LONG: u32 = 10;
@@ -28,10 +28,17 @@ const STUCK_AFTER: u32 = 3;
 pub(super) async fn find(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Vec<Finding>, StoreError> {
     let now = overview.now();
     let incident = incident::find(client, overview, queue).await?.map(|incident| failure(queue, incident, now));
-    let causes = [no_worker(overview, queue), incident, paused(queue, now), stopped(queue), unknown(queue, now)];
-    let mut found: Vec<_> = causes.into_iter().flatten().collect();
-    // A backlog is a problem of its own only if nothing else explains it.
-    if found.iter().all(|finding| finding.kind == Kind::Failed) {
+    let failure = if incident.is_some() { incident } else { failing_task(client, queue).await? };
+    let found =
+        [no_worker(overview, queue), failure, expiring(queue), paused(queue, now), stopped(queue), unknown(queue, now)];
+    let mut found: Vec<_> = found.into_iter().flatten().collect();
+    let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
+    let explains_backlog = |finding: &Finding| match finding.kind {
+        Kind::Failed | Kind::FailingTask => false,
+        Kind::UnknownTask => 2 * unknown_tasks >= overview.checked_tasks.min(queue.stats.queued as usize),
+        _ => true,
+    };
+    if !found.iter().any(explains_backlog) {
         found.extend(behind(queue));
     }
     found.extend(stuck_workflows(client, overview, queue).await?);
@@ -68,6 +75,35 @@ fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
     Finding { incident: Some(incident), ..finding }
 }
 
+fn recent(queue: &QueueState) -> &[Point] {
+    &queue.minutes[queue.minutes.len().saturating_sub(RECENT)..]
+}
+
+/// Reports the task name with the most failures, among those whose attempts mostly fail.
+async fn failing_task(client: &Client, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+    if recent(queue).iter().map(|point| point.counts.failures()).sum::<u64>() < FAILURES {
+        return Ok(None);
+    }
+    let (time, tasks) = client.queue(&queue.name).task_counts().await?;
+    let failing = tasks.into_iter().filter(|(_, it)| it.failures() >= FAILURES && 2 * it.failures() > it.attempts());
+    Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
+        let headline = format!("The task {task} is failing in {}.", queue.name);
+        let (failures, attempts) = (number(counts.failures()), number(counts.attempts()));
+        let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
+        Finding { task: Some(task), ..Finding::new(Kind::FailingTask, headline, detail) }
+    }))
+}
+
+/// Reports a queue that loses tasks by their time to live. Its wait cannot grow, so it never falls behind.
+fn expiring(queue: &QueueState) -> Option<Finding> {
+    let expired = queue.stats.expired.saturating_sub(recent(queue).iter().find_map(|point| point.sample)?.expired);
+    let others: u64 = recent(queue).iter().map(|point| point.counts.succeeded + point.counts.failed).sum();
+    (expired >= FAILURES && percent(expired, expired + others) >= SHARE).then(|| {
+        let detail = format!("{} did not start in time in the last {RECENT} min.", count(expired, "task"));
+        Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
+    })
+}
+
 fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let pause = queue.limits.paused.as_ref()?;
     let By { actor, reason } = &pause.by;
@@ -84,17 +120,18 @@ fn stopped(queue: &QueueState) -> Option<Finding> {
 }
 
 fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
-    let headline = format!("No worker knows the task {}.", queue.unknown.first()?.task);
+    let task = queue.unknown.first()?.task.clone();
+    let headline = format!("No worker knows the task {task}.");
     let names = queue.unknown.iter().map(|tasks| tasks.line(now)).collect::<Vec<_>>().join(", ");
     let detail = format!("Of the next tasks in {}, no live worker has {names}.", queue.name);
-    Some(Finding::new(Kind::UnknownTask, headline, detail))
+    Some(Finding { task: Some(task), ..Finding::new(Kind::UnknownTask, headline, detail) })
 }
 
 /// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.
 fn behind(queue: &QueueState) -> Option<Finding> {
     let oldest = queue.oldest.filter(|oldest| *oldest > PATIENCE)?;
     // One minute may lack its sample.
-    let before = queue.minutes.iter().rev().skip(GROWING).take(2).find_map(|point| point.sample)?;
+    let before = queue.minutes.iter().rev().skip(RECENT).take(2).find_map(|point| point.sample)?;
     (before.ready > 0 && oldest > before.oldest + PATIENCE / 2 && queue.stats.queued >= before.ready).then(|| {
         let detail = format!("The oldest task has waited {}.", duration(oldest));
         Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)

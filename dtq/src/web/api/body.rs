@@ -11,30 +11,30 @@ use serde_json::value::RawValue;
 
 use super::fields::Fields;
 use crate::web::Site;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// A body that is a JSON object, or empty. It may exceed the limit of a payload by `EXTRA` bytes.
 pub(super) struct Body<const EXTRA: usize = { 64 * 1024 }>(pub(super) Fields);
 
 impl<const EXTRA: usize> FromRequest<Arc<Site>> for Body<EXTRA> {
-    type Rejection = Problem;
+    type Rejection = HttpError;
 
-    async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Problem> {
+    async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, HttpError> {
         let json = json(request, site.client.limits().max_payload.saturating_add(EXTRA)).await?;
         Fields::of_json(json.as_deref()).map(Self)
     }
 }
 
 /// Returns the body with all its digits, or `None` if it is empty.
-pub(super) async fn json(request: Request, limit: usize) -> Result<Option<Box<RawValue>>, Problem> {
+pub(super) async fn json(request: Request, limit: usize) -> Result<Option<Box<RawValue>>, HttpError> {
     let (head, body) = request.into_parts();
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
     while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "the body is incomplete"))?;
+        let chunk = chunk.map_err(|_| HttpError::new(StatusCode::BAD_REQUEST, "the body is incomplete"))?;
         bytes.extend_from_slice(&chunk);
         if bytes.len() > limit {
-            return Err(Problem::too_large("the body", announced.max(bytes.len()), limit));
+            return Err(HttpError::too_large("the body", announced.max(bytes.len()), limit));
         }
     }
     if bytes.is_empty() {
@@ -43,10 +43,10 @@ pub(super) async fn json(request: Request, limit: usize) -> Result<Option<Box<Ra
     let format = head.headers.get(CONTENT_TYPE).and_then(|header| header.to_str().ok()?.split(';').next());
     if !format.is_some_and(|format| format.trim().eq_ignore_ascii_case("application/json")) {
         let detail = "send JSON with the header `Content-Type: application/json`";
-        return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
+        return Err(HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
     }
     serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-        let problem = Problem::new(StatusCode::BAD_REQUEST, format!("the body is not JSON: {error}"));
-        problem.with("line", error.line()).with("column", error.column())
+        let malformed = HttpError::new(StatusCode::BAD_REQUEST, format!("the body is not JSON: {error}"));
+        malformed.with("line", error.line()).with("column", error.column())
     })
 }

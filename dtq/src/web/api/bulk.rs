@@ -14,8 +14,8 @@ use crate::client::{BulkPart, BulkReport, Queue, Tasks};
 use crate::internal::times::{duration, utc};
 use crate::store::{RequeueFrom, StoreError, TaskAction};
 use crate::types::QueueName;
+use crate::web::errors::HttpError;
 use crate::web::extract::{OneQueue, Part, Reply, Shared};
-use crate::web::problem::Problem;
 use crate::web::{Access, Site};
 
 /// After this time, a request begins no further page.
@@ -69,7 +69,7 @@ struct Bulk {
 }
 
 impl Bulk {
-    async fn read(site: &Site, access: &Access, queue: QueueName, it: &mut Fields) -> Result<Self, Problem> {
+    async fn read(site: &Site, access: &Access, queue: QueueName, it: &mut Fields) -> Result<Self, HttpError> {
         let (reason, next) = (it.reason()?, it.take("next")?);
         let time = it.parse("time", duration)?.map_or(LONGEST_PART, |time| time.min(LONGEST_PART));
         let now = site.client.store().describe().await?.now;
@@ -94,7 +94,7 @@ impl Bulk {
     fn reply(&self, acted: Result<(BulkReport, Option<String>), StoreError>) -> Reply {
         let (report, next) = acted.map_err(|error| match error {
             StoreError::Corrupt { detail, .. } if self.part.next.is_some() => invalid("next", detail),
-            error => Problem::from(error).with("as_of", self.part.as_of),
+            error => HttpError::from(error).with("as_of", self.part.as_of),
         })?;
         let refused: Vec<_> = report.refused.iter().map(|(id, holder)| json!({ "id": id, "holder": holder })).collect();
         let object = json!({

@@ -7,10 +7,10 @@ use crate::client::by_name::{Definition, NamedCall};
 use crate::internal::times::duration;
 use crate::types::{Deferral, NewTask, QueueName, check_task_name};
 use crate::web::Site;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// Reads a call without a delay.
-pub(super) fn read(it: &mut Fields) -> Result<NamedCall, Problem> {
+pub(super) fn read(it: &mut Fields) -> Result<NamedCall, HttpError> {
     Ok(NamedCall {
         task: it.require("task", |name| check_task_name(name).map(|()| name.to_owned()))?,
         payload: payload(it)?.unwrap_or_else(|| "{}".into()),
@@ -23,15 +23,15 @@ pub(super) fn read(it: &mut Fields) -> Result<NamedCall, Problem> {
 }
 
 /// Takes the payload, byte for byte.
-pub(super) fn payload(it: &mut Fields) -> Result<Option<String>, Problem> {
+pub(super) fn payload(it: &mut Fields) -> Result<Option<String>, HttpError> {
     Ok(it.take::<Box<RawValue>>("payload")?.map(|json| json.get().to_owned()))
 }
 
 /// Checks the payload of a call. Returns its task, without keys.
-pub(super) fn new_task(site: &Site, definition: &Definition<'_>, call: NamedCall) -> Result<NewTask, Problem> {
+pub(super) fn new_task(site: &Site, definition: &Definition<'_>, call: NamedCall) -> Result<NewTask, HttpError> {
     let limit = site.client.limits().max_payload;
     if call.payload.len() > limit {
-        return Err(Problem::too_large("the payload", call.payload.len(), limit).at("payload"));
+        return Err(HttpError::too_large("the payload", call.payload.len(), limit).at("payload"));
     }
     definition.check_payload(call.payload.as_bytes())?;
     Ok(definition.new_task(call)?)

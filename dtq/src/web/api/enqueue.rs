@@ -3,6 +3,7 @@
 //! A task without an idempotency key gets one from the token of its request. So a repeated request creates no second task.
 
 use std::collections::hash_map::{Entry, HashMap};
+use std::fmt;
 use std::time::Duration;
 
 use axum::Json;
@@ -10,6 +11,7 @@ use axum::extract::State;
 use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
+use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -23,8 +25,8 @@ use crate::internal::times::{duration, utc};
 use crate::task::registry::Keys;
 use crate::types::{Deferral, Idempotency, NewTask, OnConflict, Record, TaskId, Unique, WorkerInfo};
 use crate::web::Site;
+use crate::web::errors::HttpError;
 use crate::web::extract::{Reply, Shared};
-use crate::web::problem::Problem;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
@@ -43,7 +45,7 @@ const BATCH_EXTRA: usize = 16 * 1024 * 1024;
 pub(super) async fn one(State(site): Shared, headers: HeaderMap, Body(body): Body) -> Reply {
     let (token, (call, mut keys)) = body.read(|it| Ok((token(it)?, call(it)?)))?;
     if let Some(header) = headers.get(IDEMPOTENCY_KEY) {
-        let key = str::from_utf8(header.as_bytes()).map_err(|_| Problem::invalid("Idempotency-Key: send UTF-8"))?;
+        let key = str::from_utf8(header.as_bytes()).map_err(|_| HttpError::invalid("Idempotency-Key: send UTF-8"))?;
         if keys.0.replace(key.into()).is_some() {
             return Err(invalid("idempotency_key", "send either this field or the header"));
         }
@@ -51,26 +53,52 @@ pub(super) async fn one(State(site): Shared, headers: HeaderMap, Body(body): Bod
     let reply = async {
         let checked = Checked::new(&site, &site.definition(&call.task).await?, (call, keys), &token)?;
         let accepted = enqueue(&site, &[checked]).await?.pop();
-        let it = accepted.ok_or_else(|| Problem::unavailable("the store returned no reply for the task"))??;
+        let it = accepted.ok_or_else(|| HttpError::unavailable("the store returned no reply for the task"))??;
         // A relative location is right under every prefix.
         Ok((it.status, [(LOCATION, format!("tasks/{}", it.id))], Json(it.object)).into_response())
     };
-    reply.await.map_err(|problem| repeatable(problem, &token))
+    reply.await.map_err(|error| repeatable(error, &token))
+}
+
+/// The tasks of a batch. Parsing stops after too many, because a body can have millions of items.
+struct Batch(Vec<Box<RawValue>>);
+
+impl<'de> Deserialize<'de> for Batch {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Batch {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array of tasks")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Self, A::Error> {
+        while self.0.len() <= MAX_BATCH
+            && let Some(task) = items.next_element()?
+        {
+            self.0.push(task);
+        }
+        match self.0.len() {
+            1..=MAX_BATCH => Ok(self),
+            _ => Err(de::Error::custom(format!("send 1 to {MAX_BATCH} tasks"))),
+        }
+    }
 }
 
 pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): Body<BATCH_EXTRA>) -> Reply {
-    let (token, tasks) = body.read(|it| Ok((token(it)?, it.take::<Vec<Box<RawValue>>>("tasks")?)))?;
-    let tasks = tasks.ok_or_else(|| missing("tasks"))?;
-    if !(1..=MAX_BATCH).contains(&tasks.len()) {
-        return Err(invalid("tasks", format!("send 1 to {MAX_BATCH} tasks")));
-    }
+    let (token, tasks) = body.read(|it| Ok((token(it)?, it.take("tasks")?)))?;
+    let Batch(tasks) = tasks.ok_or_else(|| missing("tasks"))?;
     if headers.contains_key(IDEMPOTENCY_KEY) {
-        return Err(Problem::invalid("Idempotency-Key: give the batch a `token`, or each task an `idempotency_key`"));
+        return Err(HttpError::invalid("Idempotency-Key: give the batch a `token`, or each task an `idempotency_key`"));
     }
     let reply = async {
         let (mut definitions, mut checked) = (HashMap::new(), Vec::new());
         for (index, json) in tasks.into_iter().enumerate() {
-            let at_task = |problem: Problem| problem.at(&index.to_string()).at("tasks");
+            let at_task = |error: HttpError| error.at(&index.to_string()).at("tasks");
             let (call, keys) = Fields::of_json(Some(&json)).and_then(|it| it.read(call)).map_err(at_task)?;
             let definition = match definitions.entry(call.task.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -79,15 +107,14 @@ pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): B
             checked.push(Checked::new(&site, definition, (call, keys), &format!("{token}/{index}")).map_err(at_task)?);
         }
         let results = enqueue(&site, &checked).await?.into_iter();
-        let items: Vec<_> =
-            results.map(|result| result.map_or_else(|problem| problem.object(), |it| it.object)).collect();
+        let items: Vec<_> = results.map(|result| result.map_or_else(|error| error.object(), |it| it.object)).collect();
         Ok((StatusCode::ACCEPTED, Json(json!({ "items": items }))).into_response())
     };
-    reply.await.map_err(|problem| repeatable(problem, &token))
+    reply.await.map_err(|error| repeatable(error, &token))
 }
 
 /// Takes the token of the request, or creates one.
-fn token(it: &mut Fields) -> Result<String, Problem> {
+fn token(it: &mut Fields) -> Result<String, HttpError> {
     let token = it.take("token")?.unwrap_or_else(|| Uuid::new_v4().to_string());
     match token.len() {
         1..=MAX_TOKEN => Ok(token),
@@ -96,11 +123,11 @@ fn token(it: &mut Fields) -> Result<String, Problem> {
 }
 
 /// Adds the token to a failure of the store.
-fn repeatable(problem: Problem, token: &str) -> Problem {
-    if problem.status().is_server_error() { problem.with("token", token).with("may_be_stored", true) } else { problem }
+fn repeatable(error: HttpError, token: &str) -> HttpError {
+    if error.status().is_server_error() { error.with("token", token).with("may_be_stored", true) } else { error }
 }
 
-fn call(it: &mut Fields) -> Result<(NamedCall, Keys), Problem> {
+fn call(it: &mut Fields) -> Result<(NamedCall, Keys), HttpError> {
     let call = calls::read(it)?;
     let deferral = match (it.parse("delay", duration)?, it.parse("at", utc)?) {
         (Some(_), Some(_)) => return Err(invalid("at", "send either `at` or `delay`")),
@@ -112,7 +139,7 @@ fn call(it: &mut Fields) -> Result<(NamedCall, Keys), Problem> {
 }
 
 /// Enqueues tasks, and returns the result of each.
-async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, Problem>>, Problem> {
+async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, HttpError>>, HttpError> {
     let workers = if all.iter().any(|it| it.is_unknown) { site.client.workers().await? } else { Vec::new() };
     let replies = site.client.enqueue_raw(all.iter().map(|it| it.task.clone()).collect()).await?;
     let mut results = Vec::new();
@@ -155,7 +182,7 @@ impl Checked {
         definition: &Definition<'_>,
         (call, keys): (NamedCall, Keys),
         token: &str,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, HttpError> {
         let mut task = definition.with_keys(calls::new_task(site, definition, call)?, keys)?;
         let has_token = task.idempotency.is_none();
         if has_token {
@@ -180,7 +207,7 @@ impl Checked {
         &self,
         reply: Result<Handle<Value>, EnqueueError>,
         workers: &[WorkerInfo],
-    ) -> Result<Accepted, Problem> {
+    ) -> Result<Accepted, HttpError> {
         let (id, created) = match reply {
             Ok(handle) => (handle.id().clone(), !handle.is_duplicate()),
             Err(EnqueueError::InProgress { id, .. }) if self.has_token => (id, false),

@@ -13,8 +13,8 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::internal::suggest;
 use crate::task::payload_check::without_position;
+use crate::web::errors::HttpError;
 use crate::web::extract::Params;
-use crate::web::problem::Problem;
 
 /// The fields of a JSON object. As an extractor, the parameters of the query, which are all texts.
 pub(super) struct Fields {
@@ -25,20 +25,20 @@ pub(super) struct Fields {
 
 impl Fields {
     /// Parses an object. `None` has no fields.
-    pub(super) fn of_json(json: Option<&RawValue>) -> Result<Self, Problem> {
+    pub(super) fn of_json(json: Option<&RawValue>) -> Result<Self, HttpError> {
         let unread = serde_json::from_str(json.map_or("{}", RawValue::get));
-        Ok(Self { unread: unread.map_err(|_| Problem::invalid("send a JSON object"))?, known: Vec::new() })
+        Ok(Self { unread: unread.map_err(|_| HttpError::invalid("send a JSON object"))?, known: Vec::new() })
     }
 
     /// Takes a field whose value `null` has a meaning.
-    pub(super) fn nullable<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<Option<Option<T>>, Problem> {
+    pub(super) fn nullable<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<Option<Option<T>>, HttpError> {
         self.known.push(name);
         let value = self.unread.remove(name).map(|json| serde_json::from_str(json.get()));
         value.transpose().map_err(|error| invalid(name, without_position(&error.to_string())))
     }
 
     /// Takes a field. `null` counts as missing.
-    pub(super) fn take<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<Option<T>, Problem> {
+    pub(super) fn take<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<Option<T>, HttpError> {
         Ok(self.nullable(name)?.flatten())
     }
 
@@ -47,7 +47,7 @@ impl Fields {
         &mut self,
         name: &'static str,
         parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<Option<T>, Problem> {
+    ) -> Result<Option<T>, HttpError> {
         self.take::<String>(name)?.as_deref().map(parse).transpose().map_err(|error| invalid(name, error))
     }
 
@@ -56,12 +56,12 @@ impl Fields {
         &mut self,
         name: &'static str,
         parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<T, Problem> {
+    ) -> Result<T, HttpError> {
         self.parse(name, parse)?.ok_or_else(|| missing(name))
     }
 
     /// Takes the reason for the audit log.
-    pub(super) fn reason(&mut self) -> Result<String, Problem> {
+    pub(super) fn reason(&mut self) -> Result<String, HttpError> {
         Ok(self.take("reason")?.unwrap_or_default())
     }
 
@@ -69,28 +69,28 @@ impl Fields {
     pub(super) fn object<T>(
         &mut self,
         name: &'static str,
-        read: impl FnOnce(&mut Self) -> Result<T, Problem>,
-    ) -> Result<T, Problem> {
+        read: impl FnOnce(&mut Self) -> Result<T, HttpError>,
+    ) -> Result<T, HttpError> {
         let json: Option<Box<RawValue>> = self.take(name)?;
-        Self::of_json(json.as_deref()).and_then(|fields| fields.read(read)).map_err(|problem| problem.at(name))
+        Self::of_json(json.as_deref()).and_then(|fields| fields.read(read)).map_err(|error| error.at(name))
     }
 
     /// Reads the remaining fields. A field that `read` does not take is an error, because it may be a misspelled filter.
-    pub(super) fn read<T>(mut self, read: impl FnOnce(&mut Self) -> Result<T, Problem>) -> Result<T, Problem> {
+    pub(super) fn read<T>(mut self, read: impl FnOnce(&mut Self) -> Result<T, HttpError>) -> Result<T, HttpError> {
         let value = read(&mut self)?;
         let Some(name) = self.unread.keys().next() else { return Ok(value) };
         let hint = match suggest::nearest(name, &self.known) {
             Some(meant) => format!("did you mean `{meant}`?"),
             None => format!("the fields are {}", suggest::list(&self.known)),
         };
-        Err(Problem::invalid(format!("unknown field `{name}`: {hint}")).at(name))
+        Err(HttpError::invalid(format!("unknown field `{name}`: {hint}")).at(name))
     }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Fields {
-    type Rejection = Problem;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let Params(pairs) = Params::<Vec<(String, String)>>::from_request_parts(parts, state).await?;
         let mut unread = BTreeMap::new();
         for (name, text) in pairs {
@@ -104,10 +104,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Fields {
 }
 
 /// Returns the problem of an invalid field.
-pub(super) fn invalid(name: &str, error: impl Display) -> Problem {
-    Problem::invalid(format!("{name}: {error}")).at(name)
+pub(super) fn invalid(name: &str, error: impl Display) -> HttpError {
+    HttpError::invalid(format!("{name}: {error}")).at(name)
 }
 
-pub(super) fn missing(name: &str) -> Problem {
+pub(super) fn missing(name: &str) -> HttpError {
     invalid(name, "this field is required")
 }

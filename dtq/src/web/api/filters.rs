@@ -3,16 +3,16 @@
 use super::fields::Fields;
 use crate::internal::times::{duration, when};
 use crate::types::{DeadLetterFilter, Status, TaskFilter, Timestamp};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// Takes statuses that are separated by commas. The default is those of unfinished tasks.
-pub(super) fn statuses(it: &mut Fields) -> Result<Vec<Status>, Problem> {
+pub(super) fn statuses(it: &mut Fields) -> Result<Vec<Status>, HttpError> {
     let given = it.parse("status", |text| text.split(',').map(str::parse::<Status>).collect())?;
     Ok(given.unwrap_or_else(|| vec![Status::Running, Status::Queued, Status::Retrying, Status::Pending]))
 }
 
 /// Reads a filter of tasks. A time such as `2h` counts back from `now`.
-pub(super) fn tasks(it: &mut Fields, now: Timestamp) -> Result<TaskFilter, Problem> {
+pub(super) fn tasks(it: &mut Fields, now: Timestamp) -> Result<TaskFilter, HttpError> {
     let time = |text: &str| when(text).map(|when| when.by(now));
     Ok(TaskFilter {
         task: it.take("task")?,
@@ -25,7 +25,7 @@ pub(super) fn tasks(it: &mut Fields, now: Timestamp) -> Result<TaskFilter, Probl
     })
 }
 
-pub(super) fn dead_letters(it: &mut Fields) -> Result<DeadLetterFilter, Problem> {
+pub(super) fn dead_letters(it: &mut Fields) -> Result<DeadLetterFilter, HttpError> {
     Ok(DeadLetterFilter {
         task: it.take("task")?,
         kind: it.parse("kind", str::parse)?,

@@ -9,17 +9,17 @@ use super::fields::Fields;
 use crate::client::Client;
 use crate::store::StoreError;
 use crate::types::{QueueName, Timestamp};
+use crate::web::errors::HttpError;
 use crate::web::extract::{parsed, queue_name};
-use crate::web::problem::Problem;
 
 /// The number of items on a page without a `limit`, and the maximum.
 const PAGE: usize = 50;
 const MOST: usize = 500;
 
-pub(super) fn limit(given: Option<usize>) -> Result<usize, Problem> {
+pub(super) fn limit(given: Option<usize>) -> Result<usize, HttpError> {
     match given.unwrap_or(PAGE) {
         limit @ 1..=MOST => Ok(limit),
-        _ => Err(Problem::invalid(format!("limit: write a number from 1 to {MOST}"))),
+        _ => Err(HttpError::invalid(format!("limit: write a number from 1 to {MOST}"))),
     }
 }
 
@@ -46,21 +46,21 @@ pub(super) struct Paging {
 }
 
 impl Paging {
-    pub(super) fn read(it: &mut Fields) -> Result<Self, Problem> {
+    pub(super) fn read(it: &mut Fields) -> Result<Self, HttpError> {
         Ok(Self { queue: it.take("queue")?, after: it.take("after")?, limit: limit(it.parse("limit", str::parse)?)? })
     }
 }
 
 /// Converts the error of a list. The stores cannot read a position that they did not write.
-pub(in crate::web) fn of_list(error: StoreError, after: Option<&String>) -> Problem {
+pub(in crate::web) fn of_list(error: StoreError, after: Option<&String>) -> HttpError {
     match error {
-        StoreError::Corrupt { detail, .. } if after.is_some() => Problem::invalid(format!("after: {detail}")),
+        StoreError::Corrupt { detail, .. } if after.is_some() => HttpError::invalid(format!("after: {detail}")),
         error => error.into(),
     }
 }
 
 /// Returns one queue, or all.
-pub(super) async fn chosen(client: &Client, queue: Option<&String>) -> Result<Vec<QueueName>, Problem> {
+pub(super) async fn chosen(client: &Client, queue: Option<&String>) -> Result<Vec<QueueName>, HttpError> {
     match parsed("queue", queue, queue_name)? {
         Some(queue) => Ok(vec![queue]),
         None => Ok(client.queues().await?),
@@ -77,7 +77,7 @@ pub(super) struct Position {
 
 impl Position {
     /// Returns `None` if there is no queue.
-    pub(super) async fn find(client: &Client, paging: &Paging) -> Result<Option<Self>, Problem> {
+    pub(super) async fn find(client: &Client, paging: &Paging) -> Result<Option<Self>, HttpError> {
         let read = |text: &str| {
             let (queue, within) = text.split_once(' ').ok_or("send the `next` of the page before")?;
             Ok((queue_name(queue)?, Some(within.to_owned()).filter(|within| !within.is_empty())))

@@ -13,8 +13,8 @@ use super::fields::{Fields, invalid};
 use super::lists::page;
 use crate::client::objects;
 use crate::types::{Limit, LimitChanges, QueueName, Rate, Status};
+use crate::web::errors::HttpError;
 use crate::web::extract::{OneQueue, Part, Reply, Shared};
-use crate::web::problem::Problem;
 use crate::web::{Access, Site};
 
 pub(super) async fn list(State(site): Shared) -> Reply {
@@ -36,10 +36,10 @@ pub(super) async fn one(State(site): Shared, Part(it): Part<OneQueue>) -> Reply 
     Ok(Json(object).into_response())
 }
 
-pub(super) async fn must_exist(site: &Site, name: &QueueName) -> Result<(), Problem> {
+pub(super) async fn must_exist(site: &Site, name: &QueueName) -> Result<(), HttpError> {
     match site.client.queues().await?.contains(name) {
         true => Ok(()),
-        false => Err(Problem::not_found(format!("no task was ever enqueued in the queue {name}"))),
+        false => Err(HttpError::not_found(format!("no task was ever enqueued in the queue {name}"))),
     }
 }
 
@@ -78,14 +78,14 @@ pub(super) async fn set_limits(
     Ok(Json(objects::limits(&name, &queue.limits().await?)).into_response())
 }
 
-fn changes(it: &mut Fields) -> Result<LimitChanges, Problem> {
+fn changes(it: &mut Fields) -> Result<LimitChanges, HttpError> {
     let mut changes = LimitChanges::new();
     changes.depth = limit(it, "max_depth")?.map(|limit| limit.unwrap_or(Limit::Unlimited));
     changes.concurrency = limit(it, "concurrency")?.map(|limit| limit.unwrap_or(Limit::Unlimited));
     changes.rate = rate(it)?.map(|rate| rate.unwrap_or(Limit::Unlimited));
     for (task, json) in it.take::<BTreeMap<String, Box<RawValue>>>("tasks")?.unwrap_or_default() {
         let read = Fields::of_json(Some(&json)).and_then(|it| it.read(|it| Ok((limit(it, "limit")?, rate(it)?))));
-        let (limit, rate) = read.map_err(|problem| problem.at(&task).at("tasks"))?;
+        let (limit, rate) = read.map_err(|error| error.at(&task).at("tasks"))?;
         changes.tasks.extend(limit.map(|limit| (task.clone(), limit)));
         changes.rates.extend(rate.map(|rate| (task, rate)));
     }
@@ -95,11 +95,11 @@ fn changes(it: &mut Fields) -> Result<LimitChanges, Problem> {
 /// The change of a limit: `None` keeps it, and `Some(None)` removes what was set by hand.
 type Change<T> = Option<Option<Limit<T>>>;
 
-fn limit(it: &mut Fields, name: &'static str) -> Result<Change<u32>, Problem> {
+fn limit(it: &mut Fields, name: &'static str) -> Result<Change<u32>, HttpError> {
     change(it, name, "a whole number", |value| value.as_u64()?.try_into().ok())
 }
 
-fn rate(it: &mut Fields) -> Result<Change<Rate>, Problem> {
+fn rate(it: &mut Fields) -> Result<Change<Rate>, HttpError> {
     change(it, "rate", "a rate such as \"100/m\"", |value| value.as_str()?.parse().ok())
 }
 
@@ -108,7 +108,7 @@ fn change<T>(
     name: &'static str,
     form: &str,
     read: fn(&Value) -> Option<T>,
-) -> Result<Change<T>, Problem> {
+) -> Result<Change<T>, HttpError> {
     let wrong = || invalid(name, format!("write {form}, \"none\" or null"));
     let limit = |value: Value| {
         if value == "none" { Ok(Limit::Unlimited) } else { read(&value).map(Limit::AtMost).ok_or_else(wrong) }

@@ -16,8 +16,8 @@ use crate::internal::suggest;
 use crate::internal::times::duration;
 use crate::schedule::Timetable;
 use crate::types::{Missed, Overlap, ScheduleId, Timing};
+use crate::web::errors::HttpError;
 use crate::web::extract::{Part, Reply, Shared};
-use crate::web::problem::Problem;
 use crate::web::{Access, Role, Site};
 
 #[derive(Deserialize)]
@@ -129,7 +129,7 @@ fn object(info: &mut ScheduleInfo, role: Role) -> impl Serialize {
 }
 
 /// Returns the schedule of a call, with the times in the remaining fields.
-async fn new_schedule(site: &Site, name: &str, call: NamedCall, mut body: Fields) -> Result<NewSchedule, Problem> {
+async fn new_schedule(site: &Site, name: &str, call: NamedCall, mut body: Fields) -> Result<NewSchedule, HttpError> {
     let missed = body.parse("missed", |text| one_of(text, Missed::ALL, Missed::as_str))?.unwrap_or_default();
     let overlap = body.parse("overlap", |text| one_of(text, Overlap::ALL, Overlap::as_str))?.unwrap_or_default();
     let (group, timetable) = (body.take("group")?, body.read(timetable)?);
@@ -138,7 +138,7 @@ async fn new_schedule(site: &Site, name: &str, call: NamedCall, mut body: Fields
     Ok(NewSchedule::of(name, timetable, task)?.missed(missed).overlap(overlap))
 }
 
-fn timetable(it: &mut Fields) -> Result<Timetable, Problem> {
+fn timetable(it: &mut Fields) -> Result<Timetable, HttpError> {
     match (it.take::<String>("cron")?, it.take::<String>("tz")?, it.parse("every", duration)?) {
         (Some(cron), zone, None) => {
             Timetable::cron(&cron, zone.as_deref().unwrap_or(Timing::UTC)).map_err(|error| invalid("cron", error))

@@ -13,8 +13,8 @@ use super::fields::Fields;
 use crate::client::objects;
 use crate::store::{ActionOutcome, CancelOutcome};
 use crate::web::Access;
+use crate::web::errors::HttpError;
 use crate::web::extract::{OneTask, Part, Reply, Shared};
-use crate::web::problem::Problem;
 
 pub(super) async fn cancel(
     State(site): Shared,
@@ -25,7 +25,7 @@ pub(super) async fn cancel(
     let id = it.id()?;
     let outcome = site.acting(&access).cancel(&id, body.read(Fields::reason)?).await?;
     let status = match outcome {
-        CancelOutcome::NotFound => return Err(Problem::no_task()),
+        CancelOutcome::NotFound => return Err(HttpError::no_task()),
         CancelOutcome::Requested => StatusCode::ACCEPTED,
         CancelOutcome::Cancelled | CancelOutcome::AlreadyFinished(_) => StatusCode::OK,
     };
@@ -41,7 +41,7 @@ pub(super) async fn requeue(
     let id = it.id()?;
     let (reason, payload, even_succeeded) =
         body.read(|it| Ok((it.reason()?, calls::payload(it)?, it.take("even_succeeded")?)))?;
-    let record = site.client.get(&id).await?.ok_or_else(Problem::no_task)?;
+    let record = site.client.get(&id).await?.ok_or_else(HttpError::no_task)?;
     let mut requeue = site.acting(&access).requeue([id.clone()]);
     if let Some(payload) = payload {
         site.check_payload(&record.task, payload.as_bytes()).await?;
@@ -54,11 +54,11 @@ pub(super) async fn requeue(
     let name = objects::outcome(&outcome);
     let status = match outcome {
         ActionOutcome::Done => return Ok(Json(json!({ "id": id, "outcome": name })).into_response()),
-        ActionOutcome::NotFound => return Err(Problem::no_task()),
+        ActionOutcome::NotFound => return Err(HttpError::no_task()),
         ActionOutcome::Unfit(status) => status,
         _ => record.status,
     };
-    Err(Problem::conflict(outcome.to_string()).with("outcome", name).with("task_status", status))
+    Err(HttpError::conflict(outcome.to_string()).with("outcome", name).with("task_status", status))
 }
 
 #[derive(Deserialize)]
@@ -74,12 +74,12 @@ pub(super) async fn signal(
     request: Request,
 ) -> Reply {
     let (id, value) = (it.id()?, body::json(request, site.client.limits().max_payload).await?);
-    let task = site.client.get(&id).await?.ok_or_else(Problem::no_task)?.task;
+    let task = site.client.get(&id).await?.ok_or_else(HttpError::no_task)?.task;
     if site.definition(&task).await?.is_workflow() == Some(false) {
-        return Err(Problem::conflict(format!("{task} is no workflow, so it receives no signals")));
+        return Err(HttpError::conflict(format!("{task} is no workflow, so it receives no signals")));
     }
     match site.client.signal(&id, &signal.name, &value).await? {
         true => Ok((StatusCode::ACCEPTED, Json(json!({ "id": id, "signal": signal.name }))).into_response()),
-        false => Err(Problem::conflict("the workflow is finished: the signal was not sent")),
+        false => Err(HttpError::conflict("the workflow is finished: the signal was not sent")),
     }
 }

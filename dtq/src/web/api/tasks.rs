@@ -15,8 +15,8 @@ use crate::client::unknown_tasks::waits_for_worker;
 use crate::client::{Client, objects};
 use crate::store::TaskQuery;
 use crate::types::{ListOrder, Record, Status, TaskId, TaskSummary, Timestamp, raw_json};
+use crate::web::errors::HttpError;
 use crate::web::extract::{OneTask, Params, Part, Reply, Shared};
-use crate::web::problem::Problem;
 use crate::web::{Access, Role, Site};
 
 pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, mut params: Fields) -> Reply {
@@ -45,7 +45,7 @@ pub(super) async fn list(State(site): Shared, Extension(access): Extension<Acces
 }
 
 /// Returns the tasks with an idempotency key, in one queue or in all.
-async fn with_key(client: &Client, queue: Option<String>, key: &str) -> Result<Vec<TaskSummary>, Problem> {
+async fn with_key(client: &Client, queue: Option<String>, key: &str) -> Result<Vec<TaskSummary>, HttpError> {
     let mut tasks = Vec::new();
     for queue in chosen(client, queue.as_ref()).await? {
         if let Some(id) = client.queue(queue).find_by_key(key).await? {
@@ -68,13 +68,13 @@ pub(super) struct TaskWait {
 }
 
 /// Returns a task when it is finished, or after the wait.
-async fn find(site: &Site, it: &OneTask, wait: &TaskWait) -> Result<(TaskId, Record), Problem> {
+async fn find(site: &Site, it: &OneTask, wait: &TaskWait) -> Result<(TaskId, Record), HttpError> {
     let id = it.id()?;
     let wait = waits(wait.wait.as_ref())?;
     let _permit = if wait.is_zero() { None } else { Some(waiting(site)?) };
     match site.client.get_after(&id, wait).await? {
         Some(record) => Ok((id, record)),
-        None => Err(Problem::no_task()),
+        None => Err(HttpError::no_task()),
     }
 }
 
@@ -102,7 +102,7 @@ pub(super) async fn result(State(site): Shared, Part(it): Part<OneTask>, Params(
         }
         status => {
             let failure = record.attempts.last().map(|attempt| format!(": {}", attempt.failure)).unwrap_or_default();
-            Err(Problem::conflict(format!("the task has the status {status}{failure}")).with("task_status", status))
+            Err(HttpError::conflict(format!("the task has the status {status}{failure}")).with("task_status", status))
         }
     }
 }

@@ -10,9 +10,9 @@ use crate::internal::times::duration;
 use crate::schedule::Timetable;
 use crate::store::{ActionOutcome, RequeueFrom, TaskAction};
 use crate::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
-pub(super) async fn apply(visit: Visit) -> Result<Response, Problem> {
+pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let (fields, client) = (&visit.fields, visit.client());
     let reason = fields.text("reason");
     let queue = || fields.required::<QueueName>("queue").map(|name| client.queue(name));
@@ -32,16 +32,16 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, Problem> {
             return on_tasks(&visit, TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None }).await;
         }
         "requeue-changed" => requeue_changed(&visit).await?,
-        other => return Err(Problem::invalid(format!("{other:?} is no action"))),
+        other => return Err(HttpError::invalid(format!("{other:?} is no action"))),
     }
     Ok(Redirect::to(&back).into_response())
 }
 
 /// Applies an action to the tasks in the fields `id`.
-async fn on_tasks(visit: &Visit, action: TaskAction) -> Result<Response, Problem> {
+async fn on_tasks(visit: &Visit, action: TaskAction) -> Result<Response, HttpError> {
     let ids: Vec<TaskId> = visit.fields.all("id")?;
     match visit.client().act_on_ids(&ids, &action, visit.fields.text("reason")).await?.as_slice() {
-        [] => Err(Problem::invalid("select at least one task")),
+        [] => Err(HttpError::invalid("select at least one task")),
         [outcome] => applied(outcome).map(|()| Redirect::to(&visit.here).into_response()),
         outcomes => {
             let done = outcomes.iter().filter(|outcome| applied(outcome).is_ok()).count() as u64;
@@ -50,16 +50,16 @@ async fn on_tasks(visit: &Visit, action: TaskAction) -> Result<Response, Problem
     }
 }
 
-fn applied(outcome: &ActionOutcome) -> Result<(), Problem> {
+fn applied(outcome: &ActionOutcome) -> Result<(), HttpError> {
     match outcome {
         ActionOutcome::Done | ActionOutcome::Requested => Ok(()),
         ActionOutcome::NotFound => Err(super::pages::task::not_found()),
-        outcome => Err(Problem::conflict(outcome.to_string())),
+        outcome => Err(HttpError::conflict(outcome.to_string())),
     }
 }
 
 /// Requeues a task with another payload.
-async fn requeue_changed(visit: &Visit) -> Result<(), Problem> {
+async fn requeue_changed(visit: &Visit) -> Result<(), HttpError> {
     let (record, payload) = (super::pages::task::requested(visit).await?, visit.fields.text("payload"));
     visit.site.check_payload(&record.task, payload.as_bytes()).await?;
     let requeue = visit.client().requeue([record.id]).arguments(payload.to_owned());
@@ -67,7 +67,7 @@ async fn requeue_changed(visit: &Visit) -> Result<(), Problem> {
 }
 
 /// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile.
-fn changed_limits(fields: &Fields) -> Result<LimitChanges, Problem> {
+fn changed_limits(fields: &Fields) -> Result<LimitChanges, HttpError> {
     fn edited<T>(fields: &Fields, name: &str, value: Option<T>) -> Option<Limit<T>> {
         (fields.text(name) != fields.text(&format!("old_{name}")))
             .then(|| value.map_or(Limit::Unlimited, Limit::AtMost))
@@ -81,7 +81,7 @@ fn changed_limits(fields: &Fields) -> Result<LimitChanges, Problem> {
 }
 
 /// Returns a schedule with other times.
-async fn changed_schedule(visit: &Visit, id: ScheduleId) -> Result<NewSchedule, Problem> {
+async fn changed_schedule(visit: &Visit, id: ScheduleId) -> Result<NewSchedule, HttpError> {
     let spec = visit.client().schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?.schedule.spec;
     let when = visit.fields.text("when");
     let timetable = duration(when).map_or_else(|_| Timetable::cron(when, visit.fields.text("zone")), Timetable::every);

@@ -15,20 +15,20 @@ use crate::client::{BulkPart, BulkReport, Queue, Tasks};
 use crate::internal::phrases::number;
 use crate::store::{RequeueFrom, TaskAction};
 use crate::types::{DeadLetterFilter, QueueName, Status, Timestamp};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// How long one request works.
 const PART: Duration = Duration::from_secs(2);
 
-pub(super) async fn apply(visit: Visit) -> Result<Response, Problem> {
+pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let (fields, began) = (&visit.fields, Instant::now());
     if fields.text("confirm") != fields.text("word") {
-        return Err(Problem::invalid(format!("type “{}” to confirm; nothing was changed", fields.text("word"))));
+        return Err(HttpError::invalid(format!("type “{}” to confirm; nothing was changed", fields.text("word"))));
     }
     let as_of = Timestamp::from_millis(fields.required("as_of")?);
     let filter = Filter::parse(fields.text("filter"), as_of)?;
     if let Some((queue, _)) = visit.overview().unreadable.iter().find(|(queue, _)| filter.has_queue(queue)) {
-        return Err(Problem::conflict(format!("{queue} cannot be read; nothing was changed")));
+        return Err(HttpError::conflict(format!("{queue} cannot be read; nothing was changed")));
     }
     let so_far = |name| fields.optional::<u32>(name).map(|count| u64::from(count.unwrap_or(0)));
     let mut progress = Progress { done: so_far("done")?, unchanged: so_far("unchanged")? };
@@ -56,14 +56,14 @@ async fn act(
     filter: &Filter,
     queue: Queue,
     part: BulkPart,
-) -> Result<(BulkReport, Option<String>), Problem> {
+) -> Result<(BulkReport, Option<String>), HttpError> {
     let (fields, reason) = (&visit.fields, visit.fields.text("reason"));
     let tasks = filter.statuses.iter().copied().fold(queue.tasks(), Tasks::status).matching(filter.tasks.clone());
     let action = match (fields.text("action"), filter.statuses.contains(&Status::DeadLettered)) {
         ("cancel", _) => return Ok(tasks.cancel_part(reason, part).await?),
         ("requeue", true) => TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None },
         ("discard", true) => TaskAction::Discard,
-        (other, _) => return Err(Problem::invalid(format!("{other:?} is no action for these tasks"))),
+        (other, _) => return Err(HttpError::invalid(format!("{other:?} is no action for these tasks"))),
     };
     // A row of the page Failures selects dead letters by their error.
     let Some(pattern) = fields.get("pattern") else {

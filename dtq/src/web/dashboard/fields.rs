@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use crate::types::{QueueName, ScheduleId, TaskId};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// The fields of a query or of a form.
 #[derive(Clone)]
@@ -29,17 +29,17 @@ impl Fields {
         self.get(name).unwrap_or_default().trim()
     }
 
-    pub(super) fn required<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, Problem> {
+    pub(super) fn required<T: FromStr<Err: Display>>(&self, name: &str) -> Result<T, HttpError> {
         parse(name, self.text(name))
     }
 
     /// Parses a field unless it is empty.
-    pub(super) fn optional<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {
+    pub(super) fn optional<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, HttpError> {
         (!self.text(name).is_empty()).then(|| self.required(name)).transpose()
     }
 
     /// Parses all fields with this name.
-    pub(super) fn all<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Vec<T>, Problem> {
+    pub(super) fn all<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Vec<T>, HttpError> {
         self.iter().filter(|(key, _)| *key == name).map(|(_, value)| parse(name, value)).collect()
     }
 
@@ -53,8 +53,8 @@ impl Fields {
     }
 }
 
-pub(super) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, Problem> {
-    text.parse().map_err(|error| Problem::invalid(format!("{name}: {error}")))
+pub(super) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, HttpError> {
+    text.parse().map_err(|error| HttpError::invalid(format!("{name}: {error}")))
 }
 
 /// Returns the link to a page with these fields.

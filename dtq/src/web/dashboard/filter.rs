@@ -5,7 +5,7 @@ use super::parts::status_word;
 use crate::client::overview::{Overview, QueueState};
 use crate::internal::times::duration;
 use crate::types::{QueueName, QueueStats, Status, TaskFilter, Timestamp};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// The statuses of a filter that names none, in the order of a list. The store knows their current numbers.
 pub(super) const COUNTED: [Status; 5] =
@@ -22,11 +22,11 @@ pub(super) struct Filter {
 
 impl Filter {
     /// Parses a filter. Ages refer to `now`. Words without a known prefix are searched in payloads and errors.
-    pub(super) fn parse(text: &str, now: Timestamp) -> Result<Self, Problem> {
+    pub(super) fn parse(text: &str, now: Timestamp) -> Result<Self, HttpError> {
         let (mut filter, mut words) = (Self::default(), Vec::new());
         for word in text.split_whitespace() {
             let ago =
-                |age| duration(age).map(|age| now.minus(age)).map_err(|it| Problem::invalid(format!("{word}: {it}")));
+                |age| duration(age).map(|age| now.minus(age)).map_err(|it| HttpError::invalid(format!("{word}: {it}")));
             match word.split_once(':') {
                 Some(("queue", names)) => add_each(&mut filter.queues, names, |name| parse("queue", name))?,
                 Some(("status", names)) => add_each(&mut filter.statuses, names, status)?,
@@ -57,8 +57,8 @@ impl Filter {
 fn add_each<T: PartialEq>(
     to: &mut Vec<T>,
     list: &str,
-    read: impl Fn(&str) -> Result<T, Problem>,
-) -> Result<(), Problem> {
+    read: impl Fn(&str) -> Result<T, HttpError>,
+) -> Result<(), HttpError> {
     for item in list.split(',') {
         let item = read(item)?;
         if !to.contains(&item) {
@@ -68,9 +68,9 @@ fn add_each<T: PartialEq>(
     Ok(())
 }
 
-fn status(word: &str) -> Result<Status, Problem> {
+fn status(word: &str) -> Result<Status, HttpError> {
     Status::ALL.into_iter().find(|status| [status_word(*status), status.as_str()].contains(&word)).ok_or_else(|| {
-        Problem::invalid(format!("{word:?} is no status: write {}", Status::ALL.map(status_word).join(", ")))
+        HttpError::invalid(format!("{word:?} is no status: write {}", Status::ALL.map(status_word).join(", ")))
     })
 }
 

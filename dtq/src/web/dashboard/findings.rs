@@ -20,11 +20,9 @@ pub(super) fn tone(finding: &Finding) -> Tone {
 /// Returns the first problem of a page.
 pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
     let facts = html! {
-        @if let Some(incident) = &finding.incident {
-            (cause_and_start(visit, incident))
-        } @else if finding.kind != Kind::Paused {
-            (fact("Remedy", finding.remedy("dtq")))
-        }
+        @if let Some(incident) = &finding.incident { (cause_and_start(visit, incident)) }
+        // The buttons of these kinds are their remedy.
+        @if !matches!(finding.kind, Kind::Paused | Kind::Failed) { (fact("Remedy", finding.remedy("dtq"))) }
         (next(buttons))
     };
     sentence(tone(finding), &finding.headline, detail(visit, finding), facts)
@@ -73,12 +71,10 @@ pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
             (Form::new(visit).leading_to(&task_link(id)).hidden("id", id).button("requeue", "Requeue one"))
             @if let Some(incident) = &finding.incident { (requeue_all(visit, &queue.name, incident)) }
         },
-        (Kind::UnknownTask, Some(queue), _) => {
-            let names = queue.unknown.first().map(|tasks| format!(" task:{}", tasks.task)).unwrap_or_default();
-            open(&tasks_link(&format!("queue:{}{names}", queue.name)), "Open tasks")
-        }
-        (Kind::StuckWorkflow, Some(queue), _) => {
-            open(&tasks_link(&format!("queue:{} status:retrying", queue.name)), "Open tasks")
+        (Kind::UnknownTask | Kind::FailingTask | Kind::StuckWorkflow, Some(queue), _) => {
+            let task = finding.task.as_ref().map(|name| format!(" task:{name}")).unwrap_or_default();
+            let status = if finding.kind == Kind::UnknownTask { "" } else { " status:retrying,dead-letter" };
+            open(&tasks_link(&format!("queue:{}{task}{status}", queue.name)), "Open tasks")
         }
         (Kind::NoWorker | Kind::BlockedWorker | Kind::LongRunning | Kind::MixedVersions, ..) => {
             open("workers", "Open workers")
@@ -94,7 +90,9 @@ pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
     match finding.kind {
         Kind::Failing if queue.limits.paused.is_none() => pause_or_resume(visit, queue),
         Kind::Paused => pause_or_resume(visit, queue),
-        Kind::Behind | Kind::Stopped => html! { a.button href=(queue_link(&queue.name)) { "Open " (queue.name) } },
+        Kind::Expiring | Kind::Behind | Kind::Stopped => {
+            html! { a.button href=(queue_link(&queue.name)) { "Open " (queue.name) } }
+        }
         _ => html! {},
     }
 }
@@ -107,6 +105,8 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::Paused => ("paused", "paused", pause.map(|pause| pause.since)),
         Kind::NoWorker => ("failing", "no worker", None),
         Kind::Stopped => ("paused", "limit is 0", None),
+        Kind::FailingTask => ("retrying", "failing task", None),
+        Kind::Expiring => ("retrying", "tasks expire", None),
         Kind::Behind => ("retrying", "falling behind", None),
         Kind::Failed => ("retrying", "failed earlier", None),
         Kind::UnknownTask => ("retrying", "unknown task", None),

@@ -104,7 +104,9 @@ impl<'a> Form<'a> {
 pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
     let form = Form::new(visit).hidden("queue", &queue.name);
     if queue.limits.paused.is_some() {
-        return form.button("resume", &format!("Resume {}", queue.name));
+        let (label, effect) =
+            (format!("Resume {}", queue.name), format!("{} can start.", count(queue.stats.queued, "ready task")));
+        return form.ask(&label, &effect, &[("resume", &label)]);
     }
     let (running, ready) = (count(queue.stats.running, "running task"), count(queue.stats.queued, "ready task"));
     let label = format!("Pause {}", queue.name);

@@ -8,7 +8,7 @@ use maud::{DOCTYPE, Markup, html};
 use super::parts::{Tone, sentence};
 use crate::client::overview::{Overview, QueueState};
 use crate::internal::phrases::{number, percent, time_of_day};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 use crate::web::snapshot::Snapshot;
 use crate::web::{Role, Site};
 
@@ -25,22 +25,28 @@ pub(super) struct Page {
     pub(super) main: Markup,
 }
 
-impl From<Problem> for Page {
-    fn from(problem: Problem) -> Self {
-        let (headline, detail) = match problem.status() {
-            StatusCode::SERVICE_UNAVAILABLE => ("The store does not reply.", problem.detail()),
+impl From<HttpError> for Page {
+    fn from(error: HttpError) -> Self {
+        let (headline, detail) = match error.status() {
             StatusCode::UNAUTHORIZED => ("Log in first.", "The application decides who may see this page."),
-            StatusCode::FORBIDDEN => ("Not permitted:", problem.detail()),
-            StatusCode::NOT_FOUND => ("Not found.", problem.detail()),
-            _ => ("That did not work:", problem.detail()),
+            StatusCode::FORBIDDEN => ("Not permitted:", error.detail()),
+            StatusCode::NOT_FOUND => ("Not found.", error.detail()),
+            _ => ("That did not work:", error.detail()),
         };
-        let tone = if problem.status().is_server_error() { Tone::Bad } else { Tone::Plain };
+        let tone = if error.status().is_server_error() { Tone::Bad } else { Tone::Plain };
         let main = sentence(tone, headline, detail, html! {});
-        Self { status: problem.status(), is_live: problem.status().is_server_error(), ..Self::new("", headline, main) }
+        Self { status: error.status(), is_live: error.status().is_server_error(), ..Self::new("", headline, main) }
     }
 }
 
 impl Page {
+    /// Returns the page for a store whose state cannot be read.
+    pub(super) fn store_is_away(detail: &str) -> Self {
+        let headline = "The store does not reply.";
+        let page = Self::new("", headline, sentence(Tone::Bad, headline, detail, html! {}));
+        Self { status: StatusCode::SERVICE_UNAVAILABLE, ..page }
+    }
+
     pub(super) fn new(section: &'static str, title: &str, main: Markup) -> Self {
         let title = title.trim_end_matches(['.', ':', ',']).to_owned();
         Self { status: StatusCode::OK, is_live: true, section, title, main }

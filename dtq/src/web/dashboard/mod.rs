@@ -29,7 +29,7 @@ use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get, post};
 use bytes::Bytes;
 
-use super::problem::Problem;
+use super::errors::HttpError;
 use super::snapshot::Cache;
 use super::{Role, Site};
 use layout::Page;
@@ -91,7 +91,7 @@ async fn home(OriginalUri(uri): OriginalUri) -> Redirect {
 }
 
 /// Returns the route of a page. Visitors with the same role share it for two seconds.
-fn page<F: Future<Output = Result<Page, Problem>> + Send + 'static>(show: fn(Visit) -> F) -> MethodRouter<Arc<Site>> {
+fn page<F: Future<Output = Result<Page, HttpError>> + Send + 'static>(show: fn(Visit) -> F) -> MethodRouter<Arc<Site>> {
     get(move |visit: Visit| async move {
         let render = async { visit.render(show(visit.clone()).await.unwrap_or_else(Page::from)) };
         visit.site.dashboard.pages.get((visit.here.clone(), visit.access.role()), Box::pin(render)).await
@@ -99,7 +99,7 @@ fn page<F: Future<Output = Result<Page, Problem>> + Send + 'static>(show: fn(Vis
 }
 
 /// Returns the route of a form. The next page shows its effect.
-fn form<F: Future<Output = Result<Response, Problem>> + Send + 'static>(
+fn form<F: Future<Output = Result<Response, HttpError>> + Send + 'static>(
     apply: fn(Visit) -> F,
 ) -> MethodRouter<Arc<Site>> {
     let submit = move |visit: Visit| async move {
@@ -112,8 +112,8 @@ fn form<F: Future<Output = Result<Response, Problem>> + Send + 'static>(
     post(submit).get(async || Redirect::to("overview"))
 }
 
-fn or_error_page(visit: &Visit, result: Result<impl IntoResponse, Problem>) -> Response {
-    result.map_err(|problem| visit.render(problem.into())).into_response()
+fn or_error_page(visit: &Visit, result: Result<impl IntoResponse, HttpError>) -> Response {
+    result.map_err(|error| visit.render(Page { is_live: false, ..error.into() })).into_response()
 }
 
 fn asset(content_type: &'static str, text: &'static str) -> MethodRouter<Arc<Site>> {

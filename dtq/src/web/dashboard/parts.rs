@@ -6,7 +6,7 @@ use crate::internal::phrases::{self, date, duration, is_near, minute};
 use crate::internal::times::absolute;
 use crate::store::StoreError;
 use crate::types::{Status, Timestamp};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// The text of a cell without a value.
 pub(super) const NONE: &str = "–";
@@ -50,7 +50,7 @@ pub(super) fn next(buttons: Markup) -> Markup {
 
 /// Returns a part of a page, or a sentence in its place if it could not be read.
 pub(super) fn or_notice(what: &str, part: Result<Markup, StoreError>) -> Markup {
-    part.unwrap_or_else(|error| html! { p.more.bad { (what) " cannot be shown: " (Problem::from(error).detail()) } })
+    part.unwrap_or_else(|error| html! { p.more.bad { (what) " cannot be shown: " (HttpError::from(error).detail()) } })
 }
 
 /// Returns the word that pages and filters use for a status.

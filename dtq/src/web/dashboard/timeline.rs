@@ -10,7 +10,7 @@ use crate::client::problems::Finding;
 use crate::client::problems::incident::span_since;
 use crate::internal::phrases::{date, time_of_day};
 use crate::types::{Point, Span, Timestamp};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 const DAY: i64 = 86_400;
 
@@ -33,7 +33,7 @@ pub(super) struct Timeline {
 }
 
 /// Returns the span that the visitor chose, or the one that contains the start of a problem.
-pub(super) fn chosen_span(visit: &Visit, problem: Option<&Finding>) -> Result<Span, Problem> {
+pub(super) fn chosen_span(visit: &Visit, problem: Option<&Finding>) -> Result<Span, HttpError> {
     let start = problem.and_then(|it| it.incident.as_ref()).map_or(visit.now(), |incident| incident.start);
     Ok(visit.fields.optional("span")?.unwrap_or_else(|| span_since(start, visit.now())))
 }

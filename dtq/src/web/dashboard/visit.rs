@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::client::overview::{Overview, QueueState};
 use crate::client::problems::Finding;
 use crate::types::{QueueName, Timestamp};
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 use crate::web::snapshot::Snapshot;
 use crate::web::{Access, Role, Site};
 
@@ -36,19 +36,19 @@ impl FromRequest<Arc<Site>> for Visit {
     type Rejection = Response;
 
     async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Response> {
-        let refuse = |problem: Problem| Page::from(problem).render(site, None).into_response();
+        let refuse = |error: HttpError| Page::from(error).render(site, None).into_response();
         let (request, body) = request.into_parts();
         let is_form = request.method == Method::POST;
         let mut fields = Fields::read(request.uri.query().unwrap_or_default().as_bytes());
         let mut here = link(request.uri.path().trim_start_matches('/'), fields.iter());
-        let access = site.gate.open(&request).map_err(|problem| match site.gate.has_keys() {
+        let access = site.gate.open(&request).map_err(|error| match site.gate.has_keys() {
             true => Redirect::to(&link("login", [("back", here.as_str())])).into_response(),
-            false => refuse(problem),
+            false => refuse(error),
         })?;
         access.needs(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
         if is_form {
             let form = axum::body::to_bytes(body, MAX_FORM).await;
-            fields = Fields::read(&form.map_err(|error| refuse(Problem::invalid(format!("the form: {error}"))))?);
+            fields = Fields::read(&form.map_err(|error| refuse(HttpError::invalid(format!("the form: {error}"))))?);
             here = fields.back();
         }
         // An action must not wait for the search for problems.
@@ -57,7 +57,7 @@ impl FromRequest<Arc<Site>> for Visit {
         let snapshot = snapshot.map_err(|error| {
             // The error has the address of the store.
             let detail = if access.role() == Role::Operate { error.to_string() } else { String::new() };
-            refuse(Problem::unavailable(detail))
+            Page::store_is_away(&detail).render(site, None).into_response()
         })?;
         Ok(Self { site: site.clone(), access, snapshot, fields, here })
     }

@@ -15,7 +15,7 @@ use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Tone, excerpt, or_notice, sentence};
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// The number of rows of each table.
 const ROWS: usize = 30;
@@ -26,7 +26,7 @@ const ENTRIES: usize = 3000;
 /// After this time without a visitor, the list of events starts again.
 const UNWATCHED: Duration = Duration::from_secs(60);
 
-pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, Problem> {
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
     let entries = latest_actions(&visit, &queues, ROWS).await;
     let (headline, detail) = match entries.as_deref() {

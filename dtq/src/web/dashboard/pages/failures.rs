@@ -18,7 +18,7 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, Tone, heads, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// The number of dead letters that the page reads, of all queues together.
 const EXAMINED: usize = 2000;
@@ -41,7 +41,7 @@ struct SameError<'a> {
     unread: u64,
 }
 
-pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, Problem> {
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let span = chosen_span(&visit, visit.snapshot.findings.first())?;
     let (shares, mut errors, mut notices) = (shares(&visit.overview().queues), Vec::new(), Vec::new());
     let read = read_each(&shares, |(queue, share)| errors_of(&visit, queue, *share)).await;

@@ -16,13 +16,13 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, Tone, fact, heads, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// The numbers of problems and of queues that are shown until the visitor asks for all.
 const PROBLEMS: usize = 5;
 const QUEUES: usize = 40;
 
-pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, Problem> {
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let first = visit.snapshot.findings.first();
     let span = chosen_span(&visit, first)?;
     let has_queues = !visit.overview().queues.is_empty();
@@ -53,7 +53,7 @@ fn no_problems(visit: &Visit) -> Markup {
     let it = visit.overview();
     let tasks = it.queues.iter().flat_map(|queue| &queue.minutes).map(|point| point.counts.succeeded).sum();
     let (workers, queues) = (count(it.workers.len() as u64, "worker"), count(it.queues.len() as u64, "queue"));
-    let detail = format!("{workers}, {queues}, {} in the last hour.", count(tasks, "task"));
+    let detail = format!("{workers}, {queues}, {} succeeded in the last hour.", count(tasks, "task"));
     sentence(Tone::Plain, "No problems.", &detail, html! {})
 }
 

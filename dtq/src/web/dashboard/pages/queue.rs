@@ -18,14 +18,14 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, Tone, heads, next, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, Problem> {
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let name: QueueName = visit.fields.required("name")?;
     let Some(queue) = visit.queue(&name) else {
-        let unknown = || Problem::not_found(format!("No task was ever enqueued in the queue {name}."));
+        let unknown = || HttpError::not_found(format!("No task was ever enqueued in the queue {name}."));
         let unreadable = visit.findings_of(&name).next().ok_or_else(unknown)?;
         return Ok(Page::new("Overview", name.as_str(), findings::headline(&visit, unreadable, html! {})));
     };
@@ -141,7 +141,8 @@ fn charts(visit: &Visit, queue: &QueueState, span: Span, points: &[Point]) -> Ma
     };
     let attempts = Chart {
         unit: &per_step,
-        now: html! { (number(last.succeeded)) @if last.failures() > 0 { small { (number(last.failures())) " failed" } } },
+        now: html! { (number(last.attempts())) @if last.failures() > 0 { small { (number(last.failures())) " failed" } } },
+        highest: number(points.iter().map(|point| point.counts.attempts()).max().unwrap_or(0)),
         limit: limits.rate.map(|rate| rate.to_string()),
         ..Chart::new(Row::BOTH, "Attempts", overview::attempts(&timeline, points), 0)
     };

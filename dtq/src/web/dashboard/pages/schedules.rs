@@ -19,7 +19,7 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, NONE, Tone, fact, heads, next, sentence, status};
 use crate::web::dashboard::timeline::{Timeline, row};
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// The length of the time axis. The current time is in its middle.
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -33,7 +33,7 @@ fn all(visit: &Visit) -> impl Iterator<Item = &ScheduleInfo> {
     visit.overview().queues.iter().flat_map(|queue| &queue.schedules)
 }
 
-pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, Problem> {
+pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, HttpError> {
     let mut schedules: Vec<_> = all(&visit).collect();
     schedules.sort_by_key(|info| &info.schedule.spec.id);
     let first = visit.fields.optional::<usize>("after")?.unwrap_or(0).min(schedules.len());
@@ -72,10 +72,10 @@ fn pause(visit: &Visit, schedule: &Schedule) -> Option<&'static str> {
     reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
 }
 
-pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Problem> {
+pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, HttpError> {
     let id: ScheduleId = visit.fields.required("id")?;
     let info = all(&visit).find(|info| info.schedule.spec.id == id);
-    let info = info.ok_or_else(|| Problem::not_found(format!("There is no schedule {id}.")))?;
+    let info = info.ok_or_else(|| HttpError::not_found(format!("There is no schedule {id}.")))?;
     let (schedule, name) = (&info.schedule, id.name());
     let (tone, headline, next_run) = match pause(&visit, schedule) {
         Some(reason) => (Tone::Warning, format!("{name} is {reason}."), None),

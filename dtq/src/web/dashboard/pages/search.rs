@@ -7,14 +7,14 @@ use crate::types::MAX_KEY;
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
 use crate::web::dashboard::filter::Filter;
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// Serves the search of the header and the filter of the page Tasks. Phones show only the second.
-pub(in crate::web::dashboard) async fn find(visit: &Visit) -> Result<Redirect, Problem> {
+pub(in crate::web::dashboard) async fn find(visit: &Visit) -> Result<Redirect, HttpError> {
     Ok(Redirect::to(&target(visit, visit.fields.text("q")).await?))
 }
 
-async fn target(visit: &Visit, text: &str) -> Result<String, Problem> {
+async fn target(visit: &Visit, text: &str) -> Result<String, HttpError> {
     let (overview, client) = (visit.overview(), &visit.client());
     if let Ok(id) = text.parse() {
         return Ok(task_link(&id));

@@ -11,32 +11,28 @@ use crate::web::dashboard::forms::{Form, requeue_or_discard};
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, excerpt, heads, status, status_word};
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 const ROWS: usize = 50;
 
 /// The number of store calls for one page. Each examines up to 1,000 tasks.
 const CALLS: usize = 25;
 
-pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, Problem> {
-    matching(&visit).await.or_else(|problem| {
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
+    matching(&visit).await.or_else(|error| {
         // The visitor can correct the filter on the same page.
-        let main = html! { (filter_form(&visit, html! {})) p.more.bad { (problem.detail()) } };
-        if problem.status().is_client_error() {
-            Ok(Page { section: "Tasks", main, ..problem.into() })
-        } else {
-            Err(problem)
-        }
+        let main = html! { (filter_form(&visit, html! {})) p.more.bad { (error.detail()) } };
+        if error.status().is_client_error() { Ok(Page { section: "Tasks", main, ..error.into() }) } else { Err(error) }
     })
 }
 
-async fn matching(visit: &Visit) -> Result<Page, Problem> {
+async fn matching(visit: &Visit) -> Result<Page, HttpError> {
     let filter = Filter::parse(visit.fields.text("filter"), visit.now())?;
     if filter.tasks.text.is_some() && !visit.operates() {
-        return Err(Problem::forbidden("A search in payloads needs the role operate. Use queue:, status: or task:."));
+        return Err(HttpError::forbidden("A search in payloads needs the role operate. Use queue:, status: or task:."));
     }
     if let Some(queue) = filter.queues.iter().find(|name| visit.queue(name).is_none()) {
-        return Err(Problem::not_found(format!("There is no readable queue {queue}.")));
+        return Err(HttpError::not_found(format!("There is no readable queue {queue}.")));
     }
     let scans = visit.overview().store.product != "SQLite" && filter.statuses.iter().any(|it| !COUNTED.contains(it));
     let found = if scans && visit.fields.get("scan").is_none() {
@@ -54,7 +50,7 @@ async fn matching(visit: &Visit) -> Result<Page, Problem> {
 
 /// Lists one status after the other, queue by queue. Also returns the field `after` of the next page: the index of the status,
 /// the queue, and the position in its list.
-async fn list(visit: &Visit, filter: &Filter) -> Result<(Vec<TaskSummary>, Option<String>), Problem> {
+async fn list(visit: &Visit, filter: &Filter) -> Result<(Vec<TaskSummary>, Option<String>), HttpError> {
     let mut after = visit.fields.get("after").unwrap_or("0").splitn(3, ' ');
     let start: (usize, &str) = (parse("after", after.next().unwrap_or_default())?, after.next().unwrap_or_default());
     let position_at_start = after.next().filter(|position| !position.is_empty());
@@ -171,7 +167,7 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
             td.key { (status(task.status)) }
             td { a href=(queue_link(task.id.queue())) { (task.id.queue()) } }
             (Cell::optional(has_started.then(|| format!("{}{limit}", task.attempt))))
-            (Cell::age(task.enqueued_at, visit.now()).on_phones(""))
+            (Cell::age(task.enqueued_at, visit.now()).on_phones("old"))
             td.detail {
                 @if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {
                     "waits for " (excerpt(waits))

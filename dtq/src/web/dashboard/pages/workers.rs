@@ -15,12 +15,12 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, NONE, Tone, excerpt, heads, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// The maximum number of marks for the slots of a worker.
 const MARKS: u64 = 16;
 
-pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, Problem> {
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let workers = &visit.overview().workers;
     let timeline = Timeline::of_span(&visit, chosen_span(&visit, visit.snapshot.findings.first())?);
     let mut sections: BTreeMap<_, Vec<_>> = BTreeMap::new();

@@ -21,21 +21,21 @@ use crate::web::dashboard::forms::Form;
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Tone, fact, next, or_notice, sentence};
 use crate::web::dashboard::visit::Visit;
-use crate::web::problem::Problem;
+use crate::web::errors::HttpError;
 
 /// Longer JSON is a download.
 const SHOWN_BYTES: usize = 16 << 10;
 
-pub(in crate::web::dashboard) fn not_found() -> Problem {
-    Problem::not_found("This task never existed, or its retention is over.")
+pub(in crate::web::dashboard) fn not_found() -> HttpError {
+    HttpError::not_found("This task never existed, or its retention is over.")
 }
 
 /// Returns the task in the field `id`.
-pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record, Problem> {
+pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record, HttpError> {
     visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(not_found)
 }
 
-pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, Problem> {
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let task = requested(&visit).await?;
     let (steps, actions) = (visit.client().steps(&task.id).await, manual_actions(&visit, &task).await);
     let main = html! {
@@ -49,11 +49,11 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, Proble
 }
 
 /// Returns the payload, the result or the checkpoint as a file.
-pub(in crate::web::dashboard) async fn download(visit: &Visit) -> Result<Response, Problem> {
+pub(in crate::web::dashboard) async fn download(visit: &Visit) -> Result<Response, HttpError> {
     visit.access.needs(&[Role::Operate])?;
     let task = requested(visit).await?;
     let found = stored_json(&task).find(|(name, _)| *name == visit.fields.text("part"));
-    let (name, json) = found.ok_or_else(|| Problem::not_found("The task has no such data."))?;
+    let (name, json) = found.ok_or_else(|| HttpError::not_found("The task has no such data."))?;
     let file = format!("attachment; filename={}.json", name.to_lowercase());
     Ok(([(CONTENT_TYPE, "application/json"), (CONTENT_DISPOSITION, &file)], json.clone()).into_response())
 }
@@ -87,7 +87,7 @@ fn state(task: &Record, now: Timestamp) -> (Tone, String, String) {
     let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
     let (due, finished) = (time(task.due_at), time(task.finished_at));
     let limit = attempt_limit(task.policy.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
-    let attempts = count(task.attempt.into(), "attempt");
+    let attempts = count(task.attempts_in_all(), "attempt");
     let plain = |state: &str, detail: &str| (Tone::Plain, state.to_owned(), detail.to_owned());
     match (task.status, task.waits_for.as_deref()) {
         (Status::Pending, None | Some("")) => plain("is delayed", &format!("It starts at {due}.")),

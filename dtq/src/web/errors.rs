@@ -16,7 +16,7 @@ const RETRY_AFTER: u32 = 5;
 
 /// An error response.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Problem {
+pub(super) struct HttpError {
     status: StatusCode,
     /// What is wrong, and what to do about it.
     detail: String,
@@ -26,7 +26,7 @@ pub(super) struct Problem {
     fields: Map<String, Value>,
 }
 
-impl Problem {
+impl HttpError {
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         Self { status, detail: detail.into(), pointer: None, fields: Map::new() }
     }
@@ -113,11 +113,17 @@ impl Problem {
     }
 }
 
-impl From<StoreError> for Problem {
+impl From<StoreError> for HttpError {
     /// The error may contain an address or a path, so that only the log has it.
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Name(error) => Self::invalid(error.to_string()),
+            error @ StoreError::Refused { .. } => {
+                tracing::warn!(%error, "a request failed, because the store refused it");
+                Self::unavailable(
+                    "the store refuses for now: it may be full, locked or read-only; `doctor` has the reason",
+                )
+            }
             error if error.is_transient() => {
                 tracing::warn!(%error, "a request failed, because the store did not answer");
                 Self::unavailable("the store does not answer; the log of this server has the reason")
@@ -131,19 +137,19 @@ impl From<StoreError> for Problem {
     }
 }
 
-impl From<PayloadError> for Problem {
+impl From<PayloadError> for HttpError {
     fn from(error: PayloadError) -> Self {
-        let problem = Self::invalid(error.to_string());
+        let invalid = Self::invalid(error.to_string());
         match error {
             PayloadError::Unknown { name, .. } | PayloadError::Missing { name } | PayloadError::Type { name, .. } => {
-                problem.at(&name).at("payload")
+                invalid.at(&name).at("payload")
             }
-            _ => problem.at("payload"),
+            _ => invalid.at("payload"),
         }
     }
 }
 
-impl From<KeyError> for Problem {
+impl From<KeyError> for HttpError {
     fn from(error: KeyError) -> Self {
         match error {
             KeyError::NeedsFunction { option, .. } => Self::invalid(error.to_string()).at(option),
@@ -153,7 +159,7 @@ impl From<KeyError> for Problem {
     }
 }
 
-impl From<EnqueueError> for Problem {
+impl From<EnqueueError> for HttpError {
     fn from(error: EnqueueError) -> Self {
         let detail = error.to_string();
         match error {
@@ -176,7 +182,7 @@ impl From<EnqueueError> for Problem {
     }
 }
 
-impl From<RequeueError> for Problem {
+impl From<RequeueError> for HttpError {
     fn from(error: RequeueError) -> Self {
         match error {
             RequeueError::Store(error) => error.into(),
@@ -186,7 +192,7 @@ impl From<RequeueError> for Problem {
     }
 }
 
-impl From<ScheduleError> for Problem {
+impl From<ScheduleError> for HttpError {
     fn from(error: ScheduleError) -> Self {
         match error {
             ScheduleError::Store(error) => error.into(),
@@ -200,7 +206,7 @@ impl From<ScheduleError> for Problem {
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         let status = self.status();
         let mut response = (status, Json(self.object())).into_response();
