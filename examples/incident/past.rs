@@ -1,4 +1,4 @@
-//! Fills the store with 70 minutes of history, so that nobody has to wait for the incident.
+//! Fills the store with 70 minutes of history, so that the incident is visible at once.
 //!
 //! This file plays the workers, on a clock that it moves. It uses the internal store contract, which programs do not need.
 

@@ -61,10 +61,21 @@ impl CheckResult {
 
 /// Runs all checks. `registry` has the tasks of the program, and `program` is the name of the command in remedies.
 pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program: &str) -> Vec<CheckResult> {
-    check_all(client, registry, program).await.unwrap_or_else(|error| {
-        let remedy = "check the server and the URL; all other checks were skipped";
-        vec![CheckResult::finding("store", error.to_string(), remedy)]
-    })
+    match check_all(client, registry, program).await {
+        Ok(results) => results,
+        // A Redis server that rejects writes also rejects the Lua functions that only read.
+        Err(StoreError::Refused { detail, remedy, .. }) => {
+            vec![CheckResult::finding(
+                "writes",
+                format!("The store rejects writes: {detail}"),
+                remedy.trim_start_matches("; "),
+            )]
+        }
+        Err(error) => {
+            let remedy = "check the server and the URL; all other checks were skipped";
+            vec![CheckResult::finding("store", error.to_string(), remedy)]
+        }
+    }
 }
 
 async fn check_all(

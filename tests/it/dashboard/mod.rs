@@ -150,8 +150,7 @@ async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, erro
 
 /// Counts attempts of the task `charge` that took a second each.
 async fn count_attempts(w: &World, in_queue: &str, succeeded: u64, failed: u64) {
-    let mut counts = Counts::default();
-    (counts.succeeded, counts.failed) = (succeeded, failed);
+    let mut counts = Counts { succeeded, failed, ..Counts::default() };
     (0..succeeded + failed).for_each(|_| counts.durations.record(Duration::from_secs(1)));
     w.store().add_to_series(&queue(in_queue), Measurement::Counts([("charge".into(), counts)].into())).await.unwrap();
 }

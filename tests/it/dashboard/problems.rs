@@ -183,6 +183,12 @@ async fn a_queue_can_be_paused_on_a_full_server() {
 }
 
 #[tokio::test]
+async fn a_server_with_too_few_replicas_is_reported() {
+    let w = &World::redis_with(&["--min-replicas-to-write", "1"]).await;
+    open(w, "/").await.shows("The store rejects writes").shows("too few replicas");
+}
+
+#[tokio::test]
 async fn a_user_that_may_only_read_causes_no_alarm() {
     let w = &World::redis_with(&["--appendonly", "yes"]).await;
     w.bring(Status::Succeeded, task("charge")).await;

@@ -174,7 +174,8 @@ async fn a_worker_whose_file_cannot_grow_loses_nothing_and_continues_when_it_can
     bounded.logs("the store failed", 1).await;
     let watch = Use::of(&bounded);
     lasting(Duration::from_secs(2)).await;
-    watch.assert_calm(1);
+    // A smaller write may still fit. The worker then logs the end of the outage, its readiness, and the next outage.
+    watch.assert_calm(3);
     let error = bounded.lines("the store failed").remove(0);
     assert!(error.contains("dtq.db") && error.contains("disk"), "{error}");
     bounded.kill();

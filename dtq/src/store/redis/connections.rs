@@ -128,6 +128,12 @@ impl Connections {
                 self.without_functions.store(true, Ordering::Relaxed);
                 return Ok(None);
             }
+            // The error for an unknown command quotes the start of its arguments, and can end within a character. That reply
+            // cannot be parsed. The next call uses a script, which works on every server.
+            Err(error) if error.kind() == ErrorKind::Parse => {
+                self.without_functions.store(true, Ordering::Relaxed);
+                return Err(error);
+            }
             answer => return self.applied(operation, answer?).map(Some),
         }
         match LIBRARY.load().query_async::<Value>(&mut connection).await {

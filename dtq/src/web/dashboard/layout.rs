@@ -8,6 +8,7 @@ use maud::{DOCTYPE, Markup, html};
 use super::parts::{Tone, sentence};
 use crate::client::overview::{Overview, QueueState};
 use crate::internal::phrases::{number, percent, time_of_day};
+use crate::store::StoreError;
 use crate::web::errors::HttpError;
 use crate::web::snapshot::Snapshot;
 use crate::web::{Role, Site};
@@ -41,9 +42,12 @@ impl From<HttpError> for Page {
 
 impl Page {
     /// Returns the page for a store whose state cannot be read.
-    pub(super) fn store_is_away(detail: &str) -> Self {
-        let headline = "The store does not reply.";
-        let page = Self::new("", headline, sentence(Tone::Bad, headline, detail, html! {}));
+    pub(super) fn of_store_error(error: &StoreError, role: Role) -> Self {
+        let refuses = matches!(error, StoreError::Refused { .. });
+        let headline = if refuses { "The store rejects writes." } else { "The store does not reply." };
+        // The error has the address of the store.
+        let detail = if role == Role::Operate { error.to_string() } else { String::new() };
+        let page = Self::new("", headline, sentence(Tone::Bad, headline, &detail, html! {}));
         Self { status: StatusCode::SERVICE_UNAVAILABLE, ..page }
     }
 

@@ -54,11 +54,8 @@ impl FromRequest<Arc<Site>> for Visit {
         // An action must not wait for the search for problems.
         let without_findings = |overview| Arc::new(Snapshot { overview, findings: Vec::new() });
         let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
-        let snapshot = snapshot.map_err(|error| {
-            // The error has the address of the store.
-            let detail = if access.role() == Role::Operate { error.to_string() } else { String::new() };
-            Page::store_is_away(&detail).render(site, None).into_response()
-        })?;
+        let snapshot =
+            snapshot.map_err(|error| Page::of_store_error(&error, access.role()).render(site, None).into_response())?;
         Ok(Self { site: site.clone(), access, snapshot, fields, here })
     }
 }
