@@ -20,7 +20,7 @@ pub(crate) async fn a_delayed_task_is_pending_until_it_is_due(w: &World) {
 pub(crate) async fn a_delay_counts_from_acceptance(w: &World) {
     let id = w.enqueue(task("a").delay(MINUTE)).await;
     let record = w.record(&id).await;
-    assert_eq!(record.due_at, Some(record.enqueued_at.plus(MINUTE)));
+    w.assert_same_step(record.due_at.unwrap(), record.enqueued_at.plus(MINUTE));
 }
 
 pub(crate) async fn a_task_can_be_due_at_an_instant(w: &World) {
