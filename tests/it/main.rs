@@ -22,6 +22,7 @@ mod settlement;
 mod sqlite_file;
 mod timetable;
 mod tls;
+mod topologies;
 mod web;
 mod worker;
 mod workflows;
@@ -41,13 +42,12 @@ mod redis {
     crate::conformance::every_topic!(redis);
 }
 
-/// The checks on a redis-server that loads no functions: the library is called as scripts. They also run over TLS, which
-/// costs less time than a fifth run.
-mod redis_without_functions {
-    crate::conformance::every_topic!(redis_without_functions);
+/// The checks over Sentinel. To save further runs, they use TLS and a server that loads no functions.
+mod sentinel {
+    crate::conformance::every_topic!(sentinel);
 }
 
-/// The checks on a Valkey server.
-mod valkey {
-    crate::conformance::every_topic!(valkey);
+/// The checks on a cluster of three nodes. To save another run, the nodes are Valkey servers.
+mod cluster {
+    crate::conformance::every_topic!(cluster);
 }

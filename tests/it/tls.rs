@@ -1,4 +1,4 @@
-//! Encrypted connections to a redis-server. The checks of `redis_without_functions` run over TLS, too.
+//! Encrypted connections to a redis-server. The checks of `sentinel` run over TLS, too.
 
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use dtq::types::{Status, TaskId};
 use dtq_tests::{World, eventually};
 use futures_util::future::join_all;
 
-use crate::worker::{Bench, PATIENCE, Probe, on_both_stores};
+use crate::worker::{Bench, PATIENCE, Probe, on_both_stores_and_a_cluster};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -656,7 +656,7 @@ async fn a_workflow_that_breaks_the_rule_waits_for_a_correction(w: &World) {
     worker.stop().await;
 }
 
-on_both_stores! {
+on_both_stores_and_a_cluster! {
     a_chain_passes_results_on_and_calls_each_step_once,
     parallel_steps_all_end,
     many_steps_return_their_results_in_order,

@@ -16,6 +16,7 @@ mod queues;
 mod redis_server;
 mod replies;
 mod schedules;
+mod servers;
 mod tasks;
 mod temp_dir;
 mod transitions;

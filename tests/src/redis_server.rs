@@ -33,6 +33,12 @@ impl ServerKind {
     }
 }
 
+/// The configuration of a sentinel.
+pub(crate) const SENTINEL_FILE: &str = "sentinel.conf";
+
+/// What a server and a sentinel log when they listen.
+const READY: [&str; 2] = ["Ready to accept connections", "Sentinel ID is"];
+
 /// The page with the rights of a worker's user.
 const PAGE: &str = include_str!("../../docs/redis.md");
 
@@ -74,9 +80,8 @@ impl RedisServer {
     /// # Panics
     /// When no server comes up.
     pub async fn start_tls(name: &str, arguments: &[&str]) -> Self {
-        let [ca, own, key] = ["ca.pem", &format!("{name}.pem"), &format!("{name}.key")].map(certificate);
-        let tls = ["--tls-ca-cert-file", &ca, "--tls-cert-file", &own, "--tls-key-file", &key];
-        Self::start_with(&[&tls[..], &["--tls-auth-clients", "no"], arguments].concat()).await
+        let tls = with_tls(name);
+        Self::start_with(&tls.iter().map(String::as_str).chain(arguments.iter().copied()).collect::<Vec<_>>()).await
     }
 
     /// Starts a server of a kind, with further arguments.
@@ -84,31 +89,28 @@ impl RedisServer {
     /// # Panics
     /// When no server comes up.
     pub async fn start_kind(kind: ServerKind, arguments: &[&str]) -> Self {
-        // Another process may take the port before the server does. Then try another port.
-        for _ in 0..10 {
-            let mut server = Self::spawn(kind, arguments);
-            if server.comes_up().await {
-                return server;
+        Self::start_all(|| vec![Self::spawn(kind, TempDir::new(), free_port(), with_users(arguments))]).await.remove(0)
+    }
+
+    /// Waits for the servers that `spawn` starts. Starts them again if another process took one of their ports first.
+    pub(crate) async fn start_all(spawn: impl Fn() -> Vec<Self>) -> Vec<Self> {
+        'tries: for _ in 0..10 {
+            let mut servers = spawn();
+            for server in &mut servers {
+                if !server.comes_up().await {
+                    assert!(server.log().contains("in use"), "redis-server did not start:\n{}", server.log());
+                    continue 'tries;
+                }
             }
-            assert!(server.log().contains("in use"), "redis-server did not start:\n{}", server.log());
+            return servers;
         }
         panic!("no free port for redis-server after ten tries");
     }
 
-    fn spawn(kind: ServerKind, arguments: &[&str]) -> Self {
-        let dir = TempDir::new();
+    /// Starts a process in `dir`. It is a sentinel if the folder has the file [`SENTINEL_FILE`].
+    pub(crate) fn spawn(kind: ServerKind, dir: TempDir, port: u16, arguments: Vec<String>) -> Self {
         let clock = ServerClock::new(dir.path());
-        let port = free_port();
-        let tls_port = if arguments.contains(&"--tls-cert-file") { free_port() } else { 0 };
-        let mut arguments: Vec<_> = arguments.iter().map(ToString::to_string).collect();
-        let renamed = arguments.iter().any(|word| word == "FUNCTION");
-        let is_known = |right: &String| !(renamed && (right.contains("function") || right.contains("fcall")));
-        let is_command = |right: &String| right.starts_with(['+', '-']);
-        let commands = worker_rights().into_iter().chain(rights(1)).filter(is_command);
-        arguments.extend(["--user", "dtq"].map(str::to_owned));
-        arguments.extend(worker_rights().into_iter().filter(is_known));
-        arguments.extend(["--user", "messages", "on", ">pw", "~*", "&*"].map(str::to_owned));
-        arguments.extend(commands.filter(is_known));
+        let tls_port = if arguments.iter().any(|word| word == "--tls-cert-file") { free_port() } else { 0 };
         let child = Self::child(kind, [port, tls_port], &clock, &dir, &arguments);
         Self { child, port, tls_port, clock, dir, kind, arguments, began: 0 }
     }
@@ -124,6 +126,10 @@ impl RedisServer {
         let log = log.expect("make the server's log");
         let mut command = Command::new(kind.program());
         clock.preload_into(&mut command);
+        let sentinel = dir.path().join(SENTINEL_FILE);
+        if sentinel.exists() {
+            command.arg(sentinel).arg("--sentinel");
+        }
         command
             .args(["--port", &port.to_string(), "--tls-port", &tls_port.to_string(), "--bind", "127.0.0.1"])
             .args(["--save", "", "--appendonly", "no"])
@@ -170,7 +176,7 @@ impl RedisServer {
         eventually("redis-server answers", move || {
             let ended = child.try_wait().expect("look after redis-server").is_some();
             // Check its own log first, because another server may have taken the port.
-            let ready = || log_of(&log).get(began..).is_some_and(|new| new.contains("Ready to accept connections"));
+            let ready = || log_of(&log).get(began..).is_some_and(|new| READY.iter().any(|line| new.contains(line)));
             let answer = if ended { Some(false) } else { (ready() && answers(port)).then_some(true) };
             std::future::ready(answer)
         })
@@ -212,6 +218,11 @@ impl RedisServer {
     /// Its port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    /// Its port for TLS.
+    pub(crate) fn tls_port(&self) -> u16 {
+        self.tls_port
     }
 
     /// The folder of its files.
@@ -289,6 +300,28 @@ impl Drop for RedisServer {
     }
 }
 
+/// Adds the users `dtq` and `messages` to the arguments of a server.
+pub(crate) fn with_users(arguments: &[&str]) -> Vec<String> {
+    let mut arguments: Vec<_> = arguments.iter().map(ToString::to_string).collect();
+    let renamed = arguments.iter().any(|word| word == "FUNCTION");
+    let is_known = |right: &String| !(renamed && (right.contains("function") || right.contains("fcall")));
+    let is_command = |right: &String| right.starts_with(['+', '-']);
+    let commands = worker_rights().into_iter().chain(rights(1)).filter(is_command);
+    arguments.extend(["--user", "dtq"].map(str::to_owned));
+    arguments.extend(worker_rights().into_iter().filter(is_known));
+    arguments.extend(["--user", "messages", "on", ">pw", "~*", "&*"].map(str::to_owned));
+    arguments.extend(commands.filter(is_known));
+    arguments
+}
+
+/// The arguments for a port with TLS and this certificate.
+pub(crate) fn with_tls(name: &str) -> Vec<String> {
+    let [ca, own, key] = ["ca.pem", &format!("{name}.pem"), &format!("{name}.key")].map(certificate);
+    let words =
+        ["--tls-ca-cert-file", &ca, "--tls-cert-file", &own, "--tls-key-file", &key, "--tls-auth-clients", "no"];
+    words.map(str::to_owned).into()
+}
+
 fn log_of(file: &Path) -> String {
     std::fs::read_to_string(file).unwrap_or_default()
 }
@@ -306,7 +339,7 @@ fn rights(example: usize) -> Vec<String> {
     words.map(|word| word.trim_matches('\'').replace("PASSWORD", "pw")).collect()
 }
 
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("find a free port");
     listener.local_addr().expect("its address").port()
 }

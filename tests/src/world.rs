@@ -9,7 +9,8 @@ use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::types::Timestamp;
 
-use crate::{RedisServer, ServerKind, TempDir};
+use crate::servers::Servers;
+use crate::{DEFAULT, RedisServer, ServerKind, TempDir};
 
 /// An empty store for one test. The test moves its clock; on Redis, real time passes, too. Redis stores are used with the
 /// rights of the user `dtq` in docs/redis.md.
@@ -20,7 +21,7 @@ pub struct World {
 
 enum Home {
     Sqlite { dir: TempDir, clock: ManualClock },
-    Redis(RedisServer),
+    Redis(Servers),
 }
 
 impl World {
@@ -34,15 +35,15 @@ impl World {
         Self::on(RedisServer::start().await).await
     }
 
-    /// A store on a redis-server that loads no functions, over TLS.
-    pub async fn redis_without_functions() -> Self {
+    /// A store on a redis-server that a sentinel names, over TLS. The server loads no functions.
+    pub async fn sentinel() -> Self {
         let arguments = ["--rename-command", "FUNCTION", "", "--rename-command", "FCALL", ""];
-        Self::on(RedisServer::start_tls("server", &arguments).await).await
+        Self::at(Home::Redis(Servers::behind_sentinel(RedisServer::start_tls("server", &arguments).await).await)).await
     }
 
-    /// A store on a Valkey server of its own.
-    pub async fn valkey() -> Self {
-        Self::on(RedisServer::start_kind(ServerKind::Valkey9, &[]).await).await
+    /// A store on a cluster of three Valkey nodes.
+    pub async fn cluster() -> Self {
+        Self::at(Home::Redis(Servers::cluster(ServerKind::Valkey9).await)).await
     }
 
     /// A store on a redis-server that was started with further arguments.
@@ -52,7 +53,7 @@ impl World {
 
     /// A store on this server.
     pub async fn on(server: RedisServer) -> Self {
-        Self::at(Home::Redis(server)).await
+        Self::at(Home::Redis(Servers::single(server))).await
     }
 
     async fn at(home: Home) -> Self {
@@ -83,9 +84,9 @@ impl World {
         drop(store);
         let home = match home {
             Home::Sqlite { clock, .. } => Home::Sqlite { dir: TempDir::new(), clock },
-            Home::Redis(server) => {
-                server.command::<()>(&["FLUSHALL"]);
-                Home::Redis(server)
+            Home::Redis(servers) => {
+                servers.primaries.iter().for_each(|server| server.command(&["FLUSHALL"]));
+                Home::Redis(servers)
             }
         };
         Self::at(home).await
@@ -95,8 +96,8 @@ impl World {
     pub fn now(&self) -> Timestamp {
         match &self.home {
             Home::Sqlite { clock, .. } => clock.now(),
-            Home::Redis(server) => {
-                let (seconds, micros): (i64, i64) = server.command(&["TIME"]);
+            Home::Redis(servers) => {
+                let (seconds, micros): (i64, i64) = servers.of(DEFAULT).command(&["TIME"]);
                 Timestamp::from_millis(seconds * 1000 + micros / 1000)
             }
         }
@@ -106,7 +107,7 @@ impl World {
     pub fn advance(&self, by: Duration) {
         match &self.home {
             Home::Sqlite { clock, .. } => clock.advance(by),
-            Home::Redis(server) => server.advance(by),
+            Home::Redis(servers) => servers.primaries.iter().for_each(|server| server.advance(by)),
         }
     }
 
@@ -122,17 +123,25 @@ impl World {
     pub fn place(&self) -> String {
         match &self.home {
             Home::Sqlite { .. } => self.file().to_string_lossy().into_owned(),
-            Home::Redis(server) => server.worker_url(),
+            Home::Redis(servers) => servers.url.clone(),
         }
     }
 
-    /// The Redis server of the store.
+    /// The Redis server of the default queue.
     ///
     /// # Panics
     /// When this is not a Redis world.
     pub fn server(&self) -> &RedisServer {
+        self.server_of(DEFAULT)
+    }
+
+    /// The Redis server of a queue.
+    ///
+    /// # Panics
+    /// When this is not a Redis world.
+    pub fn server_of(&self, queue: &str) -> &RedisServer {
         match &self.home {
-            Home::Redis(server) => server,
+            Home::Redis(servers) => servers.of(queue),
             Home::Sqlite { .. } => panic!("this world has no redis-server"),
         }
     }
@@ -156,12 +165,12 @@ impl Home {
                 let options = SqliteOptions { clock: Clock::Manual(clock.clone()), ..SqliteOptions::default() };
                 Arc::new(SqliteStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
             }
-            Self::Redis(server) => {
+            Self::Redis(servers) => {
                 // A busy machine may reply late. Tests of outages set their own limits.
                 let patient = Duration::from_secs(60);
                 let options =
                     RedisOptions { response_timeout: patient, connect_timeout: patient, ..RedisOptions::default() };
-                Arc::new(RedisStore::connect(&server.worker_url(), options).expect("connect"))
+                Arc::new(RedisStore::connect(&servers.url, options).expect("connect"))
             }
         }
     }

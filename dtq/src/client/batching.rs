@@ -9,15 +9,18 @@ use tokio::sync::oneshot;
 
 use crate::internal::lock;
 use crate::store::{BATCH, Enqueued, Result, Store, StoreError};
-use crate::types::NewTask;
+use crate::types::{NewTask, QueueName};
 
 /// Collects the enqueue calls of a client into batches.
 pub(super) struct Batcher {
     store: Arc<dyn Store>,
-    /// The calls that wait for the one in flight, by runtime. A call must not depend on a runtime that is blocked or
-    /// shuts down before its own.
-    waiting: Mutex<HashMap<Id, Vec<WaitingCall>>>,
+    /// The calls that wait for the one in flight, by batch.
+    waiting: Mutex<HashMap<BatchKey, Vec<WaitingCall>>>,
 }
+
+/// What the calls of a batch have in common. A call must not depend on a runtime that is blocked or shuts down before its
+/// own, or on another queue, whose node may be down.
+type BatchKey = (Id, QueueName);
 
 /// An enqueue call that waits for the next batch.
 struct WaitingCall {
@@ -38,8 +41,9 @@ impl Batcher {
             return self.store.enqueue(tasks).await;
         }
         let runtime = Handle::current();
-        let Some(reply) = self.join(runtime.id(), &mut tasks) else {
-            let _next = SendNext { batcher: self, runtime };
+        let key = (runtime.id(), tasks[0].queue.clone());
+        let Some(reply) = self.join(key.clone(), &mut tasks) else {
+            let _next = SendNext { batcher: self, runtime, key };
             return self.store.enqueue(tasks).await;
         };
         let reply = reply.await.unwrap_or_else(|_| {
@@ -50,8 +54,8 @@ impl Batcher {
     }
 
     /// Moves the task to the next batch. Returns `None` when no call is in flight: the caller then sends the task itself.
-    fn join(&self, runtime: Id, task: &mut Vec<NewTask>) -> Option<oneshot::Receiver<Result<Enqueued>>> {
-        match lock(&self.waiting).entry(runtime) {
+    fn join(&self, key: BatchKey, task: &mut Vec<NewTask>) -> Option<oneshot::Receiver<Result<Enqueued>>> {
+        match lock(&self.waiting).entry(key) {
             Entry::Vacant(entry) => {
                 entry.insert(Vec::new());
                 None
@@ -65,14 +69,14 @@ impl Batcher {
     }
 
     /// Takes the calls of the next batch. When none wait, the next call is sent at once.
-    fn next(&self, runtime: Id) -> Vec<WaitingCall> {
+    fn next(&self, key: &BatchKey) -> Vec<WaitingCall> {
         let mut waiting = lock(&self.waiting);
-        let Some(calls) = waiting.get_mut(&runtime) else { return Vec::new() };
+        let Some(calls) = waiting.get_mut(key) else { return Vec::new() };
         // Calls that were dropped are not sent.
         calls.retain(|call| !call.reply.is_closed());
         let next: Vec<_> = calls.drain(..calls.len().min(BATCH)).collect();
         if next.is_empty() {
-            waiting.remove(&runtime);
+            waiting.remove(key);
         }
         next
     }
@@ -96,17 +100,18 @@ impl Batcher {
 struct SendNext<'a> {
     batcher: &'a Arc<Batcher>,
     runtime: Handle,
+    key: BatchKey,
 }
 
 impl Drop for SendNext<'_> {
     fn drop(&mut self) {
-        let (id, batcher) = (self.runtime.id(), self.batcher.clone());
-        let mut calls = batcher.next(id);
+        let (key, batcher) = (self.key.clone(), self.batcher.clone());
+        let mut calls = batcher.next(&key);
         if !calls.is_empty() {
             self.runtime.spawn(async move {
                 while !calls.is_empty() {
                     batcher.send_batch(std::mem::take(&mut calls)).await;
-                    calls = batcher.next(id);
+                    calls = batcher.next(&key);
                 }
             });
         }

@@ -113,7 +113,7 @@ async fn check_all(
 fn problem(finding: &Finding, program: &str) -> CheckResult {
     let check = match finding.kind {
         Kind::RejectedWrites => "writes",
-        Kind::Unreadable | Kind::Memory => "store",
+        Kind::Unavailable | Kind::Unreadable | Kind::Memory => "store",
         Kind::Settings => "settings",
         Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
         Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -87,11 +88,16 @@ impl Overview {
                 Effort::Light => (200 / names.len().max(1)).clamp(1, 100),
             },
         };
-        let states = read_each(&names, |name| overview.read_queue(client, name)).await;
+        // On a cluster, the outage of a queue does not hide the others.
+        let is_outage = |error: &StoreError| error.is_transient() && client.store().cluster().is_none();
+        let keep = |state| match state {
+            Err(error) if is_outage(&error) => Err(error),
+            state => Ok(state),
+        };
+        let states = read_each(&names, |name| overview.read_queue(client, name).map(keep)).await;
         for (name, state) in names.into_iter().zip(states) {
-            match state {
+            match state? {
                 Ok(state) => overview.queues.push(state),
-                Err(error) if error.is_transient() => return Err(error),
                 Err(error) => overview.unreadable.push((name, error)),
             }
         }

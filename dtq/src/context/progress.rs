@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::internal::{codec, lock};
 use crate::store::Report;
 use crate::task::errors::{Marked, TaskError};
-use crate::types::{Lease, LogLine, Progress, Share, cut};
+use crate::types::{Lease, LogLine, Progress, QueueName, Share, cut};
 
 /// The largest encoded checkpoint in bytes.
 const LARGEST_CHECKPOINT: usize = 64 * 1024;
@@ -89,6 +89,10 @@ struct State {
 }
 
 impl AttemptReports {
+    pub(crate) fn queue(&self) -> &QueueName {
+        self.lease.task_id.queue()
+    }
+
     /// Takes the unsent reports, and the revision to pass to [`AttemptReports::done`].
     pub(crate) fn take(&self) -> (Report, u64) {
         let mut state = lock(&self.state);

@@ -56,13 +56,11 @@ fn url_from_file() -> Result<Option<String>, StoreError> {
 pub fn open(url: &str) -> Result<Arc<dyn Store>, StoreError> {
     match url.split_once(':').map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest)) {
         Some((scheme, rest)) if scheme == "sqlite" => sqlite_url(rest),
+        // The Redis store reads what follows a '+'.
         Some((scheme, _))
-            if matches!(scheme.as_str(), "redis" | "rediss" | "valkey" | "valkeys" | "unix" | "redis+unix") =>
+            if matches!(scheme.split('+').next(), Some("redis" | "rediss" | "valkey" | "valkeys" | "unix")) =>
         {
             redis_url(url)
-        }
-        Some((scheme, _)) if matches!(scheme.as_str(), "redis+cluster" | "redis+sentinel") => {
-            Err(unusable(&scheme, "this version works with a single server; use redis://HOST:PORT"))
         }
         _ => Err(unusable("that URL", UNKNOWN)),
     }
@@ -101,7 +99,7 @@ pub(crate) fn redis(url: &str, options: RedisOptions) -> Result<Arc<dyn Store>, 
 pub fn broker(url: &str) -> Result<Arc<dyn Broker>, StoreError> {
     let store = open(url)?;
     store.broker().ok_or_else(|| {
-        unusable(store.address(), "it has no messages that other programs wrote; use a server: redis://HOST:PORT")
+        unusable(store.address(), "dtq reads and publishes no messages of other programs there; use a server: redis://HOST:PORT or redis+sentinel://")
     })
 }
 

@@ -70,6 +70,16 @@ pub const ONCE_IN_PROGRESS: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The result of a store call.
 pub type Result<T, E = StoreError> = std::result::Result<T, E>;
 
+/// A store whose queues are on several nodes. Each queue can have an outage of its own, and has the clock of its node.
+#[async_trait]
+pub trait ClusterStore: Send + Sync {
+    /// Sends the heartbeat of a worker to one of its queues. Returns the time of the queue's node.
+    ///
+    /// `owner` is the worker, if it owns tasks of the queue. They can be reclaimed after `ttl`, as with
+    /// [`Heartbeat::holding`]. Workflows with steps in other queues need these calls to continue after a fault.
+    async fn queue_heartbeat(&self, queue: &QueueName, owner: Option<&WorkerId>, ttl: Duration) -> Result<Timestamp>;
+}
+
 /// The place where tasks live.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
@@ -87,6 +97,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns access to messages on the same server that dtq did not write, or `None` if the store has no such server.
     fn broker(&self) -> Option<Arc<dyn messages::Broker>> {
+        None
+    }
+
+    /// Returns the operations of a cluster, or `None` if all queues are in one place.
+    fn cluster(&self) -> Option<&dyn ClusterStore> {
         None
     }
 

@@ -34,7 +34,7 @@ pub enum SubscriberError {
     },
     /// The store has no messages, and no other server is set.
     #[error(
-        "subscriber {subscriber:?} reads {form} from a Redis or Valkey server, but the store at {store} is neither: name a server \
+        "subscriber {subscriber:?} reads {form} from a single Redis or Valkey server, but the store at {store} is not one: name a server \
          with --subscribe-url redis://HOST:PORT, DTQ_SUBSCRIBE_URL, subscribe-url in dtq.toml, or WorkerConfig::subscribe_url"
     )]
     NoServer {

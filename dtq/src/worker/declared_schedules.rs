@@ -3,6 +3,8 @@
 
 use std::collections::HashSet;
 
+use futures_util::future::join_all;
+
 use crate::store::{Declaration, DeclareOutcome, Result, Store};
 use crate::types::{QueueName, ScheduleId, ScheduleSpec};
 
@@ -28,16 +30,21 @@ impl DeclaredSchedules {
         self.queues.is_empty()
     }
 
-    /// Declares all schedules.
+    /// Declares all schedules. The outage of one queue does not affect the others.
     pub(crate) async fn declare(&mut self, store: &dyn Store) -> Result<()> {
-        for queue in &mut self.queues {
-            let declared = store.declare_schedules(queue.clone()).await?;
+        let calls: Vec<_> = self.queues.iter().map(|queue| store.declare_schedules(queue.clone())).collect();
+        let mut failure = None;
+        for (queue, declared) in self.queues.iter_mut().zip(join_all(calls).await) {
+            let Ok(declared) = declared else {
+                failure = declared.err();
+                continue;
+            };
             queue.stamp = Some(declared.stamp);
             for (spec, outcome) in queue.specs.iter().zip(declared.outcomes) {
                 log_rejection(&spec.id, outcome, &mut self.rejected);
             }
         }
-        Ok(())
+        failure.map_or(Ok(()), Err)
     }
 }
 

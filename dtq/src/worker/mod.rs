@@ -3,6 +3,7 @@
 
 pub(crate) mod app;
 pub(crate) mod attempt;
+mod by_queue;
 pub(crate) mod config;
 mod declared_schedules;
 pub(crate) mod errors;

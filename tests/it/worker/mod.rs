@@ -32,19 +32,28 @@ pub(crate) use bench::{Bench, PATIENCE, Probe, RealTime, failures};
 
 /// Ends a file of checks: each becomes a test for each store, `<file>::sqlite::<check>` and `<file>::redis::<check>`.
 macro_rules! on_both_stores {
-    ($($check:ident),+ $(,)?) => {
-        mod sqlite {
+    ($($checks:tt)+) => {
+        crate::worker::on_store!(sqlite: $($checks)+);
+        crate::worker::on_store!(redis: $($checks)+);
+    };
+}
+
+/// The same, and on a cluster.
+macro_rules! on_both_stores_and_a_cluster {
+    ($($checks:tt)+) => {
+        crate::worker::on_both_stores!($($checks)+);
+        crate::worker::on_store!(cluster: $($checks)+);
+    };
+}
+
+macro_rules! on_store {
+    ($store:ident: $($check:ident),+ $(,)?) => {
+        mod $store {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $check() {
-                super::$check(&dtq_tests::World::sqlite().await).await;
-            })+
-        }
-        mod redis {
-            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $check() {
-                super::$check(&dtq_tests::World::redis().await).await;
+                super::$check(&dtq_tests::World::$store().await).await;
             })+
         }
     };
 }
-pub(crate) use on_both_stores;
+pub(crate) use {on_both_stores, on_both_stores_and_a_cluster, on_store};

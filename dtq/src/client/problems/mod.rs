@@ -16,6 +16,8 @@ use incident::Incident;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     RejectedWrites,
+    /// One queue of a cluster has an outage.
+    Unavailable,
     Unreadable,
     NoWorker,
     Failing,
@@ -68,6 +70,7 @@ impl Finding {
         let queue = self.queue.as_ref().map_or("", QueueName::as_str);
         match self.kind {
             Kind::RejectedWrites => "repair the store: no task can be enqueued or executed until then".into(),
+            Kind::Unavailable => "check its node with CLUSTER NODES; workers continue when the queue is back".into(),
             Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
             Kind::NoWorker => format!("start a worker with --queues {queue}"),
             Kind::Failing => {
@@ -121,5 +124,6 @@ pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
 }
 
 fn unreadable(queue: &QueueName, error: &StoreError) -> Finding {
-    Finding::new(Kind::Unreadable, format!("{queue} cannot be read."), error.to_string()).in_queue(queue)
+    let kind = if error.is_transient() { Kind::Unavailable } else { Kind::Unreadable };
+    Finding::new(kind, format!("{queue} cannot be read."), error.to_string()).in_queue(queue)
 }

@@ -42,17 +42,17 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
             (&LIBRARY.discard, with_targets(call, step))
         }
     };
-    let answers = reply::texts(store.connections.call(operation, function, &call).await?);
+    let answers = reply::texts(store.router.call(operation, function, &call).await?);
     let answers = answers.and_then(|answers| answers.iter().map(|answer| outcome(&step.queue, answer)).collect());
     answers
         .filter(|answers: &Vec<_>| !answers.is_empty())
-        .ok_or_else(|| store.connections.corrupt(operation, "an unexpected reply"))
+        .ok_or_else(|| store.router.corrupt(operation, "an unexpected reply"))
 }
 
 /// Starts a call with the fields of the audit log.
 fn begin(store: &RedisStore, function: &Function, step: &ActionRequest) -> Cmd {
     let mut call = function.call(&store.keys.root(&step.queue));
-    call.arg(store.connections.options().event_log).arg(&step.description).arg(&step.by.actor).arg(&step.by.reason);
+    call.arg(store.router.options().event_log).arg(&step.description).arg(&step.by.actor).arg(&step.by.reason);
     call
 }
 

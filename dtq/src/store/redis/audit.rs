@@ -15,18 +15,16 @@ pub(super) async fn audit(store: &RedisStore, query: &AuditQuery) -> Result<Vec<
         None => "+".to_owned(),
         Some(position) if task_format::entry_time(position).is_some() => format!("({position}"),
         Some(position) => {
-            return Err(store.connections.corrupt(OPERATION, format!("{position:?} is not a position of this log")));
+            return Err(store.router.corrupt(OPERATION, format!("{position:?} is not a position of this log")));
         }
     };
     let mut command = redis::cmd("XREVRANGE");
     let limit = i64::try_from(query.limit).unwrap_or(i64::MAX);
     command.arg(store.keys.audit(&query.queue)).arg(upto).arg("-").arg("COUNT").arg(limit);
-    let answer = store.connections.run(OPERATION, &command).await?;
+    let answer = store.router.run(OPERATION, &command).await?;
     reply::list_or_nil(answer)
         .and_then(|entries| entries.into_iter().map(|it| entry(&query.queue, it)).collect())
-        .ok_or_else(|| {
-            store.connections.corrupt(OPERATION, format!("the audit log of {:?} cannot be read", query.queue))
-        })
+        .ok_or_else(|| store.router.corrupt(OPERATION, format!("the audit log of {:?} cannot be read", query.queue)))
 }
 
 fn entry(queue: &QueueName, value: Value) -> Option<AuditEntry> {

@@ -2,13 +2,17 @@
 //!
 //! Each queue has a short stream of such tasks. A reader continues after its last position, so it misses no entry that
 //! is still in the stream. One command blocks until an entry arrives. A worker without running tasks sends no command.
+//! On a cluster, the reader polls each stream.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use redis::Value;
+use futures_util::future::join_all;
+use redis::{Cmd, Value};
 
 use super::RedisStore;
 use super::reply;
+use super::router::poll;
 use super::task_format;
 use crate::store::{CancellationQuery, Cancellations, Result};
 use crate::types::{QueueName, TaskId};
@@ -19,23 +23,53 @@ const STOPS_KEPT: usize = 1024;
 
 pub(super) async fn cancellations(store: &RedisStore, query: &CancellationQuery) -> Result<Cancellations> {
     let mut places = read_places(query.after.as_deref().unwrap_or_default());
+    let logs = match store.router.only_server() {
+        Some(server) => {
+            let command = command(store, &query.queues, &places, query.wait);
+            logs(store, server.run_on_own_connection(OPERATION, &command, query.wait).await?)?
+        }
+        None => poll(query.wait, || read_each(store, &query.queues, &places), Vec::is_empty).await?,
+    };
+    let read = read(store, &query.queues, logs, &mut places);
+    let (tasks, incomplete) =
+        read.ok_or_else(|| store.router.corrupt(OPERATION, "a cancellation log cannot be read"))?;
+    Ok(Cancellations { tasks, incomplete, next: Some(write_places(&places)) })
+}
+
+fn command(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<String, String>, wait: Duration) -> Cmd {
     let mut command = redis::cmd("XREAD");
-    if !query.wait.is_zero() {
+    if !wait.is_zero() {
         // Zero would block without a limit.
-        command.arg("BLOCK").arg(u64::try_from(query.wait.as_millis()).unwrap_or(u64::MAX).max(1));
+        command.arg("BLOCK").arg(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1));
     }
     command.arg("STREAMS");
-    for queue in &query.queues {
+    for queue in queues {
         command.arg(store.keys.cancelled(queue));
     }
-    for queue in &query.queues {
+    for queue in queues {
         command.arg(places.get(queue.as_str()).map_or("0", String::as_str));
     }
-    let answer = store.connections.run_on_own_connection(OPERATION, &command, query.wait).await?;
-    let read = read(store, &query.queues, answer, &mut places);
-    let (tasks, incomplete) =
-        read.ok_or_else(|| store.connections.corrupt(OPERATION, "a cancellation log cannot be read"))?;
-    Ok(Cancellations { tasks, incomplete, next: Some(write_places(&places)) })
+    command
+}
+
+fn logs(store: &RedisStore, answer: Value) -> Result<Vec<Value>> {
+    reply::list_or_nil(answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply to XREAD"))
+}
+
+/// Reads the stream of each queue of a cluster. Skips queues with an outage, which their heartbeats report.
+async fn read_each(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<String, String>) -> Result<Vec<Value>> {
+    let reads = queues.chunks(1).map(|queue| async move {
+        let command = command(store, queue, places, Duration::ZERO);
+        store.router.run_at(OPERATION, &store.keys.root(&queue[0]), &command).await
+    });
+    let mut found = Vec::new();
+    for answer in join_all(reads).await {
+        match answer {
+            Err(error) if error.is_transient() => {}
+            answer => found.extend(logs(store, answer?)?),
+        }
+    }
+    Ok(found)
 }
 
 /// Parses the position in each queue's stream: `name=id;name=id`.
@@ -51,11 +85,11 @@ fn write_places(places: &BTreeMap<String, String>) -> String {
 fn read(
     store: &RedisStore,
     queues: &[QueueName],
-    answer: Value,
+    logs: Vec<Value>,
     places: &mut BTreeMap<String, String>,
 ) -> Option<(Vec<TaskId>, bool)> {
     let (mut tasks, mut incomplete) = (Vec::new(), false);
-    for log in reply::list_or_nil(answer)? {
+    for log in logs {
         let mut log = reply::list(log)?.into_iter();
         let key = reply::text(log.next()?)?;
         let queue = queues.iter().find(|queue| store.keys.cancelled(queue) == key)?;

@@ -20,7 +20,7 @@ const OPERATION: &str = "claim";
 
 pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<Claimed> {
     let mut call = LIBRARY.claim.call(&store.keys.root(&claim.queue));
-    call.arg(store.connections.options().event_log)
+    call.arg(store.router.options().event_log)
         .arg(lease_token::consumer(&claim.worker, claim.lease))
         .arg(claim.max.min(BATCH))
         .arg(task_format::millis(claim.heartbeat_timeout).max(1))
@@ -33,10 +33,10 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<Claimed> 
             call.arg(token.entry);
         }
     }
-    let answer = store.connections.call(OPERATION, &LIBRARY.claim, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.claim, &call).await?;
     let (claimed, only_others) = read(claim, answer).ok_or_else(|| {
         let detail = format!("the tasks of queue {:?} cannot be read", claim.queue);
-        store.connections.corrupt(OPERATION, detail)
+        store.router.corrupt(OPERATION, detail)
     })?;
     if only_others {
         store.waiting.ignore_unknown(&claim.queue);

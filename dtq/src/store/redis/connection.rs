@@ -4,9 +4,10 @@
 
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use futures_util::future::select_ok;
 use redis::aio::{AsyncPushSender, ConnectionLike, MultiplexedConnection, SendError};
 use redis::io::tcp::socket2::{SockRef, TcpKeepalive};
@@ -42,13 +43,16 @@ pub(super) struct Connection {
 #[derive(Debug)]
 pub(super) struct Driver {
     task: AbortOnDropHandle<()>,
+    /// The task of [`Connection::close_after`].
+    closer: OnceLock<AbortOnDropHandle<()>>,
     /// When the server last replied.
     answered: Mutex<Instant>,
 }
 
 impl Driver {
     fn new(task: impl Future<Output = ()> + Send + 'static) -> Arc<Self> {
-        Arc::new(Self { task: AbortOnDropHandle::new(tokio::spawn(task)), answered: Mutex::new(Instant::now()) })
+        let task = AbortOnDropHandle::new(tokio::spawn(task));
+        Arc::new(Self { task, closer: OnceLock::new(), answered: Mutex::new(Instant::now()) })
     }
 
     /// Records that the server has answered.
@@ -61,28 +65,29 @@ impl Driver {
     }
 }
 
+/// What a connection is used for.
+pub(super) enum Purpose {
+    /// Commands with this time limit for each reply.
+    Commands(Duration),
+    /// Commands that block. The caller limits their time.
+    Blocking,
+    /// Messages that the server sends to this listener.
+    Listening(Arc<dyn AsyncPushSender>),
+}
+
 impl Connection {
-    /// Opens a connection within `limit`. `response` limits the wait for each reply. The connection runs on the calling
-    /// runtime.
-    pub(super) async fn open(address: &Address, limit: Duration, response: Option<Duration>) -> RedisResult<Self> {
-        let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(response);
-        Self::open_with(address, limit, config).await
-    }
-
-    /// Opens a connection on which the server sends messages to `listener`. This needs the RESP3 protocol.
-    pub(super) async fn open_to(
-        address: &Address,
-        limit: Duration,
-        listener: Arc<dyn AsyncPushSender>,
-    ) -> RedisResult<Self> {
-        let address = address.clone().with_protocol(ProtocolVersion::RESP3);
+    /// Opens a connection within `limit`. It runs on the calling runtime.
+    pub(super) async fn open(address: &Address, limit: Duration, purpose: &Purpose) -> RedisResult<Self> {
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        Self::open_with(&address, limit, config.set_push_sender(Listener(listener))).await
-    }
-
-    async fn open_with(address: &Address, limit: Duration, config: AsyncConnectionConfig) -> RedisResult<Self> {
-        let mut in_handshake = false;
-        if let Ok(opened) = tokio::time::timeout(limit, connect(address, config, &mut in_handshake)).await {
+        let (protocol, config) = match purpose {
+            Purpose::Commands(response) => (ProtocolVersion::RESP2, config.set_response_timeout(Some(*response))),
+            Purpose::Blocking => (ProtocolVersion::RESP2, config),
+            Purpose::Listening(listener) => {
+                (ProtocolVersion::RESP3, config.set_push_sender(Listener(listener.clone())))
+            }
+        };
+        let (address, mut in_handshake) = (address.clone().with_protocol(protocol), false);
+        if let Ok(opened) = tokio::time::timeout(limit, connect(&address, config, &mut in_handshake)).await {
             return opened;
         }
         let limit = humantime::format_duration(limit);
@@ -92,6 +97,12 @@ impl Connection {
             false => format!("no connection within {limit}"),
         };
         Err(io::Error::new(io::ErrorKind::TimedOut, late).into())
+    }
+
+    /// Closes the connection when `end` completes. Calls that wait for a reply fail then.
+    pub(super) fn close_after(&self, end: impl Future<Output = ()> + Send + 'static) {
+        let task = self.driver.task.abort_handle();
+        self.driver.closer.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(end.map(move |()| task.abort()))));
     }
 
     /// Returns false if the connection was closed.
@@ -155,7 +166,7 @@ async fn connect(address: &Address, config: AsyncConnectionConfig, in_handshake:
             SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
             let Some(tls) = address.tls() else { return drive(address, config, stream, None).await };
             *in_handshake = true;
-            let (stream, version) = tls.encrypt(stream).await?;
+            let (stream, version) = tls.encrypt(host, stream).await?;
             *in_handshake = false;
             drive(address, config, stream, Some(version)).await
         }

@@ -7,16 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use redis::aio::AsyncPushSender;
 use redis::{Cmd, ErrorKind, Pipeline, RedisError, RedisResult, ServerErrorKind, Value};
 use tokio::runtime::{self, Handle};
 
 use super::RedisOptions;
 use super::address::Address;
-use super::connection::Connection;
+use super::connection::{Connection, Purpose};
 use super::errors;
 use super::library::{Function, LIBRARY};
 use super::script::Script;
+use super::sentinels::Sentinels;
 use crate::internal::failpoint;
 use crate::internal::lock;
 use crate::store::call_counts::counted;
@@ -25,12 +27,29 @@ use crate::store::{Result, StoreError};
 /// The number of runtimes whose connections are kept. Only test programs use more than one.
 const RUNTIMES: usize = 8;
 
+/// What the connections to all servers of a store have in common.
+#[derive(Clone)]
+pub(super) struct Settings {
+    pub(super) options: RedisOptions,
+    /// The runtime that runs the connections; `None` for the caller's runtime.
+    pub(super) home: Option<Handle>,
+    /// How many replicas must confirm each Lua call.
+    pub(super) replicas: u32,
+}
+
+impl Settings {
+    /// Returns the runtime for background tasks.
+    pub(super) fn runtime(&self) -> Handle {
+        self.home.clone().unwrap_or_else(Handle::current)
+    }
+}
+
 /// The connections to a server. They are opened when first used, and again after a failure.
 pub(super) struct Connections {
     address: Address,
-    options: RedisOptions,
-    /// The runtime that runs the connections; `None` for the caller's runtime.
-    home: Option<Handle>,
+    /// If there are sentinels, they name the host of each new connection.
+    sentinels: Option<Arc<Sentinels>>,
+    settings: Settings,
     shared: Mutex<SharedConnection>,
     /// Locked while connecting, so that concurrent callers open one connection. Each runtime has its own lock, so that
     /// a blocked runtime does not delay others.
@@ -78,14 +97,14 @@ struct SharedConnection {
 }
 
 impl Connections {
-    pub(super) fn new(address: Address, options: RedisOptions, home: Option<Handle>) -> Self {
+    pub(super) fn new(address: Address, sentinels: Option<Arc<Sentinels>>, settings: Settings) -> Self {
         let (shared, dialing, idle_blocking, without_functions) = Default::default();
-        Self { address, options, home, shared, dialing, idle_blocking, without_functions }
+        Self { address, sentinels, settings, shared, dialing, idle_blocking, without_functions }
     }
 
     /// Returns connections to the same server that run on the runtime `home`.
     pub(super) fn driven_by(&self, home: Handle) -> Self {
-        Self::new(self.address.clone(), self.options.clone(), Some(home))
+        Self::new(self.address.clone(), self.sentinels.clone(), Settings { home: Some(home), ..self.settings.clone() })
     }
 
     /// Returns the server's address without the password.
@@ -94,12 +113,12 @@ impl Connections {
     }
 
     pub(super) fn options(&self) -> &RedisOptions {
-        &self.options
+        &self.settings.options
     }
 
     /// Returns the runtime for background tasks.
     pub(super) fn runtime(&self) -> Handle {
-        self.home.clone().unwrap_or_else(Handle::current)
+        self.settings.runtime()
     }
 
     /// Calls an operation of the library. Loads the library first if the server does not know it, as after a restart, a
@@ -134,7 +153,7 @@ impl Connections {
                 self.without_functions.store(true, Ordering::Relaxed);
                 return Err(error);
             }
-            answer => return self.applied(operation, answer?).map(Some),
+            answer => return self.applied(operation, answer?, connection).await.map(Some),
         }
         match LIBRARY.load().query_async::<Value>(&mut connection).await {
             Err(error) if !is_loaded(&error) => {
@@ -143,13 +162,30 @@ impl Connections {
             }
             _ => match call.query_async(&mut connection).await {
                 Err(error) if lacks_function(&error) => Ok(None),
-                answer => self.applied(operation, answer?).map(Some),
+                answer => self.applied(operation, answer?, connection).await.map(Some),
             },
         }
     }
 
-    /// Drops the reply if a test requests it.
-    fn applied(&self, operation: &'static str, answer: Value) -> RedisResult<Value> {
+    /// Waits until enough replicas have all writes of this connection.
+    async fn await_replicas(&self, mut connection: Connection) -> RedisResult<()> {
+        let (replicas, limit) = (self.settings.replicas, self.options().response_timeout / 2);
+        // Zero would wait without a limit.
+        let millis = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX).max(1);
+        let detail = match redis::cmd("WAIT").arg(replicas).arg(millis).query_async::<u32>(&mut connection).await {
+            Ok(count) if count >= replicas => return Ok(()),
+            Ok(count) => format!("{count} of {replicas} replicas have the write after {millis} ms"),
+            Err(error) if error.is_io_error() => return Err(error),
+            Err(error) => format!("WAIT failed: {error}"),
+        };
+        Err(redis::make_extension_error(errors::UNCONFIRMED.to_owned(), Some(detail)))
+    }
+
+    /// Returns the reply to a Lua call once the replicas have confirmed it. Drops the reply if a test requests it.
+    async fn applied(&self, operation: &'static str, answer: Value, connection: Connection) -> RedisResult<Value> {
+        if self.settings.replicas > 0 {
+            self.await_replicas(connection).await?;
+        }
         match failpoint::reach(operation, "applied") {
             true => Err(io::Error::from(io::ErrorKind::ConnectionReset).into()),
             false => Ok(answer),
@@ -165,7 +201,7 @@ impl Connections {
                 }
                 outcome => outcome?,
             };
-            self.applied(operation, answer)
+            self.applied(operation, answer, connection).await
         })
         .await
     }
@@ -198,10 +234,19 @@ impl Connections {
                 if errors::breaks_connection(&error) {
                     self.drop_shared(number);
                 }
-                Err(errors::explain(operation, &self.address, self.options.response_timeout, &error))
+                Err(self.failed(operation, self.options().response_timeout, &error))
             }
         };
         counted(operation, began, result)
+    }
+
+    /// Converts the error of a command. If the server was demoted, no later command uses any of its connections.
+    fn failed(&self, operation: &'static str, limit: Duration, error: &RedisError) -> StoreError {
+        if errors::is_demoted(error) {
+            lock(&self.shared).connections.clear();
+            lock(&self.idle_blocking).clear();
+        }
+        errors::explain(operation, &self.address, limit, error)
     }
 
     /// Returns the TLS version of the shared connection, or `None` if it is not encrypted.
@@ -209,15 +254,9 @@ impl Connections {
         self.present().and_then(|(connection, _)| connection.encryption())
     }
 
-    /// Returns false if the latest attempt to connect failed. Otherwise, a call whose connection broke may succeed on a
-    /// new one.
-    pub(super) fn can_connect(&self) -> bool {
-        lock(&self.shared).failure.is_none()
-    }
-
     async fn shared(&self, operation: &'static str) -> Result<(Connection, u64)> {
         if let Some((connection, number)) = self.present() {
-            if connection.is_alive(self.options.response_timeout).await {
+            if connection.is_alive(self.options().response_timeout).await {
                 return Ok((connection, number));
             }
             self.drop_shared(number);
@@ -234,7 +273,7 @@ impl Connections {
         if let Some(failure) = failed {
             return Err(self.explain_dial(operation, &failure));
         }
-        let dialed = self.dial(Some(self.options.response_timeout)).await;
+        let dialed = self.dial(Purpose::Commands(self.options().response_timeout)).await;
         let mut shared = lock(&self.shared);
         shared.dials += 1;
         shared.failure = dialed.as_ref().err().cloned();
@@ -268,7 +307,7 @@ impl Connections {
 
     /// Opens a connection for commands that block.
     pub(super) async fn blocking(&self, operation: &'static str) -> Result<Connection> {
-        self.dial(None).await.map_err(|error| self.explain_dial(operation, &error))
+        self.dial(Purpose::Blocking).await.map_err(|error| self.explain_dial(operation, &error))
     }
 
     /// Opens a connection on which the server sends messages to `listener`.
@@ -277,7 +316,7 @@ impl Connections {
         operation: &'static str,
         listener: Arc<dyn AsyncPushSender>,
     ) -> Result<Connection> {
-        let opened = Connection::open_to(&self.address, self.options.connect_timeout, listener).await;
+        let opened = self.dial(Purpose::Listening(listener)).await;
         opened.map_err(|error| self.explain_dial(operation, &error))
     }
 
@@ -289,9 +328,9 @@ impl Connections {
         command: &Cmd,
         block: Duration,
     ) -> Result<Value> {
-        let limit = block + self.options.response_timeout;
+        let limit = block + self.options().response_timeout;
         match tokio::time::timeout(limit, command.query_async(connection)).await {
-            Ok(outcome) => outcome.map_err(|error| errors::explain(operation, &self.address, limit, &error)),
+            Ok(outcome) => outcome.map_err(|error| self.failed(operation, limit, &error)),
             Err(_) => Err(StoreError::Timeout { operation, store: self.address.to_string(), after: limit }),
         }
     }
@@ -308,7 +347,7 @@ impl Connections {
         let idle = lock(&self.idle_blocking).pop();
         let mut connection = match idle {
             Some((driver, connection))
-                if driver == runtime && connection.is_alive(self.options.response_timeout).await =>
+                if driver == runtime && connection.is_alive(self.options().response_timeout).await =>
             {
                 connection
             }
@@ -320,11 +359,18 @@ impl Connections {
         Ok(answer)
     }
 
-    async fn dial(&self, response: Option<Duration>) -> RedisResult<Connection> {
-        let (address, limit) = (self.address.clone(), self.options.connect_timeout);
-        let dial = async move { Connection::open(&address, limit, response).await };
+    async fn dial(&self, purpose: Purpose) -> RedisResult<Connection> {
+        let (address, sentinels, limit) =
+            (self.address.clone(), self.sentinels.clone(), self.options().connect_timeout);
+        // Boxed, because it is large and each call would contain it.
+        let dial: BoxFuture<'static, _> = Box::pin(async move {
+            match sentinels {
+                Some(sentinels) => sentinels.connect(&address, limit, &purpose).await,
+                None => Connection::open(&address, limit, &purpose).await,
+            }
+        });
         // The I/O task of a connection runs on the runtime that opens it.
-        match &self.home {
+        match &self.settings.home {
             None => dial.await,
             Some(home) => home.spawn(dial).await.unwrap_or_else(|error| Err(io::Error::other(error).into())),
         }
@@ -334,7 +380,7 @@ impl Connections {
         if error.is_timeout() {
             return self.unreachable(operation, error.to_string(), false);
         }
-        match errors::explain(operation, &self.address, self.options.connect_timeout, error) {
+        match errors::explain(operation, &self.address, self.options().connect_timeout, error) {
             StoreError::Unreachable { detail, .. } => {
                 let remedy = match error {
                     _ if error.is_connection_refusal() => {
@@ -362,13 +408,13 @@ impl Connections {
         self.unreachable(operation, "the connection broke".to_owned(), true)
     }
 
-    fn unreachable(&self, operation: &'static str, detail: String, sent: bool) -> StoreError {
+    pub(super) fn unreachable(&self, operation: &'static str, detail: String, sent: bool) -> StoreError {
         StoreError::Unreachable { operation, store: self.address.to_string(), detail, sent }
     }
 
     /// Returns the error for stored data or a reply with an unexpected format.
     pub(super) fn corrupt(&self, operation: &'static str, detail: impl Into<String>) -> StoreError {
-        StoreError::Corrupt { operation, store: self.address.to_string(), detail: detail.into() }
+        self.address.corrupt(operation, detail)
     }
 
     /// Returns the error for a server that dtq cannot use.

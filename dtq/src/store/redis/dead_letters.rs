@@ -12,15 +12,15 @@ use crate::types::{DeadLetter, DeadLetterFilter, ListOrder, Policy, QueueName, T
 const OPERATION: &str = "dead_letters";
 
 pub(super) async fn dead_letters(store: &RedisStore, query: &DeadLetterQuery) -> Result<DeadLetterPage> {
-    let now = inspect::now(store).await?;
+    let now = inspect::now(store, &store.keys.root(&query.queue)).await?;
     // A filter may discard entries, so the call reads more than the limit.
     let all = query.filter == DeadLetterFilter::default();
     let count = if all { query.limit.min(LOOKED_AT) } else { LOOKED_AT };
     let mut command = range(store, query, now)?;
     command.arg("COUNT").arg(count);
-    let answer = store.connections.run(OPERATION, &command).await?;
+    let answer = store.router.run(OPERATION, &command).await?;
     let unreadable =
-        || store.connections.corrupt(OPERATION, format!("the dead letters of {:?} cannot be read", query.queue));
+        || store.router.corrupt(OPERATION, format!("the dead letters of {:?} cannot be read", query.queue));
     let entries = reply::list_or_nil(answer).ok_or_else(unreadable)?;
     let mut page = DeadLetterPage { letters: Vec::new(), next: None, now };
     let mut left = entries.len() == count;
@@ -42,7 +42,7 @@ pub(super) async fn dead_letters(store: &RedisStore, query: &DeadLetterQuery) ->
 /// Returns the command that reads the entries after the query's position.
 fn range(store: &RedisStore, query: &DeadLetterQuery, now: Timestamp) -> Result<redis::Cmd> {
     if let Some(position) = query.after.as_ref().filter(|position| time_of(position).is_none()) {
-        return Err(store.connections.corrupt(OPERATION, format!("{position:?} is not a position of this list")));
+        return Err(store.router.corrupt(OPERATION, format!("{position:?} is not a position of this list")));
     }
     // Entries whose retention is over remain until a claim trims the stream.
     let oldest = now.minus(Policy::DEAD_LETTER_RETENTION).as_millis().max(0);

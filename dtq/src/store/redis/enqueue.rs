@@ -43,15 +43,11 @@ impl Senders {
 }
 
 /// Repeats a call once on a new connection if its connection broke. The call must be safe to apply twice.
-pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(
-    store: &RedisStore,
-    call: impl Fn() -> F,
-) -> Result<T> {
-    let first = match call().await {
-        Err(error @ StoreError::Unreachable { .. }) if store.connections.can_connect() => error,
-        reply => return reply,
-    };
-    call().await.map_err(|error| if first.may_be_applied() { partly(error) } else { error })
+pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
+    match call().await {
+        Err(StoreError::Unreachable { sent: true, .. }) => call().await.map_err(partly),
+        reply => reply,
+    }
 }
 
 /// Returns the error of a call that may have been applied in part.
@@ -89,7 +85,7 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     }
     drop(in_progress);
     let all: Option<Vec<_>> = replies.into_iter().collect();
-    all.ok_or_else(|| store.connections.corrupt(OPERATION, "a reply is missing"))
+    all.ok_or_else(|| store.router.corrupt(OPERATION, "a reply is missing"))
 }
 
 /// Adds a queue to the set of queues, unless this store has done so.
@@ -97,14 +93,14 @@ pub(super) async fn list_queue_once(store: &RedisStore, queue: &QueueName) -> Re
     if lock(&store.listed).contains(queue) {
         return Ok(());
     }
-    repeat_once(store, || list_queue(store, queue)).await
+    repeat_once(|| list_queue(store, queue)).await
 }
 
 /// Adds the queue to the set of queues before its first task, so that every queue with tasks is listed.
 pub(super) async fn list_queue(store: &RedisStore, queue: &QueueName) -> Result<()> {
     let mut command = redis::cmd("SADD");
     command.arg(store.keys.queues()).arg(queue.as_str());
-    store.connections.run(OPERATION, &command).await?;
+    store.router.run(OPERATION, &command).await?;
     lock(&store.listed).insert(queue.clone());
     Ok(())
 }
@@ -114,19 +110,19 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<
     let mut sender = store.senders.take();
     sender.calls += 1;
     let mut command = LIBRARY.enqueue.call_with(&store.keys.root(call.queue), call.bytes);
-    command.arg(store.connections.options().event_log).arg(&sender.name).arg(sender.calls);
+    command.arg(store.router.options().event_log).arg(&sender.name).arg(sender.calls);
     for &index in &call.items {
         let task = &tasks[index];
         command.arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
         command.arg(task_format::options(task)).arg(task_format::how(task));
     }
-    let answer = repeat_once(store, || store.connections.call(OPERATION, &LIBRARY.enqueue, &command)).await?;
+    let answer = repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await?;
     store.senders.give_back(sender);
-    let unexpected = || store.connections.corrupt(OPERATION, "an unexpected reply");
+    let unexpected = || store.router.corrupt(OPERATION, "an unexpected reply");
     let mut values = reply::list(answer).ok_or_else(unexpected)?.into_iter();
     if values.next().and_then(reply::text).as_deref() == Some("1") {
         // This is the queue's first task, or the server's data was deleted.
-        list_queue(store, call.queue).await?;
+        list_queue(store, call.queue).await.map_err(partly)?;
     }
     let replies: Option<Vec<_>> = values.map(|value| read(call.queue, value)).collect();
     Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())

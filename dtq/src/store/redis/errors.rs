@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use redis::{ErrorKind, RedisError, ServerErrorKind};
+use futures_util::{Stream, StreamExt};
+use redis::{ErrorKind, RedisError};
 
 use super::address::Address;
 use crate::store::StoreError;
 
 /// Temporary errors of a server, with their remedies.
-const REFUSALS: [(&str, &str); 10] = [
+const REFUSALS: [(&str, &str); 13] = [
     ("LOADING", "; it is reading its data set from disk, which ends by itself"),
     ("READONLY", "; this is a replica: point the URL at the primary, or wait for the failover to end"),
     ("MISCONF", "; it cannot save to disk: free disk space there and check its log"),
@@ -16,6 +17,9 @@ const REFUSALS: [(&str, &str); 10] = [
     ("BUSY", "; another client's script blocks it: end that with SCRIPT KILL"),
     ("CLUSTERDOWN", "; the cluster does not serve this slot: check CLUSTER INFO"),
     ("TRYAGAIN", "; the slot is being moved, which ends by itself"),
+    ("ASK", "; the slot of this queue is being moved: if that does not end, run redis-cli --cluster fix"),
+    ("MOVED", "; the nodes do not agree yet which of them has this queue"),
+    (UNCONFIRMED, "; check the replicas with INFO replication, or lower the option replicas of the URL"),
     ("NOREPLICAS", "; too few replicas are connected: start them, or lower min-replicas-to-write"),
     ("MASTERDOWN", "; this replica lost its primary: point the URL at the primary"),
     ("UNBLOCKED", "; the server changed its role"),
@@ -29,14 +33,19 @@ const DENIALS: [(&str, &str); 7] = [
     (UNAUTHENTICATED, "it asks for a password: write redis://:password@host or redis://user:password@host"),
     ("NOPERM", TOO_FEW_RIGHTS),
     ("DENIED", "it accepts only local clients without a password: set one, or turn its protected mode off"),
-    ("MOVED", "it is one node of a cluster and does not hold this queue: connect to the node that does"),
-    ("CROSSSLOT", "its cluster split keys of one queue, which their hash tag forbids: is a proxy in between?"),
+    ("MOVED", NODE_OF_CLUSTER),
+    ("CROSSSLOT", NODE_OF_CLUSTER),
 ];
+
+pub(super) const NODE_OF_CLUSTER: &str = "it is a node of a cluster: write redis+cluster:// in the URL";
+
+/// The code that dtq gives to a write that too few replicas have confirmed.
+pub(super) const UNCONFIRMED: &str = "UNCONFIRMED";
 
 /// The remedy contains the rights of the user in `docs/redis.md`.
 const TOO_FEW_RIGHTS: &str = "its user has too few rights: let an administrator run ACL SETUSER NAME '~dtq:*' +@read \
                               +@write +@connection -@dangerous -function '+function|load' +fcall +eval +evalsha +info \
-                              +time; subscribers also need their keys and channels";
+                              +time +role '+cluster|slots'; subscribers also need their keys and channels";
 
 /// Errors of a Lua call that contains a denied command, in Redis 7.0 and in later versions. They have no code.
 const DENIED_IN_LUA: [&str; 2] = ["The user executing the script", "ACL failure in script"];
@@ -50,7 +59,38 @@ pub(super) fn breaks_connection(error: &RedisError) -> bool {
     matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse | ErrorKind::AuthenticationFailed)
         || error.is_unrecoverable_error()
         // A demoted primary keeps its connections open. A new connection may reach the new primary at the same address.
-        || error.kind() == ErrorKind::Server(ServerErrorKind::ReadOnly)
+        || is_demoted(error)
+}
+
+/// Returns true if the server is a replica now.
+pub(super) fn is_demoted(error: &RedisError) -> bool {
+    matches!(error.code(), Some("READONLY" | "UNBLOCKED"))
+}
+
+/// Returns true if a node replied that another node has the slot.
+pub(super) fn is_moved(error: &StoreError) -> bool {
+    matches!(error, StoreError::Refused { detail, .. } if detail.starts_with("MOVED "))
+}
+
+/// Returns a permanent error. `detail` describes the problem and its solution.
+pub(super) fn misconfigured(detail: String) -> RedisError {
+    RedisError::from((ErrorKind::InvalidClientConfig, "configuration", detail))
+}
+
+/// Returns the first successful reply of several servers. If all fail, prefers a permanent error, which has a remedy.
+/// Returns `None` if there are no servers.
+pub(super) async fn first_success<T, E>(
+    mut replies: impl Stream<Item = Result<T, E>> + Unpin,
+    is_permanent: fn(&E) -> bool,
+) -> Option<Result<T, E>> {
+    let mut failure = None;
+    while let Some(reply) = replies.next().await {
+        match reply {
+            Ok(found) => return Some(Ok(found)),
+            Err(error) => failure = failure.filter(is_permanent).or(Some(error)),
+        }
+    }
+    failure.map(Err)
 }
 
 /// Converts an error to the error that the caller gets.
@@ -62,7 +102,7 @@ pub(super) fn explain(operation: &'static str, address: &Address, limit: Duratio
     let code = error.code().unwrap_or_default();
     let detail = address.scrub(&match error.detail() {
         Some(detail) if !code.is_empty() => format!("{code} {detail}"),
-        // The problem and its solution, from `tls.rs`.
+        // The problem and its solution, from `misconfigured`.
         Some(detail) if error.kind() == ErrorKind::InvalidClientConfig => detail.to_owned(),
         _ => error.to_string(),
     });
@@ -70,7 +110,8 @@ pub(super) fn explain(operation: &'static str, address: &Address, limit: Duratio
     // allowed".
     let is =
         |name: &str| code == name || detail.contains(&format!("-{name} ")) || detail.starts_with(&format!("{name} "));
-    if let Some((_, remedy)) = DENIALS.iter().find(|(name, _)| is(name)) {
+    let is_redirection = code == "MOVED" && address.is_node();
+    if let Some((_, remedy)) = DENIALS.iter().find(|(name, _)| is(name) && !is_redirection) {
         return StoreError::Unusable { store, detail: format!("{remedy} ({detail})") };
     }
     if error.kind() == ErrorKind::AuthenticationFailed {
@@ -80,7 +121,8 @@ pub(super) fn explain(operation: &'static str, address: &Address, limit: Duratio
         };
     }
     if let Some((_, remedy)) = REFUSALS.iter().find(|(name, _)| is(name)) {
-        return StoreError::Refused { operation, store, detail, remedy };
+        let refused = StoreError::Refused { operation, store, detail, remedy };
+        return if code == UNCONFIRMED { StoreError::Partly(Box::new(refused)) } else { refused };
     }
     match error.kind() {
         ErrorKind::Io | ErrorKind::Parse => StoreError::Unreachable { operation, store, detail, sent: true },
@@ -114,6 +156,15 @@ fn refused_command(operation: &'static str, store: String, detail: String) -> St
             remedy: "; raise its maxclients, or connect less often",
         };
     }
+    if detail.contains("cluster support disabled") {
+        return StoreError::Unusable {
+            store,
+            detail: format!("it is not a cluster: write redis:// in the URL ({detail})"),
+        };
+    }
+    if detail.contains("non local key") {
+        return StoreError::Refused { operation, store, detail, remedy: "; the slot of this queue is being moved" };
+    }
     if detail.contains("DB index") {
         return StoreError::Unusable { store, detail: format!("it has no database of that number ({detail})") };
     }
@@ -125,7 +176,7 @@ mod tests {
     use super::*;
 
     fn explained(reply: &'static [u8]) -> StoreError {
-        let address = Address::read("redis://:hunter2@localhost").unwrap();
+        let address = super::super::url::Url::read("redis://:hunter2@localhost").unwrap().address;
         let error = redis::parse_redis_value(reply).unwrap().extract_error().unwrap_err();
         explain("claim", &address, Duration::from_secs(5), &error)
     }
@@ -141,6 +192,8 @@ mod tests {
             b"-BUSY Redis is busy running a script.\r\n",
             b"-CLUSTERDOWN Hash slot not served\r\n",
             b"-TRYAGAIN Multiple keys request during rehashing of slot\r\n",
+            b"-ASK 3999 127.0.0.1:6381\r\n",
+            b"-ERR Script attempted to access a non local key in a cluster node\r\n",
             b"-NOREPLICAS Not enough good replicas to write.\r\n",
             b"-MASTERDOWN Connections with MASTER is down\r\n",
         ] {

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use redis::Value;
 
 use super::RedisStore;
+use super::connections::Connections;
 use super::reply;
+use super::router::poll;
 use super::task_format;
 use crate::store::{EventQuery, Result};
 use crate::types::{Event, EventCursor, EventKind, EventPage, QueueName, Timestamp, WorkerId};
@@ -22,11 +24,14 @@ pub(super) async fn events(store: &RedisStore, query: &EventQuery) -> Result<Eve
     let mut cursor = cursor(store, query)?;
     let logs = logs(store, &query.queues);
     resolve_end(store, &logs, &mut cursor).await?;
+    let Some(server) = store.router.only_server() else {
+        return poll(query.wait, || page(store, query, &logs, cursor.clone()), |page| page.events.is_empty()).await;
+    };
     let page = page(store, query, &logs, cursor.clone()).await?;
     if !page.events.is_empty() || query.wait.is_zero() {
         return Ok(page);
     }
-    block(store, &logs, &cursor, query.wait).await?;
+    block(server, &logs, &cursor, query.wait).await?;
     self::page(store, query, &logs, cursor).await
 }
 
@@ -41,14 +46,13 @@ pub(super) async fn has_gap(store: &RedisStore, query: &EventQuery) -> Result<bo
     if commands.is_empty() {
         return Ok(false);
     }
-    let answers = store.connections.run_all(OPERATION, &commands).await?;
+    let answers = store.router.run_all(OPERATION, &commands).await?;
     Ok(answers.into_iter().filter_map(reply::list_or_nil).any(|entries| entries.is_empty()))
 }
 
 fn cursor(store: &RedisStore, query: &EventQuery) -> Result<Cursor> {
-    Cursor::read(&query.after).ok_or_else(|| {
-        store.connections.corrupt(OPERATION, format!("{:?} is not an event cursor", query.after.as_str()))
-    })
+    Cursor::read(&query.after)
+        .ok_or_else(|| store.router.corrupt(OPERATION, format!("{:?} is not an event cursor", query.after.as_str())))
 }
 
 /// An event log: of a queue, or of the workers.
@@ -121,7 +125,7 @@ async fn resolve_end(store: &RedisStore, logs: &[Log], cursor: &mut Cursor) -> R
     for log in &unplaced {
         commands.cmd("XREVRANGE").arg(&log.key).arg("+").arg("-").arg("COUNT").arg(1);
     }
-    let answers = store.connections.run_all(OPERATION, &commands).await?;
+    let answers = store.router.run_all(OPERATION, &commands).await?;
     for (log, answer) in unplaced.into_iter().zip(answers) {
         let last = reply::list_or_nil(answer).and_then(|mut entries| reply::entry(entries.pop()?));
         let place = last.and_then(|(id, _)| entry_id(&id)).unwrap_or_default();
@@ -145,9 +149,9 @@ async fn page(store: &RedisStore, query: &EventQuery, logs: &[Log], mut cursor: 
         let from = cursor.of(log).map_or_else(|| "-".to_owned(), |id| format!("({id}"));
         commands.cmd("XRANGE").arg(&log.key).arg(from).arg("+").arg("COUNT").arg(count);
     }
-    let answers = store.connections.run_all(OPERATION, &commands).await?;
+    let answers = store.router.run_all(OPERATION, &commands).await?;
     let mut entries = merge(logs, answers, count)
-        .ok_or_else(|| store.connections.corrupt(OPERATION, "an entry of an event log cannot be read"))?
+        .ok_or_else(|| store.router.corrupt(OPERATION, "an entry of an event log cannot be read"))?
         .into_iter();
     let mut events = Vec::new();
     while events.len() < limit
@@ -220,7 +224,7 @@ fn worker_event(at: Timestamp, fields: &[(String, Bytes)]) -> Option<Event> {
 }
 
 /// Waits for the first entry after the cursor. Uses its own connection, because the command blocks.
-async fn block(store: &RedisStore, logs: &[Log], cursor: &Cursor, wait: Duration) -> Result<()> {
+async fn block(server: &Connections, logs: &[Log], cursor: &Cursor, wait: Duration) -> Result<()> {
     let mut command = redis::cmd("XREAD");
     // Zero would block without a limit.
     command.arg("COUNT").arg(1).arg("BLOCK").arg(task_format::millis(wait).max(1)).arg("STREAMS");
@@ -230,7 +234,7 @@ async fn block(store: &RedisStore, logs: &[Log], cursor: &Cursor, wait: Duration
     for log in logs {
         command.arg(cursor.of(log).unwrap_or_else(|| "0-0".to_owned()));
     }
-    store.connections.run_on_own_connection(OPERATION, &command, wait).await.map(drop)
+    server.run_on_own_connection(OPERATION, &command, wait).await.map(drop)
 }
 
 #[cfg(test)]

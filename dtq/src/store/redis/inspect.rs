@@ -16,7 +16,7 @@ pub(super) async fn get(store: &RedisStore, id: &TaskId) -> Result<Option<Record
     const OPERATION: &str = "get";
     let mut call = LIBRARY.get.call(&store.keys.root(id.queue()));
     call.arg(task_format::place(id));
-    let answer = store.connections.call(OPERATION, &LIBRARY.get, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.get, &call).await?;
     if matches!(answer, Value::Nil) {
         return Ok(None);
     }
@@ -28,29 +28,26 @@ pub(super) async fn get(store: &RedisStore, id: &TaskId) -> Result<Option<Record
             _ => Some(record),
         }
     };
-    read(answer)
-        .map(Some)
-        .ok_or_else(|| store.connections.corrupt(OPERATION, format!("the record of {id} cannot be read")))
+    read(answer).map(Some).ok_or_else(|| store.router.corrupt(OPERATION, format!("the record of {id} cannot be read")))
 }
 
 pub(super) async fn find_by_key(store: &RedisStore, queue: &QueueName, key: &str) -> Result<Option<TaskId>> {
     const OPERATION: &str = "find_by_key";
     let mut call = LIBRARY.find_by_key.call(&store.keys.root(queue));
     call.arg(key);
-    let answer = store.connections.call(OPERATION, &LIBRARY.find_by_key, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.find_by_key, &call).await?;
     if matches!(answer, Value::Nil) {
         return Ok(None);
     }
     let id = reply::text(answer).and_then(|place| task_format::task_id(queue, &place));
-    id.map(Some).ok_or_else(|| store.connections.corrupt(OPERATION, "an unexpected reply"))
+    id.map(Some).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
 }
 
 pub(super) async fn stats(store: &RedisStore, queue: &QueueName) -> Result<QueueStats> {
     const OPERATION: &str = "stats";
     let call = LIBRARY.stats.call(&store.keys.root(queue));
-    let answer = store.connections.call(OPERATION, &LIBRARY.stats, &call).await?;
-    read_stats(answer)
-        .ok_or_else(|| store.connections.corrupt(OPERATION, format!("the counts of {queue:?} cannot be read")))
+    let answer = store.router.call(OPERATION, &LIBRARY.stats, &call).await?;
+    read_stats(answer).ok_or_else(|| store.router.corrupt(OPERATION, format!("the counts of {queue:?} cannot be read")))
 }
 
 fn read_stats(answer: Value) -> Option<QueueStats> {
@@ -78,38 +75,38 @@ fn read_stats(answer: Value) -> Option<QueueStats> {
 
 pub(super) async fn oldest_ready(store: &RedisStore, queue: &QueueName) -> Result<Option<Timestamp>> {
     let call = LIBRARY.oldest_ready.call(&store.keys.root(queue));
-    let answer = store.connections.call("oldest_ready", &LIBRARY.oldest_ready, &call).await?;
+    let answer = store.router.call("oldest_ready", &LIBRARY.oldest_ready, &call).await?;
     Ok(reply::int(&answer).map(Timestamp::from_millis))
 }
 
 pub(super) async fn next_due(store: &RedisStore, queue: &QueueName) -> Result<Option<Duration>> {
     let mut command = redis::cmd("GET");
     command.arg(store.keys.next(queue));
-    let due = reply::text(store.connections.run("next_due", &command).await?);
+    let due = reply::text(store.router.run("next_due", &command).await?);
     // The text is a score, which may have an exponent.
     let Some(due) = due.and_then(|due| due.parse::<f64>().ok()) else { return Ok(None) };
-    Ok(Some(Timestamp::from_millis(due as i64).since(now(store).await?)))
+    Ok(Some(Timestamp::from_millis(due as i64).since(now(store, &store.keys.root(queue)).await?)))
 }
 
 pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {
     const OPERATION: &str = "queues";
     let mut command = redis::cmd("SMEMBERS");
     command.arg(store.keys.queues());
-    let names = reply::texts(store.connections.run(OPERATION, &command).await?);
+    let names = reply::texts(store.router.run(OPERATION, &command).await?);
     let names = names.and_then(|names| names.iter().map(|name| QueueName::new(name).ok()).collect::<Option<Vec<_>>>());
-    let mut names = names.ok_or_else(|| store.connections.corrupt(OPERATION, "the list of queues cannot be read"))?;
+    let mut names = names.ok_or_else(|| store.router.corrupt(OPERATION, "the list of queues cannot be read"))?;
     names.sort();
     Ok(names)
 }
 
-/// Returns the server's time.
-pub(super) async fn now(store: &RedisStore) -> Result<Timestamp> {
+/// Returns the time of the server that has the keys under `root`.
+pub(super) async fn now(store: &RedisStore, root: &str) -> Result<Timestamp> {
     const OPERATION: &str = "time";
-    let answer = reply::texts(store.connections.run(OPERATION, &redis::cmd("TIME")).await?);
+    let answer = reply::texts(store.router.run_at(OPERATION, root, &redis::cmd("TIME")).await?);
     let time = answer.and_then(|parts| {
         // The reply contains seconds and microseconds.
         let mut parts = parts.iter().map(|part| part.parse::<i64>().ok());
         Some(Timestamp::from_millis(parts.next()??.saturating_mul(1000).saturating_add(parts.next()?? / 1000)))
     });
-    time.ok_or_else(|| store.connections.corrupt(OPERATION, "an unexpected reply to TIME"))
+    time.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply to TIME"))
 }

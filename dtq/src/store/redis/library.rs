@@ -18,7 +18,7 @@ pub(super) struct Function {
 }
 
 /// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 17] = [
+const MODULES: [(&str, &str); 19] = [
     ("queue", include_str!("lua/queue.lua")),
     ("ready", include_str!("lua/ready.lua")),
     ("reports", include_str!("lua/reports.lua")),
@@ -28,12 +28,14 @@ const MODULES: [(&str, &str); 17] = [
     ("keys", include_str!("lua/keys.lua")),
     ("limits", include_str!("lua/limits.lua")),
     ("create", include_str!("lua/create.lua")),
+    ("outbox", include_str!("lua/outbox.lua")),
     ("flow", include_str!("lua/flow.lua")),
     ("attempt", include_str!("lua/attempt.lua")),
     ("reclaim", include_str!("lua/reclaim.lua")),
     ("schedules", include_str!("lua/schedules.lua")),
     ("once", include_str!("lua/once.lua")),
     ("dead", include_str!("lua/dead.lua")),
+    ("steps", include_str!("lua/steps.lua")),
     ("series", include_str!("lua/series.lua")),
     ("summary", include_str!("lua/summary.lua")),
 ];
@@ -74,7 +76,7 @@ operations! {
     enqueue claim settle renew report cancel requeue discard get find_by_key stats list list_finished
     begin_once end_once advance history steps signal pause set_limits limits beat heartbeat farewell workers
     declare_schedules change_schedule run_schedule schedules
-    oldest_ready add_to_series series take_sampling_turn
+    oldest_ready add_to_series series take_sampling_turn queue_heartbeat exchange
 }
 
 /// The library of this version.

@@ -19,8 +19,7 @@ const OPERATION: &str = "list";
 const SCANNED: usize = 256;
 
 pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<TaskPage> {
-    let no_place =
-        || store.connections.corrupt(OPERATION, format!("{:?} is not a position of this listing", query.after));
+    let no_place = || store.router.corrupt(OPERATION, format!("{:?} is not a position of this listing", query.after));
     let mut place = Some(Position::of(query).ok_or_else(no_place)?);
     let mut page = TaskPage { tasks: Vec::new(), next: None, now: Timestamp::default() };
     let mut budget = LOOKED_AT;
@@ -88,8 +87,8 @@ struct Listed {
 
 impl Rows {
     async fn read(store: &RedisStore, query: &TaskQuery, function: &Function, call: &redis::Cmd) -> Result<Self> {
-        let answer = store.connections.call(OPERATION, function, call).await?;
-        Self::of(query, answer).ok_or_else(|| store.connections.corrupt(OPERATION, "an unexpected reply"))
+        let answer = store.router.call(OPERATION, function, call).await?;
+        Self::of(query, answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
     }
 
     fn of(query: &TaskQuery, answer: Value) -> Option<Self> {
@@ -124,7 +123,7 @@ async fn walk(
     let mut part = TaskPage { tasks: Vec::new(), next: Some(next).filter(|next| !next.is_empty()), now };
     for Listed { id, place, summary } in rows {
         let Some((task, _)) = task_format::summary(&id, &summary) else {
-            return Err(store.connections.corrupt(OPERATION, format!("the record of {id} cannot be read")));
+            return Err(store.router.corrupt(OPERATION, format!("the record of {id} cannot be read")));
         };
         if query.filter.fits(&task, now) {
             part.tasks.push(task);
@@ -166,15 +165,16 @@ async fn scan(
 ) -> Result<TaskPage> {
     let newest = query.order == ListOrder::NewestFirst;
     let mut best: BTreeMap<Key, TaskSummary> = BTreeMap::new();
-    let mut now = inspect::now(store).await?;
+    let root = store.keys.root(&query.queue);
+    let mut now = inspect::now(store, &root).await?;
     let mut cursor = "0".to_owned();
     loop {
         let mut command = redis::cmd("SCAN");
         command.arg(&cursor).arg("MATCH").arg(store.keys.finished(&query.queue)).arg("COUNT").arg(SCANNED);
-        let page = reply::list(store.connections.run(OPERATION, &command).await?);
+        let page = reply::list(store.router.run_at(OPERATION, &root, &command).await?);
         let page =
             page.and_then(|page| Some((reply::text(page.first()?.clone())?, reply::texts(page.get(1)?.clone())?)));
-        let (next, keys) = page.ok_or_else(|| store.connections.corrupt(OPERATION, "an unexpected reply to SCAN"))?;
+        let (next, keys) = page.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply to SCAN"))?;
         for key in keys {
             for (found, task) in finished(store, query, status, &key, &mut now).await? {
                 let after = from.as_ref().is_none_or(|from| if newest { found < *from } else { found > *from });

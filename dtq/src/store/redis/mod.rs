@@ -4,6 +4,8 @@
 //! describe the keys and the format of a task. `key_names.rs` contains the key names that Rust uses, and
 //! `task_format.rs` parses tasks.
 //!
+//! A command goes from `router.rs` to the `connections.rs` of one server. `cluster.rs` or `sentinels.rs` choose that server.
+//!
 //! How this store implements the contract:
 //!
 //! - A lease is the idle time of a stream entry in the consumer group's pending list. A renewal resets it to zero. The
@@ -23,6 +25,7 @@ mod audit;
 mod calls;
 mod cancellations;
 mod claim;
+mod cluster;
 mod connection;
 mod connections;
 mod dead_letters;
@@ -30,6 +33,7 @@ mod definitions;
 mod enqueue;
 mod errors;
 mod events;
+mod exchange;
 mod inspect;
 mod key_names;
 mod lease_token;
@@ -42,13 +46,17 @@ mod queues;
 mod renew;
 mod reply;
 mod reports;
+mod router;
 mod schedules;
 mod script;
+mod sentinels;
 mod series;
 mod settle;
+mod slots;
 mod task_format;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
+mod url;
 mod wait;
 mod workers;
 mod workflows;
@@ -61,11 +69,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::runtime::Handle;
 
-use self::address::Address;
-use self::connections::Connections;
+use self::connections::Settings;
 use self::key_names::Keys;
+use self::router::Router;
+use self::url::Url;
 use super::{
-    ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed,
+    ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed, ClusterStore,
     DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
     LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, Renewal, Renewed,
     Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, SeriesQuery, Settled,
@@ -104,10 +113,14 @@ impl Default for RedisOptions {
     }
 }
 
-/// A store that keeps tasks in a Redis or Valkey server.
+/// A store that keeps tasks in Redis or Valkey: one server, the primary that Sentinel names, or a cluster.
 #[derive(Debug)]
 pub struct RedisStore {
-    connections: Arc<Connections>,
+    router: Arc<Router>,
+    /// The router for enqueues and signals. If they wait for replicas, they have their own connections, because WAIT
+    /// delays all later commands of a connection.
+    replicated: Arc<Router>,
+    exchanges: Arc<exchange::Exchanges>,
     keys: Keys,
     waiting: wait::Waiting,
     /// The queues that this handle has added to the set of queues.
@@ -119,6 +132,10 @@ impl RedisStore {
     /// Creates a store at `redis://[user:password@]host[:port][/database]` or `unix:///path/to/socket`. This only
     /// parses the URL. The first call connects, and so does the next call after a failure.
     ///
+    /// `redis+sentinel://[user:password@]host,host/name[/database]` connects to the primary that these sentinels name,
+    /// and `redis+cluster://[user:password@]host,host` to the cluster of these nodes. With the option `replicas=N`, an
+    /// enqueue succeeds only when N replicas have its tasks.
+    ///
     /// `rediss://` connects over TLS. It needs the feature `tls`. With the options `ca=FILE`, `cert=FILE` and
     /// `key=FILE`, this call also reads these files.
     ///
@@ -126,27 +143,41 @@ impl RedisStore {
     /// Returns [`StoreError::Unusable`] if the URL, one of its files or the prefix is invalid. The error does not
     /// contain an invalid URL.
     pub fn connect(url: &str, options: RedisOptions) -> Result<Self, StoreError> {
-        let address = Address::read(url)?;
+        let url = Url::read(url)?;
         if options.prefix.is_empty() || options.prefix.contains(['{', '}']) {
             let detail =
                 format!("the key prefix {:?} is empty or holds a brace; write one such as \"dtq\"", options.prefix);
-            return Err(StoreError::Unusable { store: address.to_string(), detail });
+            return Err(StoreError::Unusable { store: url.address.to_string(), detail });
         }
-        Ok(Self::on(Connections::new(address, options, None)))
+        Ok(Self::on(url, options, None))
     }
 
-    fn on(connections: Connections) -> Self {
-        let keys = Keys::new(&connections.options().prefix);
-        let connections = Arc::new(connections);
-        let waiting = wait::Waiting::new(connections.clone(), keys.clone());
-        Self { connections, keys, waiting, listed: Mutex::default(), senders: Default::default() }
+    /// `home` is the runtime that runs the connections, or `None` for that of each caller.
+    fn on(url: Url, options: RedisOptions, home: Option<Handle>) -> Self {
+        let keys = Keys::new(&options.prefix);
+        let settings = Settings { options, home, replicas: 0 };
+        let router = Router::new(url.clone(), settings.clone());
+        let replicated = match url.replicas {
+            0 => router.clone(),
+            replicas => Router::new(url, Settings { replicas, ..settings }),
+        };
+        let waiting = wait::Waiting::new(router.clone(), keys.clone());
+        let exchanges = exchange::Exchanges::new(router.clone(), keys.clone());
+        Self { router, replicated, exchanges, keys, waiting, listed: Mutex::default(), senders: Default::default() }
+    }
+}
+
+#[async_trait]
+impl ClusterStore for RedisStore {
+    async fn queue_heartbeat(&self, queue: &QueueName, owner: Option<&WorkerId>, ttl: Duration) -> Result<Timestamp> {
+        workers::queue_heartbeat(self, queue, owner, ttl).await
     }
 }
 
 #[async_trait]
 impl Store for RedisStore {
     fn address(&self) -> &str {
-        self.connections.address()
+        self.router.url().address.as_str()
     }
 
     async fn probe(&self) -> Result<Vec<Warning>> {
@@ -158,11 +189,15 @@ impl Store for RedisStore {
     }
 
     fn broker(&self) -> Option<Arc<dyn super::messages::Broker>> {
-        Some(Arc::new(messages::RedisBroker::on(self.connections.clone())))
+        Some(Arc::new(messages::RedisBroker::on(self.router.only_server()?.clone())))
+    }
+
+    fn cluster(&self) -> Option<&dyn ClusterStore> {
+        self.router.is_cluster().then_some(self)
     }
 
     async fn dedicated(&self) -> Result<Arc<dyn Store>> {
-        Ok(Arc::new(Self::on(self.connections.driven_by(Handle::current()))))
+        Ok(Arc::new(Self::on(self.router.url().clone(), self.router.options().clone(), Some(Handle::current()))))
     }
 
     async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<Enqueued>> {

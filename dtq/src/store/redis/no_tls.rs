@@ -8,13 +8,13 @@ use tokio::net::TcpStream;
 pub(super) enum Tls {}
 
 impl Tls {
-    pub(super) fn new(_host: &str, _options: &[(String, String)]) -> Result<Self, String> {
+    pub(super) fn new<'a>(_option: impl Fn(&str) -> Option<&'a str>) -> Result<Self, String> {
         Err("this program was built without TLS: add the feature \"tls\" to dtq in Cargo.toml, as in \
              features = [\"tls\"]"
             .to_owned())
     }
 
-    pub(super) async fn encrypt(&self, _stream: TcpStream) -> RedisResult<(TcpStream, &'static str)> {
+    pub(super) async fn encrypt(&self, _host: &str, _stream: TcpStream) -> RedisResult<(TcpStream, &'static str)> {
         match *self {}
     }
 }

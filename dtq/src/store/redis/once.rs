@@ -17,7 +17,7 @@ pub(super) async fn begin(store: &RedisStore, request: &OnceRequest) -> Result<O
     let Some(call) = call(store, &LIBRARY.begin_once, &request.lease, &request.key, request.run) else {
         return Ok(OnceState::Lost);
     };
-    let answer = reply::list(store.connections.call(BEGIN, &LIBRARY.begin_once, &call).await?);
+    let answer = reply::list(store.router.call(BEGIN, &LIBRARY.begin_once, &call).await?);
     let state = answer.and_then(|values| {
         let mut values = values.into_iter();
         match reply::text(values.next()?)?.as_str() {
@@ -28,7 +28,7 @@ pub(super) async fn begin(store: &RedisStore, request: &OnceRequest) -> Result<O
             _ => None,
         }
     });
-    state.ok_or_else(|| store.connections.corrupt(BEGIN, "an unexpected reply"))
+    state.ok_or_else(|| store.router.corrupt(BEGIN, "an unexpected reply"))
 }
 
 pub(super) async fn end(store: &RedisStore, end: &OnceEnd) -> Result<bool> {
@@ -37,7 +37,7 @@ pub(super) async fn end(store: &RedisStore, end: &OnceEnd) -> Result<bool> {
         // The server rejects a time to live of zero.
         call.arg(task_format::millis(*ttl).max(1)).arg(result.as_ref());
     }
-    Ok(matches!(store.connections.call(END, &LIBRARY.end_once, &call).await?, Value::Int(1)))
+    Ok(matches!(store.router.call(END, &LIBRARY.end_once, &call).await?, Value::Int(1)))
 }
 
 fn call(store: &RedisStore, function: &Function, lease: &Lease, key: &str, run: u64) -> Option<Cmd> {

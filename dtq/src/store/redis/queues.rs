@@ -19,7 +19,7 @@ pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<
     let mut call = LIBRARY.pause.call(&store.keys.root(&request.queue));
     call.arg(if request.pause { "pause" } else { "resume" }).arg(request.queue.as_str());
     call.arg(&request.by.actor).arg(&request.by.reason);
-    let answer = store.connections.call(OPERATION, &LIBRARY.pause, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.pause, &call).await?;
     Ok(matches!(answer, Value::Int(1)))
 }
 
@@ -82,16 +82,16 @@ async fn change(
     for (field, task, value) in changes {
         call.arg(field).arg(task).arg(value);
     }
-    store.connections.call("set_limits", &LIBRARY.set_limits, &call).await.map(drop)
+    store.router.call("set_limits", &LIBRARY.set_limits, &call).await.map(drop)
 }
 
 pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<QueueLimits> {
     const OPERATION: &str = "limits";
     let mut call = LIBRARY.limits.call(&store.keys.root(queue));
     call.arg(WaitingGroup::LISTED);
-    let answer = store.connections.call(OPERATION, &LIBRARY.limits, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.limits, &call).await?;
     let detail = || format!("the limits of {queue:?} cannot be read");
-    let mut limits = read(answer).ok_or_else(|| store.connections.corrupt(OPERATION, detail()))?;
+    let mut limits = read(answer).ok_or_else(|| store.router.corrupt(OPERATION, detail()))?;
     let stats = inspect::stats(store, queue).await?;
     limits.depth = stats.pending + stats.queued + stats.retrying;
     limits.running = stats.running;

@@ -23,9 +23,9 @@ pub(super) async fn renew(store: &RedisStore, renewal: &Renewal) -> Result<Vec<R
         for token in items.iter().filter_map(|&index| Token::of(&renewal.leases[index])) {
             call.arg(token.entry).arg(token.task).arg(token.started.as_millis());
         }
-        let answer = store.connections.call(OPERATION, &LIBRARY.renew, &call).await?;
+        let answer = store.router.call(OPERATION, &LIBRARY.renew, &call).await?;
         let renewed = reply::texts(answer).filter(|answers| answers.len() == items.len());
-        let renewed = renewed.ok_or_else(|| store.connections.corrupt(OPERATION, "an unexpected reply"))?;
+        let renewed = renewed.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
         for (index, answer) in items.into_iter().zip(renewed) {
             answers[index] = match answer.strip_prefix("cancel ") {
                 Some(reason) => Renewed::CancelRequested(reason.to_owned()),

@@ -23,9 +23,9 @@ pub(super) async fn report(store: &RedisStore, reports: &[Report]) -> Result<Vec
     for Call { queue, items, .. } in calls::split(items) {
         let mut call = LIBRARY.report.call(&store.keys.root(queue));
         items.iter().for_each(|&index| write(&mut call, &reports[index]));
-        let answer = store.connections.call(OPERATION, &LIBRARY.report, &call).await?;
+        let answer = store.router.call(OPERATION, &LIBRARY.report, &call).await?;
         let kept = reply::list(answer).filter(|answers| answers.len() == items.len());
-        let kept = kept.ok_or_else(|| store.connections.corrupt(OPERATION, "an unexpected reply"))?;
+        let kept = kept.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
         items.iter().zip(kept).for_each(|(&index, kept)| answers[index] = matches!(kept, Value::Int(1)));
     }
     Ok(answers)

@@ -28,8 +28,8 @@ pub(super) async fn declare(store: &RedisStore, declaration: &Declaration) -> Re
     for spec in &declaration.specs {
         call.arg(spec.id.name()).arg(skips_overlaps(spec)).arg(definition(spec));
     }
-    let answer = store.connections.call(OPERATION, &LIBRARY.declare_schedules, &call).await?;
-    let (declared, is_new) = read_declared(answer).ok_or_else(|| store.connections.corrupt(OPERATION, UNEXPECTED))?;
+    let answer = store.router.call(OPERATION, &LIBRARY.declare_schedules, &call).await?;
+    let (declared, is_new) = read_declared(answer).ok_or_else(|| store.router.corrupt(OPERATION, UNEXPECTED))?;
     if is_new {
         enqueue::list_queue(store, queue).await?;
     }
@@ -61,14 +61,14 @@ pub(super) async fn change(store: &RedisStore, request: &ScheduleRequest) -> Res
         // The queue is added first, so that every queue with a schedule is listed.
         enqueue::list_queue(store, id.queue()).await?;
     }
-    let answer = reply::text(store.connections.call(OPERATION, &LIBRARY.change_schedule, &call).await?);
+    let answer = reply::text(store.router.call(OPERATION, &LIBRARY.change_schedule, &call).await?);
     match answer.as_deref() {
         Some("done") => Ok(ScheduleOutcome::Done),
         Some("not_found") => Ok(ScheduleOutcome::NotFound),
         Some("exists") => Ok(ScheduleOutcome::Exists),
         Some("in_code") => Ok(ScheduleOutcome::InCode),
         Some("full") => Ok(ScheduleOutcome::Full),
-        _ => Err(store.connections.corrupt(OPERATION, UNEXPECTED)),
+        _ => Err(store.router.corrupt(OPERATION, UNEXPECTED)),
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn run_schedule(store: &RedisStore, run: &ScheduleRun) -> Resul
     const OPERATION: &str = "run_schedule";
     let queue = run.id.queue();
     let mut call = LIBRARY.run_schedule.call(&store.keys.root(queue));
-    call.arg(store.connections.options().event_log)
+    call.arg(store.router.options().event_log)
         .arg(run.id.name())
         .arg(run.revision)
         .arg(instant(run.from))
@@ -93,7 +93,7 @@ pub(super) async fn run_schedule(store: &RedisStore, run: &ScheduleRun) -> Resul
     if let Some(by) = &run.requested_by {
         call.arg(run.id.to_string()).arg(&by.actor).arg(&by.reason);
     }
-    let answer = reply::texts(store.connections.call(OPERATION, &LIBRARY.run_schedule, &call).await?);
+    let answer = reply::texts(store.router.call(OPERATION, &LIBRARY.run_schedule, &call).await?);
     let outcome = answer.and_then(|words| {
         let (word, ids) = words.split_first()?;
         Some(match word.as_str() {
@@ -103,19 +103,19 @@ pub(super) async fn run_schedule(store: &RedisStore, run: &ScheduleRun) -> Resul
             _ => return None,
         })
     });
-    outcome.ok_or_else(|| store.connections.corrupt(OPERATION, UNEXPECTED))
+    outcome.ok_or_else(|| store.router.corrupt(OPERATION, UNEXPECTED))
 }
 
 pub(super) async fn list(store: &RedisStore, queue: &QueueName) -> Result<Schedules> {
     const OPERATION: &str = "schedules";
     let call = LIBRARY.schedules.call(&store.keys.root(queue));
-    let answer = store.connections.call(OPERATION, &LIBRARY.schedules, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.schedules, &call).await?;
     let read = reply::list(answer).and_then(|values| {
         let mut values = values.into_iter();
         let now = Timestamp::from_millis(reply::int(&values.next()?)?);
         Some(Schedules { now, schedules: read_all(queue, now, values)? })
     });
-    let mut read = read.ok_or_else(|| store.connections.corrupt(OPERATION, format!("the schedules of {queue:?}")))?;
+    let mut read = read.ok_or_else(|| store.router.corrupt(OPERATION, format!("the schedules of {queue:?}")))?;
     read.schedules.sort_by(|a, b| a.spec.id.cmp(&b.spec.id));
     Ok(read)
 }

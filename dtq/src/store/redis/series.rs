@@ -17,7 +17,7 @@ pub(super) async fn add(store: &RedisStore, queue: &QueueName, measurement: &Mea
         for Addition { task, span, numbers } in additions {
             with_span(&mut call, *span).arg(task).arg(task_format::json(numbers));
         }
-        store.connections.call("add_to_series", &LIBRARY.add_to_series, &call).await?;
+        store.router.call("add_to_series", &LIBRARY.add_to_series, &call).await?;
     }
     Ok(())
 }
@@ -35,8 +35,8 @@ pub(super) async fn read(store: &RedisStore, query: &SeriesQuery) -> Result<Stor
     };
     let mut call = LIBRARY.series.call(&store.keys.root(&query.queue));
     with_span(&mut call, query.span).arg(query.steps).arg(task);
-    points(query, store.connections.call(OPERATION, &LIBRARY.series, &call).await?)
-        .ok_or_else(|| store.connections.corrupt(OPERATION, format!("the series of {:?} cannot be read", query.queue)))
+    points(query, store.router.call(OPERATION, &LIBRARY.series, &call).await?)
+        .ok_or_else(|| store.router.corrupt(OPERATION, format!("the series of {:?} cannot be read", query.queue)))
 }
 
 fn points(query: &SeriesQuery, answer: Value) -> Option<StoredPoints> {
@@ -59,6 +59,6 @@ fn points(query: &SeriesQuery, answer: Value) -> Option<StoredPoints> {
 
 pub(super) async fn take_sampling_turn(store: &RedisStore) -> Result<Option<Timestamp>> {
     let call = LIBRARY.take_sampling_turn.call(&store.keys.fleet());
-    let answer = store.connections.call("take_sampling_turn", &LIBRARY.take_sampling_turn, &call).await?;
+    let answer = store.router.call("take_sampling_turn", &LIBRARY.take_sampling_turn, &call).await?;
     Ok(reply::int(&answer).map(Timestamp::from_millis))
 }

@@ -9,7 +9,7 @@ use super::library::LIBRARY;
 use super::reply;
 use super::task_format;
 use crate::store::{Result, Settled, Settlement, Suspension, Verdict};
-use crate::types::Timestamp;
+use crate::types::{QueueName, Timestamp};
 
 const OPERATION: &str = "settle";
 
@@ -52,13 +52,16 @@ async fn send(store: &RedisStore, settlements: &[Settlement], call: &Call<'_>) -
     // The library reads consecutive entries with one command.
     items.sort_by_key(|(_, token)| numbers(token.entry));
     let mut command = LIBRARY.settle.call(&store.keys.root(call.queue));
-    command.arg(store.connections.options().event_log);
+    command.arg(store.router.options().event_log);
     for (index, token) in &items {
         command.arg(token.entry).arg(token.task).arg(token.attempt);
         write(&mut command, token, &settlements[*index].verdict);
     }
-    let answer = store.connections.call(OPERATION, &LIBRARY.settle, &command).await?;
-    exceptions(&items, answer).ok_or_else(|| store.connections.corrupt(OPERATION, "an unexpected reply"))
+    let answer = store.router.call(OPERATION, &LIBRARY.settle, &command).await?;
+    let Reply { exceptions, peers } =
+        read(&items, answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+    peers.iter().for_each(|peer| store.exchanges.start(call.queue, peer));
+    Ok(exceptions)
 }
 
 /// Returns the priority, time and number of an entry, for sorting.
@@ -99,14 +102,24 @@ fn write(command: &mut Cmd, token: &Token<'_>, verdict: &Verdict) {
     };
 }
 
-fn exceptions(items: &[(usize, Token<'_>)], answer: Value) -> Option<Vec<(usize, Settled)>> {
-    let mut values = reply::list(answer)?.into_iter();
-    let mut found = Vec::new();
-    while let (Some(number), Some(status)) = (values.next(), values.next()) {
-        let (index, _) = items.get(usize::try_from(reply::int(&number)?).ok()?.checked_sub(1)?)?;
-        let status = reply::text(status)?;
-        let settled = if status == "stale" { Settled::Stale } else { Settled::Applied(task_format::status(&status)?) };
-        found.push((*index, settled));
+#[derive(Default)]
+struct Reply {
+    /// The settlements whose result is not the requested status, by their position in the request.
+    exceptions: Vec<(usize, Settled)>,
+    /// The queues for which the call stored transfers.
+    peers: Vec<QueueName>,
+}
+
+fn read(items: &[(usize, Token<'_>)], answer: Value) -> Option<Reply> {
+    let (mut values, mut found) = (reply::list(answer)?.into_iter(), Reply::default());
+    while let (Some(number), Some(word)) = (values.next(), values.next()) {
+        let word = reply::text(word)?;
+        let Some(item) = usize::try_from(reply::int(&number)?).ok()?.checked_sub(1) else {
+            found.peers.push(QueueName::new(&word).ok()?);
+            continue;
+        };
+        let settled = if word == "stale" { Settled::Stale } else { Settled::Applied(task_format::status(&word)?) };
+        found.exceptions.push((items.get(item)?.0, settled));
     }
     Some(found)
 }

@@ -194,7 +194,7 @@ pub(super) fn options(task: &NewTask) -> String {
 }
 
 /// The delay and the conflict rule of a new task, see `lua/operations/enqueue.lua`.
-#[derive(Default, Serialize)]
+#[derive(Default, PartialEq, Serialize)]
 struct How {
     #[serde(skip_serializing_if = "Option::is_none")]
     delay: Option<u64>,
@@ -206,10 +206,25 @@ struct How {
     max_wait: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     repeats: Option<(String, String)>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    transfer: bool,
 }
 
 /// Serializes the delay and the conflict rule of a new task. Returns an empty string if there are none.
 pub(super) fn how(task: &NewTask) -> String {
+    let how = how_of(task);
+    if how == How::default() { String::new() } else { json(&how) }
+}
+
+/// The same for a task that a workflow in the queue `caller` enqueues on a cluster.
+pub(super) fn how_on_cluster(task: &NewTask, caller: &QueueName) -> String {
+    let how = how_of(task);
+    // If a deployment changed the queue of a failed step, one call cannot use both queues. The step is a new task then.
+    let repeats = how.repeats.filter(|(queue, _)| queue == task.queue.as_str());
+    json(&How { repeats, transfer: task.queue != *caller, ..how })
+}
+
+fn how_of(task: &NewTask) -> How {
     let (delay, at) = match task.deferral() {
         Deferral::None => (None, None),
         Deferral::After(delay) => (Some(millis(delay)), None),
@@ -228,10 +243,7 @@ pub(super) fn how(task: &NewTask) -> String {
     });
     let repeats =
         task.step.as_ref().and_then(|step| step.repeats.as_ref()).map(|id| (id.queue().to_string(), place(id)));
-    if delay.is_none() && at.is_none() && on_conflict.is_none() && repeats.is_none() {
-        return String::new();
-    }
-    json(&How { delay, at, on_conflict, max_wait, repeats })
+    How { delay, at, on_conflict, max_wait, repeats, transfer: false }
 }
 
 /// Serializes to JSON. Cannot fail: the values only contain text and numbers.

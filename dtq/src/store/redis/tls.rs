@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use redis::{ErrorKind, RedisError, RedisResult};
+use redis::{RedisError, RedisResult};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -18,22 +18,22 @@ use tokio_rustls::rustls::{
     AlertDescription, CertificateError, ClientConfig, Error, InvalidMessage, ProtocolVersion, RootCertStore,
 };
 
+use super::errors::misconfigured;
 use crate::types::Timestamp;
 
-/// The TLS settings for one server.
+/// The TLS settings of a store.
 #[derive(Clone)]
 pub(super) struct Tls {
     config: Arc<ClientConfig>,
-    name: ServerName<'static>,
+    /// The name that each certificate must contain; `None` for the host of its server.
+    name: Option<ServerName<'static>>,
 }
 
 impl Tls {
     /// Reads the files that the options `ca`, `cert` and `key` of the URL name. Without `ca`, the certificates of the
     /// system are trusted. The error describes the problem and its solution.
-    pub(super) fn new(host: &str, options: &[(String, String)]) -> Result<Self, String> {
-        let option = |name| options.iter().find(|(option, _)| option == name).map(|(_, value)| value.as_str());
-        let name = ServerName::try_from(host.to_owned())
-            .map_err(|_| format!("no certificate can contain the host name {host:?}: correct the URL"))?;
+    pub(super) fn new<'a>(option: impl Fn(&str) -> Option<&'a str>) -> Result<Self, String> {
+        let name = option("server_name").map(server_name).transpose()?;
         let trusted = match option("ca") {
             Some(file) => trusted(read("ca", file, "certificate")?)
                 .ok_or_else(|| format!("ca={file} contains no valid certificate of an authority"))?,
@@ -59,9 +59,14 @@ impl Tls {
     }
 
     /// Encrypts a connection. Returns it with its TLS version.
-    pub(super) async fn encrypt(&self, stream: TcpStream) -> RedisResult<(TlsStream<TcpStream>, &'static str)> {
+    pub(super) async fn encrypt(
+        &self,
+        host: &str,
+        stream: TcpStream,
+    ) -> RedisResult<(TlsStream<TcpStream>, &'static str)> {
+        let name = self.name.clone().map_or_else(|| server_name(host), Ok).map_err(misconfigured)?;
         let connector = TlsConnector::from(self.config.clone());
-        let mut stream = connector.connect(self.name.clone(), stream).await.map_err(explain)?;
+        let mut stream = connector.connect(name, stream).await.map_err(explain)?;
         await_reply(&mut stream).await.map_err(explain)?;
         let version = match stream.get_ref().1.protocol_version() {
             Some(ProtocolVersion::TLSv1_3) => "1.3",
@@ -69,6 +74,11 @@ impl Tls {
         };
         Ok((stream, version))
     }
+}
+
+fn server_name(host: &str) -> Result<ServerName<'static>, String> {
+    ServerName::try_from(host.to_owned())
+        .map_err(|_| format!("no certificate can contain the host name {host:?}: correct the URL"))
 }
 
 /// Waits for the first reply of the server. With TLS 1.3, a server checks the client's certificate after the
@@ -115,7 +125,6 @@ fn trusted_by_system() -> Result<RootCertStore, String> {
 /// Adds the remedy to the error of a handshake.
 fn explain(error: io::Error) -> RedisError {
     let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) else { return error.into() };
-    let permanent = |detail: String| RedisError::from((ErrorKind::InvalidClientConfig, "TLS", detail));
     let temporary = |detail: String| RedisError::from(io::Error::other(detail));
     match cause {
         Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
@@ -127,31 +136,33 @@ fn explain(error: io::Error) -> RedisError {
         }
         Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }) => {
             let names = if presented.is_empty() { "no name".to_owned() } else { presented.join(", ") };
-            permanent(format!(
-                "its certificate is not for {:?}: write a name in the URL that it contains, or add this one to its \
-                 subjectAltName; it contains {names}",
+            misconfigured(format!(
+                "its certificate is not for {:?}: write a name in the URL that it contains, as host or as \
+                 server_name=NAME, or add this one to its subjectAltName; it contains {names}",
                 expected.to_str()
             ))
         }
-        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => permanent(
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => misconfigured(
             "its certificate is from an unknown authority: add that authority's certificate to the URL with \
                        ca=FILE, or correct that file"
                 .to_owned(),
         ),
-        Error::InvalidCertificate(reason) => permanent(format!(
+        Error::InvalidCertificate(reason) => misconfigured(format!(
             "its certificate cannot be used ({reason}): it must have version 3, a subjectAltName, and not be that of an \
              authority"
         )),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            permanent("it replies without TLS: write redis:// in the URL, or the port for TLS".to_owned())
+            misconfigured("it replies without TLS: write redis:// in the URL, or the port for TLS".to_owned())
         }
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            permanent("it requires a client certificate: add cert=FILE and key=FILE to the URL".to_owned())
+            misconfigured("it requires a client certificate: add cert=FILE and key=FILE to the URL".to_owned())
         }
-        Error::AlertReceived(AlertDescription::HandshakeFailure) | Error::PeerIncompatible(_) => permanent(format!(
-            "it rejects the handshake ({cause}): it must support TLS 1.2 or 1.3; if it requires a client certificate, \
+        Error::AlertReceived(AlertDescription::HandshakeFailure) | Error::PeerIncompatible(_) => {
+            misconfigured(format!(
+                "it rejects the handshake ({cause}): it must support TLS 1.2 or 1.3; if it requires a client certificate, \
              add cert=FILE and key=FILE to the URL"
-        )),
+            ))
+        }
         Error::AlertReceived(
             AlertDescription::BadCertificate
             | AlertDescription::UnsupportedCertificate
@@ -160,7 +171,9 @@ fn explain(error: io::Error) -> RedisError {
             | AlertDescription::CertificateUnknown
             | AlertDescription::UnknownCA
             | AlertDescription::AccessDenied,
-        ) => permanent(format!("it rejects the client certificate ({cause}): replace the file cert=FILE of the URL")),
+        ) => {
+            misconfigured(format!("it rejects the client certificate ({cause}): replace the file cert=FILE of the URL"))
+        }
         _ => temporary(format!("TLS failed: {cause}")),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! When tasks of a queue may be ready, the queue's `wake` set has one member: the notification. For each set of queues
 //! that this handle waits for, a watcher task pops it with BZPOPMIN on its own connection. The watcher passes it to one
-//! waiting call.
+//! waiting call. On a cluster, each queue has its own watcher.
 //!
 //! The watcher repeats the command at least every ten seconds, and stops when no call is waiting. The command continues
 //! when a call times out, because servers end a block up to 100 ms late. A notification without a waiting call is
@@ -16,15 +16,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::select_all;
 use redis::{Cmd, Value};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
-use super::connection::Connection;
-use super::connections::Connections;
 use super::key_names::Keys;
 use super::reply;
+use super::router::Router;
 use crate::internal::lock;
 use crate::store::{Result, StoreError, Wait};
 use crate::types::QueueName;
@@ -45,7 +45,7 @@ type Outcome = Result<Token>;
 /// The watchers of one handle, by the queues that they watch.
 #[derive(Debug)]
 pub(super) struct Waiting {
-    connections: Arc<Connections>,
+    router: Arc<Router>,
     keys: Keys,
     watchers: Watchers,
     ignored: Arc<Ignored>,
@@ -64,12 +64,16 @@ struct Watched {
 }
 
 impl Waiting {
-    pub(super) fn new(connections: Arc<Connections>, keys: Keys) -> Self {
-        Self { connections, keys, watchers: Arc::default(), ignored: Arc::default() }
+    pub(super) fn new(router: Arc<Router>, keys: Keys) -> Self {
+        Self { router, keys, watchers: Arc::default(), ignored: Arc::default() }
     }
 
     pub(super) async fn wait(&self, wait: Wait) -> Result<()> {
-        let answer = self.register(wait.queues);
+        let answers = match self.router.is_cluster() && wait.queues.len() > 1 {
+            true => wait.queues.into_iter().map(|queue| self.register(vec![queue])).collect(),
+            false => vec![self.register(wait.queues)],
+        };
+        let answer = async { select_all(answers).await.0 };
         match tokio::time::timeout(wait.timeout, answer).await {
             Ok(Ok(outcome)) => outcome.map(Token::mark_used),
             // The timeout has passed, or the watcher's runtime has ended.
@@ -92,18 +96,20 @@ impl Waiting {
         // The runtime of such a task has ended.
         watchers.retain(|_, watched| !watched.task.is_finished());
         let watched = watchers.entry(queues).or_insert_with_key(|queues| self.start(queues));
-        lock(&watched.watcher.waiters).push_back(sender);
+        let mut waiters = lock(&watched.watcher.waiters);
+        waiters.retain(|waiter| !waiter.is_closed());
+        waiters.push_back(sender);
         watched.watcher.changed.notify_one();
         receiver
     }
 
     fn start(&self, queues: &[QueueName]) -> Watched {
         let watcher = Arc::new(Watcher::new(&self.keys, queues, self.ignored.clone()));
-        let (connections, watchers, shared, queues) =
-            (self.connections.clone(), self.watchers.clone(), watcher.clone(), queues.to_vec());
-        let task = self.connections.runtime().spawn(async move {
+        let (router, watchers, shared, queues) =
+            (self.router.clone(), self.watchers.clone(), watcher.clone(), queues.to_vec());
+        let task = self.router.runtime().spawn(async move {
             loop {
-                shared.watch(&connections).await;
+                shared.watch(&router).await;
                 let mut watchers = lock(&watchers);
                 // A call may have registered since the watcher stopped.
                 if lock(&shared.waiters).is_empty() {
@@ -158,17 +164,13 @@ impl Watcher {
     }
 
     /// Passes notifications to waiting calls until there were none for a while.
-    async fn watch(&self, connections: &Arc<Connections>) {
-        let mut connection = None;
+    async fn watch(&self, router: &Arc<Router>) {
         loop {
             if self.has_waiters() {
-                match self.next(connections, &mut connection).await {
+                match self.next(router).await {
                     Ok(Some(token)) => self.pass_on(token),
                     Ok(None) => {}
-                    Err(error) => {
-                        connection = None;
-                        self.fail(&error);
-                    }
+                    Err(error) => self.fail(&error),
                 }
             } else if self.closed.load(Ordering::Acquire)
                 || tokio::time::timeout(IDLE_TIME, self.changed.notified()).await.is_err()
@@ -184,18 +186,14 @@ impl Watcher {
         !waiters.is_empty()
     }
 
-    async fn next(&self, connections: &Arc<Connections>, connection: &mut Option<Connection>) -> Result<Option<Token>> {
-        let connection = match connection {
-            Some(connection) if connection.is_open() => connection,
-            none => none.insert(connections.blocking(OPERATION).await?),
-        };
-        let answer = connections.run_blocking(OPERATION, connection, &self.pop(), BLOCK).await?;
+    async fn next(&self, router: &Arc<Router>) -> Result<Option<Token>> {
+        let answer = router.run_blocking(OPERATION, &self.pop(), BLOCK).await?;
         let key = match answer {
             Value::Nil => return Ok(None),
             answer => reply::list(answer).and_then(|parts| reply::text(parts.into_iter().next()?)),
         };
-        let key = key.ok_or_else(|| connections.corrupt(OPERATION, "an unexpected answer to BZPOPMIN"))?;
-        Ok(Some(Token { connections: connections.clone(), key, used: false }))
+        let key = key.ok_or_else(|| router.corrupt(OPERATION, "an unexpected answer to BZPOPMIN"))?;
+        Ok(Some(Token { router: router.clone(), key, used: false }))
     }
 
     /// Passes the notification to the first call that is still waiting. If there is none, the token is dropped, which
@@ -222,7 +220,7 @@ impl Watcher {
 /// A notification taken from the server. If it is dropped unused, it is returned for another worker.
 #[derive(Debug)]
 struct Token {
-    connections: Arc<Connections>,
+    router: Arc<Router>,
     key: String,
     used: bool,
 }
@@ -239,11 +237,11 @@ impl Drop for Token {
         if self.used || Handle::try_current().is_err() {
             return;
         }
-        let (connections, key) = (self.connections.clone(), std::mem::take(&mut self.key));
-        self.connections.runtime().spawn(async move {
+        let (router, key) = (self.router.clone(), std::mem::take(&mut self.key));
+        self.router.runtime().spawn(async move {
             let mut notify = redis::cmd("ZADD");
             notify.arg(key).arg(0).arg("claim");
-            if let Err(error) = connections.run(OPERATION, &notify).await {
+            if let Err(error) = router.run(OPERATION, &notify).await {
                 tracing::debug!(%error, "returning a notification failed");
             }
         });

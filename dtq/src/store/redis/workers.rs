@@ -42,7 +42,25 @@ pub(super) async fn heartbeat(store: &RedisStore, heartbeat: &Heartbeat) -> Resu
 async fn beat(store: &RedisStore, queue: &QueueName, heartbeat: &Heartbeat) -> Result<()> {
     let mut call = LIBRARY.beat.call(&store.keys.root(queue));
     call.arg(heartbeat.worker.id.as_str()).arg(task_format::millis(heartbeat.ttl).max(1));
-    store.connections.call(HEARTBEAT, &LIBRARY.beat, &call).await.map(drop)
+    store.router.call(HEARTBEAT, &LIBRARY.beat, &call).await.map(drop)
+}
+
+/// Sends a heartbeat to a queue of a cluster, and starts the exchanges with its peers. Returns the time of its node.
+pub(super) async fn queue_heartbeat(
+    store: &RedisStore,
+    queue: &QueueName,
+    owner: Option<&WorkerId>,
+    ttl: Duration,
+) -> Result<Timestamp> {
+    let mut call = LIBRARY.queue_heartbeat.call(&store.keys.root(queue));
+    call.arg(task_format::millis(ttl).max(1)).arg(owner.map(WorkerId::as_str));
+    let answer = store.router.call(HEARTBEAT, &LIBRARY.queue_heartbeat, &call).await?;
+    let (now, peers): (i64, Vec<String>) =
+        redis::from_redis_value(answer).map_err(|_| store.router.corrupt(HEARTBEAT, "an unexpected reply"))?;
+    for peer in peers.iter().filter_map(|name| QueueName::new(name).ok()) {
+        store.exchanges.start(queue, &peer);
+    }
+    Ok(Timestamp::from_millis(now))
 }
 
 /// Adds a worker to the list of workers. Returns the server's time.
@@ -57,29 +75,29 @@ async fn present(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Resu
         longest: worker.longest.clone(),
     };
     let mut call = LIBRARY.heartbeat.call(&store.keys.fleet());
-    call.arg(store.connections.options().event_log)
+    call.arg(store.router.options().event_log)
         .arg(worker.id.as_str())
         .arg(task_format::millis(ttl))
         .arg(task_format::json(&about))
         .arg(&worker.version)
         .arg(Version::KEPT);
-    let answer = store.connections.call(HEARTBEAT, &LIBRARY.heartbeat, &call).await?;
-    let now = reply::int(&answer).ok_or_else(|| store.connections.corrupt(HEARTBEAT, "an unexpected reply"))?;
+    let answer = store.router.call(HEARTBEAT, &LIBRARY.heartbeat, &call).await?;
+    let now = reply::int(&answer).ok_or_else(|| store.router.corrupt(HEARTBEAT, "an unexpected reply"))?;
     Ok(Timestamp::from_millis(now))
 }
 
 pub(super) async fn farewell(store: &RedisStore, worker: &WorkerId) -> Result<()> {
     let mut call = LIBRARY.farewell.call(&store.keys.fleet());
-    call.arg(store.connections.options().event_log).arg(worker.as_str());
-    store.connections.call("farewell", &LIBRARY.farewell, &call).await.map(drop)
+    call.arg(store.router.options().event_log).arg(worker.as_str());
+    store.router.call("farewell", &LIBRARY.farewell, &call).await.map(drop)
 }
 
 pub(super) async fn workers(store: &RedisStore) -> Result<Vec<WorkerInfo>> {
     const OPERATION: &str = "workers";
     let call = LIBRARY.workers.call(&store.keys.fleet());
-    let answer = store.connections.call(OPERATION, &LIBRARY.workers, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.workers, &call).await?;
     let mut workers =
-        read(answer).ok_or_else(|| store.connections.corrupt(OPERATION, "the list of workers cannot be read"))?;
+        read(answer).ok_or_else(|| store.router.corrupt(OPERATION, "the list of workers cannot be read"))?;
     workers.sort_by(|a, b| (a.started_at, a.id.as_str()).cmp(&(b.started_at, b.id.as_str())));
     Ok(workers)
 }
@@ -92,9 +110,9 @@ pub(super) async fn versions(store: &RedisStore) -> Result<Vec<Version>> {
         let (since, name) = text.split_once(' ')?;
         Some(Version { name: name.to_owned(), since: Timestamp::from_millis(since.parse().ok()?) })
     };
-    reply::texts(store.connections.run(OPERATION, &command).await?)
+    reply::texts(store.router.run(OPERATION, &command).await?)
         .and_then(|texts| texts.iter().map(version).collect())
-        .ok_or_else(|| store.connections.corrupt(OPERATION, "the list of versions cannot be read"))
+        .ok_or_else(|| store.router.corrupt(OPERATION, "the list of versions cannot be read"))
 }
 
 fn read(answer: Value) -> Option<Vec<WorkerInfo>> {

@@ -1,10 +1,13 @@
 //! The history of workflows, and their steps.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use redis::Value;
 
 use super::RedisStore;
 use super::enqueue;
+use super::exchange::Left;
 use super::lease_token::Token;
 use super::library::LIBRARY;
 use super::reply;
@@ -14,14 +17,14 @@ use crate::types::{QueueName, TaskId, Timestamp};
 
 pub(super) async fn history(store: &RedisStore, workflow: &TaskId) -> Result<History> {
     const OPERATION: &str = "history";
-    let unreadable = || store.connections.corrupt(OPERATION, format!("the history of {workflow} cannot be read"));
+    let unreadable = || store.router.corrupt(OPERATION, format!("the history of {workflow} cannot be read"));
     let mut history = None;
     loop {
         let (entries, messages) =
             history.as_ref().map_or((0, 0), |known: &History| (known.entries.len(), known.messages.len()));
         let mut call = LIBRARY.history.call(&store.keys.root(workflow.queue()));
         call.arg(task_format::place(workflow)).arg(entries).arg(messages);
-        let answer = store.connections.call(OPERATION, &LIBRARY.history, &call).await?;
+        let answer = store.router.call(OPERATION, &LIBRARY.history, &call).await?;
         let (part, has_more) = read(answer).ok_or_else(unreadable)?;
         // The first part counts the messages. If more come meanwhile, the workflow resumes once more.
         let history =
@@ -56,28 +59,52 @@ pub(super) async fn advance(store: &RedisStore, advance: &Advance) -> Result<boo
     for step in &advance.steps {
         enqueue::list_queue_once(store, &step.queue).await?;
     }
-    let mut call = LIBRARY.advance.call(&store.keys.root(advance.lease.task_id.queue()));
-    call.arg(store.connections.options().event_log).arg(token.entry).arg(token.task);
+    let (queue, is_cluster) = (advance.lease.task_id.queue(), store.router.is_cluster());
+    let mut call = LIBRARY.advance.call(&store.keys.root(queue));
+    call.arg(store.router.options().event_log).arg(token.entry).arg(token.task);
     call.arg(advance.known).arg(advance.entries.len());
     for entry in &advance.entries {
         call.arg(&entry[..]);
     }
     for step in &advance.steps {
         call.arg(step.queue.as_str()).arg(step.priority.level()).arg(&step.task).arg(&step.payload[..]);
-        call.arg(task_format::options(step)).arg(task_format::how(step));
+        call.arg(task_format::options(step));
+        call.arg(if is_cluster { task_format::how_on_cluster(step, queue) } else { task_format::how(step) });
     }
-    let answer = store.connections.call(OPERATION, &LIBRARY.advance, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.advance, &call).await?;
+    for step in advance.steps.iter().filter(|step| is_cluster && step.queue != *queue) {
+        store.exchanges.start(queue, &step.queue);
+    }
     Ok(matches!(answer, Value::Int(1)))
 }
 
 pub(super) async fn unfinished_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
+    let (mut steps, mut exchanged) = (read_steps(store, workflow).await?, BTreeSet::new());
+    while let Some(step) = steps.iter().find(|step| step.id.is_none() && !exchanged.contains(&step.queue)) {
+        if store.exchanges.run(workflow.queue(), &step.queue).await? == Left::Nothing {
+            exchanged.insert(step.queue.clone());
+        }
+        steps = read_steps(store, workflow).await?;
+    }
+    Ok(steps.into_iter().filter_map(|step| Some((step.number, step.id?))).collect())
+}
+
+/// An unfinished step.
+struct Step {
+    number: u32,
+    queue: QueueName,
+    /// `None` until the transfer that enqueues the step has been exchanged.
+    id: Option<TaskId>,
+}
+
+async fn read_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<Step>> {
     const OPERATION: &str = "steps";
-    let unreadable = || store.connections.corrupt(OPERATION, format!("the steps of {workflow} cannot be read"));
+    let unreadable = || store.router.corrupt(OPERATION, format!("the steps of {workflow} cannot be read"));
     let (mut steps, mut cursor) = (Vec::new(), "0".to_owned());
     loop {
         let mut call = LIBRARY.steps.call(&store.keys.root(workflow.queue()));
         call.arg(task_format::place(workflow)).arg(&cursor);
-        let answer = store.connections.call(OPERATION, &LIBRARY.steps, &call).await?;
+        let answer = store.router.call(OPERATION, &LIBRARY.steps, &call).await?;
         let (next, part) = unfinished(answer).ok_or_else(unreadable)?;
         steps.extend(part);
         if next == "0" {
@@ -88,13 +115,15 @@ pub(super) async fn unfinished_steps(store: &RedisStore, workflow: &TaskId) -> R
 }
 
 /// Parses a part of the unfinished steps, after the next cursor.
-fn unfinished(answer: Value) -> Option<(String, Vec<(u32, TaskId)>)> {
+fn unfinished(answer: Value) -> Option<(String, Vec<Step>)> {
     let mut values = reply::list(answer)?.into_iter();
     let (cursor, pairs) = (reply::text(values.next()?)?, reply::texts(values.next()?)?);
     let step = |pair: &[String]| {
-        let (queue, place) = pair.get(1)?.split_once(' ')?;
+        let mut words = pair.get(1)?.split(' ');
+        let (queue, place) = (QueueName::new(words.next()?).ok()?, words.next()?);
         let number = pair[0].split('/').next()?.parse().ok()?;
-        Some((number, task_format::task_id(&QueueName::new(queue).ok()?, place)?))
+        let id = if place == "-" { None } else { Some(task_format::task_id(&queue, place)?) };
+        Some(Step { number, queue, id })
     };
     Some((cursor, pairs.chunks(2).map(step).collect::<Option<_>>()?))
 }
@@ -102,8 +131,8 @@ fn unfinished(answer: Value) -> Option<(String, Vec<(u32, TaskId)>)> {
 pub(super) async fn signal(store: &RedisStore, signal: &Signal) -> Result<bool> {
     const OPERATION: &str = "signal";
     let mut call = LIBRARY.signal.call(&store.keys.root(signal.workflow.queue()));
-    call.arg(store.connections.options().event_log).arg(task_format::place(&signal.workflow));
+    call.arg(store.router.options().event_log).arg(task_format::place(&signal.workflow));
     call.arg(&signal.id).arg(&signal.message[..]);
-    let answer = enqueue::repeat_once(store, || store.connections.call(OPERATION, &LIBRARY.signal, &call)).await?;
+    let answer = enqueue::repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.signal, &call)).await?;
     Ok(answer == Value::Int(1))
 }

@@ -12,7 +12,7 @@ use crate::internal::phrases::minute;
 
 pub(super) fn tone(finding: &Finding) -> Tone {
     match finding.kind {
-        Kind::RejectedWrites | Kind::Unreadable | Kind::NoWorker | Kind::Failing => Tone::Bad,
+        Kind::RejectedWrites | Kind::Unavailable | Kind::Unreadable | Kind::NoWorker | Kind::Failing => Tone::Bad,
         _ => Tone::Warning,
     }
 }
@@ -39,7 +39,8 @@ pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup 
 }
 
 fn detail<'a>(visit: &Visit, finding: &'a Finding) -> &'a str {
-    let may_have_address = matches!(finding.kind, Kind::RejectedWrites | Kind::Unreadable | Kind::Settings);
+    let may_have_address =
+        matches!(finding.kind, Kind::RejectedWrites | Kind::Unavailable | Kind::Unreadable | Kind::Settings);
     if may_have_address && !visit.operates() { "The role operate sees the details." } else { &finding.detail }
 }
 

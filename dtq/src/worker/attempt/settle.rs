@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use crate::internal::failpoint;
 use crate::store::{BATCH, Result, Settled, Settlement, Verdict};
 use crate::types::Status;
+use crate::worker::by_queue::by_queue;
 use crate::worker::fetch::capacity::{self, UnsettledPermit};
 use crate::worker::health::outage::Outage;
 use crate::worker::state::WorkerState;
@@ -21,11 +22,16 @@ pub(crate) struct Finished {
     pub(crate) unsettled: Option<UnsettledPermit>,
 }
 
-/// The most concurrent store calls. Only full batches are sent concurrently.
+/// The most concurrent store calls for one queue. Only full batches are sent concurrently.
 const MAX_CALLS: usize = 4;
 
 /// Settles finished attempts until all senders are dropped.
 pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedReceiver<Finished>) {
+    by_queue(finished, |one| one.settlement.delivery.lease.task_id.queue(), |of_queue| run_queue(worker, of_queue))
+        .await;
+}
+
+async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<Finished>) {
     let mut batch = Vec::with_capacity(BATCH);
     let mut calls = FuturesUnordered::new();
     let mut open = true;

@@ -214,7 +214,7 @@ impl Fetcher {
         queue.declare_limits(worker.store()).await?;
         failpoint::reach("claim", "before");
         let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
-        let reclaim_until = worker.contact.reclaims_until();
+        let reclaim_until = worker.contact.reclaims_until(&queue.name);
         let claim = Claim {
             reclaim_until,
             holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),

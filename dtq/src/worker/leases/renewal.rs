@@ -1,12 +1,15 @@
 //! Renews leases and sends heartbeats and counts in a thread of its own.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::reports;
 use crate::store::{BATCH, CancellationQuery, Heartbeat, Renewal, Renewed, Result, Store, sampling};
+use crate::types::{Lease, QueueName, Timestamp};
 use crate::worker::declared_schedules::DeclaredSchedules;
 use crate::worker::health::outage::Outage;
 use crate::worker::health::readiness::Readiness;
@@ -101,30 +104,48 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
     }
 }
 
+/// Sends heartbeats until the worker leaves. On a cluster each queue has its own, so that the outage of one node does not
+/// silence the worker on the others.
 async fn beat(worker: &WorkerState, store: &dyn Store) {
-    let mut outage = worker.outage("send a heartbeat");
-    let mut failed = false;
-    loop {
-        let beat = Heartbeat {
-            worker: worker.info(),
-            ttl: worker.config.heartbeat_timeout(),
-            holding: worker.leases.queues(),
-        };
-        let sent = store.heartbeat(beat).await.map(|at| {
-            // The store may be reachable only for a moment: renew all leases now.
-            if worker.contact.heartbeat_at(at) || failed {
-                worker.leases.renew_at_once(|_| true);
-            }
+    let (queues, ttl) = (worker.config.queue_names(), worker.config.heartbeat_timeout());
+    let heartbeat = |holding| store.heartbeat(Heartbeat { worker: worker.info(), ttl, holding });
+    if let Some(cluster) = store.cluster() {
+        let of_queues = queues.iter().map(|queue| {
+            let owner = move || worker.leases.queues().contains(queue).then_some(&worker.id);
+            keep_contact(worker, std::slice::from_ref(queue), move || cluster.queue_heartbeat(queue, owner(), ttl))
         });
-        failed = sent.is_err();
-        if pause_after(worker, sent, &mut outage).await.is_none() {
-            break;
-        }
+        tokio::join!(join_all(of_queues), keep_contact(worker, &[], || heartbeat(Vec::new())));
+    } else {
+        keep_contact(worker, &queues, || heartbeat(worker.leases.queues())).await;
     }
     // Optional: without it, the heartbeat expires.
     let farewell = tokio::time::timeout(worker.config.heartbeat_interval(), store.farewell(&worker.id));
     if let Ok(Err(error)) = farewell.await {
         tracing::debug!(%error, "the worker could not be removed from the store; its heartbeat expires");
+    }
+}
+
+/// Repeats a heartbeat, and records each reply as contact with `queues`.
+async fn keep_contact<F: Future<Output = Result<Timestamp>>>(
+    worker: &WorkerState,
+    queues: &[QueueName],
+    heartbeat: impl Fn() -> F,
+) {
+    let mut outage = worker.outage("send a heartbeat");
+    let mut failed = false;
+    loop {
+        let sent = heartbeat().await.map(|at| {
+            for queue in queues {
+                // The store may be reachable only for a moment: renew the leases now.
+                if worker.contact.heartbeat_at(queue, at) || failed {
+                    worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
+                }
+            }
+        });
+        failed = sent.is_err();
+        if pause_after(worker, sent, &mut outage).await.is_none() {
+            return;
+        }
     }
 }
 
@@ -173,9 +194,20 @@ impl WorkerState {
     /// Renews the leases that were not renewed for `age`, and those of cancelled tasks. Cancels the handlers of
     /// cancelled and lost tasks.
     pub(crate) async fn renew_leases(&self, store: &dyn Store, age: Duration) -> Result<()> {
-        for leases in self.leases.take_due(age).chunks(BATCH) {
+        let mut due: BTreeMap<QueueName, Vec<Lease>> = BTreeMap::new();
+        for lease in self.leases.take_due(age) {
+            due.entry(lease.task_id.queue().clone()).or_default().push(lease);
+        }
+        // The outage of one queue must not let the leases of others expire.
+        let renewals: Vec<_> = due.iter().map(|(queue, leases)| self.renew_in(store, queue, leases)).collect();
+        join_all(renewals).await.into_iter().collect()
+    }
+
+    async fn renew_in(&self, store: &dyn Store, queue: &QueueName, leases: &[Lease]) -> Result<()> {
+        let renew_again = || self.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
+        for leases in leases.chunks(BATCH) {
             let renewal = Renewal { worker: self.id.clone(), leases: leases.to_vec(), lease: self.config.lease };
-            let answers = store.renew(renewal).await.inspect_err(|_| self.leases.renew_at_once(|_| true))?;
+            let answers = store.renew(renewal).await.inspect_err(|_| renew_again())?;
             for (lease, answer) in leases.iter().zip(answers) {
                 match answer {
                     Renewed::Held => {}

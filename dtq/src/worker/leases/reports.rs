@@ -1,11 +1,14 @@
-//! Sends the progress, log lines and checkpoints of all attempts of a worker to the store, in one call and at
-//! most four times a second.
+//! Sends the progress, log lines and checkpoints of all attempts of a worker to the store, in one call for each
+//! queue and at most four times a second.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::mpsc;
+
 use crate::context::progress::{AttemptReports, Written};
 use crate::store::{BATCH, Report, Result, Store};
+use crate::worker::by_queue::by_queue;
 use crate::worker::health::outage::Outage;
 use crate::worker::state::WorkerState;
 
@@ -32,29 +35,46 @@ impl Drop for Sent {
 
 /// Sends reports for ever.
 pub(crate) async fn run(worker: &WorkerState, store: &dyn Store) {
-    let mut outage = worker.outage("send reports");
-    loop {
-        let attempts = worker.pending_reports.take_all().await;
-        let taken = attempts.into_iter().map(|reports| {
+    let (sender, mut attempts) = mpsc::unbounded_channel();
+    let collect = async {
+        loop {
+            for attempt in worker.pending_reports.take_all().await {
+                // The receiver lives as long as this loop.
+                let _ = sender.send(attempt);
+            }
+            // An elapsed timeout means that no attempt waits.
+            let _ = tokio::time::timeout(PAUSE, worker.pending_reports.urged()).await;
+        }
+    };
+    tokio::join!(
+        collect,
+        by_queue(&mut attempts, |attempt| attempt.queue(), |of_queue| run_queue(worker, store, of_queue))
+    );
+}
+
+async fn run_queue(
+    worker: &WorkerState,
+    store: &dyn Store,
+    mut attempts: mpsc::UnboundedReceiver<Arc<AttemptReports>>,
+) {
+    let (mut outage, mut batch) = (worker.outage("send reports"), Vec::new());
+    while attempts.recv_many(&mut batch, BATCH).await > 0 {
+        let taken = batch.drain(..).map(|reports| {
             let (report, revision) = reports.take();
             (report, Sent { reports, revision })
         });
         let (reports, sent): (Vec<Report>, Vec<Sent>) = taken.unzip();
-        for (reports, sent) in reports.chunks(BATCH).zip(sent.chunks(BATCH)) {
-            if send(store, reports, sent, &mut outage).await.is_ok() {
-                continue;
-            }
-            // One rejected report must not affect the others.
-            for (report, sent) in reports.iter().zip(sent) {
-                let alone = send(store, std::slice::from_ref(report), std::slice::from_ref(sent), &mut outage).await;
-                if let Err(error) = alone {
-                    tracing::warn!(id = %report.lease.task_id, %error, "report rejected by the store");
-                    sent.answer(Written::Refused(error.to_string()));
-                }
+        if send(store, &reports, &sent, &mut outage).await.is_ok() {
+            continue;
+        }
+        // One rejected report must not affect the others.
+        for (report, sent) in reports.iter().zip(&sent) {
+            let alone = send(store, std::slice::from_ref(report), std::slice::from_ref(sent), &mut outage).await;
+            if let Err(error) = alone {
+                tracing::warn!(id = %report.lease.task_id, %error, "report rejected by the store");
+                sent.answer(Written::Refused(error.to_string()));
             }
         }
-        // An elapsed timeout means that no attempt waits.
-        let _ = tokio::time::timeout(PAUSE, worker.pending_reports.urged()).await;
     }
 }
 

@@ -18,7 +18,7 @@ function attempt.finish(q, it, status, result)
   keys.finish(q, it, status, retention)
   queue.count(q, status, 1)
   queue.event(q, status, it.id, it.attempt)
-  if it.options.step then flow.end_step_as(q, it.options.step, string.match(q.root, '{(.*)}'), it, status, result) end
+  if it.options.step then flow.task_ended(q, it, status, result) end
 end
 
 -- Finishes a task whose time to live has ended.

@@ -5,13 +5,15 @@
 --                   it; `<number>`, how many tasks of a call of many have ended
 --   entries:<id>    list: what the workflow has done, such as calls, written by its worker
 --   messages:<id>   list: messages to the workflow, each after its time in ms
---   steps:<id>      hash: queue and id of each unfinished step, by the number of its call, or `<number>/<position>`
+--   steps:<id>      hash: queue and id of each unfinished step, by the number of its call, or `<number>/<position>`.
+--                   If a transfer enqueues it (see outbox.lua), the id is `-` at first, and that of the transfer follows.
 --
 -- The record of the workflow has the letter `f` (see reports.lua). These keys expire if and only if the workflow is
 -- finished. A step has the option `step`: queue and id of the workflow, number of the call; for one of many tasks also its
 -- position and their number.
 
 local due = require('due')
+local outbox = require('outbox')
 local queue = require('queue')
 local reports = require('reports')
 local task = require('task')
@@ -74,28 +76,59 @@ function flow.queue(q, name)
   return q.others[root]
 end
 
--- Tells a workflow how one of its steps ended. `task_id`: with its queue. `value`: JSON, the result or the error message.
--- `is_other`: this is another task, which has a key of the step.
-function flow.end_step(q, step, task_id, status, value, is_other)
-  local name, id, number, part, parts = unpack(step)
-  local to = flow.queue(q, name)
-  local state = to.root .. 'flow:' .. id
-  if redis.call('EXISTS', state) == 0 then return end -- The record of the workflow is deleted.
-  redis.call('HDEL', to.root .. 'steps:' .. id, part and number .. '/' .. part or number)
-  local is_last = not parts or redis.call('HINCRBY', state, number, 1) >= parts
-  local kind, place = 'ended', number .. ',' .. (part or 'null')
-  if status ~= 'succeeded' then
-    kind = is_other and 'refused' or 'failed'
-    place = place .. ',"' .. task_id .. '","' .. status .. '"'
-  end
-  flow.send(to, id, '{"' .. kind .. '":[' .. place .. ',' .. value .. ']}', is_last)
+-- Returns the key and the field of an unfinished step.
+local function field(q, step)
+  return q.root .. 'steps:' .. step[2], step[4] and step[3] .. '/' .. step[4] or step[3]
 end
 
--- Tells a workflow that its step ended as a task did.
-function flow.end_step_as(q, step, name, it, status, result, is_other)
+-- Returns where the task of an unfinished step is, or false. `q` is the queue of the workflow.
+function flow.place(q, step)
+  return redis.call('HGET', field(q, step))
+end
+
+-- Stores where the task of an unfinished step is.
+function flow.set_place(q, step, place)
+  local key, name = field(q, step)
+  redis.call('HSET', key, name, place)
+end
+
+-- Returns the message that tells a workflow how its step ended. `task_id`: with its queue. `value`: JSON, the result or the
+-- error message. `is_other`: this is another task, which has a key of the step.
+function flow.end_message(step, task_id, status, value, is_other)
+  local kind, which = 'ended', step[3] .. ',' .. (step[4] or 'null')
+  if status ~= 'succeeded' then
+    kind = is_other and 'refused' or 'failed'
+    which = which .. ',"' .. task_id .. '","' .. status .. '"'
+  end
+  return '{"' .. kind .. '":[' .. which .. ',' .. value .. ']}'
+end
+
+-- Returns the message for a step that ended as a task of this queue did.
+function flow.end_as(q, step, it, status, result, is_other)
   local failures = it.record.failures
   if status ~= 'succeeded' then result = cjson.encode(failures and failures[#failures][5] or '') end
-  flow.end_step(q, step, name .. ':' .. it.id, status, result or 'null', is_other)
+  return flow.end_message(step, queue.name(q) .. ':' .. it.id, status, result or 'null', is_other)
+end
+
+-- Ends a step of a workflow in this queue with a message.
+function flow.end_step(q, step, message)
+  local _, id, number, _, parts = unpack(step)
+  local state = q.root .. 'flow:' .. id
+  if redis.call('EXISTS', state) == 0 then return end -- The record of the workflow is deleted.
+  redis.call('HDEL', field(q, step))
+  local is_last = not parts or redis.call('HINCRBY', state, number, 1) >= parts
+  flow.send(q, id, message, is_last)
+end
+
+-- Tells a workflow in any queue that the task of its step has ended.
+function flow.task_ended(q, it, status, result)
+  local step = it.options.step
+  local name, message = step[1], flow.end_as(q, step, it, status, result)
+  if name ~= queue.name(q) and outbox.is_peer(q, name) then
+    outbox.add(q, name, { 'ended', step, it.id }, message)
+  else
+    flow.end_step(flow.queue(q, name), step, message)
+  end
 end
 
 return flow

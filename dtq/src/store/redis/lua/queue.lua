@@ -44,6 +44,11 @@ function queue.open(root, max_events)
   }, clock)
 end
 
+-- Returns the name of the queue.
+function queue.name(q)
+  return string.match(q.root, '{(.*)}')
+end
+
 -- Adds an event of a task.
 function queue.event(q, kind, id, attempt)
   local events = q.events

@@ -6,7 +6,8 @@
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
 --          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most
---          repeats       queue and id of the failed task that runs again instead, for a step (see advance.lua)
+--          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
+--          transfer      for a step: its queue may be on another node (see outbox.lua)
 -- Reply  whether the queue is new (0 or 1), then for each task its id, or:
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
@@ -39,6 +40,7 @@ return function(KEYS, ARGV)
   local sent, limits_text, backlog, priorities = unpack(redis.call('MGET', unpack(names)))
   local reply = { priorities and '0' or '1' }
   if sent and string.match(sent, '^%d+') == number then
+    redis.call('PEXPIRE', names[1], REMEMBERED) -- WAIT covers the first call only if this one writes, too.
     for answer in string.gmatch(sent, '\n([^\n]+)') do reply[#reply + 1] = answer end
     return reply
   end

@@ -4,7 +4,8 @@
 --        attempt.lua), when it began, delay in ms or empty, kind of failure or empty, text: the failure, the reason,
 --        or `=` and the result, or empty
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
---        the status of its task, or `stale` if nothing changed
+--        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
+--        transfers (see outbox.lua).
 --
 -- Each attempt has an entry of its own, so a lease is current as long as the entry exists. No two attempts are of one
 -- task. After a server lost its last writes, it may have delivered an entry again, to another worker. Then the first
@@ -66,6 +67,10 @@ return function(KEYS, ARGV)
       reply[#reply + 1] = n
       reply[#reply + 1] = status
     end
+  end
+  for peer in pairs(q.peers or {}) do
+    reply[#reply + 1] = 0
+    reply[#reply + 1] = peer
   end
   queue.close(q)
   return reply

@@ -12,7 +12,8 @@ local REMEMBERED = 600000
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local sent = q.root .. 'sent:' .. ARGV[3]
-  if redis.call('EXISTS', sent) == 1 then return 1 end -- This is a repeated call.
+  -- A repeated call writes, too, so that WAIT covers the first one.
+  if redis.call('PEXPIRE', sent, REMEMBERED) == 1 then return 1 end
   local it = task.find_unfinished(q, ARGV[2])
   if not it then return 0 end
   redis.call('SET', sent, 1, 'PX', REMEMBERED)

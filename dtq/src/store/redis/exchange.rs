@@ -1,0 +1,115 @@
+//! Moves the transfers of workflows between the queues of a cluster. `lua/outbox.lua` describes them.
+//!
+//! An exchange runs in the background, so that the outage of one queue does not delay calls to the other. It starts after
+//! a workflow has called steps, and after a step was settled. The heartbeats of both queues start one, too. That covers
+//! all other ends of a step, processes that died, and failovers.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+
+use super::key_names::Keys;
+use super::library::LIBRARY;
+use super::reply;
+use super::router::Router;
+use crate::internal::lock;
+use crate::store::Result;
+use crate::types::QueueName;
+
+const OPERATION: &str = "exchange";
+
+/// The number of parts of a reply before its transfers.
+const HEADER: usize = 2;
+/// The calls of one exchange. Without a limit, an exchange between busy queues would never end.
+const MOST_CALLS: usize = 16;
+
+/// The transfers that are left after an exchange.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Left {
+    Nothing,
+    More,
+    /// Another process exchanges at the same time, and continues alone.
+    ToOthers,
+}
+
+/// The exchanges of one handle.
+#[derive(Debug)]
+pub(super) struct Exchanges {
+    router: Arc<Router>,
+    keys: Keys,
+    /// The pairs of queues with an exchange in the background. The value is true if another one must follow.
+    running: Mutex<HashMap<[QueueName; 2], bool>>,
+}
+
+impl Exchanges {
+    pub(super) fn new(router: Arc<Router>, keys: Keys) -> Arc<Self> {
+        Arc::new(Self { router, keys, running: Mutex::default() })
+    }
+
+    /// Starts an exchange between two queues, or repeats the one that is running.
+    pub(super) fn start(self: &Arc<Self>, queue: &QueueName, peer: &QueueName) {
+        let pair = [queue.min(peer).clone(), queue.max(peer).clone()];
+        if lock(&self.running).insert(pair.clone(), true).is_some() {
+            return;
+        }
+        let exchanges = self.clone();
+        self.router.runtime().spawn(async move {
+            while exchanges.take_request(&pair) {
+                exchanges.finish(&pair[0], &pair[1]).await;
+            }
+        });
+    }
+
+    /// Exchanges until no transfer is left for this process. After an error, a later heartbeat continues.
+    async fn finish(&self, queue: &QueueName, peer: &QueueName) {
+        let error = loop {
+            match self.run(queue, peer).await {
+                Ok(Left::More) => {}
+                Ok(Left::Nothing | Left::ToOthers) => return,
+                Err(error) => break error,
+            }
+        };
+        match error.is_transient() {
+            true => tracing::debug!(%queue, %peer, %error, "workflow steps wait for a queue"),
+            false => tracing::error!(%queue, %peer, %error, "workflow steps cannot be transferred"),
+        }
+    }
+
+    /// Returns true if an exchange was requested since the last call. Otherwise the pair counts as idle.
+    fn take_request(&self, pair: &[QueueName; 2]) -> bool {
+        let mut running = lock(&self.running);
+        let is_requested = running.get_mut(pair).is_some_and(std::mem::take);
+        if !is_requested {
+            running.remove(pair);
+        }
+        is_requested
+    }
+
+    /// Calls the two queues in turn, each with the reply of the other.
+    pub(super) async fn run(&self, queue: &QueueName, peer: &QueueName) -> Result<Left> {
+        let mut reply = self.call(peer, queue, &[]).await?;
+        let mut other_is_empty = false;
+        for (to, from) in [(queue, peer), (peer, queue)].into_iter().cycle().take(MOST_CALLS) {
+            reply = self.call(to, from, &reply).await?;
+            match reply.len() {
+                0 => return Ok(Left::ToOthers),
+                HEADER if other_is_empty => return Ok(Left::Nothing),
+                parts => other_is_empty = parts == HEADER,
+            }
+        }
+        Ok(Left::More)
+    }
+
+    async fn call(&self, queue: &QueueName, peer: &QueueName, reply_of_peer: &[Bytes]) -> Result<Vec<Bytes>> {
+        let mut call = LIBRARY.exchange.call(&self.keys.root(queue));
+        call.arg(self.router.options().event_log).arg(peer.as_str());
+        for part in reply_of_peer {
+            call.arg(&part[..]);
+        }
+        let parts = reply::list(self.router.call(OPERATION, &LIBRARY.exchange, &call).await?);
+        parts
+            .and_then(|parts| parts.into_iter().map(reply::bytes).collect())
+            .ok_or_else(|| self.router.corrupt(OPERATION, "an unexpected reply"))
+    }
+}
