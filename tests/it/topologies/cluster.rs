@@ -137,6 +137,12 @@ async fn a_slot_that_moves_at_once_keeps_its_running_tasks() {
     let w = World::cluster().await;
     enqueue(&w.store(), "b").await.unwrap();
     let (running, from, to) = (w.claim_one_of("b").await, w.server_of("b"), w.server_of("c"));
+    // With the endless timeout of these nodes, Valkey never connects them to each other.
+    for node in [from, to] {
+        node.command::<()>(&["CONFIG", "SET", "cluster-node-timeout", "60000"]);
+        let is_connected = || !node.command::<String>(&["CLUSTER", "NODES"]).contains("disconnected");
+        eventually("the nodes are connected", || async { is_connected().then_some(()) }).await;
+    }
     let slot = from.command::<u16>(&["CLUSTER", "KEYSLOT", "b"]).to_string();
     let target: String = to.command(&["CLUSTER", "MYID"]);
     from.command::<()>(&["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", &slot, &slot, "NODE", &target]);
