@@ -90,7 +90,7 @@ async fn a_node_that_does_not_reply_stops_only_its_queues() {
     node.pause();
     probe.open(100);
     probe.noted(&format!("{stopped} passed"), 1).await;
-    // The worker cannot report or settle that task, and the list of workers is on the same node.
+    // The worker cannot send the log line of that task, and the list of workers is on the same node.
     let error = fails_with("the node does not reply", || impatient.stats(&name)).await;
     assert!(error.to_string().contains(&format!("(node 127.0.0.1:{})", node.port())), "{error}");
     for handle in [first, call(working).await.unwrap()] {
@@ -102,6 +102,33 @@ async fn a_node_that_does_not_reply_stops_only_its_queues() {
     node.resume();
     assert_eq!(held.result(PATIENCE).await.unwrap(), stopped);
     assert_eq!(probe.count(stopped), 1);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn gated_without_reports(#[state] probe: &Probe) {
+    probe.inside(probe.gate()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attempts_that_cannot_be_settled_leave_their_capacity_to_other_queues() {
+    let (cluster, probe) = (Cluster::start(2).unwrap(), Probe::default());
+    let client = Client::with_store(store(&cluster.url()));
+    // With one slot, a worker has capacity for two unsettled tasks.
+    let worker = worker(store(&cluster.url()), &probe, config(&QUEUES).concurrency(1)).await;
+    let running =
+        async |count| eventually("running tasks", || async { (probe.now_inside() == count).then_some(()) }).await;
+    let mut moves = Vec::new();
+    for name in ["b", "c"] {
+        gated_without_reports::enqueue().queue(name).on(&client).await.unwrap();
+        running(1).await;
+        moves.push(cluster.begin_move(name, 1).unwrap());
+        probe.open(1);
+        running(0).await;
+    }
+    probe.open(1);
+    gated_without_reports::enqueue().queue("a").on(&client).await.unwrap().result(PATIENCE).await.unwrap();
+    moves.into_iter().for_each(|moving| moving.finish().unwrap());
     worker.stop().await;
 }
 

@@ -6,8 +6,9 @@ use dtq_examples::cluster::Cluster;
 use dtq_examples::replication;
 use dtq_examples::sentinels::Sentinels;
 use dtq_tests::{DEFAULT, eventually, promptly, queue};
+use futures_util::future::join_all;
 
-use super::{enqueue, fails_with, store, store_within};
+use super::{enqueue, store, store_within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_loses_only_tasks_that_no_replica_confirmed() {
@@ -17,8 +18,12 @@ async fn a_failover_loses_only_tasks_that_no_replica_confirmed() {
     replication::cut(&servers.replicas()[0]).unwrap();
     let unconfirmed = enqueue(&plain, DEFAULT).await.unwrap();
     let impatient = store_within(&url, Duration::from_secs(1));
-    let error = fails_with("0 of 1 replicas", || enqueue(&impatient, DEFAULT)).await;
-    assert!(error.is_transient() && error.may_be_applied(), "{error:?}");
+    let errors = eventually("concurrent calls all name the reason", || async {
+        let replies = join_all((0..5).map(|_| enqueue(&impatient, DEFAULT))).await;
+        let errors: Vec<_> = replies.into_iter().map(Result::unwrap_err).collect();
+        errors.iter().all(|error| error.to_string().contains("replicas=1 was not reached")).then_some(errors)
+    });
+    assert!(errors.await.iter().all(|error| error.is_transient() && error.may_be_applied()));
     servers.kill_primary().unwrap();
     servers.fail_over().unwrap();
     assert!(plain.get(&confirmed).await.unwrap().is_some());

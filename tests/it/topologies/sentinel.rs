@@ -4,8 +4,8 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use dtq::Client;
-use dtq_examples::RedisServer;
 use dtq_examples::sentinels::{NAME, Sentinels};
+use dtq_examples::{Appendonly, RedisServer};
 use dtq_tests::{DEFAULT, World, eventually};
 
 use super::{config, enqueue, fails_with, gated_anywhere, store, store_within, warnings, worker};
@@ -26,7 +26,7 @@ fn connections(server: &RedisServer) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_task_is_settled_on_the_new_primary_and_starts_once() {
     let (mut servers, probe) = (Sentinels::start(1).unwrap(), Probe::default());
-    let client = Client::with_store(store(&servers.url()));
+    let client = Client::with_store(store_within(&servers.url(), Duration::from_secs(600)));
     let worker = worker(store(&servers.url()), &probe, config(&[DEFAULT])).await;
     let before = gated_anywhere::enqueue("before".into()).on(&client).await.unwrap();
     probe.noted("before", 1).await;
@@ -92,6 +92,22 @@ async fn sentinels_that_are_silent_or_name_a_replica_do_not_count() {
         let error = fails_with(text, || enqueue(&store, DEFAULT)).await;
         assert!(error.is_transient() && !error.may_be_applied(), "{error:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_majority_of_the_sentinels_decides() {
+    let (mut servers, other) = (Sentinels::start(1).unwrap(), RedisServer::start(Appendonly::No).unwrap());
+    let monitor = format!("SENTINEL MONITOR {NAME} 127.0.0.1 {} 3", other.port());
+    let (store, primary) = (store(&url_with_user(&servers)), ("primary", format!("127.0.0.1:{}", other.port())));
+    other.query::<()>("ACL SETUSER dtq on >pw ~* +@all").unwrap();
+    store.queues().await.unwrap();
+    // The first sentinel misses this change.
+    for sentinel in &servers.sentinels()[1..] {
+        sentinel.query::<()>(&format!("SENTINEL REMOVE {NAME}")).unwrap();
+        sentinel.query::<()>(&monitor).unwrap();
+    }
+    let has_changed = || async { store.describe().await.ok().filter(|it| it.settings.contains(&primary)) };
+    eventually("the store uses the other primary", has_changed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

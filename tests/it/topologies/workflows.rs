@@ -12,8 +12,9 @@ use super::{QUEUES, config, gated_anywhere, store, worker};
 use crate::worker::{Bench, PATIENCE, Probe};
 
 #[dtq::task(queue = "b")]
-async fn calls_another_node(flow: &Flow) -> Result<String, TaskError> {
-    Ok(flow.run(gated_anywhere::enqueue("step".into()).queue("a")).await?)
+async fn calls_another_node(flow: &Flow, with_key: bool) -> Result<String, TaskError> {
+    let step = gated_anywhere::enqueue("step".into()).queue("a");
+    Ok(flow.run(if with_key { step.idempotency_key("step") } else { step }).await?)
 }
 
 /// Fails with the number 13 until the test notes a repair.
@@ -48,8 +49,11 @@ async fn many_steps_run_once_with_keys_and_a_requeue_and_leave_no_transfers() {
     assert_eq!(b.probe.count("counted"), 301);
     let kept = |from, to| w.server_of(from).command::<u32>(&["XLEN", &format!("dtq:{{{from}}}:outbox:{to}")]);
     assert!(kept("b", "a") > 0);
-    w.advance(Duration::from_secs(61));
-    eventually("the outboxes are empty", || async { (kept("a", "b") + kept("b", "a") == 0).then_some(()) }).await;
+    eventually("the outboxes are empty", || async {
+        w.advance(Duration::from_secs(61));
+        (kept("a", "b") + kept("b", "a") == 0).then_some(())
+    })
+    .await;
     for worker in workers {
         worker.stop().await;
     }
@@ -61,11 +65,12 @@ async fn a_workflow_cancels_a_step_that_has_not_reached_its_queue() {
     let client = Client::with_store(store(&cluster.url()));
     let moving = cluster.begin_move("{a}", 0).unwrap();
     let first = worker(store(&cluster.url()), &probe, config(&["b"])).await;
-    let handle = calls_another_node::enqueue().on(&client).await.unwrap();
+    let handle = calls_another_node::enqueue(false).on(&client).await.unwrap();
     let waits = || async { handle.record().await.unwrap().filter(|it| it.status == Status::Pending) };
     eventually("the workflow waits", waits).await;
     first.stop().await;
     moving.finish().unwrap();
+    // The worker that cancels the steps makes this call, possibly before its first heartbeat.
     assert_eq!(client.store().unfinished_steps(handle.id()).await.unwrap().len(), 1);
     client.cancel(handle.id(), "").await.unwrap();
     let second = worker(store(&cluster.url()), &probe, config(&["b"])).await;
@@ -76,10 +81,10 @@ async fn a_workflow_cancels_a_step_that_has_not_reached_its_queue() {
 }
 
 /// Lets a failover of one node lose that a workflow called its step. Returns how often the step ran.
-async fn runs_after_losing_the_writes_of(queue: &str) -> usize {
+async fn runs_after_losing_the_writes_of(queue: &str, with_key: bool) -> usize {
     let (mut cluster, probe) = (Cluster::with_replicas(2).unwrap(), Probe::default());
     let (client, node) = (Client::with_store(store(&cluster.url())), cluster.node_of(queue).unwrap());
-    let handle = calls_another_node::enqueue().on(&client).await.unwrap();
+    let handle = calls_another_node::enqueue(with_key).on(&client).await.unwrap();
     cluster.await_replicas().unwrap();
     replication::cut(&cluster.replicas()[node]).unwrap();
     let first = worker(store(&cluster.url()), &probe, config(&["b"])).await;
@@ -87,8 +92,13 @@ async fn runs_after_losing_the_writes_of(queue: &str) -> usize {
     first.stop().await;
     cluster.kill(node).unwrap();
     cluster.fail_over(node).unwrap();
-    probe.open(9);
     let second = worker(store(&cluster.url()), &probe, config(&QUEUES)).await;
+    probe.noted("step", 1).await;
+    eventually("the workflow has its step", || async {
+        client.store().unfinished_steps(handle.id()).await.ok()?.pop()
+    })
+    .await;
+    probe.open(9);
     eventually("the workflow succeeds", || async { handle.result(Duration::from_secs(1)).await.ok() }).await;
     second.stop().await;
     probe.count("step")
@@ -96,10 +106,11 @@ async fn runs_after_losing_the_writes_of(queue: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_that_a_failover_lost_is_enqueued_again() {
-    assert_eq!(runs_after_losing_the_writes_of("a").await, 1);
+    assert_eq!(runs_after_losing_the_writes_of("a", false).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_workflow_whose_call_a_failover_lost_calls_its_step_again() {
-    assert_eq!(runs_after_losing_the_writes_of("b").await, 2);
+    assert_eq!(runs_after_losing_the_writes_of("b", false).await, 2);
+    assert_eq!(runs_after_losing_the_writes_of("b", true).await, 1);
 }

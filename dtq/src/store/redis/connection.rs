@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::address::Address;
-use super::errors::breaks_connection;
+use super::errors::{UNCONFIRMED, breaks_connection};
 
 use crate::internal::lock;
 
@@ -47,12 +47,19 @@ pub(super) struct Driver {
     closer: OnceLock<AbortOnDropHandle<()>>,
     /// When the server last replied.
     answered: Mutex<Instant>,
+    /// When the last successful WAIT was sent. Locked during a WAIT.
+    confirmed: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Driver {
     fn new(task: impl Future<Output = ()> + Send + 'static) -> Arc<Self> {
         let task = AbortOnDropHandle::new(tokio::spawn(task));
-        Arc::new(Self { task, closer: OnceLock::new(), answered: Mutex::new(Instant::now()) })
+        Arc::new(Self {
+            task,
+            closer: OnceLock::new(),
+            answered: Mutex::new(Instant::now()),
+            confirmed: Default::default(),
+        })
     }
 
     /// Records that the server has answered.
@@ -103,6 +110,35 @@ impl Connection {
     pub(super) fn close_after(&self, end: impl Future<Output = ()> + Send + 'static) {
         let task = self.driver.task.abort_handle();
         self.driver.closer.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(end.map(move |()| task.abort()))));
+    }
+
+    /// Waits up to `limit` until so many replicas have all writes of this connection. Concurrent callers share a WAIT, because
+    /// the server would run theirs one after the other.
+    pub(super) async fn await_replicas(mut self, replicas: u32, limit: Duration) -> RedisResult<()> {
+        let began = Instant::now();
+        let unconfirmed = |detail| Err(redis::make_extension_error(UNCONFIRMED.to_owned(), Some(detail)));
+        let late = || {
+            unconfirmed(format!(
+                "the primary has the write, but replicas={replicas} was not reached within {} ms",
+                limit.as_millis()
+            ))
+        };
+        let Ok(mut confirmed) = tokio::time::timeout(limit, self.driver.confirmed.lock()).await else { return late() };
+        if confirmed.is_some_and(|sent| sent > began) {
+            return Ok(());
+        }
+        let sent = Instant::now();
+        // Zero would wait without a limit.
+        let left = u64::try_from(limit.saturating_sub(sent - began).as_millis()).unwrap_or(u64::MAX).max(1);
+        match redis::cmd("WAIT").arg(replicas).arg(left).query_async::<u32>(&mut self.pipe).await {
+            Ok(count) if count < replicas => late(),
+            Ok(_) => {
+                *confirmed = Some(sent);
+                Ok(())
+            }
+            Err(error) if error.is_io_error() => Err(error),
+            Err(error) => unconfirmed(format!("WAIT failed: {error}")),
+        }
     }
 
     /// Returns false if the connection was closed.

@@ -167,24 +167,10 @@ impl Connections {
         }
     }
 
-    /// Waits until enough replicas have all writes of this connection.
-    async fn await_replicas(&self, mut connection: Connection) -> RedisResult<()> {
-        let (replicas, limit) = (self.settings.replicas, self.options().response_timeout / 2);
-        // Zero would wait without a limit.
-        let millis = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX).max(1);
-        let detail = match redis::cmd("WAIT").arg(replicas).arg(millis).query_async::<u32>(&mut connection).await {
-            Ok(count) if count >= replicas => return Ok(()),
-            Ok(count) => format!("{count} of {replicas} replicas have the write after {millis} ms"),
-            Err(error) if error.is_io_error() => return Err(error),
-            Err(error) => format!("WAIT failed: {error}"),
-        };
-        Err(redis::make_extension_error(errors::UNCONFIRMED.to_owned(), Some(detail)))
-    }
-
     /// Returns the reply to a Lua call once the replicas have confirmed it. Drops the reply if a test requests it.
     async fn applied(&self, operation: &'static str, answer: Value, connection: Connection) -> RedisResult<Value> {
         if self.settings.replicas > 0 {
-            self.await_replicas(connection).await?;
+            connection.await_replicas(self.settings.replicas, self.options().response_timeout / 2).await?;
         }
         match failpoint::reach(operation, "applied") {
             true => Err(io::Error::from(io::ErrorKind::ConnectionReset).into()),

@@ -5,7 +5,8 @@
 //! all other ends of a step, processes that died, and failovers.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 
@@ -29,7 +30,7 @@ const MOST_CALLS: usize = 16;
 pub(super) enum Left {
     Nothing,
     More,
-    /// Another process exchanges at the same time, and continues alone.
+    /// Another process exchanges at the same time, and continues alone. After a failover, a heartbeat does.
     ToOthers,
 }
 
@@ -39,7 +40,8 @@ pub(super) struct Exchanges {
     router: Arc<Router>,
     keys: Keys,
     /// The pairs of queues with an exchange in the background. The value is true if another one must follow.
-    running: Mutex<HashMap<[QueueName; 2], bool>>,
+    /// The background task owns it, so that the pair is idle once the runtime of that task has ended.
+    running: Mutex<HashMap<[QueueName; 2], Weak<AtomicBool>>>,
 }
 
 impl Exchanges {
@@ -50,12 +52,18 @@ impl Exchanges {
     /// Starts an exchange between two queues, or repeats the one that is running.
     pub(super) fn start(self: &Arc<Self>, queue: &QueueName, peer: &QueueName) {
         let pair = [queue.min(peer).clone(), queue.max(peer).clone()];
-        if lock(&self.running).insert(pair.clone(), true).is_some() {
-            return;
-        }
+        let requested = {
+            let mut running = lock(&self.running);
+            if let Some(requested) = running.get(&pair).and_then(Weak::upgrade) {
+                return requested.store(true, Relaxed);
+            }
+            let requested = Arc::new(AtomicBool::new(true));
+            running.insert(pair.clone(), Arc::downgrade(&requested));
+            requested
+        };
         let exchanges = self.clone();
         self.router.runtime().spawn(async move {
-            while exchanges.take_request(&pair) {
+            while exchanges.take_request(&pair, &requested) {
                 exchanges.finish(&pair[0], &pair[1]).await;
             }
         });
@@ -77,22 +85,28 @@ impl Exchanges {
     }
 
     /// Returns true if an exchange was requested since the last call. Otherwise the pair counts as idle.
-    fn take_request(&self, pair: &[QueueName; 2]) -> bool {
+    fn take_request(&self, pair: &[QueueName; 2], requested: &AtomicBool) -> bool {
         let mut running = lock(&self.running);
-        let is_requested = running.get_mut(pair).is_some_and(std::mem::take);
+        let is_requested = requested.swap(false, Relaxed);
         if !is_requested {
             running.remove(pair);
         }
         is_requested
     }
 
-    /// Calls the two queues in turn, each with the reply of the other.
+    /// Calls the two queues in turn, each with the reply of the other. For one new step, the replies are:
+    ///
+    /// 1. peer: the last transfer that it has applied
+    /// 2. queue: the transfer `enqueue`
+    /// 3. peer: the transfer `enqueued`
+    /// 4. queue, then peer: no transfers
     pub(super) async fn run(&self, queue: &QueueName, peer: &QueueName) -> Result<Left> {
         let mut reply = self.call(peer, queue, &[]).await?;
         let mut other_is_empty = false;
         for (to, from) in [(queue, peer), (peer, queue)].into_iter().cycle().take(MOST_CALLS) {
             reply = self.call(to, from, &reply).await?;
             match reply.len() {
+                // The call refused the transfers, see `lua/operations/exchange.lua`.
                 0 => return Ok(Left::ToOthers),
                 HEADER if other_is_empty => return Ok(Left::Nothing),
                 parts => other_is_empty = parts == HEADER,

@@ -24,7 +24,7 @@ use crate::internal::lock;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two attempts to connect during a failover.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long the other sentinels may take after the first one has named a primary.
+/// How long a new connection waits for the other sentinels after the first one has named a primary.
 const GRACE: Duration = Duration::from_millis(200);
 
 /// The sentinels of a URL. All handles of a store share them.
@@ -66,7 +66,7 @@ impl Sentinels {
         let mut reason = "no sentinel replies; if their ports have no TLS, write redis+sentinel://".to_owned();
         let attempts = async {
             loop {
-                let error = match self.ask_all(&mut links, limit).await {
+                let error = match self.ask_all(&mut links, limit, GRACE).await {
                     Err(error) => error,
                     Ok(hosts) => {
                         reason = format!("the sentinels name {}, which does not reply as a primary", hosts[0]);
@@ -115,7 +115,7 @@ impl Sentinels {
         let (mut links, mut link) = (self.no_links(), None);
         loop {
             sleep(CHECK_INTERVAL).await;
-            let is_replaced = match self.ask_all(&mut links, limit).await {
+            let is_replaced = match self.ask_all(&mut links, limit, CHECK_INTERVAL).await {
                 Ok(hosts) => !hosts.contains(&primary.host),
                 Err(_) => send(&primary.address, &mut link, &["ROLE"], limit).await.is_ok_and(|role| !is_primary(role)),
             };
@@ -131,7 +131,13 @@ impl Sentinels {
     }
 
     /// Returns the server that most sentinels name, or several after a tie. A single sentinel may have missed a failover.
-    async fn ask_all(&self, links: &mut [Option<Connection>], limit: Duration) -> RedisResult<Vec<Host>> {
+    /// `grace` limits the wait after the first reply.
+    async fn ask_all(
+        &self,
+        links: &mut [Option<Connection>],
+        limit: Duration,
+        grace: Duration,
+    ) -> RedisResult<Vec<Host>> {
         let mut replies = FuturesUnordered::new();
         for (sentinel, link) in self.addresses.iter().zip(links) {
             replies.push(self.ask(sentinel, link, limit));
@@ -144,7 +150,7 @@ impl Sentinels {
             }
         };
         // A sentinel that is late has no vote.
-        let _ = timeout(GRACE, others).await;
+        let _ = timeout(grace, others).await;
         named.sort();
         let most = named.chunk_by(Host::eq).map(<[Host]>::len).max();
         Ok(named.chunk_by(Host::eq).filter(|votes| Some(votes.len()) == most).map(|votes| votes[0].clone()).collect())

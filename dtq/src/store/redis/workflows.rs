@@ -56,10 +56,11 @@ fn read(answer: Value) -> Option<(History, bool)> {
 pub(super) async fn advance(store: &RedisStore, advance: &Advance) -> Result<bool> {
     const OPERATION: &str = "advance";
     let Some(token) = Token::of(&advance.lease) else { return Ok(false) };
-    for step in &advance.steps {
-        enqueue::list_queue_once(store, &step.queue).await?;
-    }
     let (queue, is_cluster) = (advance.lease.task_id.queue(), store.router.is_cluster());
+    let others: BTreeSet<_> = advance.steps.iter().map(|step| &step.queue).filter(|other| *other != queue).collect();
+    for other in &others {
+        enqueue::list_queue_once(store, other).await?;
+    }
     let mut call = LIBRARY.advance.call(&store.keys.root(queue));
     call.arg(store.router.options().event_log).arg(token.entry).arg(token.task);
     call.arg(advance.known).arg(advance.entries.len());
@@ -72,19 +73,27 @@ pub(super) async fn advance(store: &RedisStore, advance: &Advance) -> Result<boo
         call.arg(if is_cluster { task_format::how_on_cluster(step, queue) } else { task_format::how(step) });
     }
     let answer = store.router.call(OPERATION, &LIBRARY.advance, &call).await?;
-    for step in advance.steps.iter().filter(|step| is_cluster && step.queue != *queue) {
-        store.exchanges.start(queue, &step.queue);
+    if is_cluster {
+        others.into_iter().for_each(|peer| store.exchanges.start(queue, peer));
     }
     Ok(matches!(answer, Value::Int(1)))
 }
 
+/// On a cluster, first exchanges the transfers of the steps. A step has no id before that, and gets another one if a failover
+/// lost its task.
 pub(super) async fn unfinished_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
-    let (mut steps, mut exchanged) = (read_steps(store, workflow).await?, BTreeSet::new());
-    while let Some(step) = steps.iter().find(|step| step.id.is_none() && !exchanged.contains(&step.queue)) {
-        if store.exchanges.run(workflow.queue(), &step.queue).await? == Left::Nothing {
-            exchanged.insert(step.queue.clone());
+    let mut steps = read_steps(store, workflow).await?;
+    let is_peer = |queue: &QueueName| store.router.is_cluster() && queue != workflow.queue();
+    let peers: BTreeSet<_> = steps.iter().map(|step| step.queue.clone()).filter(is_peer).collect();
+    for peer in peers {
+        // This ends, because transfers are applied in order.
+        loop {
+            let left = store.exchanges.run(workflow.queue(), &peer).await?;
+            steps = read_steps(store, workflow).await?;
+            if left == Left::Nothing || steps.iter().all(|step| step.queue != peer || step.id.is_some()) {
+                break;
+            }
         }
-        steps = read_steps(store, workflow).await?;
     }
     Ok(steps.into_iter().filter_map(|step| Some((step.number, step.id?))).collect())
 }

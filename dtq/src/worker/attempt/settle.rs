@@ -2,6 +2,7 @@
 //! so no timer is needed.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -25,6 +26,10 @@ pub(crate) struct Finished {
 /// The most concurrent store calls for one queue. Only full batches are sent concurrently.
 const MAX_CALLS: usize = 4;
 
+/// On a cluster, the finished attempts of a queue free their capacity after this time without progress. Otherwise the outage
+/// of their queue could stop the claims from all others.
+const STALL: Duration = Duration::from_secs(1);
+
 /// Settles finished attempts until all senders are dropped.
 pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedReceiver<Finished>) {
     by_queue(finished, |one| one.settlement.delivery.lease.task_id.queue(), |of_queue| run_queue(worker, of_queue))
@@ -32,36 +37,39 @@ pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedRece
 }
 
 async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<Finished>) {
-    let mut batch = Vec::with_capacity(BATCH);
+    let is_cluster = worker.store().cluster().is_some();
+    let (mut received, mut waiting, mut permits) = (Vec::new(), Vec::new(), Vec::new());
     let mut calls = FuturesUnordered::new();
-    let mut open = true;
-    while open || !batch.is_empty() || !calls.is_empty() {
-        let idle = calls.is_empty() && !batch.is_empty();
-        if idle && open && batch.len() < BATCH {
-            // Tasks that were claimed together often end together. Yield once, so that they share a batch.
-            tokio::task::yield_now().await;
-            while batch.len() < BATCH
-                && let Ok(more) = finished.try_recv()
-            {
-                batch.push(more);
-            }
-        }
-        if idle || batch.len() == BATCH && calls.len() < MAX_CALLS {
-            calls.push(settle(worker, std::mem::replace(&mut batch, Vec::with_capacity(BATCH))));
-            continue;
-        }
-        let room = BATCH - batch.len();
+    let (mut open, mut unsettled) = (true, 0);
+    while open || unsettled > 0 {
         tokio::select! {
             biased;
-            Some(()) = calls.next() => {}
-            more = finished.recv_many(&mut batch, room), if open && room > 0 => open = more > 0,
+            Some(settled) = calls.next() => {
+                unsettled -= settled;
+                capacity::free(permits.drain(permits.len().min(unsettled)..));
+            }
+            count = finished.recv_many(&mut received, BATCH), if open => open = count > 0,
+            () = async { tokio::time::sleep(STALL).await }, if is_cluster && !permits.is_empty() => permits.clear(),
+        }
+        if calls.is_empty() && (1..BATCH).contains(&(waiting.len() + received.len())) {
+            // Tasks that were claimed together often end together. Yield once, so that they share a batch.
+            tokio::task::yield_now().await;
+            received.extend(std::iter::from_fn(|| finished.try_recv().ok()));
+        }
+        unsettled += received.len();
+        for one in received.drain(..) {
+            waiting.push(one.settlement);
+            permits.extend(one.unsettled);
+        }
+        while calls.is_empty() && !waiting.is_empty() || waiting.len() >= BATCH && calls.len() < MAX_CALLS {
+            calls.push(settle(worker, waiting.drain(..waiting.len().min(BATCH)).collect()));
         }
     }
 }
 
-async fn settle(worker: &WorkerState, batch: Vec<Finished>) {
+/// Settles a batch, and returns its length.
+async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
     let mut outage = worker.outage("settle");
-    let (settlements, permits): (Vec<_>, Vec<_>) = batch.into_iter().map(|one| (one.settlement, one.unsettled)).unzip();
     if send(worker, &settlements, &mut outage).await.is_err() {
         // One rejected settlement must not affect the others. A batch of one was already rejected.
         for one in &settlements {
@@ -71,7 +79,7 @@ async fn settle(worker: &WorkerState, batch: Vec<Finished>) {
         }
     }
     settlements.iter().for_each(|one| worker.leases.remove(&one.delivery.lease));
-    capacity::free(permits.into_iter().flatten());
+    settlements.len()
 }
 
 /// Sends settlements until the store applies or rejects them. A retry is safe, because an applied settlement has no

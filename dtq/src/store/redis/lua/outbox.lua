@@ -3,9 +3,19 @@
 --
 --   outbox:<peer>   stream: the transfers for a peer, each as a line of JSON and a payload
 --   peers           hash, by peer: id of its last transfer that this queue has applied
+--   trims           hash, by peer: a time, and the last transfer that the peer had applied KEPT ms before it
 --
 -- Transfers are applied once and in order. If a failover loses their effect, it also resets `peers`, so that they are
--- sent again. That is why a transfer stays in the outbox for a while after it was applied.
+-- sent again. That is why a transfer stays in the outbox for KEPT ms after it was applied.
+--
+-- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see flow.lua).
+--
+--   JSON                                     payload             then
+--   enqueue, priority, name, options, how    arguments           `<peer> - <id of this transfer>`
+--   enqueued, step, id of the first          `<peer> <task id>`  `<peer> <task id> <id of the first>`
+--   ended, step, task id                     message             deleted
+--
+-- If a key prevents the enqueue, there is no second transfer, and the third has the id of the first.
 
 local queue = require('queue')
 local ready = require('ready')
@@ -25,12 +35,20 @@ function outbox.add(q, peer, transfer, payload)
   return redis.call('XADD', q.root .. 'outbox:' .. peer, '*', '', cjson.encode(transfer) .. '\n' .. payload)
 end
 
+-- Deletes the transfers that a peer applied long enough ago.
+local function trim(q, peer, applied)
+  local at, time, number = string.match(redis.call('HGET', q.root .. 'trims', peer) or '0 0-0', '(%d+) (%d+)-(%d+)')
+  if q.now < tonumber(at) then return end
+  local key, last = q.root .. 'outbox:' .. peer, time .. '-' .. number
+  local has_lost_some = redis.call('XRANGE', key, '(' .. applied, last, 'COUNT', 1)[1]
+  if not has_lost_some then redis.call('XTRIM', key, 'MINID', time .. '-' .. (number + 1)) end
+  redis.call('HSET', q.root .. 'trims', peer, (q.now + outbox.KEPT) .. ' ' .. applied)
+end
+
 -- Adds the id and the text of the next transfers to `list`. `applied`: the last one that the peer has.
 function outbox.read(q, peer, applied, list)
   local key, after, bytes = q.root .. 'outbox:' .. peer, applied, 0
-  local time, number = string.match(applied, '(%d+)-(%d+)')
-  local oldest = q.now - outbox.KEPT
-  redis.call('XTRIM', key, 'MINID', tonumber(time) < oldest and time .. '-' .. (number + 1) or oldest)
+  trim(q, peer, applied)
   for _ = 1, queue.BATCH do
     local entry = bytes < ready.BYTES and redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
     if not entry then return end

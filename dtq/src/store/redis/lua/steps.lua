@@ -12,7 +12,7 @@ local steps = {}
 local WHY = { other = 'has its key and other arguments', steps = 'has steps that have not ended' }
 
 -- Returns the end of a step that another task does. `why`: why its end would not count, or nil.
-local function end_as(q, step, id, why)
+local function end_by_other(q, step, id, why)
   local it, task_id = task.find(q, id), queue.name(q) .. ':' .. id
   local has_ended = it and it.ended
   if has_ended and not why then return flow.end_as(q, step, it, it.status, it.result, true) end
@@ -31,6 +31,12 @@ local function run_again(q, it, payload, step)
   return answer == 'steps' and 'steps ' .. it.id or answer or 'existing ' .. it.id
 end
 
+-- Returns whether an unfinished task is this step. It is if a failover lost the call, but not the task.
+local function is_same(it, step, payload)
+  local own = it and not it.ended and it.options.step
+  return own and it.payload == payload and cjson.encode(own) == cjson.encode(step)
+end
+
 -- Enqueues a task in the queue `name`. For the other arguments see enqueue.lua. Returns its option `step`, which is nil if
 -- the workflow does not wait for it; then `<queue> <id>`, or nil and the message of its end if no task was enqueued.
 function steps.enqueue(q, name, priority, task_name, payload, text, how)
@@ -45,13 +51,14 @@ function steps.enqueue(q, name, priority, task_name, payload, text, how)
     to = flow.queue(q, name)
     answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
     local other = not is_new and step and task.find(to, string.match(answer, '%S+$'))
+    if is_same(other, step, payload) then return step, name .. ' ' .. other.id end
     if has_failed(other) then answer, is_new = run_again(to, other, payload, step) end
   end
   if is_new then queue.notify(to) end
   if not step then return end
   if is_new then return step, queue.name(to) .. ' ' .. answer end
   local word, other = string.match(answer, '^(%S+) (%S+)$')
-  return step, nil, end_as(to, step, other, WHY[string.match(word, '[^_]+$')])
+  return step, nil, end_by_other(to, step, other, WHY[string.match(word, '[^_]+$')])
 end
 
 return steps
