@@ -26,6 +26,14 @@ impl Client {
         Queue { client: self.clone(), name: QueueName::new(name.as_ref()) }
     }
 
+    /// Returns the latest `limit` entries of each queue's audit log, one queue after another.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn audit_logs(&self, queues: &[QueueName], limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+        let read = |queue: &QueueName| self.store().audit(AuditQuery { queue: queue.clone(), before: None, limit });
+        let logs = super::overview::read_each(queues, read).await;
+        Ok(logs.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
     /// Returns entries of the audit logs of some queues, newest first.
     #[cfg(feature = "cli")]
     pub(crate) async fn latest_actions(
@@ -33,10 +41,7 @@ impl Client {
         queues: &[QueueName],
         limit: usize,
     ) -> Result<Vec<AuditEntry>, StoreError> {
-        let mut entries = Vec::new();
-        for queue in queues {
-            entries.extend(self.queue(queue).audit(None, limit).await?);
-        }
+        let mut entries = self.audit_logs(queues, limit).await?;
         // The sort is stable: entries of one queue with the same time stay in order.
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.at));
         entries.truncate(limit);

@@ -31,6 +31,7 @@ use crate::client::overview::Overview;
 use crate::internal::labels::Labels;
 use crate::store::StoreError;
 use crate::task::registry::Registry;
+use crate::types::Timestamp;
 use crate::worker::lifecycle::Observed;
 use access::Gate;
 pub use access::{Access, Role};
@@ -163,6 +164,16 @@ impl Site {
     /// Returns a client with the name of the visitor in the audit log.
     fn acting(&self, access: &Access) -> Client {
         self.client.acting_as(if access.name().is_empty() { "http" } else { access.name() })
+    }
+
+    /// Returns the instant at which a bulk action matches its filter: the requested one, or the time of the store.
+    async fn as_of(&self, requested: Option<Timestamp>) -> Result<Timestamp, HttpError> {
+        let now = self.client.store().describe().await?.now;
+        // With a later instant, a task that fails again would be requeued again.
+        if requested.is_some_and(|as_of| as_of > now) {
+            return Err(HttpError::invalid(format!("as_of: it is after {now}, the time of the store")).at("as_of"));
+        }
+        Ok(requested.unwrap_or(now))
     }
 
     /// Returns the tasks of this program. A worker also has those that its set-up function registered.

@@ -36,6 +36,8 @@ async fn a_row_of_failures_requeues_only_what_it_showed(w: &World) {
     assert_eq!(page.headline(), "6 dead letters in the last hour. 66 % have the same error in default.");
     w.advance(MINUTE);
     fail_many(w, 4, || task("charge"), "order 19: timed out").await;
+    let future = w.now().plus(HOUR).as_millis().to_string();
+    page.press("Requeue 3", &[("as_of", &future)]).await.shows("the time of the store");
     assert_eq!(page.press("Requeue 3", &[]).await.headline(), "3 requeued.");
     assert_eq!(page.press("Requeue 3", &[]).await.headline(), "0 requeued.");
     assert_eq!(page.press("Discard 2", &[]).await.headline(), "2 discarded.");
@@ -80,7 +82,7 @@ async fn a_task_that_disappears_between_two_clicks_gives_a_sentence(w: &World) {
     let (list, page) = (open(w, "/failures").await, open(w, &format!("/task?id={id}")).await);
     client(w).purge_dead_letter(&id, "").await.unwrap();
     for gone in [list.follow("charge").await, page.press("Requeue", &[]).await, page.press("Discard", &[]).await] {
-        assert_eq!(gone.shows("This task never existed, or its retention is over.").status, 404);
+        assert_eq!(gone.shows("the task never existed, or its retention is over").status, 404);
     }
 }
 

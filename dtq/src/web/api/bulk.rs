@@ -72,17 +72,11 @@ impl Bulk {
     async fn read(site: &Site, access: &Access, queue: QueueName, it: &mut Fields) -> Result<Self, HttpError> {
         let (reason, next) = (it.reason()?, it.take("next")?);
         let time = it.parse("time", duration)?.map_or(LONGEST_PART, |time| time.min(LONGEST_PART));
-        let now = site.client.store().describe().await?.now;
-        let as_of = match it.parse("as_of", utc)? {
-            // With a later instant, a task that fails again would be requeued again.
-            Some(as_of) if as_of > now => {
-                return Err(invalid("as_of", format!("it is after {now}, the time of the store")));
-            }
-            None if next.is_some() => {
-                return Err(invalid("as_of", "send the `as_of` of the reply that had this `next`"));
-            }
-            as_of => as_of.unwrap_or(now),
-        };
+        let as_of = it.parse("as_of", utc)?;
+        if as_of.is_none() && next.is_some() {
+            return Err(invalid("as_of", "send the `as_of` of the reply that had this `next`"));
+        }
+        let as_of = site.as_of(as_of).await?;
         queues::must_exist(site, &queue).await?;
         Ok(Self { queue: site.acting(access).queue(queue), reason, part: BulkPart { as_of, next, time } })
     }

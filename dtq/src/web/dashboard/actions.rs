@@ -53,7 +53,7 @@ async fn on_tasks(visit: &Visit, action: TaskAction) -> Result<Response, HttpErr
 fn applied(outcome: &ActionOutcome) -> Result<(), HttpError> {
     match outcome {
         ActionOutcome::Done | ActionOutcome::Requested => Ok(()),
-        ActionOutcome::NotFound => Err(super::pages::task::not_found()),
+        ActionOutcome::NotFound => Err(HttpError::no_task()),
         outcome => Err(HttpError::conflict(outcome.to_string())),
     }
 }

@@ -25,7 +25,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     if fields.text("confirm") != fields.text("word") {
         return Err(HttpError::invalid(format!("type “{}” to confirm; nothing was changed", fields.text("word"))));
     }
-    let as_of = Timestamp::from_millis(fields.required("as_of")?);
+    let as_of = visit.site.as_of(Some(Timestamp::from_millis(fields.required("as_of")?))).await?;
     let filter = Filter::parse(fields.text("filter"), as_of)?;
     if let Some((queue, _)) = visit.overview().unreadable.iter().find(|(queue, _)| filter.has_queue(queue)) {
         return Err(HttpError::conflict(format!("{queue} cannot be read; nothing was changed")));

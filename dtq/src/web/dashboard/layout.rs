@@ -31,7 +31,7 @@ impl From<HttpError> for Page {
         let (headline, detail) = match error.status() {
             StatusCode::UNAUTHORIZED => ("Log in first.", "The application decides who may see this page."),
             StatusCode::FORBIDDEN => ("Not permitted:", error.detail()),
-            StatusCode::NOT_FOUND => ("Not found.", error.detail()),
+            StatusCode::NOT_FOUND => ("Not found:", error.detail()),
             _ => ("That did not work:", error.detail()),
         };
         let tone = if error.status().is_server_error() { Tone::Bad } else { Tone::Plain };

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use maud::{Markup, html};
 use tokio::sync::Mutex;
 
-use crate::client::overview::read_each;
 use crate::internal::phrases::{count, minute, time_of_day};
 use crate::internal::times::absolute;
-use crate::store::{AuditQuery, EventQuery, StoreError};
+use crate::store::{EventQuery, StoreError};
 use crate::types::{AuditAction, AuditEntry, Event, EventCursor, QueueName};
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::layout::Page;
@@ -28,7 +27,7 @@ const UNWATCHED: Duration = Duration::from_secs(60);
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
-    let entries = latest_actions(&visit, &queues, ROWS).await;
+    let entries = merged_actions(&visit, &queues, ROWS).await;
     let (headline, detail) = match entries.as_deref() {
         Ok([last, ..]) => (
             format!("The last manual action was at {}.", minute(last.at, visit.now())),
@@ -50,15 +49,13 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
 
 /// Returns the table of the latest manual actions on some queues.
 pub(super) async fn actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Markup, StoreError> {
-    Ok(action_table(visit, &latest_actions(visit, queues, rows).await?))
+    Ok(action_table(visit, &merged_actions(visit, queues, rows).await?))
 }
 
 /// Returns manual actions, newest first. The batches of one bulk action become one entry.
-async fn latest_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Vec<AuditEntry>, StoreError> {
-    let (client, limit) = (visit.client(), (ENTRIES / queues.len().max(1)).clamp(3, 500));
-    let logs =
-        read_each(queues, |queue| client.store().audit(AuditQuery { queue: queue.clone(), before: None, limit })).await;
-    let mut entries = logs.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
+async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Vec<AuditEntry>, StoreError> {
+    let limit = (ENTRIES / queues.len().max(1)).clamp(3, 500);
+    let mut entries = visit.client().audit_logs(queues, limit).await?;
     entries.dedup_by(|older, newer| {
         let is_same = (&older.queue, older.action, &older.target, &older.by)
             == (&newer.queue, newer.action, &newer.target, &newer.by);

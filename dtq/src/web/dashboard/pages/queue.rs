@@ -25,7 +25,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let name: QueueName = visit.fields.required("name")?;
     let Some(queue) = visit.queue(&name) else {
-        let unknown = || HttpError::not_found(format!("No task was ever enqueued in the queue {name}."));
+        let unknown = || HttpError::not_found(format!("no task was ever enqueued in the queue {name}"));
         let unreadable = visit.findings_of(&name).next().ok_or_else(unknown)?;
         return Ok(Page::new("Overview", name.as_str(), findings::headline(&visit, unreadable, html! {})));
     };

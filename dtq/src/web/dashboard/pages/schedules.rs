@@ -75,7 +75,7 @@ fn pause(visit: &Visit, schedule: &Schedule) -> Option<&'static str> {
 pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, HttpError> {
     let id: ScheduleId = visit.fields.required("id")?;
     let info = all(&visit).find(|info| info.schedule.spec.id == id);
-    let info = info.ok_or_else(|| HttpError::not_found(format!("There is no schedule {id}.")))?;
+    let info = info.ok_or_else(|| HttpError::not_found(format!("there is no schedule {id}")))?;
     let (schedule, name) = (&info.schedule, id.name());
     let (tone, headline, next_run) = match pause(&visit, schedule) {
         Some(reason) => (Tone::Warning, format!("{name} is {reason}."), None),

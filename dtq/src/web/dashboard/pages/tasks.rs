@@ -32,7 +32,7 @@ async fn matching(visit: &Visit) -> Result<Page, HttpError> {
         return Err(HttpError::forbidden("A search in payloads needs the role operate. Use queue:, status: or task:."));
     }
     if let Some(queue) = filter.queues.iter().find(|name| visit.queue(name).is_none()) {
-        return Err(HttpError::not_found(format!("There is no readable queue {queue}.")));
+        return Err(HttpError::not_found(format!("there is no readable queue {queue}")));
     }
     let scans = visit.overview().store.product != "SQLite" && filter.statuses.iter().any(|it| !COUNTED.contains(it));
     let found = if scans && visit.fields.get("scan").is_none() {

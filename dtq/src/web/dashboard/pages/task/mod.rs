@@ -26,13 +26,9 @@ use crate::web::errors::HttpError;
 /// Longer JSON is a download.
 const SHOWN_BYTES: usize = 16 << 10;
 
-pub(in crate::web::dashboard) fn not_found() -> HttpError {
-    HttpError::not_found("This task never existed, or its retention is over.")
-}
-
 /// Returns the task in the field `id`.
 pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record, HttpError> {
-    visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(not_found)
+    visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(HttpError::no_task)
 }
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
@@ -53,7 +49,7 @@ pub(in crate::web::dashboard) async fn download(visit: &Visit) -> Result<Respons
     visit.access.needs(&[Role::Operate])?;
     let task = requested(visit).await?;
     let found = stored_json(&task).find(|(name, _)| *name == visit.fields.text("part"));
-    let (name, json) = found.ok_or_else(|| HttpError::not_found("The task has no such data."))?;
+    let (name, json) = found.ok_or_else(|| HttpError::not_found("the task has no such data"))?;
     let file = format!("attachment; filename={}.json", name.to_lowercase());
     Ok(([(CONTENT_TYPE, "application/json"), (CONTENT_DISPOSITION, &file)], json.clone()).into_response())
 }
