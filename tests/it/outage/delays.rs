@@ -49,8 +49,8 @@ async fn waits_longer_than_a_lease_end_once_though_a_worker_is_killed(w: &World)
 /// Asserts the minimum time between two instants.
 fn assert_waited(from: Timestamp, to: Timestamp, millis: i64) {
     let waited = to.as_millis() - from.as_millis();
-    // A store truncates milliseconds.
-    assert!(waited >= millis - 1, "{waited} ms");
+    // The clock of Redis advances within one call: the time of an enqueue may be after the start of its delay.
+    assert!(waited >= millis - 100, "{waited} ms");
 }
 
 on_both_stores! {

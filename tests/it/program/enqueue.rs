@@ -43,8 +43,7 @@ async fn options_given_by_hand_are_the_tasks(w: &World) {
     let record = desk.client.get(&id).await.unwrap().unwrap();
     assert_eq!((record.status, record.priority.level(), record.policy.max_attempts), (Status::Pending, 9, 2));
     assert_eq!(record.payload, r#"{"n":1}"#);
-    let wait = record.due_at.unwrap().as_millis() - record.enqueued_at.as_millis();
-    assert_eq!(Duration::from_millis(wait.try_into().unwrap()), Duration::from_secs(3600));
+    w.assert_same_step(record.due_at.unwrap(), record.enqueued_at.plus(Duration::from_secs(3600)));
 }
 
 async fn a_time_and_a_time_to_live_can_be_given_by_hand(w: &World) {
