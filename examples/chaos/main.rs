@@ -26,6 +26,7 @@ mod recovery;
 mod report;
 mod run;
 mod stalls;
+mod starts;
 mod tail;
 mod tasks;
 mod worker;

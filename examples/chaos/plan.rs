@@ -23,6 +23,8 @@ pub(crate) enum Design {
     Long,
     /// Belongs to a customer whose tasks have limits.
     Limited { customer: u32 },
+    /// Belongs to a customer whose tasks have rates.
+    Rated { customer: u32 },
     /// Has a time to live that a fault may outlast.
     Expiring,
     /// Fails this many times, then succeeds.
@@ -40,7 +42,8 @@ pub(crate) enum Design {
 impl Design {
     fn random(rng: &mut Rng) -> Self {
         match rng.u8(..100) {
-            0..55 => Self::Steady,
+            0..50 => Self::Steady,
+            n @ 50..55 => Self::Rated { customer: u32::from(n % 5) },
             55..65 => Self::Limited { customer: rng.u32(..5) },
             65..70 => Self::Workflow { steps: rng.u32(1..=6) },
             70..75 => Self::Plain,
@@ -56,6 +59,13 @@ impl Design {
     /// Tasks that should succeed have more attempts than they need, because faults use some of them.
     pub(crate) fn max_attempts(self) -> u32 {
         if matches!(self, Self::Hopeless { .. }) { 3 } else { 25 }
+    }
+
+    pub(crate) fn customer(self) -> Option<u32> {
+        match self {
+            Self::Limited { customer } | Self::Rated { customer } => Some(customer),
+            _ => None,
+        }
     }
 
     pub(crate) fn dead_letter(self) -> bool {
@@ -122,7 +132,7 @@ fn planned(rng: &mut Rng, queues: &[QueueName]) -> Planned {
         _ if rng.u8(..20) == 0 => rng.u64(200..800),
         _ => rng.u64(1..60),
     };
-    if matches!(design, Design::Limited { .. })
+    if design.customer().is_some()
         && let Some(limited) = queues.iter().find(|queue| queue.as_str() == LIMITED)
     {
         queue = limited.clone();

@@ -9,6 +9,7 @@ use crate::history::{History, Run};
 use crate::inject::Cause;
 use crate::ledger::{CancelAnswer, End, Micros};
 use crate::plan::{Design, Planned};
+use crate::starts::Starts;
 
 /// The results of all tasks.
 #[derive(Debug, Default)]
@@ -30,6 +31,7 @@ pub(crate) struct Balance {
     pub(crate) lost_to_power: u64,
     /// Completed or cancelled, but a restart with `--power-loss` removed the record.
     pub(crate) forgotten: u64,
+    pub(crate) starts: Starts,
     pub(crate) problems: Vec<String>,
 }
 

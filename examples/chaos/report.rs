@@ -45,6 +45,9 @@ pub(crate) struct Report {
     cancelled: u64,
     expired: u64,
     reclaimed: u64,
+    /// Starts that were checked: while another customer waited for its turn, and under a rate.
+    starts_in_turn: u64,
+    starts_at_a_rate: u64,
     unknown_answers: u64,
     refused: u64,
     kills: usize,
@@ -102,6 +105,8 @@ impl Report {
             cancelled: ended(Status::Cancelled),
             expired: ended(Status::Expired),
             reclaimed: found.observed.reclaimed,
+            starts_in_turn: balance.starts.in_turn,
+            starts_at_a_rate: balance.starts.rated,
             unknown_answers: balance.unknown,
             refused: balance.refused,
             kills: count(Cause::Kill),
@@ -146,6 +151,7 @@ impl Report {
             "  ended as    {} succeeded, {} dead-lettered, {} failed, {} cancelled, {} expired",
             self.succeeded, self.dead_lettered, self.failed, self.cancelled, self.expired
         );
+        eprintln!("  starts      {} in turn, {} at a rate", self.starts_in_turn, self.starts_at_a_rate);
         eprintln!("  absorbed    {}; reclaimed {}", self.absorbed, self.reclaimed);
         eprintln!(
             "  recovery    median {}, longest {} ({} runs of killed workers)",

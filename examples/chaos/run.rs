@@ -21,6 +21,7 @@ use crate::place::Place;
 use crate::plan::{Design, Planned, QUEUES, submissions};
 use crate::reconcile::{Balance, Case};
 use crate::report::{Findings, Report};
+use crate::starts::Starts;
 use crate::tail::{Observed, Tail};
 use crate::tasks::step_key;
 use crate::{leftovers, recovery, stalls};
@@ -99,6 +100,7 @@ async fn reconcile(
     explainer: &Explainer,
 ) -> anyhow::Result<Balance> {
     let (mut balance, mut limited) = (Balance::default(), Limited::default());
+    let mut of_customers = HashMap::new();
     let never = History::default();
     for submission in submissions(options.seed, options.tasks, options.span())? {
         let records = records(client, &submission.tasks).await?;
@@ -111,10 +113,15 @@ async fn reconcile(
             if let Design::Limited { customer } = planned.design {
                 limited.add(customer, history);
             }
+            if let Some(record) = record.as_ref().filter(|_| planned.design.customer().is_some()) {
+                of_customers.insert(record.id.clone(), planned.clone());
+            }
             balance.add(&Case { planned, history, steps, record: record.as_ref(), ends }, explainer);
         }
     }
     balance.problems.extend(limited.problems(explainer));
+    balance.starts = Starts::check(client, of_customers).await?;
+    balance.problems.append(&mut balance.starts.problems);
     Ok(balance)
 }
 

@@ -26,6 +26,12 @@ async fn limited(ctx: &Context, #[state] ledger: &Ledger, key: String, ms: u64, 
     steady(ctx, ledger, key, ms).await
 }
 
+/// The same with rates. See `starts.rs`.
+#[dtq::task(queue = "limited", group = "{customer}", group_rate = "5/s", rate = "20/s", burst = 2)]
+async fn rated(ctx: &Context, #[state] ledger: &Ledger, key: String, ms: u64, customer: u32) -> String {
+    limited(ctx, ledger, key, ms, customer).await
+}
+
 /// The same as a plain function, which blocks its thread.
 #[dtq::task]
 fn plain(ctx: &Context, #[state] ledger: &Ledger, key: String, ms: u64) -> String {
@@ -96,6 +102,7 @@ pub(crate) fn new_task(planned: &Planned) -> anyhow::Result<NewTask> {
     let (task, payload) = match planned.design {
         Design::Steady | Design::Long | Design::Expiring => encoded(&steady::enqueue(key, ms))?,
         Design::Limited { customer } => encoded(&limited::enqueue(key, ms, customer))?,
+        Design::Rated { customer } => encoded(&rated::enqueue(key, ms, customer))?,
         Design::Plain => encoded(&plain::enqueue(key, ms))?,
         Design::Flaky { failures } => encoded(&flaky::enqueue(key, ms, failures))?,
         Design::Hopeless { .. } => encoded(&flaky::enqueue(key, ms, u32::MAX))?,
@@ -103,12 +110,8 @@ pub(crate) fn new_task(planned: &Planned) -> anyhow::Result<NewTask> {
         Design::Permanent => encoded(&permanent::enqueue(key, ms))?,
         Design::Workflow { steps } => encoded(&errand::enqueue(key, ms, steps))?,
     };
-    let group = match planned.design {
-        Design::Limited { customer } => Some(customer.to_string()),
-        _ => None,
-    };
     let task = NewTask {
-        group,
+        group: planned.design.customer().map(|customer| customer.to_string()),
         priority: Priority::new(planned.priority)?,
         deferral: planned.delay.map_or(Deferral::None, Deferral::After),
         policy: policy(planned),
