@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtq::store::{Settlement, Verdict, Wait};
-use dtq::types::{Delivery, NewTask};
+use dtq::store::{Claim, DeclaredLimits, Settlement, Verdict, Wait};
+use dtq::types::{Delivery, GroupLimits, NewTask};
 use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, failure, queue, task, want};
 
 /// The number of tasks of one step.
@@ -144,6 +144,24 @@ async fn tasks_without_a_worker() {
 async fn one_task_with_two_keys() {
     let counts = round(1, || forgotten().key("k").unique("u"), Verdict::Succeeded { result: None }).await;
     assert_within(&counts, [9, 8, 11]);
+}
+
+#[tokio::test]
+async fn a_claim_takes_no_more_commands_with_many_groups() {
+    let claim = async |count: usize| {
+        let w = World::redis().await;
+        let groups = Some(GroupLimits::default());
+        w.declare_limits("counted", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
+        w.enqueue_all((0..2 * count).map(|n| forgotten().group((n % count).to_string()).build()).collect()).await;
+        // The first claims read the new tasks into their groups.
+        while w.claim(1).await.is_empty() {}
+        // Both counts include the work that a claim does from time to time.
+        w.advance(Duration::from_secs(3600));
+        let (claimed, counts) = counted(&w, w.claim_with(Claim { reclaim_until: None, ..want(4) })).await;
+        assert_eq!(claimed.deliveries.len(), 4);
+        counts.each
+    };
+    assert_eq!(claim(2_000).await, claim(10).await);
 }
 
 #[tokio::test]

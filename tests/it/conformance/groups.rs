@@ -7,8 +7,9 @@ use std::time::Duration;
 use dtq::clock::{Clock, ManualClock};
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::store::{Claim, DeclaredLimits, Store, Verdict};
-use dtq::types::{Delivery, ErrorKind, Failure, GroupLimits, LimitChanges, Rate, ScheduleSpec, Status, TaskId};
-use dtq_tests::{DEFAULT, LEASE, NIGHTLY, World, due_run, every, task, want, worker};
+use dtq::types::{Delivery, ErrorKind, EventKind, Failure, GroupLimits, LimitChanges, Rate, Status, TaskId};
+use dtq_tests::{DEFAULT, LEASE, World, queue, task, want, worker};
+use futures_util::future::join_all;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -94,24 +95,17 @@ pub(crate) async fn a_group_runs_no_more_tasks_than_its_limit(w: &World) {
     assert!(start(w, 10).await.is_empty());
 }
 
-pub(crate) async fn a_requeued_task_keeps_its_group(w: &World) {
-    declare(w, Some(1), None).await;
-    let ids = w.enqueue_many(2, || task("a").group("A")).await;
-    w.fail(&start(w, 10).await[0]).await;
-    let held = start(w, 10).await;
-    w.requeue(&ids[0]).await;
-    assert!(start(w, 10).await.is_empty());
-    w.succeed(&held[0]).await;
-    assert_eq!(start(w, 10).await[0].lease.task_id, ids[0]);
-}
-
-pub(crate) async fn the_tasks_of_a_schedule_have_its_group(w: &World) {
-    declare(w, Some(1), None).await;
-    let spec = ScheduleSpec { task: "a".into(), group: Some("A".into()), ..every(60, NIGHTLY) };
-    w.planned(spec, MINUTE).await;
-    w.advance(MINUTE);
-    w.ran(due_run(&w.due_schedule().await, 3, MINUTE)).await;
-    assert_eq!(start(w, 10).await.len(), 1);
+/// On Redis, several of these claims are in one millisecond.
+pub(crate) async fn claims_at_the_same_time_keep_the_turns(w: &World) {
+    declare(w, None, None).await;
+    let mut groups = HashMap::new();
+    for group in ["C", "B", "A"] {
+        enqueue(w, &mut groups, group, 20).await;
+    }
+    join_all((0..60).map(|_| w.claim(1))).await;
+    let started = w.events(&[queue(DEFAULT)]).await.into_iter().filter(|event| event.kind == EventKind::Started);
+    let order: String = started.map(|event| groups[&event.task.unwrap()].as_str()).collect();
+    assert_eq!(order, "CBA".repeat(20));
 }
 
 pub(crate) async fn each_group_has_its_own_rate(w: &World) {
@@ -512,8 +506,7 @@ checks! { groups:
     a_group_with_many_tasks_does_not_delay_the_others,
     tasks_of_a_group_keep_their_order_and_priority,
     a_group_runs_no_more_tasks_than_its_limit,
-    a_requeued_task_keeps_its_group,
-    the_tasks_of_a_schedule_have_its_group,
+    claims_at_the_same_time_keep_the_turns,
     each_group_has_its_own_rate,
     the_limits_of_the_name_apply_too,
     tasks_without_a_group_keep_their_place,

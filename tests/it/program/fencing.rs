@@ -10,7 +10,7 @@ use dtq_tests::{World, eventually};
 use super::{Desk, PATIENCE, Program, SHORT, on_both_stores};
 
 /// Pauses a process while it does not have SQLite's write lock. Otherwise it would block all other processes.
-async fn stop_outside_of_a_write(desk: &Desk, program: &Program) {
+pub(super) async fn stop_outside_of_a_write(desk: &Desk, program: &Program) {
     loop {
         program.signal("STOP");
         if tokio::time::timeout(Duration::from_secs(1), desk.quick(0)).await.is_ok() {

@@ -8,6 +8,7 @@ mod enqueue;
 mod examples;
 mod fan_out;
 mod fencing;
+mod groups;
 mod metrics;
 mod observed;
 mod photos;

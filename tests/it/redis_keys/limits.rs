@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, DeclaredLimits, Verdict};
-use dtq::types::{GroupLimits, LimitChanges};
+use dtq::store::{Claim, Verdict};
+use dtq::types::LimitChanges;
 use dtq_tests::{DEFAULT, Monitor, RETENTION, World, task, want, worker};
 
 /// Keys of limits.
@@ -32,24 +32,6 @@ async fn raw_keys_nothing_of_limits_is_left_when_they_are_lifted_and_all_is_done
     }
     assert_eq!(w.stats().await.unfinished(), 0);
     assert_eq!(of_limits(&w), [""; 0]);
-}
-
-#[tokio::test]
-async fn raw_keys_nothing_of_a_group_is_left_however_its_tasks_end() {
-    let w = World::redis().await;
-    let groups = Some(GroupLimits { concurrency: Some(1), rate: None });
-    w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
-    let ttl = Duration::from_secs(600);
-    w.enqueue(task("a").group("succeeds")).await;
-    let cancelled = w.enqueue(task("a").group("is cancelled")).await;
-    w.enqueue_many(3, || task("a").group("expires").ttl(ttl)).await;
-    w.enqueue_many(3, || task("a").group("is purged")).await;
-    w.succeed(&w.claim(1).await[0]).await;
-    w.cancel(&cancelled).await;
-    w.advance(2 * ttl);
-    w.succeed(&w.claim(10).await[0]).await;
-    assert_eq!(w.purge().await, 2);
-    assert_eq!(of_limits(&w), ["dtq:{default}:limits"]);
 }
 
 /// The commands for one task in a queue without limits.

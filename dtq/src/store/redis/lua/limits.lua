@@ -202,11 +202,24 @@ end
 -- A group that started a task comes after all tasks that became ready in the same ms.
 local AFTER = 0.5
 
+-- The distance between two turns in the same ms.
+local STEP = 1 / 4096
+
 -- Adds a small amount to a time. It grows with each use in this call, so that equal times keep their order. It stays below
 -- AFTER for the first 2,047 uses.
 local function in_order(q, time)
   q.order = (q.order or 0) + 1
-  return time + q.order / 4096
+  return time + q.order * STEP
+end
+
+-- Returns the time that puts a group behind all that started a task before, also in another call of the same ms.
+local function last_turn(q, name)
+  q.last_turns = q.last_turns or {}
+  local first = q.now + AFTER
+  local last = q.last_turns[name]
+    or redis.call('ZRANGE', turns(q, name), first + AFTER / 2, first, 'BYSCORE', 'REV', 'LIMIT', 0, 1, 'WITHSCORES')[2]
+  q.last_turns[name] = (last or first) + STEP
+  return q.last_turns[name]
 end
 
 -- Returns the place of a group in the turns: `time`, or later if its rate or a refused call requires it.
@@ -517,7 +530,7 @@ function limits.stop_waiting(q, lane, member, has_started)
   local changes = changes_of(q, lane)
   changes.growth = changes.growth - 1
   if has_started and changes.group then
-    changes.started = in_order(q, q.now + AFTER)
+    changes.started = last_turn(q, changes.name)
     end_turn(q, changes.name, changes.started)
   end
   return true

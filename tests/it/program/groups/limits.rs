@@ -1,0 +1,157 @@
+//! Concurrency limits of groups.
+
+use std::iter::repeat_n;
+
+use dtq::types::{LimitChanges, Overlap, Status};
+use dtq::{NewSchedule, Timetable};
+use dtq_tests::World;
+
+use super::tasks::{Act, in_turn, many_documents, one_per_tenant, step_of_tenant};
+use super::*;
+use crate::program::fencing::stop_outside_of_a_write;
+
+async fn a_limit_of_one_is_one_with_eight_workers(w: &World) {
+    const TASKS: usize = 130;
+    let desk = Desk::new(w);
+    let _workers = workers(&desk, 8).await;
+    one_per_tenant::enqueue_many(repeat_n((1, Act::WaitForRelease), TASKS)).on(&desk.client).await.unwrap();
+    groups_wait(&desk, &[("1", TASKS as u64 - 1)]).await;
+    let listed = desk.client.queue(QUEUE).tasks().status(Status::Queued).list(TASKS).await.unwrap();
+    assert_eq!(listed.len(), TASKS - 1);
+    desk.release();
+    first_starts(&desk, TASKS).await;
+    all_end(&desk).await;
+    assert_eq!(desk.reports(), ["started 1", "ended 1"].repeat(TASKS));
+}
+
+async fn the_task_of_a_killed_or_stopped_worker_keeps_one_permit(w: &World) {
+    let desk = Desk::new(w);
+    let first = one_per_tenant::enqueue(1, Act::WaitForRelease).max_attempts(100).on(&desk.client).await.unwrap();
+    let second = one_per_tenant::enqueue(1, Act::Succeed).on(&desk.client).await.unwrap();
+    let next_workers = async || {
+        let before = desk.count("started 1");
+        let workers = workers_with(&desk, 2, SHORT_LEASE).await;
+        eventually("the task starts", || async { (desk.count("started 1") > before).then_some(()) }).await;
+        assert_eq!(desk.events(second.id()).await, [EventKind::Queued]);
+        workers
+    };
+    next_workers().await.into_iter().for_each(Program::kill);
+    let stopped = next_workers().await;
+    for worker in &stopped {
+        stop_outside_of_a_write(&desk, worker).await;
+    }
+    let _last = next_workers().await;
+    for worker in &stopped {
+        worker.signal("CONT");
+    }
+    desk.release();
+    assert!(first.result(PATIENCE).await.unwrap() >= 3);
+    second.result(PATIENCE).await.unwrap();
+}
+
+/// The workers do not poll, so each start needs the notification from the end of another task.
+async fn two_limits_add_no_delay(w: &World) {
+    let desk = Desk::new(w);
+    let _workers = workers(&desk, 2).await;
+    one_per_tenant::enqueue_many((0..90).map(|n| (n / 30, Act::WaitForRelease))).on(&desk.client).await.unwrap();
+    // Two tenants are at their own limit. The third waits for the limit of the task.
+    groups_wait(&desk, &[("0", 29), ("1", 29), ("2", 30)]).await;
+    desk.release();
+    all_end(&desk).await;
+}
+
+async fn retries_and_requeues_obey_the_limit_of_their_first_group(w: &World) {
+    let desk = Desk::new(w);
+    // The arguments of these two calls would give them another group.
+    let fails = |attempts| one_per_tenant::enqueue(7, Act::FailUntilRelease).group("1").max_attempts(attempts);
+    let (dead, retried) = (fails(1).on(&desk.client).await.unwrap(), fails(2).on(&desk.client).await.unwrap());
+    one_per_tenant::enqueue(1, Act::WaitForRelease).on(&desk.client).await.unwrap();
+    let _workers = workers(&desk, 3).await;
+    desk.reported("started 1").await;
+    desk.client.queue(QUEUE).dead_letters().requeue("to test it").await.unwrap();
+    groups_wait(&desk, &[("1", 2)]).await;
+    desk.release();
+    assert_eq!((dead.result(PATIENCE).await.unwrap(), retried.result(PATIENCE).await.unwrap()), (1, 2));
+}
+
+async fn steps_and_runs_of_schedules_obey_the_limit_of_their_group(w: &World) {
+    let desk = Desk::new(w);
+    let _workers = workers(&desk, 3).await;
+    one_per_tenant::enqueue(1, Act::WaitForRelease).on(&desk.client).await.unwrap();
+    let flows = step_of_tenant::enqueue_many([1, 1, 2]).on(&desk.client).await.unwrap();
+    flows[2].result(PATIENCE).await.unwrap();
+    groups_wait(&desk, &[("1", 2)]).await;
+    let every_second = Timetable::every(Duration::from_secs(1)).unwrap();
+    let schedule = NewSchedule::new("often", every_second, &one_per_tenant::enqueue(1, Act::Succeed)).unwrap();
+    desk.client.schedules().add(schedule.overlap(Overlap::Skip)).await.unwrap();
+    groups_wait(&desk, &[("1", 3)]).await;
+    desk.release();
+    for flow in &flows {
+        flow.result(PATIENCE).await.unwrap();
+    }
+}
+
+async fn a_changed_limit_applies_to_the_next_start(w: &World) {
+    let desk = Desk::new(w);
+    let queue = desk.client.queue(QUEUE);
+    let limit = async |most| queue.set_limits(LimitChanges::new().task("one_per_tenant", most), "").await.unwrap();
+    let _workers = workers(&desk, 3).await;
+    one_per_tenant::enqueue_many((1..=4).map(|n| (n, Act::WaitForRelease))).on(&desk.client).await.unwrap();
+    groups_wait(&desk, &[("3", 1), ("4", 1)]).await;
+    limit(3).await;
+    desk.reported("started 3").await;
+    limit(0).await;
+    desk.release();
+    eventually("running tasks end", || async { (stats(&desk).await.running == 0).then_some(()) }).await;
+    another_claim(&desk).await;
+    groups_wait(&desk, &[("4", 1)]).await;
+    limit(1).await;
+    all_end(&desk).await;
+}
+
+async fn cancelled_expired_and_purged_tasks_leave_nothing_of_their_groups(w: &World) {
+    const TTL: Duration = Duration::from_millis(500);
+    let desk = Desk::new(w);
+    let _workers = workers(&desk, 3).await;
+    let call = |tenant| one_per_tenant::enqueue(tenant, Act::WaitForRelease);
+    let tasks = one_per_tenant::enqueue_many([1, 2, 1, 3, 4].map(|n| (n, Act::WaitForRelease)));
+    let tasks = tasks.on(&desk.client).await.unwrap();
+    groups_wait(&desk, &[("1", 1), ("3", 1), ("4", 1)]).await;
+    assert_ne!(stored_of_groups(w, &desk), [""; 0]);
+    tasks[3].cancel("not needed").await.unwrap();
+    assert_eq!(desk.client.queue(QUEUE).tasks().waiting().cancel("purged").await.unwrap().done, 2);
+    let expires = call(5).ttl(TTL).on(&desk.client).await.unwrap();
+    in_turn::enqueue(0).delay(TTL).on(&desk.client).await.unwrap().result(PATIENCE).await.unwrap();
+    desk.release();
+    all_end(&desk).await;
+    assert_eq!(expires.status().await.unwrap(), Some(Status::Expired));
+    // On SQLite, the next claim deletes the row of an empty group.
+    another_claim(&desk).await;
+    assert_eq!(stored_of_groups(w, &desk), [""; 0]);
+}
+
+/// Waits until a worker has run a task without a group.
+async fn another_claim(desk: &Desk) {
+    many_documents::enqueue(0).on(&desk.client).await.unwrap().result(PATIENCE).await.unwrap();
+}
+
+/// The keys or rows of groups, permits and waiting tasks.
+fn stored_of_groups(w: &World, desk: &Desk) -> Vec<String> {
+    if desk.url.starts_with("sqlite:") {
+        let file = rusqlite::Connection::open(w.file()).unwrap();
+        let mut rows = file.prepare("SELECT lane FROM parked UNION ALL SELECT grp FROM turns").unwrap();
+        return rows.query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect();
+    }
+    let parts = ["}:groups:", "}:turns:", "}:permits:", "}:waiting:", "}:free"];
+    w.server().keys().into_iter().filter(|key| parts.iter().any(|part| key.contains(part))).collect()
+}
+
+on_both_stores! {
+    a_limit_of_one_is_one_with_eight_workers,
+    the_task_of_a_killed_or_stopped_worker_keeps_one_permit,
+    two_limits_add_no_delay,
+    retries_and_requeues_obey_the_limit_of_their_first_group,
+    steps_and_runs_of_schedules_obey_the_limit_of_their_group,
+    a_changed_limit_applies_to_the_next_start,
+    cancelled_expired_and_purged_tasks_leave_nothing_of_their_groups,
+}
