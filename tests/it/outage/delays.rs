@@ -5,6 +5,7 @@ use std::time::Duration;
 use dtq::Handle;
 use dtq::types::{Status, Timestamp};
 use dtq_tests::{World, eventually, task};
+use futures_util::future::join_all;
 
 use super::on_both_stores;
 use crate::program::{Desk, PATIENCE};
@@ -16,13 +17,10 @@ async fn waits_longer_than_a_lease_end_once_though_a_worker_is_killed(w: &World)
     let desk = Desk::new(w);
     let mut workers = vec![desk.worker(&LEASE).await, desk.worker(&LEASE).await, desk.worker(&LEASE).await];
     let payload = |n: u64| serde_json::json!({ "folder": desk.folder.path(), "n": n, "millis": 1 }).to_string();
-    let mut delayed: Vec<Handle<u64>> = Vec::new();
-    let mut failing: Vec<Handle<()>> = Vec::new();
-    for n in 0..50 {
-        let nap = task("nap").payload(payload(n)).delay(Duration::from_secs(4));
-        delayed.push(desk.send(nap.build()).await);
-        failing.push(desk.enqueue_with("fails_slowly", 2).await);
-    }
+    // The calls share round trips, so that all tasks are enqueued long before the first retry.
+    let nap = |n| task("nap").payload(payload(n)).delay(Duration::from_secs(4)).build();
+    let delayed: Vec<Handle<u64>> = join_all((0..50).map(|n| desk.send(nap(n)))).await;
+    let failing: Vec<Handle<()>> = join_all((0..50).map(|_| desk.enqueue_with("fails_slowly", 2))).await;
     let stats = || async { desk.client.queue("default").stats().await.unwrap() };
     eventually("all wait", || async { (stats().await.retrying == 50).then_some(()) }).await;
     assert_eq!(stats().await.running, 0, "no worker has a waiting task");
