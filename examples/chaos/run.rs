@@ -120,8 +120,11 @@ async fn reconcile(
         }
     }
     balance.problems.extend(limited.problems(explainer));
-    balance.starts = Starts::check(client, of_customers).await?;
-    balance.problems.append(&mut balance.starts.problems);
+    // A power failure can lose the declared limits, until a worker declares them again.
+    if !options.power_loss {
+        balance.starts = Starts::check(client, of_customers).await?;
+        balance.problems.append(&mut balance.starts.problems);
+    }
     Ok(balance)
 }
 

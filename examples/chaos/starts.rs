@@ -37,7 +37,7 @@ pub(crate) struct Starts {
 }
 
 impl Starts {
-    /// Reads the events after the run, so that the checks see no transition that a power failure undid.
+    /// Reads the events after the run, so that the checks see no transition that the server lost.
     pub(crate) async fn check(client: &Client, mut tasks: HashMap<TaskId, Planned>) -> anyhow::Result<Self> {
         let (mut limited, mut rated) = (Vec::new(), Vec::new());
         let (mut after, mut not_before, mut at) = (EventCursor::start(), 0, 0);
