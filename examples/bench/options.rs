@@ -51,7 +51,7 @@ pub(crate) struct Args {
     /// Tasks a second in the phase `latency`
     #[arg(long, default_value_t = 200)]
     pub(crate) rate: u32,
-    /// Idle workers in the phases `latency` and `delayed`
+    /// Idle workers in the phases `latency` and `delayed`; all workers in `simulation`
     #[arg(long, default_value_t = 8)]
     pub(crate) workers: usize,
     /// Worker processes in the phase `fleet`, separated by commas: one fleet after the other
@@ -109,6 +109,7 @@ impl Options {
         anyhow::ensure!(usable, "--round-trip must lie between 0 and 1000 ms");
         let (sqlite, delayed) = (args.store == StoreKind::Sqlite, self.round_trip.iter().any(|&ms| ms > 0.0));
         anyhow::ensure!(!(sqlite && delayed), "--round-trip is for --store redis: a file has none");
+        anyhow::ensure!(!(sqlite && self.phase.contains(&Phase::Cluster)), "the phase cluster is for --store redis");
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use dtq::{Client, SqliteOptions, StoreError, Synchronous};
+use dtq_examples::cluster::Cluster;
 use dtq_examples::{Appendonly, RedisServer};
 
 use crate::floor::Floor;
@@ -14,6 +15,7 @@ use crate::usage::Usage;
 pub(crate) enum Setting {
     Sqlite { folder: tempfile::TempDir, client: Client },
     Redis { server: RedisServer, line: Option<SlowLine> },
+    Cluster(Cluster),
 }
 
 impl Setting {
@@ -44,7 +46,7 @@ impl Setting {
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Ok(match self {
             Self::Sqlite { client, .. } => client.clone(),
-            Self::Redis { .. } => Client::connect(&self.url())?,
+            Self::Redis { .. } | Self::Cluster(_) => Client::connect(&self.url())?,
         })
     }
 
@@ -52,6 +54,7 @@ impl Setting {
         match self {
             Self::Redis { line: Some(line), .. } => format!("redis://127.0.0.1:{}", line.port()),
             Self::Redis { server, .. } => server.url(),
+            Self::Cluster(cluster) => cluster.url(),
             Self::Sqlite { .. } => format!("sqlite:{}", self.place()),
         }
     }
@@ -59,7 +62,7 @@ impl Setting {
     /// The address for [`connect`] in another process.
     pub(crate) fn place(&self) -> String {
         match self {
-            Self::Redis { .. } => self.url(),
+            Self::Redis { .. } | Self::Cluster(_) => self.url(),
             Self::Sqlite { folder, .. } => folder.path().join(FILE).to_string_lossy().into_owned(),
         }
     }
@@ -67,7 +70,8 @@ impl Setting {
     /// The resources that the store has used.
     pub(crate) fn usage(&self) -> anyhow::Result<Usage> {
         match self {
-            Self::Redis { server, .. } => Usage::of(server),
+            Self::Redis { server, .. } => Usage::of(std::slice::from_ref(server)),
+            Self::Cluster(cluster) => Usage::of(cluster.nodes()),
             Self::Sqlite { folder, .. } => Usage::of_file(&folder.path().join(FILE)),
         }
     }

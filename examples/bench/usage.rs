@@ -16,7 +16,7 @@ pub(crate) struct Usage {
 }
 
 /// The load of a server.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Server {
     /// CPU time in microseconds.
     pub(crate) cpu_us: f64,
@@ -26,16 +26,25 @@ pub(crate) struct Server {
     pub(crate) called: f64,
     /// Blocking commands that returned, with a notification or at their timeout.
     pub(crate) waits: f64,
+    /// Bytes received and sent, without the headers of TCP.
+    pub(crate) network_bytes: f64,
 }
 
 impl Usage {
-    pub(crate) fn of(server: &RedisServer) -> anyhow::Result<Self> {
-        let about = info(server)?;
-        let cpu_us = (field(&about, "used_cpu_user")? + field(&about, "used_cpu_sys")?) * 1e6;
-        let (sent, called) = commands(&about);
-        let waits = calls(&about).find(|(name, _)| *name == "bzpopmin").map_or(0.0, |(_, calls)| calls);
-        let server = Some(Server { cpu_us, sent, called, waits });
-        Ok(Self { bytes: field(&about, "used_memory")? as u64, server })
+    /// Returns the sum of all servers.
+    pub(crate) fn of(servers: &[RedisServer]) -> anyhow::Result<Self> {
+        let (mut bytes, mut sum) = (0, Server::default());
+        for server in servers {
+            let about = info(server)?;
+            let (sent, called) = commands(&about);
+            sum.cpu_us += (field(&about, "used_cpu_user")? + field(&about, "used_cpu_sys")?) * 1e6;
+            sum.sent += sent;
+            sum.called += called;
+            sum.waits += calls(&about).find(|(name, _)| *name == "bzpopmin").map_or(0.0, |(_, calls)| calls);
+            sum.network_bytes += field(&about, "total_net_input_bytes")? + field(&about, "total_net_output_bytes")?;
+            bytes += field(&about, "used_memory")? as u64;
+        }
+        Ok(Self { bytes, server: Some(sum) })
     }
 
     pub(crate) fn of_file(path: &Path) -> anyhow::Result<Self> {

@@ -1,5 +1,6 @@
 //! The phases. Each creates its store, measures, and checks every task.
 
+mod cluster;
 mod delayed;
 mod everyday;
 mod fleet;
@@ -10,6 +11,7 @@ mod load;
 mod memory;
 mod notice;
 mod retries;
+mod simulation;
 mod standing;
 mod submit;
 mod tasks;
@@ -34,7 +36,7 @@ const QUIET: Duration = Duration::from_secs(2);
 /// The phases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Phase {
-    /// Every phase
+    /// Every phase except `cluster` and `simulation`
     All,
     /// Enqueue one task after the other
     Single,
@@ -74,12 +76,20 @@ pub(crate) enum Phase {
     Workflows,
     /// The memory of a task, and of a worker with ten thousand tasks
     Memory,
+    /// Enqueue in batches and drain on clusters of one, two and three nodes without persistence, with a queue on each
+    Cluster,
+    /// Simulated workers on one queue: idle, lightly loaded, busy, and after a crash of some; try `--workers 10000`
+    Simulation,
 }
 
 /// The selected phases, each once.
 pub(crate) fn chosen(asked: &[Phase]) -> Vec<Phase> {
     let all = asked.contains(&Phase::All);
-    let wanted = |phase: &Phase| *phase != Phase::All && (all || asked.contains(phase));
+    let wanted = |phase: &Phase| match phase {
+        Phase::All => false,
+        Phase::Cluster | Phase::Simulation => asked.contains(phase),
+        _ => all || asked.contains(phase),
+    };
     Phase::value_variants().iter().copied().filter(wanted).collect()
 }
 
@@ -106,6 +116,8 @@ pub(crate) async fn run(phase: Phase, args: &Args) -> anyhow::Result<Vec<Line>> 
         Phase::Groups => groups::run(args, &setting).await,
         Phase::Workflows => workflows::run(args, &setting).await,
         Phase::Memory => memory::run(args, &setting).await,
+        Phase::Cluster => cluster::run(args).await,
+        Phase::Simulation => simulation::run(args, &setting).await,
     }
 }
 
@@ -141,6 +153,7 @@ struct Spent {
     sent: Option<f64>,
     called: Option<f64>,
     waits: Option<f64>,
+    network_bytes: Option<f64>,
     bytes: f64,
     /// CPU time of this process: of the workers and the producers.
     process_us: f64,
@@ -163,6 +176,7 @@ impl Span {
             sent: spent(|server| server.sent),
             called: spent(|server| server.called),
             waits: spent(|server| server.waits),
+            network_bytes: spent(|server| server.network_bytes),
             bytes: after.bytes as f64 - self.before.bytes as f64,
             process_us: crate::process::cpu_us() - self.worker_us,
         })
@@ -179,6 +193,7 @@ impl Spent {
             sent: sum(|it| it.sent),
             called: sum(|it| it.called),
             waits: sum(|it| it.waits),
+            network_bytes: sum(|it| it.network_bytes),
             bytes: one.bytes + other.bytes,
             process_us: one.process_us + other.process_us,
         }
@@ -192,6 +207,7 @@ impl Spent {
             .with("commands_sent_per_task", per_task(self.sent))
             .with("commands_called_per_task", per_task(self.called))
             .with("waits_per_task", per_task(self.waits))
+            .with("network_bytes_per_task", per_task(self.network_bytes))
             .with("process_us_per_task", self.process_us / tasks as f64)
     }
 }
