@@ -46,6 +46,12 @@ pub(crate) struct Options {
     /// tasks
     #[arg(long)]
     pub(crate) power_loss: bool,
+    /// On Sentinel and Cluster: enqueue without `?replicas=1`; exits with 3 when a failover lost tasks
+    #[arg(long)]
+    unreplicated: bool,
+    /// On Sentinel and Cluster: omit the failover every 10 s, so that no write may be lost
+    #[arg(long)]
+    no_failovers: bool,
     /// Print the plan and do nothing
     #[arg(long)]
     pub(crate) plan: bool,
@@ -58,6 +64,21 @@ pub(crate) struct Options {
 pub(crate) enum StoreKind {
     Sqlite,
     Redis,
+    /// A primary, a replica and three sentinels
+    Sentinel,
+    /// Three primaries with a replica each; a slot moves every second
+    Cluster,
+}
+
+impl StoreKind {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Sqlite => "sqlite",
+            Self::Redis => "redis",
+            Self::Sentinel => "sentinel",
+            Self::Cluster => "cluster",
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -115,8 +136,16 @@ pub(crate) struct PlaceArgs {
 
 impl Options {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        let of_redis = matches!(self.persistence(), Persistence::Always | Persistence::Everysec | Persistence::None);
-        ensure!(of_redis == (self.store == StoreKind::Redis), "--persistence does not fit --store");
+        let fits = match self.persistence() {
+            Persistence::Always | Persistence::Everysec => self.store == StoreKind::Redis,
+            Persistence::None => self.store != StoreKind::Sqlite,
+            Persistence::Full | Persistence::Normal => self.store == StoreKind::Sqlite,
+        };
+        ensure!(fits, "--persistence does not fit --store");
+        ensure!(
+            self.has_replicas() || !(self.unreplicated || self.no_failovers),
+            "--unreplicated and --no-failovers are for --store sentinel and --store cluster"
+        );
         ensure!(self.store == StoreKind::Redis || !self.power_loss, "--power-loss is for --store redis");
         ensure!(self.tasks > 0 && self.workers > 1, "there must be tasks, and at least two workers");
         ensure!(self.span() >= Duration::from_secs(1), "the run must last a second at least");
@@ -127,7 +156,21 @@ impl Options {
         self.persistence.unwrap_or(match self.store {
             StoreKind::Redis => Persistence::Always,
             StoreKind::Sqlite => Persistence::Full,
+            StoreKind::Sentinel | StoreKind::Cluster => Persistence::None,
         })
+    }
+
+    fn has_replicas(&self) -> bool {
+        matches!(self.store, StoreKind::Sentinel | StoreKind::Cluster)
+    }
+
+    /// True when an enqueue waits for the replica.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.has_replicas() && !self.unreplicated
+    }
+
+    pub(crate) fn fails_over(&self) -> bool {
+        self.has_replicas() && !self.no_failovers
     }
 
     /// How long tasks are enqueued and faults happen.

@@ -28,7 +28,7 @@ impl Reason {
 
 pub(crate) struct Explainer {
     pub(crate) windows: Vec<Window>,
-    /// How much a restart of the server loses; `None` when it loses nothing.
+    /// For how long before a restart or a failover writes are lost; `None` when it loses nothing.
     pub(crate) forgets: Option<Micros>,
 }
 
@@ -63,13 +63,13 @@ impl Explainer {
     }
 
     fn reaches_back_to(&self, window: &Window) -> Micros {
-        let back = self.forgets.filter(|_| window.cause == Cause::Restart).unwrap_or(0);
+        let back = self.forgets.filter(|_| window.cause.kills_server()).unwrap_or(0);
         window.from.saturating_sub(back)
     }
 
     /// True when the server lost what it had replied at that time.
     pub(crate) fn was_forgotten(&self, at: Micros) -> bool {
-        let forgets = |window: &&Window| window.cause == Cause::Restart && self.forgets.is_some();
+        let forgets = |window: &&Window| window.cause.kills_server() && self.forgets.is_some();
         self.windows.iter().filter(forgets).any(|window| self.reaches_back_to(window) <= at && at <= window.to)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::args::{Options, StoreKind};
+use crate::plan::QUEUES;
 
 /// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -14,6 +15,8 @@ pub(crate) enum Target {
     Worker(usize),
     Producer,
     Server,
+    /// The slot of a hash tag, or the primary that has it.
+    Slot(&'static str),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +29,12 @@ pub(crate) enum Kind {
     Deploy,
     /// The server: SIGKILL, and a new process on the same files.
     Restart,
+    /// A primary loses its replica for a while, then SIGKILL, and the replica is promoted.
+    Failover,
+    /// A slot moves key by key to the next node.
+    Move,
+    /// A slot moves to the previous node.
+    MoveBack,
     /// All connections are reset once.
     Cut,
     /// All connections are reset for a while, including new ones.
@@ -43,14 +52,15 @@ pub(crate) enum Kind {
 impl Kind {
     /// True when the fault is between a process and the server, so that it can coincide with a fault of the process.
     fn is_network(self) -> bool {
-        !matches!(self, Self::Kill | Self::Stop | Self::Deploy | Self::Restart)
+        matches!(self, Self::Cut | Self::Refuse | Self::BlackHole | Self::Delay | Self::Tear | Self::LoseReply)
     }
 
     fn lasts(self, rng: &mut Rng) -> Duration {
         Duration::from_millis(match self {
             Self::Kill => rng.u64(..1_000),
             Self::Stop => rng.u64(2_500..4_500),
-            Self::Restart => rng.u64(50..800),
+            Self::Restart | Self::Move | Self::MoveBack => rng.u64(50..800),
+            Self::Failover => rng.u64(500..3_000),
             Self::Refuse => rng.u64(300..2_000),
             Self::BlackHole => rng.u64(500..4_500),
             Self::Delay => rng.u64(500..2_500),
@@ -95,7 +105,29 @@ pub(crate) fn faults(options: &Options) -> Vec<Fault> {
         }
         at += Duration::from_millis(rng.u64(250..1_000));
     }
+    all.extend(of_topology(options, &mut rng));
+    all.sort_by_key(|fault| fault.at);
     all
+}
+
+/// A failover every 10 s and, on a cluster, a move every second. The hash tags take turns.
+fn of_topology(options: &Options, rng: &mut Rng) -> Vec<Fault> {
+    let tags = || QUEUES.into_iter().chain(["@fleet"]);
+    let (seconds, mut planned) = (0..options.span().as_secs(), Vec::new());
+    if options.fails_over() {
+        planned.extend(seconds.clone().skip(3).step_by(10).zip(tags().map(|tag| (Kind::Failover, tag)).cycle()));
+    }
+    if options.store == StoreKind::Cluster {
+        let moves = [Kind::Move, Kind::MoveBack].into_iter().flat_map(|kind| tags().map(move |tag| (kind, tag)));
+        planned.extend(seconds.zip(moves.cycle()));
+    }
+    let fault = |(second, (kind, tag))| Fault {
+        at: Duration::from_secs(second),
+        target: Target::Slot(tag),
+        kind,
+        lasts: kind.lasts(rng),
+    };
+    planned.into_iter().map(fault).collect()
 }
 
 /// The kinds of faults in random order; true means a fault of the producer.

@@ -30,6 +30,8 @@ pub(crate) enum Cause {
     Stop,
     Network,
     Restart,
+    Failover,
+    SlotMove,
     /// A stopped process may hold the lock of the SQLite file.
     Lock,
     /// The machine itself: a process was not scheduled, or the store did not reply, without an injected fault.
@@ -37,6 +39,11 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
+    /// True when a server was killed, so that the store may have lost writes.
+    pub(crate) fn kills_server(self) -> bool {
+        matches!(self, Self::Restart | Self::Failover)
+    }
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -44,6 +51,8 @@ impl Cause {
             Self::Stop => "stop",
             Self::Network => "network",
             Self::Restart => "server_restart",
+            Self::Failover => "failover",
+            Self::SlotMove => "slot_move",
             Self::Lock => "lock",
             Self::Stall => "stall",
         }
@@ -109,6 +118,7 @@ impl Injector {
     async fn inject(&self, fault: Fault) -> anyhow::Result<()> {
         let member = match fault.target {
             Target::Server => return self.restart_server(fault.lasts).await,
+            Target::Slot(tag) => return self.change_topology(tag, fault).await,
             Target::Worker(n) => &self.fleet.workers[n],
             Target::Producer => &self.fleet.producer,
         };
@@ -145,7 +155,7 @@ impl Injector {
         sleep(lasts).await;
         process.signal("CONT")?;
         self.note(Cause::Stop, Reach::Process(process.name.clone()), from);
-        if self.place.redis().is_none() {
+        if matches!(self.place, Place::Sqlite { .. }) {
             self.note(Cause::Lock, Reach::All, from);
         }
         Ok(())
@@ -193,6 +203,19 @@ impl Injector {
         let dropped = tokio::task::spawn_blocking(move || redis.restart(down)).await??;
         self.note(Cause::Restart, Reach::All, from);
         self.diary().dropped += dropped;
+        Ok(())
+    }
+
+    /// Waits for earlier changes first.
+    async fn change_topology(&self, tag: &'static str, Fault { kind, lasts, .. }: Fault) -> anyhow::Result<()> {
+        let Place::Topology { topology, .. } = &self.place else { return Ok(()) };
+        let mut topology = topology.clone().lock_owned().await;
+        let from = now();
+        let change = move || match kind {
+            Kind::Failover => topology.fail_over(tag, lasts).map(|()| Cause::Failover),
+            _ => topology.move_slot(tag, kind == Kind::MoveBack, lasts).map(|()| Cause::SlotMove),
+        };
+        self.note(tokio::task::spawn_blocking(change).await??, Reach::All, from);
         Ok(())
     }
 

@@ -39,8 +39,11 @@ pub(crate) async fn left(client: &Client, place: &Place, queues: &[QueueName]) -
             left.push(format!("unfinished tasks in queue {queue}: {stats:?}"));
         }
     }
-    if let Some(redis) = place.redis() {
-        left.extend(left_on_redis(&mut redis.connection()?)?);
+    for url in place.servers() {
+        let mut connection = redis::Client::open(url.as_str())?.get_connection()?;
+        if let redis::Role::Primary { .. } = redis::cmd("ROLE").query(&mut connection)? {
+            left.extend(left_on_redis(&mut connection)?);
+        }
     }
     Ok(left)
 }

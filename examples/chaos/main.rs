@@ -29,6 +29,7 @@ mod stalls;
 mod starts;
 mod tail;
 mod tasks;
+mod topology;
 mod worker;
 
 use std::process::ExitCode;

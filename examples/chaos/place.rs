@@ -1,13 +1,16 @@
-//! The store under test: a server or a file.
+//! The store under test: a server, several servers or a file.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use dtq::Client;
+use dtq_examples::cluster::Cluster;
+use dtq_examples::sentinels::Sentinels;
 use dtq_examples::{Appendonly, RedisServer};
 
 use crate::args::{Options, Persistence, StoreKind};
+use crate::topology::{NODES, Topology};
 use crate::worker;
 
 /// The emulated power failure removes the writes of this time, because `appendfsync everysec` has synced older ones.
@@ -19,6 +22,7 @@ const SAMPLE: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub(crate) enum Place {
     Redis(Arc<Redis>),
+    Topology { topology: Arc<tokio::sync::Mutex<Topology>>, url: String, servers: Vec<String> },
     Sqlite { file: PathBuf, normal: bool },
 }
 
@@ -43,6 +47,22 @@ impl Place {
                 Ok(Self::Sqlite { file: folder.join("chaos.db"), normal: persistence == Persistence::Normal })
             }
             StoreKind::Redis => Ok(Self::Redis(Arc::new(Redis::start(persistence, options.power_loss)?))),
+            StoreKind::Sentinel => Ok(Self::of(Topology::Sentinel(Sentinels::start(1)?), options)),
+            StoreKind::Cluster => Ok(Self::of(Topology::Cluster(Cluster::with_replicas(NODES)?), options)),
+        }
+    }
+
+    fn of(topology: Topology, options: &Options) -> Self {
+        let url = topology.url() + if options.is_replicated() { "?replicas=1" } else { "" };
+        Self::Topology { url, servers: topology.servers(), topology: Arc::new(topology.into()) }
+    }
+
+    /// The URLs of all Redis servers that have data, without a proxy.
+    pub(crate) fn servers(&self) -> &[String] {
+        match self {
+            Self::Redis(redis) => std::slice::from_ref(&redis.url),
+            Self::Topology { servers, .. } => servers,
+            Self::Sqlite { .. } => &[],
         }
     }
 
@@ -56,6 +76,7 @@ impl Place {
         match (self, proxy) {
             (Self::Redis(_), Some(port)) => format!("redis://127.0.0.1:{port}"),
             (Self::Redis(redis), None) => redis.url.clone(),
+            (Self::Topology { url, .. }, _) => url.clone(),
             (Self::Sqlite { file, .. }, _) => format!("sqlite:{}", file.display()),
         }
     }
@@ -67,7 +88,7 @@ impl Place {
     pub(crate) fn redis(&self) -> Option<&Arc<Redis>> {
         match self {
             Self::Redis(redis) => Some(redis),
-            Self::Sqlite { .. } => None,
+            Self::Topology { .. } | Self::Sqlite { .. } => None,
         }
     }
 }
@@ -112,12 +133,6 @@ impl Redis {
         std::fs::OpenOptions::new().write(true).open(&log)?.set_len(synced.min(all))?;
         sizes.0.clear();
         Ok(all.saturating_sub(synced))
-    }
-
-    /// A connection without a proxy.
-    pub(crate) fn connection(&self) -> anyhow::Result<redis::Connection> {
-        let client = redis::Client::open(self.url.as_str())?;
-        Ok(client.get_connection_with_timeout(Duration::from_secs(5))?)
     }
 }
 

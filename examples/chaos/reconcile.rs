@@ -27,9 +27,9 @@ pub(crate) struct Balance {
     pub(crate) reasons: BTreeMap<&'static str, u64>,
     /// Accepted, but without a completed run.
     pub(crate) lost: u64,
-    /// Those lost by a restart with `--power-loss`.
-    pub(crate) lost_to_power: u64,
-    /// Completed or cancelled, but a restart with `--power-loss` removed the record.
+    /// Those lost by a restart with `--power-loss`, or by a failover with `--unreplicated`.
+    pub(crate) lost_with_server: u64,
+    /// Completed or cancelled, but such a restart or failover removed the record.
     pub(crate) forgotten: u64,
     pub(crate) starts: Starts,
     pub(crate) problems: Vec<String>,
@@ -44,6 +44,8 @@ pub(crate) struct Case<'a> {
     pub(crate) record: Option<&'a Record>,
     /// The number of final events.
     pub(crate) ends: u32,
+    /// True when its enqueue waited for the replica, so that no failover may lose it.
+    pub(crate) replicated: bool,
 }
 
 impl Balance {
@@ -59,7 +61,7 @@ impl Balance {
         };
         self.accepted += 1;
         self.explain_runs(case, explainer);
-        let (lost, forgettable) = (case.lost(), explainer.was_forgotten(accepted));
+        let (lost, forgettable) = (case.lost(), !case.replicated && explainer.was_forgotten(accepted));
         match (&lost, case.most_runs()) {
             (_, 1) => self.executed_once += 1,
             (_, 2..) => self.executed_more += 1,
@@ -71,7 +73,7 @@ impl Balance {
             Some(_) if forgettable && case.was_done() => self.forgotten += 1,
             Some(_) if forgettable => {
                 self.lost += 1;
-                self.lost_to_power += 1;
+                self.lost_with_server += 1;
             }
             Some(why) => {
                 self.lost += 1;
@@ -230,6 +232,7 @@ mod tests {
     use dtq::types::{Policy, Priority, QueueName, TaskId, Timestamp};
 
     use super::*;
+    use crate::inject::{Reach, Window};
     use crate::ledger::SECOND;
 
     fn planned(design: Design) -> Planned {
@@ -278,7 +281,10 @@ mod tests {
     fn balance(design: Design, history: &History, record: Option<&Record>, ends: u32) -> Balance {
         let mut balance = Balance::default();
         let explainer = Explainer { windows: Vec::new(), forgets: None };
-        balance.add(&Case { planned: &planned(design), history, steps: vec![], record, ends }, &explainer);
+        balance.add(
+            &Case { planned: &planned(design), history, steps: vec![], record, ends, replicated: false },
+            &explainer,
+        );
         balance
     }
 
@@ -308,6 +314,18 @@ mod tests {
         ] {
             let balance = balance(Design::Steady, &history(runs), record, 0);
             assert_eq!((balance.lost, problem(&balance)), (1, why));
+        }
+    }
+
+    #[test]
+    fn a_failover_may_lose_only_unreplicated_tasks_of_its_own_time() {
+        for (replicated, from, problems) in [(false, 0, 0), (true, 0, 1), (false, 2 * SECOND, 1)] {
+            let windows = vec![Window { cause: Cause::Failover, reach: Reach::All, from, to: 3 * SECOND }];
+            let (planned, history) = (&planned(Design::Steady), &history(vec![]));
+            let case = Case { planned, history, steps: vec![], record: None, ends: 0, replicated };
+            let mut balance = Balance::default();
+            balance.add(&case, &Explainer { windows, forgets: Some(0) });
+            assert_eq!((balance.lost, balance.problems.len()), (1, problems));
         }
     }
 

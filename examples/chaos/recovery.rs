@@ -50,10 +50,10 @@ pub(crate) fn of_tasks(histories: &HashMap<String, History>, windows: &[Window])
     Times::of(histories.values().flat_map(|history| gap(&history.runs)))
 }
 
-/// For each restart of the server: the time from its return to the end of the first new successful run.
+/// For each restart or failover: the time from its end to the end of the first new successful run.
 pub(crate) fn of_server(histories: &HashMap<String, History>, windows: &[Window]) -> Times {
     let runs = || histories.values().flat_map(|history| &history.runs).filter(|run| run.ended(End::Ok));
-    let restarts = windows.iter().filter(|window| window.cause == Cause::Restart);
+    let restarts = windows.iter().filter(|window| window.cause.kills_server());
     Times::of(restarts.filter_map(|window| {
         let ends = runs().filter(|run| run.begin >= window.to).filter_map(|run| run.end);
         ends.map(|(at, _)| at - window.to).min()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dtq::types::Status;
 use serde::Serialize;
 
-use crate::args::{Options, Persistence, StoreKind};
+use crate::args::{Options, Persistence};
 use crate::inject::{Cause, Diary, Window};
 use crate::reconcile::Balance;
 use crate::recovery::Times;
@@ -17,6 +17,7 @@ pub(crate) struct Report {
     store: &'static str,
     persistence: &'static str,
     power_loss: bool,
+    replicated: bool,
     seed: u64,
     seconds: f64,
     pub(crate) accepted: u64,
@@ -25,9 +26,9 @@ pub(crate) struct Report {
     never_executed: u64,
     absorbed: u64,
     pub(crate) lost: u64,
-    /// Tasks that an emulated power failure lost.
-    lost_to_power: u64,
-    /// Completed before an emulated power failure removed their records.
+    /// Tasks that an emulated power failure lost, and unreplicated tasks that a failover lost.
+    lost_with_server: u64,
+    /// Completed before such a fault removed their records.
     forgotten: u64,
     unexplained: usize,
     pub(crate) drained: bool,
@@ -55,6 +56,8 @@ pub(crate) struct Report {
     deploys: usize,
     cuts: usize,
     restarts: usize,
+    failovers: usize,
+    slot_moves: usize,
     stalls: usize,
     dropped_bytes: u64,
 }
@@ -78,9 +81,10 @@ impl Report {
         let count = |cause| found.diary.windows.iter().filter(|window: &&Window| window.cause == cause).count();
         let ended = |status: Status| balance.statuses.get(status.as_str()).copied().unwrap_or(0);
         Self {
-            store: if options.store == StoreKind::Redis { "redis" } else { "sqlite" },
+            store: options.store.name(),
             persistence: name(options.persistence()),
             power_loss: options.power_loss,
+            replicated: options.is_replicated(),
             seed: options.seed,
             seconds: (found.seconds * 10.0).round() / 10.0,
             accepted: balance.accepted,
@@ -89,7 +93,7 @@ impl Report {
             never_executed: balance.never_executed,
             absorbed: found.observed.absorbed,
             lost: balance.lost,
-            lost_to_power: balance.lost_to_power,
+            lost_with_server: balance.lost_with_server,
             forgotten: balance.forgotten,
             unexplained: found.problems,
             drained: found.drained,
@@ -114,18 +118,20 @@ impl Report {
             deploys: count(Cause::Deploy),
             cuts: count(Cause::Network),
             restarts: count(Cause::Restart),
+            failovers: count(Cause::Failover),
+            slot_moves: count(Cause::SlotMove),
             stalls: count(Cause::Stall),
             dropped_bytes: found.diary.dropped,
         }
     }
 
-    /// 0 when the guarantee held; 1 when it did not, or the workers did not finish; 3 when an emulated power failure is
-    /// the only cause.
+    /// 0 when the guarantee held; 1 when it did not, or the workers did not finish; 3 when all lost tasks were
+    /// not yet synced or replicated.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self { unexplained: 1.., .. } | Self { drained: false, .. } => 1,
             Self { lost: 0, .. } => 0,
-            Self { lost, lost_to_power, .. } if lost == lost_to_power => 3,
+            Self { lost, lost_with_server, .. } if lost == lost_with_server => 3,
             _ => 1,
         }
     }
@@ -138,6 +144,7 @@ impl Report {
             "  faults      {} kills, {} stops, {} deploys, {} of the network, {} server restarts; {} stalls of the machine",
             self.kills, self.stops, self.deploys, self.cuts, self.restarts, self.stalls
         );
+        eprintln!("  topology    {} failovers, {} moves of slots", self.failovers, self.slot_moves);
         eprintln!(
             "  accepted    {} (answers that did not come and were asked for again: {})",
             self.accepted, self.unknown_answers
@@ -165,8 +172,8 @@ impl Report {
             ms(self.server_recovery_ms_max)
         );
         eprintln!(
-            "  lost        {} ({} of them to power failures, which also took the records of {} that were done)",
-            self.lost, self.lost_to_power, self.forgotten
+            "  lost        {} ({} of them to power failures or failovers, which also took the records of {} that were done)",
+            self.lost, self.lost_with_server, self.forgotten
         );
         eprintln!("  unexplained {}", self.unexplained);
         println!("{}", serde_json::to_string(self)?);

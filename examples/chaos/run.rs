@@ -63,7 +63,7 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
     let mut diary = std::mem::take(&mut *diary.lock().unwrap_or_else(PoisonError::into_inner));
     problems.append(&mut diary.problems);
 
-    let mut histories = Histories::read(folder, options.power_loss)?;
+    let mut histories = Histories::read(folder, forgets(options).is_some())?;
     diary.add_pauses(std::mem::take(&mut histories.pauses));
     let explainer = Explainer { windows: diary.windows.clone(), forgets: forgets(options) };
     let mut balance = reconcile(options, &client, &histories.tasks, &observed, &explainer).await?;
@@ -86,6 +86,10 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
 
 /// How much a restart can lose: the emulation removes one second, and the rest is a tolerance.
 fn forgets(options: &Options) -> Option<Micros> {
+    if options.fails_over() {
+        // The fault begins before the first write that is lost.
+        return Some(0);
+    }
     options.power_loss.then_some(match options.persistence() {
         Persistence::None => Micros::MAX,
         _ => 2 * SECOND,
@@ -101,6 +105,7 @@ async fn reconcile(
 ) -> anyhow::Result<Balance> {
     let (mut balance, mut limited) = (Balance::default(), Limited::default());
     let mut of_customers = HashMap::new();
+    let replicated = options.is_replicated();
     let never = History::default();
     for submission in submissions(options.seed, options.tasks, options.span())? {
         let records = records(client, &submission.tasks).await?;
@@ -116,7 +121,7 @@ async fn reconcile(
             if let Some(record) = record.as_ref().filter(|_| planned.design.customer().is_some()) {
                 of_customers.insert(record.id.clone(), planned.clone());
             }
-            balance.add(&Case { planned, history, steps, record: record.as_ref(), ends }, explainer);
+            balance.add(&Case { planned, history, steps, record: record.as_ref(), ends, replicated }, explainer);
         }
     }
     balance.problems.extend(limited.problems(explainer));

@@ -13,13 +13,13 @@ use crate::place::Place;
 const LONG: Micros = SECOND / 2;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Watches the disk and the server until the run ends.
+/// Watches the disk and the servers until the run ends.
 pub(crate) fn watch(place: &Place, folder: &Path, diary: &Arc<Mutex<Diary>>) -> anyhow::Result<()> {
     let mut file = std::fs::File::create(folder.join("probe"))?;
     let sync = move || drop(file.write_all(b"x").and_then(|()| file.sync_data()));
     repeat(diary, "disk", sync)?;
-    if place.redis().is_some() {
-        let server = redis::Client::open(place.url(None))?;
+    for url in place.servers() {
+        let server = redis::Client::open(url.as_str())?;
         let mut connection = None;
         repeat(diary, "server", move || connection = ping(&server, connection.take()))?;
     }

@@ -55,11 +55,25 @@ fn a_broken_fleet_loses_nothing_on_redis() {
 }
 
 #[test]
+fn a_failover_by_sentinel_loses_no_replicated_task() {
+    let (line, code) = result("--store sentinel --seed 1");
+    assert_nothing_is_lost(&line, code);
+    assert_eq!(number(&line, "failovers"), 1, "{line}");
+}
+
+#[test]
+fn moving_slots_and_a_failover_lose_no_replicated_task_on_a_cluster() {
+    let (line, code) = result("--store cluster --seed 1");
+    assert_nothing_is_lost(&line, code);
+    assert_eq!((number(&line, "failovers"), number(&line, "slot_moves")), (1, 6), "{line}");
+}
+
+#[test]
 fn a_power_failure_takes_tasks_that_redis_had_not_synced_and_chaos_says_so() {
     let (line, code) = result("--store redis --persistence everysec --power-loss --seed 1");
     let (lost, unexplained) = (number(&line, "lost"), number(&line, "unexplained"));
     assert!(number(&line, "dropped_bytes") > 0, "{line}");
-    assert_eq!((number(&line, "lost_to_power"), unexplained), (lost, 0), "{line}");
+    assert_eq!((number(&line, "lost_with_server"), unexplained), (lost, 0), "{line}");
     assert_eq!(code, Some(if lost > 0 { 3 } else { 0 }), "{line}");
 }
 
