@@ -111,7 +111,7 @@ pub struct Claimed {
     /// add a second while another idle worker waits for it.
     pub next_due: Option<Duration>,
     /// Time until the store may find that a worker which owns tasks of this queue is gone; `None` if no worker owns
-    /// any.
+    /// any, or if enough other idle workers claim again then.
     pub next_reclaim: Option<Duration>,
     /// True when the queue is paused.
     pub paused: bool,

@@ -17,7 +17,7 @@ pub(super) fn is_fixed(key: &str) -> bool {
     key.starts_with("dtq:{@fleet}:")
         || FIXED.contains(&of_queue)
         || is_stream
-        || of_queue == "owners"
+        || matches!(of_queue, "owners" | "alerted")
         || of_queue.starts_with("sent:")
 }
 

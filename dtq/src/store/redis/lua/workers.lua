@@ -1,10 +1,13 @@
 -- workers.lua: the heartbeats of workers. A call only knows the keys of one queue, so each queue has its own set.
 --
 --   owners   sorted set: workers that own tasks, by the end of their heartbeat timeout
+--   alerted  number of idle claims in the last ALERT_PERIOD ms that found a timeout near its end
 --
 -- The name of a worker in the consumer groups is `<worker>~<lease in ms>`.
 
 local queue = require('queue')
+
+local ALERT_PERIOD, MOST_ALERTED = 500, 100
 
 local workers = {}
 
@@ -40,6 +43,15 @@ function workers.next_silent(q, worker)
   local other = first[1] == worker and 4 or 2
   local own = first[1] == worker and first[2] or first[3] == worker and first[4]
   return first[other] and math.max(0, first[other] - q.now), tonumber(own or nil)
+end
+
+-- Returns whether an idle worker claims again when a timeout ends in `left` ms. In a large fleet one is always about to end,
+-- because a worker stays in `owners` after its last task. Only some of the idle workers claim then.
+function workers.alert(q, left, timeout)
+  if left > timeout / 2 then return true end
+  local alerted = redis.call('INCR', q.root .. 'alerted')
+  if alerted == 1 then redis.call('PEXPIRE', q.root .. 'alerted', ALERT_PERIOD) end
+  return alerted <= MOST_ALERTED
 end
 
 return workers

@@ -297,7 +297,9 @@ return function(KEYS, ARGV)
   local next_silent, own_timeout
   if is_idle then next_silent, own_timeout = workers.next_silent(q, worker) end
   if reply[7] then workers.beat(q, worker, timeout, own_timeout) end -- It owns tasks now.
-  if next_silent then reply[4] = math.max(next_silent, state.sweep - q.now, may_reclaim and 0 or RECLAIM_PAUSE) end
+  if next_silent and workers.alert(q, next_silent, timeout) then
+    reply[4] = math.max(next_silent, state.sweep - q.now, may_reclaim and 0 or RECLAIM_PAUSE)
+  end
   if has_more then
     reply[2] = 'more'
     if not state.backlog then redis.call('SET', q.root .. 'backlog', 1) end
