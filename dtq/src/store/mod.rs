@@ -237,7 +237,7 @@ pub trait Store: Send + Sync + 'static {
     async fn history(&self, workflow: &TaskId) -> Result<History>;
 
     /// Stores what an attempt of a workflow has done, and enqueues its steps, in one transition. A depth limit does not
-    /// apply to them. Returns false if the lease is not current; then nothing changes.
+    /// apply to them. Returns false if the lease is not current, or if a failover has lost known entries; then nothing changes.
     ///
     /// If another task has a key of a step, the step ends as that task did, or as `failed` if that task has not ended. The end
     /// of a step, whatever the cause, is a message to the workflow. It resumes the workflow if no other task of the call is

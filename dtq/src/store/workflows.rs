@@ -68,6 +68,8 @@ pub struct Suspension {
     pub until: Option<Timestamp>,
     /// The [`History::wakes`] that the attempt has read.
     pub seen: u64,
+    /// The number of entries that the attempt has read or stored. If a failover has lost some, the workflow is due at once.
+    pub known: usize,
     /// The steps and signals for which it waits, for people.
     pub waits_for: String,
 }

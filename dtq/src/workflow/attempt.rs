@@ -69,7 +69,7 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended
     lines.into_iter().for_each(|line| ctx.log(line));
     let waits_for = summary(waits_for);
     Ok(match returned.map(final_end) {
-        None => Ended::Suspend(Suspension { until, seen, waits_for }),
+        None => Ended::Suspend(Suspension { until, seen, known, waits_for }),
         Some(Ended::Fatal(mut failure)) if is_in_vain => {
             failure.message.push_str(IN_VAIN);
             Ended::Fatal(failure)
@@ -81,8 +81,7 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended
 async fn advance(store: &dyn Store, advance: Advance) -> Result<(), Ended> {
     match store.advance(advance).await {
         Ok(true) => Ok(()),
-        // The store rejects the settlement of this attempt, too.
-        Ok(false) => Err(again("the attempt lost its lease")),
+        Ok(false) => Err(again("the attempt lost its lease, or the store lost its last writes")),
         Err(error) => Err(unavailable(error)),
     }
 }

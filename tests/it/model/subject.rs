@@ -102,10 +102,11 @@ impl<'r> Store<'r> {
                     let delivery = self.deliveries[grant].1.clone();
                     let verdict = match end {
                         End::Suspend { until, misses_a_message } => {
-                            let wakes = store.history(&delivery.lease.task_id).await?.wakes;
+                            let history = store.history(&delivery.lease.task_id).await?;
+                            let (wakes, known) = (history.wakes, history.entries.len());
                             let seen = if misses_a_message { u64::MAX } else { wakes };
                             let until = until.map(|until| self.world().now().plus(time(until)));
-                            Verdict::Suspend(Suspension { until, seen, waits_for: "a".into() })
+                            Verdict::Suspend(Suspension { until, seen, known, waits_for: "a".into() })
                         }
                         end => verdict(end),
                     };

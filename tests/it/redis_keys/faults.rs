@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{
-    CancelOutcome, Claim, DUE_SCHEDULE_HIDDEN, Heartbeat, OnceEnd, OnceRequest, OnceState, RunOutcome, Settled,
-    Settlement, Store, StoreError, Verdict,
+    Advance, CancelOutcome, Claim, DUE_SCHEDULE_HIDDEN, Heartbeat, OnceEnd, OnceRequest, OnceState, RunOutcome,
+    Settled, Settlement, Store, StoreError, Suspension, Verdict,
 };
 use dtq::types::{Status, WorkerInfo};
 use dtq_tests::{
@@ -84,6 +84,18 @@ async fn raw_keys_a_running_task_is_not_lost_when_the_group_was_destroyed() {
     w.advance(LEASE * 2);
     again.extend(w.sweep(10).await);
     assert!(!again.is_empty(), "{} never runs again", held.lease.task_id);
+}
+
+#[tokio::test]
+async fn raw_keys_a_workflow_runs_again_when_the_server_lost_its_last_call() {
+    let w = World::redis().await;
+    let held = w.running(task("workflow")).await;
+    let advance = |known| Advance { lease: held.lease.clone(), known, entries: vec!["{}".into()], steps: vec![] };
+    assert!(w.store().advance(advance(0)).await.unwrap());
+    // `advance(1)` reached only the former primary.
+    assert!(!w.store().advance(advance(2)).await.unwrap(), "the history has a gap");
+    w.settle(&held, Verdict::Suspend(Suspension { until: None, seen: 0, known: 2, waits_for: "step".into() })).await;
+    assert_eq!(w.claim_one().await.lease.task_id, held.lease.task_id);
 }
 
 #[tokio::test]

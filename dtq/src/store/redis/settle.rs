@@ -88,12 +88,12 @@ fn write(command: &mut Cmd, token: &Token<'_>, verdict: &Verdict) {
         Verdict::Snooze { delay } => {
             command.arg("snooze").arg(started).arg(task_format::millis(*delay)).arg("").arg("")
         }
-        Verdict::Suspend(Suspension { until, seen, waits_for }) => command
+        Verdict::Suspend(Suspension { until, seen, known, waits_for }) => command
             .arg("suspend")
             .arg(started)
             .arg(task_format::instant(until.unwrap_or(Timestamp::NEVER)))
             .arg("")
-            .arg(format!("{seen} {waits_for}")),
+            .arg(format!("{seen} {known} {waits_for}")),
         Verdict::Failed { failure } => {
             command.arg("failed").arg(started).arg("").arg(failure.kind.as_str()).arg(&failure.message)
         }

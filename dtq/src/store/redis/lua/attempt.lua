@@ -40,9 +40,11 @@ function attempt.fail(q, it)
 end
 
 -- Suspends a workflow until a time, unless a message came that it has not read. `seen`: the number of messages that could
--- resume it, as the attempt has read it.
-local function suspend(q, it, time, seen, waits_for)
+-- resume it, as the attempt has read it. `known`: the number of its entries. If a failover has lost some, the workflow
+-- would wait for steps that do not exist.
+local function suspend(q, it, time, seen, known, waits_for)
   local is_awake = it.record.cancel or redis.call('HGET', q.root .. 'flow:' .. it.id, 'wakes') ~= seen
+    or redis.call('LLEN', q.root .. 'entries:' .. it.id) < tonumber(known)
   it.suspended, it.options.ttl = not is_awake and waits_for or nil, nil
   it.attempt = 1 -- It has made progress, so the next failure is the first.
   due.add(q, it, 'pending', is_awake and q.now or time)
@@ -55,7 +57,7 @@ end
 -- started    when the attempt began
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
---            suspend `<seen> <waits_for>`
+--            suspend `<seen> <known> <waits_for>`
 function attempt.close(q, it, outcome, started, delay, kind, text)
   local entry, reason = it.entry, it.record.cancel
   it.from = outcome ~= 'lost' and entry or nil -- The settlement of this entry leads to the next state of the task.
@@ -65,7 +67,7 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     attempt.finish(q, it, 'succeeded', text)
     return 'succeeded'
   end
-  if outcome == 'suspend' then return suspend(q, it, delay, string.match(text, '^(%d+) (.*)$')) end
+  if outcome == 'suspend' then return suspend(q, it, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   -- A workflow cancels its steps before it ends as cancelled.
   if reason and not flow.has_called(q, it) or outcome == 'cancelled' then
     attempt.cancel(q, it, reason or text, started)

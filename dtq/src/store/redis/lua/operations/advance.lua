@@ -3,7 +3,7 @@
 -- ARGV   1 bound of the event stream, 2 entry, 3 task id, 4 number of entries that the history has already, 5 number of
 --        new ones, then these, then for each task: queue, priority, name, payload, options and how it is enqueued (see
 --        enqueue.lua)
--- Reply  1 if the attempt holds its lease, else 0, and then nothing changes
+-- Reply  1 if the attempt holds its lease and the known entries exist, else 0, and then nothing changes
 
 local flow = require('flow')
 local outbox = require('outbox')
@@ -28,7 +28,9 @@ return function(KEYS, ARGV)
   local q, entry, id, known, count = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
   if not ready.holder(q, entry) then return 0 end
   local entries = q.root .. 'entries:' .. id
-  if redis.call('LLEN', entries) > known then return 1 end -- This is a repeated call.
+  local stored = redis.call('LLEN', entries)
+  if stored < known then return 0 end -- A failover has lost an earlier call.
+  if stored > known then return 1 end -- This is a repeated call.
   local it = { id = id, entry = entry, record = {} }
   task.attach(it, task.text(q, id))
   flow.begin(q, it)
