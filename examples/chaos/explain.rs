@@ -43,8 +43,12 @@ impl Explainer {
 
     /// The fault during a run, or before the store knew of its end, but not after `until`.
     pub(crate) fn fault_in(&self, run: &Run, until: Micros) -> Option<Cause> {
-        let met = self.windows.iter().filter(|window| self.meets(window, run, until));
-        met.map(|window| window.cause).min()
+        self.faults_in(run, until).min()
+    }
+
+    /// All such faults.
+    pub(crate) fn faults_in(&self, run: &Run, until: Micros) -> impl Iterator<Item = Cause> {
+        self.windows.iter().filter(move |window| self.meets(window, run, until)).map(|window| window.cause)
     }
 
     fn meets(&self, window: &Window, run: &Run, until: Micros) -> bool {

@@ -45,7 +45,7 @@ fn span(run: &Run, explainer: &Explainer) -> Option<(Micros, Micros)> {
         window.cause == Cause::Kill && window.reach == Reach::Process(run.process.clone()) && window.from >= run.begin
     });
     let end = run.end.map(|(at, _)| at).or(killed.map(|window| window.from))?;
-    let is_clean = matches!(explainer.fault_in(run, end), None | Some(Cause::Kill | Cause::Deploy));
+    let is_clean = explainer.faults_in(run, end).all(|cause| matches!(cause, Cause::Kill | Cause::Deploy));
     is_clean.then_some((run.begin, end))
 }
 
