@@ -134,7 +134,11 @@ fn of_topology(options: &Options, rng: &mut Rng) -> Vec<Fault> {
 fn kinds(options: &Options) -> Vec<(Kind, bool)> {
     let (worker, producer) = (|kind| (kind, false), |kind| (kind, true));
     let mut deck = vec![worker(Kind::Kill); 3];
-    deck.extend([worker(Kind::Stop), worker(Kind::Deploy), producer(Kind::Kill), producer(Kind::Stop)]);
+    deck.extend([worker(Kind::Stop), worker(Kind::Deploy), producer(Kind::Kill)]);
+    // A stopped producer would enqueue nothing that a failover could lose.
+    if !options.fails_over() {
+        deck.push(producer(Kind::Stop));
+    }
     if options.store == StoreKind::Redis {
         let network = [Kind::Cut, Kind::Refuse, Kind::BlackHole, Kind::Delay, Kind::Tear, Kind::LoseReply];
         deck.extend(network.map(worker));
