@@ -38,7 +38,15 @@ impl Explainer {
         if is_retry(run, next) {
             return Some(Reason::Retry);
         }
-        self.fault_in(run, next.begin).map(Reason::Fault)
+        // A stopped worker can begin its attempt after the next one.
+        let late = || self.fault_in(next, next.begin).filter(|_| next.attempt < run.attempt);
+        self.fault_in(run, next.begin).or_else(late).map(Reason::Fault)
+    }
+
+    /// The same for a step. After a failover a workflow can call it again, and both tasks may wait long in another queue.
+    pub(crate) fn explain_step(&self, run: &Run, next: &Run) -> Option<Reason> {
+        let failover = self.windows.iter().find(|window| window.cause == Cause::Failover && window.from <= run.begin);
+        self.explain(run, next).or(failover.map(|window| Reason::Fault(window.cause)))
     }
 
     /// The fault during a run, or before the store knew of its end, but not after `until`.

@@ -83,8 +83,9 @@ impl Balance {
     }
 
     fn explain_runs(&mut self, case: &Case<'_>, explainer: &Explainer) {
+        let explain = if case.steps.is_empty() { Explainer::explain } else { Explainer::explain_step };
         for pair in case.histories().flat_map(|history| history.runs.windows(2)) {
-            let reason = explainer.explain(&pair[0], &pair[1]);
+            let reason = explain(explainer, &pair[0], &pair[1]);
             *self.reasons.entry(reason.map_or("nothing", Reason::name)).or_default() += 1;
             let given_back = reason == Some(Reason::Fault(Cause::Deploy)) || explainer.forgets.is_some();
             if reason.is_none() {
