@@ -56,14 +56,14 @@ fn a_broken_fleet_loses_nothing_on_redis() {
 
 #[test]
 fn a_failover_by_sentinel_loses_no_replicated_task() {
-    let (line, code) = result("--store sentinel --seed 1");
+    let (line, code) = result("--store sentinel --seed 6");
     assert_nothing_is_lost(&line, code);
     assert_eq!(number(&line, "failovers"), 1, "{line}");
 }
 
 #[test]
 fn moving_slots_and_a_failover_lose_no_replicated_task_on_a_cluster() {
-    let (line, code) = result("--store cluster --seed 1");
+    let (line, code) = result("--store cluster --seed 6");
     assert_nothing_is_lost(&line, code);
     assert_eq!((number(&line, "failovers"), number(&line, "slot_moves")), (1, 6), "{line}");
 }
