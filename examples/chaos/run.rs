@@ -125,8 +125,8 @@ async fn reconcile(
         }
     }
     balance.problems.extend(limited.problems(explainer));
-    // A power failure can lose the declared limits, until a worker declares them again.
-    if !options.power_loss {
+    // A power failure or a failover can lose the declared limits, until a worker declares them again.
+    if explainer.forgets.is_none() {
         balance.starts = Starts::check(client, of_customers).await?;
         balance.problems.append(&mut balance.starts.problems);
     }
