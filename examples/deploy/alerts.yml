@@ -10,6 +10,14 @@ groups:
         annotations:
           summary: "The store does not reply, or Prometheus cannot read /metrics/fleet."
 
+      - alert: DtqQueuesUnreadable
+        expr: dtq_queues_unreadable > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} queues cannot be read: a node is down, or data is damaged. `dtq doctor` names them."
+
       - alert: DtqNoWorker
         expr: dtq_fleet_workers == 0 and sum without (queue) (dtq_queue_slots_wanted) > 0
         for: 5m

@@ -103,7 +103,8 @@ pub fn broker(url: &str) -> Result<Arc<dyn Broker>, StoreError> {
     })
 }
 
-const UNKNOWN: &str = "it is not understood; use sqlite:FILE, sqlite::memory:, redis://HOST:PORT/DB or unix:PATH";
+const UNKNOWN: &str = "it is not understood; use sqlite:FILE, sqlite::memory:, redis://HOST:PORT/DB, \
+                       redis+sentinel://HOST,HOST/NAME, redis+cluster://HOST,HOST or unix:PATH";
 
 fn unusable(store: &str, detail: &str) -> StoreError {
     StoreError::Unusable { store: store.into(), detail: detail.into() }

@@ -211,6 +211,19 @@ async fn damaged_data_hides_only_its_part_of_a_page() {
 }
 
 #[tokio::test]
+async fn a_queue_whose_node_is_down_is_named_and_hides_no_other() {
+    let w = &World::cluster().await;
+    let others = ["default", "@fleet"].map(|name| w.server_of(name).port());
+    let lost = ["a", "b", "c"].into_iter().find(|name| !others.contains(&w.server_of(name).port())).unwrap();
+    w.enqueue(task("charge")).await;
+    w.enqueue(task("charge").queue(lost)).await;
+    w.server_of(lost).try_command::<()>(&["SHUTDOWN", "NOSAVE"]).unwrap_err();
+    open(w, "/").await.shows(&format!("{lost} cannot be read.")).shows("No worker reads default.");
+    open(w, "/failures").await.shows(&format!("queues that cannot be read: {lost}"));
+    open(w, "/metrics/fleet").await.shows("dtq_queues_unreadable 1");
+}
+
+#[tokio::test]
 async fn a_store_that_is_away_gives_a_sentence_and_the_page_tries_again() {
     let page = get(&dtq::web::router(Client::connect("redis://me:secret@127.0.0.1:1").unwrap()), "/").await;
     assert_eq!((page.status, page.headline().as_str()), (503, "The store does not reply."));

@@ -145,6 +145,16 @@ async fn a_client_finds_the_successor_of_the_only_node_in_its_url() {
     assert!(eventually("the queue is back", || async { store.get(&id).await.ok() }).await.is_some());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_leaves_a_former_primary_that_denies_its_calls() {
+    let cluster = Cluster::start(2).unwrap();
+    let store = store(&cluster.url());
+    enqueue(&store, "b").await.unwrap();
+    cluster.move_slot("{b}", 1).unwrap();
+    cluster.nodes()[0].query::<()>("ACL SETUSER default resetkeys").unwrap();
+    assert!(eventually("the new node replies", || async { store.stats(&queue("b")).await.ok() }).await.queued == 1);
+}
+
 #[tokio::test]
 async fn the_settings_of_each_node_are_checked() {
     let w = World::cluster().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::Client;
 use dtq_examples::sentinels::{NAME, Sentinels};
 use dtq_examples::{Appendonly, RedisServer};
-use dtq_tests::{DEFAULT, World, eventually};
+use dtq_tests::{DEFAULT, World, eventually, promptly};
 
 use super::{config, enqueue, fails_with, gated_anywhere, store, store_within, warnings, worker};
 use crate::worker::{PATIENCE, Probe};
@@ -86,12 +86,30 @@ async fn sentinels_that_are_silent_or_name_a_replica_do_not_count() {
     outdated.query::<()>(&format!("SENTINEL MONITOR {NAME} 127.0.0.1 {replica} 3")).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = listener.local_addr().unwrap();
-    enqueue(&store(&url.replace("://", &format!("://{silent},127.0.0.1:1,"))), DEFAULT).await.unwrap();
+    let with_others = store(&url.replace("://", &format!("://{silent},127.0.0.1:1,")));
+    enqueue(&with_others, DEFAULT).await.unwrap();
+    assert!(warnings(&with_others).await.contains(&format!("needs a majority (on {silent}, 127.0.0.1:1")));
     for (port, text) in [(outdated.port(), "it is a replica"), (silent.port(), "no sentinel replies")] {
         let store = store_within(&format!("redis+sentinel://127.0.0.1:{port}/{NAME}"), Duration::from_millis(500));
         let error = fails_with(text, || enqueue(&store, DEFAULT)).await;
         assert!(error.is_transient() && !error.may_be_applied(), "{error:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_connection_leaves_a_frozen_primary_when_the_sentinels_do() {
+    let (mut servers, frozen) = (Sentinels::start(1).unwrap(), RedisServer::start(Appendonly::No).unwrap());
+    frozen.query::<()>("CLIENT PAUSE 600000 ALL").unwrap();
+    let (primary, sentinel) = (servers.primary().port(), &servers.sentinels()[0]);
+    sentinel.query::<()>(&format!("SENTINEL MONITOR other 127.0.0.1 {} 3", frozen.port())).unwrap();
+    let store =
+        store_within(&format!("redis+sentinel://127.0.0.1:{}/other", sentinel.port()), Duration::from_secs(600));
+    let call = tokio::spawn(async move { enqueue(&store, DEFAULT).await });
+    let has_asked = || sentinel.query::<String>("CLIENT LIST").unwrap().contains("get-master-addr");
+    eventually("the store has asked", || async { has_asked().then_some(()) }).await;
+    sentinel.query::<()>("SENTINEL REMOVE other").unwrap();
+    sentinel.query::<()>(&format!("SENTINEL MONITOR other 127.0.0.1 {primary} 3")).unwrap();
+    promptly("the enqueue", call).await.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -52,15 +52,25 @@ impl Status {
 
     async fn show(&self, session: &mut Session) -> Done {
         let it = Overview::read(&session.client, Effort::Light).await?;
-        let it = it.complete()?;
         if self.json {
-            return session.out.json(&it.object());
+            return session.out.json(&it.complete()?.object());
         }
+        Self::print(session, &it)?;
+        for (queue, error) in &it.unreadable {
+            session.out.line(&format!("queue {queue} cannot be read: {error}"))?;
+        }
+        if !self.watch {
+            it.complete()?;
+        }
+        Ok(())
+    }
+
+    fn print(session: &mut Session, it: &Overview) -> Done {
         let Overview { store, address, queues, workers, .. } = it;
         let (running, slots) = (sum(workers, |it| it.running), sum(workers, |it| it.concurrency));
         session.out.line(&format!("{} {} at {address}, {}", store.product, store.version, absolute(store.now)))?;
         session.out.write("\n")?;
-        match queues.is_empty() {
+        match queues.is_empty() && it.unreadable.is_empty() {
             true => session.out.line("no queue ever held a task")?,
             false => {
                 session.out.table(&queue_table(queues), "")?;

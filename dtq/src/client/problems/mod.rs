@@ -99,7 +99,7 @@ impl Finding {
             Kind::LongRunning => "cancel the tasks if they hang, and give their function a `timeout`".into(),
             Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
             Kind::Memory => "raise maxmemory, purge dead letters, or shorten the `retention` of tasks".into(),
-            Kind::Settings => "see docs/guarantee.md".into(),
+            Kind::Settings => "see docs/guarantee.md, and docs/topologies.md for several servers".into(),
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
         }
     }

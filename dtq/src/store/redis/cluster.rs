@@ -67,7 +67,8 @@ impl Cluster {
         let mut node = self.primary(slot).ok_or_else(|| self.not_served(operation, &format!("slot {slot}")))?;
         for _ in 1..MOST_TRIES {
             let error = match node.send(operation, &call).await {
-                Err(error) if error.is_transient() => error,
+                // A former primary may be back with other users, so its permanent errors count, too.
+                Err(error) if !error.is_call_specific() => error,
                 reply => return reply,
             };
             match self.successor(operation, slot, &node, &error).await {

@@ -28,16 +28,17 @@ const REFUSALS: [(&str, &str); 13] = [
 /// Permanent errors of a server, with their remedies.
 const DENIALS: [(&str, &str); 7] = [
     ("WRONGPASS", "check the user and the password in the URL"),
-    ("NOAUTH", "it asks for a password: write redis://:password@host or redis://user:password@host"),
+    ("NOAUTH", "it asks for a password: write :password@ or user:password@ before the first host of the URL"),
     // The same error for a long command.
-    (UNAUTHENTICATED, "it asks for a password: write redis://:password@host or redis://user:password@host"),
+    (UNAUTHENTICATED, "it asks for a password: write :password@ or user:password@ before the first host of the URL"),
     ("NOPERM", TOO_FEW_RIGHTS),
     ("DENIED", "it accepts only local clients without a password: set one, or turn its protected mode off"),
     ("MOVED", NODE_OF_CLUSTER),
     ("CROSSSLOT", NODE_OF_CLUSTER),
 ];
 
-pub(super) const NODE_OF_CLUSTER: &str = "it is a node of a cluster: write redis+cluster:// in the URL";
+pub(super) const NODE_OF_CLUSTER: &str =
+    "it is a node of a cluster: write redis+cluster:// in the URL; subscribers need a single server";
 
 /// The code that dtq gives to a write that too few replicas have confirmed.
 pub(super) const UNCONFIRMED: &str = "UNCONFIRMED";
@@ -145,7 +146,9 @@ fn refused_command(operation: &'static str, store: String, detail: String) -> St
         return StoreError::Unusable { store, detail: format!("{remedy} ({detail})") };
     }
     if detail.contains("unknown command") {
-        let detail = format!("it lacks a command; dtq needs Redis 6.2 or Valkey ({detail})");
+        let detail = format!(
+            "it lacks a command; dtq needs Redis 6.2 or Valkey, and redis+sentinel:// for a sentinel ({detail})"
+        );
         return StoreError::Unusable { store, detail };
     }
     if detail.contains("max number of clients") {

@@ -17,7 +17,7 @@ const OPERATION: &str = "probe";
 const OLDEST: (u32, u32) = (6, 2);
 
 pub(super) async fn probe(store: &RedisStore) -> Result<Vec<Warning>> {
-    // Each warning with the nodes of a cluster that have it.
+    // Each warning with the nodes or sentinels that have it.
     let mut found: Vec<(String, Vec<String>)> = Vec::new();
     for (node, info) in store.router.on_primaries(OPERATION, |server| info(OPERATION, server)).await? {
         let warnings = match info {
@@ -38,6 +38,13 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<Warning>> {
         true => Warning(text),
         false => Warning(format!("{text} (on {})", nodes.join(", "))),
     };
+    if let Servers::Sentinel(sentinels) = &store.router.url().servers {
+        let (failing, danger) = (
+            sentinels.failing().await,
+            "some sentinels do not name a primary. Repair them: a failover needs a majority",
+        );
+        found.extend((!failing.is_empty()).then(|| (danger.to_owned(), failing)));
+    }
     let warnings = found.into_iter().map(with_nodes).collect();
     // Finds a server or a user without Lua calls that read undeclared keys. All other problems may be temporary.
     let call = LIBRARY.stats.call(&store.keys.fleet());

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::select_ok;
+use futures_util::future::{join_all, select_ok};
 use futures_util::stream::FuturesUnordered;
 use redis::{ErrorKind, RedisError, RedisResult, Value};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -70,10 +70,15 @@ impl Sentinels {
                     Err(error) => error,
                     Ok(hosts) => {
                         reason = format!("the sentinels name {}, which does not reply as a primary", hosts[0]);
-                        let opens = hosts.into_iter().map(|host| Box::pin(open_primary(store, host, limit, purpose)));
-                        match select_ok(opens).await {
-                            Ok((found, _)) => return Ok(found),
-                            Err(error) => error,
+                        let open = |host: &Host| Box::pin(open_primary(store, host.clone(), limit, purpose));
+                        let opens = select_ok(hosts.iter().map(open));
+                        tokio::select! {
+                            opened = opens => match opened {
+                                Ok((found, _)) => return Ok(found),
+                                Err(error) => error,
+                            },
+                            // A primary that is frozen accepts the connection and never replies.
+                            () = self.until_they_name_others(&hosts, &mut links, limit) => continue,
                         }
                     }
                 };
@@ -95,6 +100,23 @@ impl Sentinels {
             primary.replaced.cancel();
         });
         Ok(connection)
+    }
+
+    async fn until_they_name_others(&self, hosts: &[Host], links: &mut [Option<Connection>], limit: Duration) {
+        loop {
+            sleep(RETRY_PAUSE).await;
+            if self.ask_all(links, limit, GRACE).await.is_ok_and(|named| named != hosts) {
+                return;
+            }
+        }
+    }
+
+    /// Returns the sentinels that name no primary within a second.
+    pub(super) async fn failing(&self) -> Vec<String> {
+        let checks = self.addresses.iter().map(|sentinel| async {
+            self.ask(sentinel, &mut None, CHECK_INTERVAL).await.is_err().then(|| sentinel.place().to_string())
+        });
+        join_all(checks).await.into_iter().flatten().collect()
     }
 
     /// Returns the shared state of a primary, and logs a change of the primary.
@@ -208,7 +230,12 @@ fn explain(sentinel: &Address, error: &RedisError) -> RedisError {
         (_, Some("NOPERM")) => "denies the request: give its user the right +sentinel|get-master-addr-by-name",
         (ErrorKind::InvalidClientConfig, _) => "cannot be used over TLS",
         _ if detail.contains("unknown command") => "is not a sentinel: write the port of one, such as 26379",
-        _ => return io::Error::other(format!("no sentinel replies; {place}: {detail}")).into(),
+        _ => {
+            let may_need_tls =
+                error.is_connection_dropped() && !error.is_connection_refusal() && sentinel.tls().is_none();
+            let hint = if may_need_tls { "; if this port is for TLS, write rediss+sentinel://" } else { "" };
+            return io::Error::other(format!("no sentinel replies; {place}: {detail}{hint}")).into();
+        }
     };
     misconfigured(format!("sentinel {place} {problem} ({detail})"))
 }

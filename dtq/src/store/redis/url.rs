@@ -25,6 +25,8 @@ const PASSWORD_IN_OPTIONS: &str =
 
 const PASSWORD_IN_PATH: &str = "its URL has a '/' before an '@': write %2F for a '/' in a password";
 
+const OPTION_IN_NAME: &str = "its URL has a '&' or '=' in the name of the primary: write '?' before the first option";
+
 const NO_NAME: &str = "its URL does not name the primary: write redis+sentinel://host,host/NAME, with the name that \
                        follows `sentinel monitor` in the sentinels' configuration";
 
@@ -128,6 +130,7 @@ impl Form {
         let (form, rest) = match (form, next_part(rest.strip_prefix('/').unwrap_or(rest))) {
             ("cluster", _) => (Self::Cluster { hosts: hosts(6379)? }, rest),
             (_, ("", _)) => return Err(NO_NAME),
+            (_, (name, _)) if name.contains(['&', '=']) => return Err(OPTION_IN_NAME),
             (_, (name, rest)) => (Self::Sentinel { hosts: hosts(26379)?, name: name.to_owned() }, rest),
         };
         Ok((form, format!("{scheme}://{login}host.invalid{rest}")))
@@ -179,9 +182,13 @@ const TLS_OPTIONS: [&str; 4] = ["ca", "cert", "key", "server_name"];
 fn check_names(options: &[(String, String)], known: &[&str]) -> Result<(), String> {
     let is_unknown = |(name, _): &(String, String)| !name.is_empty() && !known.contains(&name.as_str());
     let Some(at) = options.iter().position(is_unknown) else { return Ok(()) };
-    let (name, known) = (&options[at].0, known.join(", "));
+    // With another separator than '=', the name includes the value.
+    let is_separator = |letter: char| !letter.is_alphanumeric() && !matches!(letter, '_' | '-');
+    let (name, known) = (options[at].0.split(is_separator).next().unwrap_or_default(), known.join(", "));
     let follows_password = options[..at].last().is_some_and(|(name, _)| name.contains("pass"));
-    Err(if TLS_OPTIONS.contains(&name.as_str()) {
+    Err(if name != options[at].0 && !follows_password {
+        format!("its URL has no '=' after {name:?}; known options are {known}")
+    } else if TLS_OPTIONS.contains(&name) {
         format!("its URL has the unknown option {name:?}; it needs TLS: write rediss://")
     } else if follows_password {
         // The name may be the rest of the password.
@@ -251,6 +258,8 @@ mod tests {
             ("redis+sentinel://a/main?sentinel_password=a&hunter2", "%26"),
             ("redis+sentinel://a/main?sentinel_user=me", "add sentinel_password"),
             ("redis+sentinel://me:12/hunter2@a/main", "%2F"),
+            ("redis+sentinel://a/main&sentinel_password=hunter2", "'?' before"),
+            ("redis+sentinel://a/main?sentinel_password:hunter2", "no '='"),
             ("redis+cluster://a,,b", "redis+cluster://"),
             ("redis+cluster://a/1", "only database 0"),
             ("redis+cluster://a?sentinel_password=hunter2", "unknown option \"sentinel_password\""),

@@ -73,7 +73,11 @@ impl Page {
                 }
                 body {
                     (header(label, self.section, state.map(|(it, _)| &*it.overview)))
-                    main data-live[self.is_live] { (self.main) }
+                    main data-live[self.is_live] {
+                        // The overview has these queues among its problems.
+                        @if let Some((it, _)) = state.filter(|_| self.section != "Overview") { (missing_queues(&it.overview)) }
+                        (self.main)
+                    }
                     footer {
                         @if let Some((it, role)) = state {
                             (about_store(&it.overview, role))
@@ -86,6 +90,13 @@ impl Page {
             }
         };
         (self.status, Html(document.into_string().into()))
+    }
+}
+
+fn missing_queues(overview: &Overview) -> Markup {
+    let names: Vec<_> = overview.unreadable.iter().map(|(queue, _)| queue.as_str()).collect();
+    html! {
+        @if !names.is_empty() { p { b { "This page lacks queues that cannot be read: " } (names.join(", ")) } }
     }
 }
 
