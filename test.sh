@@ -23,6 +23,7 @@ need cc gcc
 need luacheck lua-check
 need chromium chromium
 need python3 python3
+need systemd-analyze systemd
 python3 -m pip --version >/dev/null 2>&1 || need pip3 python3-pip
 if ! command -v promtool >/dev/null 2>&1; then
     # Unpacked and not installed, because the package would start a server.

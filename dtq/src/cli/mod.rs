@@ -9,6 +9,7 @@ mod ready_file;
 mod session;
 mod set_up;
 mod settings;
+mod systemd;
 mod verbs;
 #[cfg_attr(not(feature = "web"), path = "no_web.rs")]
 mod web;

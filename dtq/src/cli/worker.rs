@@ -11,6 +11,7 @@ use super::ready_file::ReadyFile;
 use super::set_up;
 use super::set_up::SetUp;
 use super::settings::Settings;
+use super::systemd;
 use super::web::{Web, observe};
 use crate::client::Client;
 use crate::internal::signals::Signals;
@@ -73,6 +74,7 @@ fn work(
     let running = started.map_err(Failure::work)?.map_err(Failure::usage)?;
     let readiness = running.readiness();
     let _ = observed.set(observe(&running));
+    control.spawn(systemd::follow(readiness.clone()));
     let code = control.block_on(async {
         let follow = async {
             if let Some(file) = &ready_file {
@@ -91,6 +93,7 @@ fn work(
 /// Runs the worker until a signal arrives, and returns the exit code.
 async fn run_until_signal(running: RunningWorker, mut signals: Signals) -> u8 {
     signals.next().await;
+    systemd::stopping();
     let second = async {
         // A signal to a process and its group arrives twice and must count once.
         tokio::time::sleep(SAME_SIGNAL).await;

@@ -15,6 +15,7 @@ use super::web::address;
 use super::{Desk, PATIENCE, Program, on_both_stores};
 
 const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yml");
+const CONFIG: &str = include_str!("../../../examples/deploy/prometheus.yml");
 const GRAFANA: &str = include_str!("../../../examples/deploy/grafana.json");
 const MINUTE: Duration = Duration::from_secs(60);
 const LISTEN: [&str; 2] = ["--listen", "127.0.0.1:0"];
@@ -81,7 +82,8 @@ async fn a_sum_over_processes_counts_nothing_twice(w: &World) {
         promtool(&["metrics"], &[("input", &metrics)]);
         processes += &metrics;
     }
-    let fleet = scrape(&address(&workers[0]).await, "/metrics/fleet").await;
+    let path = CONFIG.lines().find_map(|line| line.trim().strip_prefix("metrics_path: ")).unwrap();
+    let fleet = scrape(&address(&workers[0]).await, path).await;
     assert_eq!((sum(&processes, "dtq_attempts_total"), sum(&fleet, "dtq_queue_finished_total")), (150, 150));
     assert_eq!(sum(&processes, "dtq_worker_slots"), sum(&fleet, "dtq_fleet_slots"));
     assert!(sum(&processes, r#"dtq_store_call_duration_seconds_count{operation="settle"}"#) > 0);
@@ -97,8 +99,7 @@ async fn a_sum_over_processes_counts_nothing_twice(w: &World) {
 
 #[test]
 fn prometheus_accepts_the_configuration_the_alerts_and_the_queries_of_the_dashboard() {
-    let config = include_str!("../../../examples/deploy/prometheus.yml");
-    promtool(&["config", "config.yml"], &[("config.yml", config), ("alerts.yml", ALERTS), ("dtq.key", "dtq_0")]);
+    promtool(&["config", "config.yml"], &[("config.yml", CONFIG), ("alerts.yml", ALERTS), ("dtq.key", "dtq_0")]);
     let dashboard: Value = serde_json::from_str(&GRAFANA.replace("$__rate_interval", "5m")).unwrap();
     let targets = dashboard["panels"].as_array().unwrap().iter().flat_map(|panel| panel["targets"].as_array().unwrap());
     let rules: Value =

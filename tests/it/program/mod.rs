@@ -4,6 +4,7 @@ mod by_hand;
 mod chaos;
 pub(crate) mod cli;
 mod crash;
+mod deploy;
 mod enqueue;
 mod examples;
 mod fan_out;
@@ -18,6 +19,7 @@ mod reclaim;
 mod schedule_runs;
 mod settings;
 mod signals;
+mod systemd;
 mod web;
 mod words;
 

@@ -11,7 +11,7 @@ pub(super) async fn address(program: &Program) -> String {
     line.split("http://").nth(1).unwrap().split('/').next().unwrap().to_owned()
 }
 
-async fn becomes(address: &str, path: &str, status: u16) {
+pub(super) async fn becomes(address: &str, path: &str, status: u16) {
     let asked = || async { (http::get(address, path, &[]).await.status == status).then_some(()) };
     eventually(&format!("{path} returns {status}"), asked).await;
 }
