@@ -16,6 +16,7 @@ mod model;
 mod outage;
 mod pages;
 mod payload;
+mod previous_version;
 mod program;
 mod redis_keys;
 mod settlement;

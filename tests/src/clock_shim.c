@@ -1,5 +1,6 @@
 // Lets a test move the wall clock of a real server: preloaded into redis-server, it adds an offset in milliseconds,
 // read from a mapped file, to every reading of the real-time clock. The monotonic clocks are left alone.
+// If the second number in the file is not 0, the clock stands still at that time.
 // (libfaketime cannot be used: it does not get along with jemalloc.)
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -18,7 +19,7 @@ __attribute__((constructor)) static void open_offset(void) {
     if (!path) return;
     int fd = open(path, O_RDONLY);
     if (fd < 0) return;
-    void *map = mmap(NULL, sizeof *offset_ms, PROT_READ, MAP_SHARED, fd, 0);
+    void *map = mmap(NULL, 2 * sizeof *offset_ms, PROT_READ, MAP_SHARED, fd, 0);
     if (map != MAP_FAILED) offset_ms = map;
     close(fd);
 }
@@ -26,6 +27,8 @@ __attribute__((constructor)) static void open_offset(void) {
 int clock_gettime(clockid_t id, struct timespec *ts) {
     int rc = (int)syscall(SYS_clock_gettime, id, ts);
     if (rc == 0 && offset_ms && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) {
+        int64_t stopped_ms = offset_ms[1];
+        if (stopped_ms) *ts = (struct timespec){stopped_ms / 1000, stopped_ms % 1000 * 1000000};
         int64_t ns = ts->tv_nsec + (*offset_ms % 1000) * 1000000;
         ts->tv_sec += *offset_ms / 1000 + ns / 1000000000;
         ts->tv_nsec = ns % 1000000000;

@@ -32,7 +32,7 @@ impl ServerClock {
     /// When the file cannot be written.
     pub fn behind(dir: &Path, by: Duration) -> Self {
         let (file, offset) = (dir.join("clock-offset"), -i64::try_from(by.as_millis()).expect("a duration that fits"));
-        std::fs::write(&file, offset.to_ne_bytes()).expect("write the clock's offset");
+        std::fs::write(&file, [offset, 0].map(i64::to_ne_bytes).concat()).expect("write the clock's offset");
         Self { file, offset_ms: AtomicI64::new(offset) }
     }
 
@@ -48,9 +48,18 @@ impl ServerClock {
     pub fn advance(&self, by: Duration) {
         let by = i64::try_from(by.as_millis()).expect("a duration that fits");
         let offset = self.offset_ms.fetch_add(by, Ordering::SeqCst) + by;
+        self.write(0, offset);
+    }
+
+    /// Stops the server's clock at a time in milliseconds since 1970.
+    pub(crate) fn stop(&self, at: i64) {
+        self.write(8, at);
+    }
+
+    fn write(&self, position: u64, number: i64) {
         // Written in place, because the server maps this file, and truncating it would kill the server.
         let file = std::fs::OpenOptions::new().write(true).open(&self.file).expect("open the clock's file");
-        file.write_all_at(&offset.to_ne_bytes(), 0).expect("write the clock's offset");
+        file.write_all_at(&number.to_ne_bytes(), position).expect("write the clock's file");
     }
 }
 

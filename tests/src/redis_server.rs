@@ -258,6 +258,11 @@ impl RedisServer {
         while now() < before + by.as_millis() {}
     }
 
+    /// Stops its clock at this time.
+    pub fn stop_clock(&self, at: dtq::types::Timestamp) {
+        self.clock.stop(at.as_millis());
+    }
+
     /// What the server wrote to its log.
     pub fn log(&self) -> String {
         log_of(&self.dir.path().join("log"))

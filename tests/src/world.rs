@@ -27,7 +27,12 @@ enum Home {
 impl World {
     /// An embedded store in a temporary directory.
     pub async fn sqlite() -> Self {
-        Self::at(Home::Sqlite { dir: TempDir::new(), clock: ManualClock::new() }).await
+        Self::sqlite_in(TempDir::new()).await
+    }
+
+    /// An embedded store in the file `dtq.db` of this directory.
+    pub async fn sqlite_in(dir: TempDir) -> Self {
+        Self::at(Home::Sqlite { dir, clock: ManualClock::new() }).await
     }
 
     /// A store on a redis-server of its own.

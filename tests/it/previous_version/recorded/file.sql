@@ -1,0 +1,314 @@
+PRAGMA user_version = 11;
+PRAGMA application_id = 1685352704;
+CREATE TABLE queues (
+    id            INTEGER PRIMARY KEY,
+    name          TEXT    NOT NULL UNIQUE,
+    turn          INTEGER NOT NULL, -- the last number assigned, for the order of ready tasks and for grants
+    last_dead     INTEGER NOT NULL, -- the key of the newest dead letter
+    pending       INTEGER NOT NULL DEFAULT 0, -- the first four are current counts, the others totals
+    queued        INTEGER NOT NULL DEFAULT 0,
+    running       INTEGER NOT NULL DEFAULT 0,
+    retrying      INTEGER NOT NULL DEFAULT 0,
+    succeeded     INTEGER NOT NULL DEFAULT 0,
+    failed        INTEGER NOT NULL DEFAULT 0,
+    dead_lettered INTEGER NOT NULL DEFAULT 0,
+    cancelled     INTEGER NOT NULL DEFAULT 0,
+    expired       INTEGER NOT NULL DEFAULT 0,
+    retries       INTEGER NOT NULL DEFAULT 0,
+    paused_at     INTEGER,                    -- NULL while it is not paused
+    paused_by     TEXT    NOT NULL DEFAULT '',
+    paused_why    TEXT    NOT NULL DEFAULT '',
+    max_depth     INTEGER,                    -- NULL: no limit
+    concurrency   INTEGER,                    -- NULL: no limit
+    rate          TEXT,                       -- how often tasks may start: starts, seconds and burst; NULL: no limit
+    used_until    INTEGER NOT NULL DEFAULT 0, -- until when the starts so far use up the rate, in microseconds
+    by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
+    schedules_at  INTEGER                     -- the earliest look_at of its schedules
+, dead_letters INTEGER NOT NULL DEFAULT 0) STRICT;
+CREATE TABLE tasks (
+    seq           INTEGER PRIMARY KEY AUTOINCREMENT, -- never reused
+    queue         INTEGER NOT NULL, -- queues.id
+    status        INTEGER NOT NULL, -- codes: task_format.rs
+    key           INTEGER NOT NULL, -- the order within the status: the order of start (queued), or the instant at which the
+                                    -- status ends by itself: due (pending, retrying), end of the lease (running),
+                                    -- end of retention (finished)
+    token         INTEGER NOT NULL, -- the number of the latest grant
+    settled       INTEGER NOT NULL, -- the verdict that ended that grant, to recognize a repeated settlement
+    attempt       INTEGER NOT NULL,
+    priority      INTEGER NOT NULL,
+    started_at    INTEGER NOT NULL, -- of the latest attempt; of a queued task, when it became ready
+    finished_at   INTEGER NOT NULL, -- once the status is terminal
+    enqueued_at   INTEGER NOT NULL,
+    max_attempts  INTEGER NOT NULL,
+    timeout_ms    INTEGER,
+    retention_ms  INTEGER NOT NULL,
+    dead_letter   INTEGER NOT NULL,
+    ttl_ms        INTEGER,
+    cancel_reason TEXT,             -- of a running task with a requested cancellation
+    name          TEXT    NOT NULL,
+    payload       BLOB    NOT NULL,
+    result        BLOB,
+    worker        INTEGER NOT NULL DEFAULT 2147483648, -- of the latest grant: workers.seq, or the number before the first one
+    keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has rows in `keys`; codes: task_format.rs
+    grp           TEXT,             -- its group
+    noted         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
+    -- Manual actions after it had finished:
+    requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
+    earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
+    requeued_at   INTEGER NOT NULL DEFAULT 0, -- time of the latest requeue, from which the time to live counts
+    discarded_at  INTEGER                     -- of a discarded dead letter
+, traceparent TEXT) STRICT;
+CREATE INDEX tasks_agenda ON tasks (queue, status, key);
+CREATE TABLE attempts (
+    task       INTEGER NOT NULL, -- tasks.seq
+    n          INTEGER NOT NULL, -- 1, 2, ... in the order of writing
+    number     INTEGER NOT NULL, -- the attempt's number
+    started_at INTEGER NOT NULL,
+    ended_at   INTEGER NOT NULL,
+    kind       TEXT    NOT NULL,
+    message    TEXT    NOT NULL,
+    PRIMARY KEY (task, n)
+) STRICT, WITHOUT ROWID;
+CREATE TABLE keys (
+    seq         INTEGER PRIMARY KEY,
+    queue       INTEGER NOT NULL, -- queues.id
+    kind        INTEGER NOT NULL, -- idempotency or unique; codes: task_keys.rs
+    key         TEXT    NOT NULL, -- of a unique key: '<task>/<key>'
+    held        INTEGER NOT NULL, -- 1: the task holds the key; at most one row of each key
+    task        INTEGER NOT NULL, -- tasks.seq; negative: the task is deleted
+    priority    INTEGER NOT NULL, -- the task's
+    enqueued_at INTEGER NOT NULL, -- the task's
+    until       INTEGER NOT NULL, -- of a unique key: codes of `Until`
+    time_ms     INTEGER NOT NULL, -- retention of the key, or its period
+    expires_at  INTEGER NOT NULL  -- when the key becomes free; the last possible instant if it does not expire
+) STRICT;
+CREATE UNIQUE INDEX keys_held ON keys (queue, kind, key) WHERE held = 1;
+CREATE INDEX keys_of_task ON keys (task);
+CREATE TABLE notes (
+    task       INTEGER PRIMARY KEY, -- tasks.seq
+    done       INTEGER,             -- progress in millionths; NULL: none
+    message    TEXT,
+    attempt    INTEGER,             -- the attempt that reported the progress
+    at         INTEGER,             -- when it was reported
+    checkpoint BLOB,
+    lines_of   INTEGER,             -- the grant that last wrote to the log
+    lines      INTEGER              -- the number of lines that it wrote
+) STRICT;
+CREATE TABLE log (
+    task    INTEGER NOT NULL, -- tasks.seq
+    n       INTEGER NOT NULL, -- 1, 2, ... in the order of writing
+    at      INTEGER NOT NULL,
+    attempt INTEGER NOT NULL,
+    text    TEXT    NOT NULL,
+    PRIMARY KEY (task, n)
+) STRICT, WITHOUT ROWID;
+CREATE TABLE flows (
+    task  INTEGER PRIMARY KEY, -- tasks.seq
+    wakes INTEGER NOT NULL,    -- how often a message could resume it
+    waits TEXT                 -- while it is suspended: what it waits for
+) STRICT;
+CREATE TABLE entries (
+    task  INTEGER NOT NULL, -- tasks.seq
+    n     INTEGER NOT NULL, -- 0, 1, ... in the order of writing
+    entry BLOB    NOT NULL, -- JSON
+    PRIMARY KEY (task, n)
+) STRICT, WITHOUT ROWID;
+CREATE TABLE messages (
+    task    INTEGER NOT NULL, -- tasks.seq
+    n       INTEGER NOT NULL, -- 1, 2, ... in the order of writing
+    at      INTEGER NOT NULL,
+    message BLOB    NOT NULL, -- JSON
+    PRIMARY KEY (task, n)
+) STRICT, WITHOUT ROWID;
+CREATE TABLE steps (
+    task     INTEGER PRIMARY KEY, -- tasks.seq
+    workflow INTEGER NOT NULL,    -- tasks.seq
+    number   INTEGER NOT NULL,    -- of the call in the workflow
+    part     INTEGER              -- the position of one of many tasks of the call
+) STRICT;
+CREATE INDEX steps_of_workflow ON steps (workflow, number);
+CREATE TABLE cancellations (
+    seq  INTEGER PRIMARY KEY AUTOINCREMENT,
+    task INTEGER NOT NULL UNIQUE -- tasks.seq
+) STRICT;
+CREATE TABLE once (
+    seq        INTEGER PRIMARY KEY,
+    queue      INTEGER NOT NULL, -- queues.id
+    key        TEXT    NOT NULL,
+    holder     TEXT    NOT NULL, -- the attempt that began it: '<tasks.seq>.<number of the grant>.<number of the run>'
+    result     BLOB,             -- NULL while it is in progress
+    expires_at INTEGER NOT NULL
+) STRICT;
+CREATE UNIQUE INDEX once_by_key ON once (queue, key);
+CREATE INDEX once_agenda ON once (queue, expires_at);
+CREATE TABLE limits (
+    queue         INTEGER NOT NULL, -- queues.id
+    name          TEXT    NOT NULL,
+    declared      INTEGER,          -- by workers; NULL: none
+    setting       INTEGER,          -- by hand; -1: no limit; NULL: the declared limit applies
+    declared_rate TEXT,             -- the same for the rate: starts, seconds and burst
+    rate          TEXT,             -- the same; '-1': no limit
+    used_until    INTEGER NOT NULL DEFAULT 0, -- as in `queues`
+    groups        TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
+    held_until    INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
+    PRIMARY KEY (queue, name)
+) STRICT, WITHOUT ROWID;
+CREATE TABLE parked (
+    queue INTEGER NOT NULL, -- queues.id
+    lane  TEXT    NOT NULL, -- the name, or the name, a space and the group
+    place INTEGER NOT NULL, -- the key without that bit
+    task  INTEGER NOT NULL, -- tasks.seq
+    PRIMARY KEY (queue, lane, place)
+) STRICT, WITHOUT ROWID;
+CREATE TABLE turns (
+    queue      INTEGER NOT NULL, -- queues.id
+    name       TEXT    NOT NULL,
+    grp        TEXT    NOT NULL,
+    parked     INTEGER NOT NULL, -- the number of its parked tasks
+    turn       INTEGER NOT NULL, -- the number of its latest start, or of its first task; see queues.turn
+    used_until INTEGER NOT NULL DEFAULT 0, -- as in `queues`, and at least until the end of held_until
+    next_start INTEGER NOT NULL DEFAULT 0, -- when the next task may start; 0: now
+    held_until INTEGER NOT NULL DEFAULT 0, -- until when none starts, because a service refused a call
+    PRIMARY KEY (queue, name, grp)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX turns_order ON turns (queue, name, next_start, turn) WHERE parked > 0;
+CREATE INDEX turns_agenda ON turns (queue, next_start) WHERE next_start > 0;
+CREATE INDEX turns_unused ON turns (queue, used_until) WHERE parked = 0;
+CREATE TABLE schedules (
+    seq            INTEGER PRIMARY KEY,
+    queue          INTEGER NOT NULL, -- queues.id
+    name           TEXT    NOT NULL,
+    spec           TEXT    NOT NULL, -- the definition: schedule_text.rs
+    payload        BLOB    NOT NULL,
+    in_code        INTEGER NOT NULL, -- 1: declared by workers, 0: made by a client
+    revision       INTEGER NOT NULL,
+    paused         INTEGER NOT NULL,
+    left_at        INTEGER,          -- when no worker declared it any more
+    stamp          INTEGER NOT NULL, -- of the worker that declared it
+    declared_until INTEGER NOT NULL,
+    since          INTEGER NOT NULL,
+    next_at        INTEGER,          -- the next run; NULL until it is computed
+    look_at        INTEGER,          -- when a worker checks it next; NULL while it is paused
+    last_at        INTEGER,          -- the latest run that enqueued a task
+    last_task      TEXT,             -- the id of its latest task
+    enqueued       INTEGER NOT NULL,
+    skipped        INTEGER NOT NULL
+) STRICT;
+CREATE UNIQUE INDEX schedules_by_name ON schedules (queue, name);
+CREATE INDEX schedules_agenda ON schedules (queue, look_at);
+CREATE TABLE events (
+    upto  INTEGER PRIMARY KEY,
+    at    INTEGER NOT NULL,
+    queue INTEGER, -- queues.id
+    batch BLOB    NOT NULL -- format: event_log.rs
+) STRICT;
+CREATE TABLE audit (
+    seq    INTEGER PRIMARY KEY AUTOINCREMENT, -- never reused: the position of a page
+    queue  INTEGER NOT NULL, -- queues.id
+    at     INTEGER NOT NULL,
+    action TEXT    NOT NULL,
+    target TEXT    NOT NULL,
+    tasks  INTEGER NOT NULL, -- the number of tasks that changed
+    actor  TEXT    NOT NULL,
+    reason TEXT    NOT NULL
+) STRICT;
+CREATE INDEX audit_by_queue ON audit (queue, seq);
+CREATE TABLE workers (
+    seq         INTEGER PRIMARY KEY AUTOINCREMENT, -- never reused
+    id          TEXT    NOT NULL UNIQUE,
+    queues      TEXT    NOT NULL, -- names, separated by commas
+    concurrency INTEGER NOT NULL,
+    running     INTEGER NOT NULL,
+    started_at  INTEGER,          -- NULL: no heartbeat yet, or the worker has stopped
+    seen_at     INTEGER NOT NULL, -- its latest heartbeat
+    expires_at  INTEGER NOT NULL, -- when that heartbeat expires
+    silent_at   INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
+    tasks       TEXT    NOT NULL DEFAULT '', -- the names of the tasks that it knows, separated by commas
+    hanging     INTEGER NOT NULL DEFAULT 0   -- slots held by functions that still run after their attempt ended
+, version TEXT NOT NULL DEFAULT '', longest TEXT NOT NULL DEFAULT '[]') STRICT;
+CREATE TABLE versions (
+    seq   INTEGER PRIMARY KEY,
+    name  TEXT    NOT NULL,
+    since INTEGER NOT NULL
+) STRICT;
+CREATE TABLE series (
+    queue      TEXT    NOT NULL, -- the name
+    span       TEXT    NOT NULL,
+    task       TEXT    NOT NULL, -- the name; empty for the whole queue
+    at         INTEGER NOT NULL, -- the start of the step
+    expires_at INTEGER NOT NULL, -- when the step leaves its span
+    numbers    TEXT    NOT NULL, -- format: point_text.rs
+    PRIMARY KEY (queue, span, task, at)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX series_agenda ON series (expires_at);
+CREATE TABLE sampled (at INTEGER NOT NULL) STRICT;
+CREATE TABLE definitions (
+    name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
+    json TEXT NOT NULL
+) STRICT;
+INSERT INTO queues VALUES (1, 'groups', 2147483654, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, NULL, '', '', NULL, NULL, NULL, 0, 1, NULL, 0);
+INSERT INTO queues VALUES (2, 'default', 2147483659, 4002592120000, 2, 1, 2, 1, 1, 1, 1, 0, 0, 1, 4000000300000, 'tests', 'pause', NULL, NULL, NULL, 0, 0, 4000000300000, 1);
+INSERT INTO queues VALUES (3, 'flows', 2147483651, 0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, NULL, '', '', NULL, NULL, NULL, 0, 0, NULL, 0);
+INSERT INTO tasks VALUES (1, 2, 6, 4000003720000, 2147483658, 3, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'plain', X'7B226E223A317D', X'22646F6E6522', 2147483649, 0, NULL, 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (2, 2, 5, 4000000180000, 2147483658, 4, 1, 7, 4000000120000, 4000000060000, 4000000060000, 9, 3600000, 7200000, 1, NULL, NULL, 'retried', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 7, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (3, 2, 8, 4002592120000, 2147483658, 6, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'dead', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (4, 2, 7, 4000003720000, 2147483658, 6, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 0, NULL, NULL, 'failed', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (5, 2, 4, 4000000240000, 2147483658, 2, 1, 5, 4000000120000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'lost', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (6, 2, 4, 4000000720000, 2147483658, 2, 1, 5, 4000000120000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, 'withdrawn', 'cancelled', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (7, 2, 3, 21992380039179, 2147483658, 8, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'released', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (8, 2, 2, 4000000360000, 2147483656, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'delayed', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (9, 2, 2, 4000000180000, 2147483657, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, 180000, NULL, 'expired', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (10, 3, 2, 99999999999999, 2147483650, 9, 1, 5, 4000000180000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'workflow', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 24, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (11, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'ann', 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (12, 1, 3, 92361124216834, 2147483650, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483648, 0, 'ann', 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (13, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'bob', 0, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (14, 3, 3, 21992380039171, 2147483651, 2, 1, 5, 4000000180000, 4000000180000, 4000000180000, 5, NULL, 3600000, 1, NULL, NULL, 'step', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 32, 0, 0, 0, NULL, NULL);
+INSERT INTO sqlite_sequence VALUES ('workers', 2147483649);
+INSERT INTO sqlite_sequence VALUES ('audit', 3);
+INSERT INTO sqlite_sequence VALUES ('tasks', 14);
+INSERT INTO sqlite_sequence VALUES ('cancellations', 1);
+INSERT INTO attempts VALUES (2, 1, 1, 4000000120000, 4000000120000, 'error', 'not yet');
+INSERT INTO attempts VALUES (3, 1, 1, 4000000120000, 4000000120000, 'error', 'no way');
+INSERT INTO attempts VALUES (4, 1, 1, 4000000120000, 4000000120000, 'error', 'no way');
+INSERT INTO keys VALUES (1, 2, 2, 'dead', 1, 3, 5, 4000000060000, 0, 86400000, 4000086520000);
+INSERT INTO keys VALUES (2, 2, 2, 'cancelled', 1, 6, 5, 4000000060000, 0, 86400000, 9223372036854775807);
+INSERT INTO keys VALUES (3, 2, 3, 'released/one', 1, 7, 5, 4000000060000, 3, 0, 9223372036854775807);
+INSERT INTO keys VALUES (4, 3, 2, 'workflow', 1, 10, 5, 4000000060000, 0, 86400000, 9223372036854775807);
+INSERT INTO notes VALUES (2, 500000, 'half', 1, 4000000120000, X'37', 2147483658, 1);
+INSERT INTO log VALUES (2, 1, 4000000120000, 1, 'a line');
+INSERT INTO flows VALUES (10, 0, 'step');
+INSERT INTO entries VALUES (10, 0, X'7B7D');
+INSERT INTO steps VALUES (14, 10, 0, NULL);
+INSERT INTO cancellations VALUES (1, 6);
+INSERT INTO once VALUES (1, 2, 'mail', '2.2147483658.1', X'31', 4000003720000);
+INSERT INTO limits VALUES (1, 'call', 3, NULL, NULL, NULL, 0, '1 5 1 1', 0);
+INSERT INTO parked VALUES (1, 'call ann', 21992380039170, 12);
+INSERT INTO turns VALUES (1, 'call', 'ann', 1, 2147483653, 4000000240200000, 4000000240200, 0);
+INSERT INTO turns VALUES (1, 'call', 'bob', 0, 2147483654, 4000000240200000, 4000000240200, 0);
+INSERT INTO schedules VALUES (1, 2, 'nightly', '{"task":"report","every_ms":300000,"missed":"once","overlap":"allow","priority":5,"max_attempts":5,"retention_ms":3600000,"dead_letter":true}', X'7B7D', 0, 4000000000001, 0, NULL, 0, 0, 4000000000000, 4000000300000, 4000000300000, NULL, NULL, 0, 0);
+INSERT INTO events VALUES (1, 4000000000000, NULL, X'577731');
+INSERT INTO events VALUES (10, 4000000060000, 2, X'510501000000602A9552A303010000000000510701000000602A9552A303020000000000510501000000602A9552A303030000000000510501000000602A9552A303040000000000510501000000602A9552A303050000000000510501000000602A9552A303060000000000510501000000602A9552A303070000000000510501000000602A9552A303080000000000510501000000602A9552A303090000000000');
+INSERT INTO events VALUES (11, 4000000060000, 3, X'510501000000602A9552A3030A0000000000');
+INSERT INTO events VALUES (14, 4000000060000, 1, X'510501000000602A9552A3030B0000000000510501000000602A9552A3030C0000000000510501000000602A9552A3030D0000000000');
+INSERT INTO events VALUES (21, 4000000120000, 2, X'420701000000602A9552A303020000000000420501000000602A9552A303010000000000420501000000602A9552A303030000000000420501000000602A9552A303040000000000420501000000602A9552A303050000000000420501000000602A9552A303060000000000420501000000602A9552A303070000000000');
+INSERT INTO events VALUES (22, 4000000120000, 2, X'530501000000602A9552A303010000000000');
+INSERT INTO events VALUES (23, 4000000120000, 2, X'520701000000602A9552A303020000000000');
+INSERT INTO events VALUES (24, 4000000120000, 2, X'440501000000602A9552A303030000000000');
+INSERT INTO events VALUES (25, 4000000120000, 2, X'460501000000602A9552A303040000000000');
+INSERT INTO events VALUES (26, 4000000120000, 2, X'560501000000602A9552A303070000000000');
+INSERT INTO events VALUES (27, 4000000180000, 3, X'420501000000602A9552A3030A0000000000');
+INSERT INTO events VALUES (28, 4000000180000, 3, X'51050100000020FF9652A3030E0000000000');
+INSERT INTO events VALUES (29, 4000000180000, 3, X'520501000000602A9552A3030A0000000000');
+INSERT INTO events VALUES (31, 4000000240000, 1, X'420501000000602A9552A3030B0000000000420501000000602A9552A3030D0000000000');
+INSERT INTO audit VALUES (1, 2, 4000000000000, 'add_schedule', 'default:nightly', 0, 'ann', 'tidying up');
+INSERT INTO audit VALUES (2, 2, 4000000300000, 'pause', 'default', 0, 'tests', 'pause');
+INSERT INTO audit VALUES (3, 2, 4000000300000, 'cancel', 'default:5-4000000060000-6', 1, 'tests', 'withdrawn');
+INSERT INTO workers VALUES (2147483649, 'w1', 'default', 1, 0, 4000000000000, 4000000000000, 4000003600000, 4864000120000, '', 0, '', '[]');
+INSERT INTO series VALUES ('default', '1d', '', 3999999600000, 4000086000000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
+INSERT INTO series VALUES ('default', '1h', '', 4000000080000, 4000003680000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
+INSERT INTO series VALUES ('default', '7d', '', 3999996000000, 4000600800000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
+INSERT INTO series VALUES ('default', '7d', 'plain', 3999996000000, 4000600800000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
+INSERT INTO series VALUES ('default', '8h', '', 3999999900000, 4000028700000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
+INSERT INTO series VALUES ('default', '8h', 'plain', 3999999900000, 4000028700000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
+INSERT INTO sampled VALUES (-1);
+INSERT INTO definitions VALUES ('plain', '{}');

@@ -1,0 +1,199 @@
+//! Steps that leave data in a store for later steps. Either version can run each step.
+
+use std::time::Duration;
+
+use dtq::Client;
+use dtq::store::{
+    Advance, AuditQuery, Claim, DeclaredLimits, LimitsDeclaration, Measurement, OnceEnd, OnceRequest, OnceState,
+    Report, Signal, Suspension, TaskQuery, Verdict,
+};
+use dtq::types::{
+    Counts, Delivery, GroupLimits, ListOrder, NewTask, Rate, Share, Span, Status, StepOf, TaskFilter, TaskId,
+    TaskSummary, Timestamp,
+};
+use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, info, queue, task, want, worker};
+use futures_util::future::LocalBoxFuture;
+
+/// The name of a step, and a function that returns what it has read.
+type Step = (&'static str, fn(&World) -> LocalBoxFuture<'_, String>);
+
+macro_rules! steps {
+    ($($step:ident)+) => { &[$((stringify!($step), |w| Box::pin($step(w)))),+] };
+}
+
+pub(super) const STEPS: &[Step] = steps! {
+    declare enqueue first_attempts start_workflow start_groups pause
+    read operate later_attempts end_workflow end_groups read
+};
+
+/// The number of steps after which the store has every kind of data.
+pub(super) const HALF: usize = 6;
+
+/// The time from one step to the next.
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+const GROUPS: &str = "groups";
+const FLOWS: &str = "flows";
+
+/// The time of a step. It is in 2096, because the clocks of tests only move forward.
+pub(super) fn time_of(step: usize) -> Timestamp {
+    Timestamp::from_millis(4_000_000_000_000).plus(MINUTE * step as u32)
+}
+
+/// Claims all tasks that can start, which must have these names, with a lease of two steps.
+async fn claim<const N: usize>(w: &World, from: &str, by: &str, names: [&str; N]) -> [Delivery; N] {
+    let claim = Claim { queue: queue(from), worker: worker(by), lease: 2 * MINUTE, sweep: true, ..want(20) };
+    let mut deliveries = w.drain(claim).await;
+    deliveries.sort_by_key(|it| names.iter().position(|name| it.task == *name));
+    assert_eq!(deliveries.iter().map(|it| it.task.to_string()).collect::<Vec<_>>(), names);
+    deliveries.try_into().unwrap()
+}
+
+async fn list(w: &World, from: &str) -> Vec<TaskSummary> {
+    let (statuses, filter, order) = (Status::ALL.to_vec(), TaskFilter::default(), ListOrder::OldestFirst);
+    w.list(TaskQuery { queue: queue(from), statuses, filter, order, after: None, limit: 100 }).await
+}
+
+async fn id_of(w: &World, from: &str, key: &str) -> TaskId {
+    w.store().find_by_key(&queue(from), key).await.unwrap().unwrap()
+}
+
+async fn begin_once(w: &World, held: &Delivery) -> OnceState {
+    w.store().begin_once(OnceRequest { lease: held.lease.clone(), key: "mail".into(), run: 1 }).await.unwrap()
+}
+
+async fn declare(w: &World) -> String {
+    w.beat(info("w1"), HOUR).await;
+    w.store().define([("plain".into(), "{}".into())].into()).await.unwrap();
+    let groups = Some(GroupLimits { concurrency: Some(1), rate: Some(Rate::per_second(5)) });
+    let tasks = vec![("call".into(), DeclaredLimits { concurrency: Some(3), groups, ..DeclaredLimits::default() })];
+    w.store().declare_limits(LimitsDeclaration { queue: queue(GROUPS), tasks }).await.unwrap();
+    w.planned(every(300, NIGHTLY), 5 * MINUTE).await.to_string()
+}
+
+async fn enqueue(w: &World) -> String {
+    let call = |group| task("call").queue(GROUPS).group(group);
+    let tasks = [
+        task("plain"),
+        task("retried").priority(7).max_attempts(9).timeout(HOUR).retention(2 * HOUR),
+        task("dead").key("dead"),
+        task("failed").no_dead_letter(),
+        task("lost"),
+        task("cancelled").key("cancelled"),
+        task("released").unique("one"),
+        task("delayed").delay(5 * MINUTE),
+        task("expired").delay(2 * MINUTE).ttl(3 * MINUTE),
+        task("workflow").queue(FLOWS).key("workflow"),
+        call("ann"),
+        call("ann"),
+        call("bob"),
+    ];
+    format!("{:#?}", w.enqueue_new(tasks.map(dtq_tests::TaskBuilder::build).into()).await)
+}
+
+async fn first_attempts(w: &World) -> String {
+    let all = claim(w, DEFAULT, "w1", ["plain", "retried", "dead", "failed", "released", "lost", "cancelled"]).await;
+    let [plain, retried, dead, failed, released, ..] = &all;
+    let (lease, checkpoint) = (retried.lease.clone(), Some("7".into()));
+    begin_once(w, retried).await;
+    let end = OnceEnd { lease: lease.clone(), key: "mail".into(), run: 1, done: Some(("1".into(), HOUR)) };
+    w.store().end_once(end).await.unwrap();
+    let (progress, lines) = (Some((Share::of(0.5), "half".into())), vec!["a line".into()]);
+    w.store().report(vec![Report { lease, progress, lines, first_line: 0, checkpoint }]).await.unwrap();
+    w.renew(&[&all[6].lease]).await;
+    w.succeed(plain).await;
+    w.retry(retried, MINUTE).await;
+    w.fail(dead).await;
+    w.fail(failed).await;
+    w.release(released).await;
+    let counts = [("plain".into(), Counts { succeeded: 1, failed: 2, ..Counts::default() })];
+    w.store().add_to_series(&queue(DEFAULT), Measurement::Counts(counts.into())).await.unwrap();
+    format!("{all:#?}")
+}
+
+async fn start_workflow(w: &World) -> String {
+    let [held] = claim(w, FLOWS, "w1", ["workflow"]).await;
+    let mut step: NewTask = task("step").queue(FLOWS).build();
+    step.step = Some(StepOf { workflow: held.lease.task_id.clone(), number: 0, part: None, repeats: None });
+    let advance = Advance { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps: vec![step] };
+    assert!(w.store().advance(advance).await.unwrap());
+    let suspension = Suspension { until: None, seen: 0, known: 1, waits_for: "step".into() };
+    w.settle_to(&held, Verdict::Suspend(suspension), Status::Pending).await;
+    format!("{held:#?}")
+}
+
+async fn start_groups(w: &World) -> String {
+    format!("{:#?}", claim(w, GROUPS, "w1", ["call"; 2]).await)
+}
+
+async fn pause(w: &World) -> String {
+    w.pause(DEFAULT).await;
+    format!("{:#?}", w.cancel(&id_of(w, DEFAULT, "cancelled").await).await)
+}
+
+async fn operate(w: &World) -> String {
+    claim(w, DEFAULT, "w2", []).await;
+    w.resume(DEFAULT).await;
+    w.requeue(&id_of(w, DEFAULT, "dead").await).await;
+    w.ran(due_run(&w.due_schedule().await, 1, HOUR)).await;
+    let repeated = vec![task("dead").key("dead").build(), task("released").unique("one").build()];
+    format!("{:#?}", w.enqueue_all(repeated).await)
+}
+
+async fn later_attempts(w: &World) -> String {
+    let all = claim(w, DEFAULT, "w2", ["retried", "dead", "released", "lost", "delayed", "report"]).await;
+    assert_eq!(begin_once(w, &all[0]).await, OnceState::Done("1".into()));
+    for held in &all {
+        w.succeed(held).await;
+    }
+    let [step] = claim(w, FLOWS, "w2", ["step"]).await;
+    w.succeed(&step).await;
+    let (workflow, message) = (id_of(w, FLOWS, "workflow").await, r#"{"signal":["go",1]}"#.into());
+    assert!(w.store().signal(Signal { workflow, id: "s1".into(), message }).await.unwrap());
+    format!("{all:#?} {step:#?}")
+}
+
+async fn end_workflow(w: &World) -> String {
+    let [held] = claim(w, FLOWS, "w2", ["workflow"]).await;
+    let history = w.store().history(&held.lease.task_id).await.unwrap();
+    w.succeed(&held).await;
+    format!("{held:#?} {history:#?}")
+}
+
+async fn end_groups(w: &World) -> String {
+    let reclaimed = claim(w, GROUPS, "w2", ["call"; 2]).await;
+    for held in &reclaimed {
+        w.succeed(held).await;
+    }
+    format!("{reclaimed:#?} {:#?}", w.drain(Claim { queue: queue(GROUPS), ..want(20) }).await)
+}
+
+async fn read(w: &World) -> String {
+    let (store, default) = (w.store(), queue(DEFAULT));
+    let mut text = String::new();
+    for name in [DEFAULT, FLOWS, GROUPS] {
+        for summary in list(w, name).await {
+            text += &format!("{summary:#?} {:#?}", w.record(&summary.id).await);
+        }
+        let limits = store.limits(&queue(name)).await.unwrap();
+        text += &format!("{limits:#?} {:#?} {:#?}", w.stats_of(name).await, w.events(&[queue(name)]).await);
+    }
+    let rest = (
+        w.dead_letters().await,
+        store.schedules(&default).await.unwrap(),
+        store.audit(AuditQuery { queue: default, before: None, limit: 100 }).await.unwrap(),
+        store.workers().await.unwrap(),
+        store.definitions(None).await.unwrap(),
+    );
+    let series = Client::with_store(store).queue(DEFAULT).series(Span::Hour).await.unwrap();
+    format!("{text} {rest:#?} {series:?}")
+}
+
+/// Returns the first line in which two texts differ.
+pub(super) fn compare(found: &str, expected: &str) -> Result<(), String> {
+    let lines = |text| str::lines(text).chain(["the end"]);
+    match lines(found).zip(lines(expected)).find(|(found, expected)| found != expected) {
+        Some((found, expected)) => Err(format!("found {}, expected {}", found.trim(), expected.trim())),
+        None => Ok(()),
+    }
+}
