@@ -67,6 +67,7 @@ step "doc tests"
 cargo test --workspace --doc --locked
 
 step "documentation"
-cargo doc --workspace --no-deps --all-features --locked
+# With an example, the dependencies have the same features as for the lints, and are not checked again.
+cargo doc --workspace --lib --example quickstart --no-deps --all-features --locked
 
 step "all checks passed"

@@ -166,8 +166,12 @@ fn a_program_without_sqlite_can_use_it_in_its_tests() {
         dtq = { path = "DTQ", default-features = false, features = ["redis"] }
 
         [dev-dependencies]
-        dtq = { path = "DTQ", features = ["sqlite"] }
+        dtq = { path = "DTQ", default-features = false, features = ["sqlite"] }
         rusqlite = "=0.32.1"
+
+        # As for the dependencies of the workspace, so that Cargo reuses them.
+        [profile.dev]
+        debug = false
     "#;
     const MAIN: &str = r#"
         #[dtq::task]

@@ -28,9 +28,18 @@ mod web;
 mod worker;
 mod workflows;
 
+use dtq_tests::World;
+use futures_util::future::LocalBoxFuture;
+
 /// The target folder of the workspace. Cargo locks it only while it builds.
 fn debug_target() -> &'static std::path::Path {
     std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
+}
+
+/// Runs a check on an empty store. Thousands of tests share this function, which compiles faster than `#[tokio::test]`.
+fn run_check(open: impl AsyncFn() -> World, check: fn(&World) -> LocalBoxFuture<'_, ()>) {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    runtime.block_on(async { check(&open().await).await });
 }
 
 /// The checks on the embedded store.

@@ -329,7 +329,8 @@ async fn flow_outer_stubborn(flow: &Flow) -> Result<(), TaskError> {
 
 async fn a_workflow_is_requeued_only_when_its_steps_have_ended(w: &World) {
     let b = Bench::new(w);
-    let worker = b.worker().await;
+    // A step may still run at the end.
+    let worker = b.worker_with(Bench::config().drain_timeout(Duration::from_millis(100))).await;
     let requeue = |id: &TaskId| {
         let request = b.client.requeue([id.clone()]);
         async move { request.send("").await.unwrap().remove(0) }
@@ -369,7 +370,8 @@ async fn a_workflow_is_requeued_only_when_its_steps_have_ended(w: &World) {
 
 async fn a_deadline_begins_again_after_each_requeue(w: &World) {
     let b = Bench::new(w);
-    let worker = b.worker().await;
+    // A step may still run at the end.
+    let worker = b.worker_with(Bench::config().drain_timeout(Duration::from_millis(100))).await;
     let handle = flow_gateway_with_deadline::enqueue().on(&b.client).await.unwrap();
     for round in 1..=3 {
         b.probe.noted("stubborn", round).await;

@@ -17,7 +17,8 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ready:
             return answer;
         }
         assert!(started.elapsed() < PATIENCE, "{what}: still not so after {PATIENCE:?}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        // A long wait polls less often, which leaves the processor to other tests.
+        tokio::time::sleep((started.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(10))).await;
     }
 }
 

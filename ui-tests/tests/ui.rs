@@ -1,13 +1,35 @@
 //! What the macros accept as whole programs, and what they refuse and say. See `../README.md`.
 
+use std::env;
+use std::path::Path;
+use std::process::Command;
+
+/// The programs are examples, so Cargo builds them with the dependencies of the workspace.
 #[test]
 fn accepted() {
-    trybuild::TestCases::new().pass("programs/*.rs");
+    let built = env::current_exe().unwrap().parent().unwrap().with_file_name("examples");
+    for file in Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").read_dir().unwrap() {
+        let program = built.join(file.unwrap().path().file_stem().unwrap());
+        let output = Command::new(&program).current_dir(env!("CARGO_TARGET_TMPDIR")).output();
+        let output = output.expect("the program is built by `cargo build --workspace --examples`");
+        assert!(output.status.success(), "{program:?}: {output:?}");
+    }
 }
 
+/// trybuild would compile all dependencies twice, first without the last of its flags. This variable overrides both sets
+/// of flags. A test cannot safely set a variable, so it runs itself again.
 #[test]
 fn refused() {
-    trybuild::TestCases::new().compile_fail("fail/*.rs");
+    const VARIABLE: &str = "CARGO_ENCODED_RUSTFLAGS";
+    const FLAGS: [&str; 4] = ["--cfg=trybuild", "--verbose", "-Adead_code", "--diagnostic-width=140"];
+    let flags = FLAGS.join("\x1f");
+    if env::var(VARIABLE).as_ref() == Ok(&flags) {
+        return trybuild::TestCases::new().compile_fail("fail/*.rs");
+    }
+    let filters = env::args().filter(|argument| argument.starts_with("trybuild="));
+    let mut again = Command::new(env::current_exe().unwrap());
+    again.arg("refused").args(filters).env(VARIABLE, flags);
+    assert!(again.status().unwrap().success());
 }
 
 /// The page's first column quotes the compiler, so that a search for an error finds it.

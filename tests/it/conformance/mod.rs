@@ -9,9 +9,9 @@ macro_rules! checks {
         macro_rules! $topic {
             ($store:ident) => {
                 mod $topic {
-                    $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-                    async fn $check() {
-                        crate::conformance::$topic::$check(&dtq_tests::World::$store().await).await;
+                    $(#[test]
+                    fn $check() {
+                        crate::run_check(dtq_tests::World::$store, |w| Box::pin(crate::conformance::$topic::$check(w)));
                     })+
                 }
             };

@@ -47,9 +47,9 @@ macro_rules! on_both_stores_and_a_cluster {
 macro_rules! on_store {
     ($store:ident: $($check:ident),+ $(,)?) => {
         mod $store {
-            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $check() {
-                super::$check(&dtq_tests::World::$store().await).await;
+            $(#[test]
+            fn $check() {
+                crate::run_check(dtq_tests::World::$store, |w| Box::pin(super::$check(w)));
             })+
         }
     };

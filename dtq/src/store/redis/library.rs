@@ -4,7 +4,7 @@
 //! Function names are global on a server, so they start with a hash of the code. Two versions of dtq never replace each
 //! other's functions.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use redis::{Arg, Cmd};
 
@@ -13,8 +13,10 @@ use super::script::Script;
 /// An operation of the library.
 pub(super) struct Function {
     name: String,
-    /// The same operation for a server without functions.
-    script: Script,
+    operation: &'static str,
+    code: &'static str,
+    /// The same operation for a server without functions. It contains all modules, so it is built only when needed.
+    script: OnceLock<Script>,
 }
 
 /// The modules that operations use, in the order of their dependencies.
@@ -56,13 +58,14 @@ macro_rules! operations {
 
         impl Library {
             fn build() -> Self {
-                let common = Text::common();
-                let (prefix, text) = functions(&common);
-                let function = |name: &str, code: &str| Function {
-                    name: format!("{prefix}_{name}"),
-                    script: script(&common, name, code),
+                let (prefix, text) = functions();
+                let function = |&(operation, code)| Function {
+                    name: format!("{prefix}_{operation}"),
+                    operation,
+                    code,
+                    script: OnceLock::new(),
                 };
-                let mut operations = OPERATIONS.iter().map(|(name, code)| function(name, code));
+                let mut operations = OPERATIONS.iter().map(function);
                 $(let $name = operations.next();)+
                 let built = (|| Some(Self { text, $($name: $name?,)+ }))();
                 // Both lists are built from the same names.
@@ -83,10 +86,10 @@ operations! {
 pub(super) static LIBRARY: LazyLock<Library> = LazyLock::new(Library::build);
 
 /// Lua code joined from several files.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Text {
     code: String,
-    /// The files, each with its first line in the joined code.
+    /// The files, each with the position of its first byte in the joined code.
     files: Vec<(usize, String)>,
 }
 
@@ -104,21 +107,22 @@ impl Text {
     /// Adds a file as the module `name`.
     fn add(&mut self, name: &str, file: &str, code: &str) {
         self.code.push_str(&format!("modules['{name}'] = (function(...)\n"));
-        self.files.push((self.code.lines().count() + 1, file.to_owned()));
+        self.files.push((self.code.len(), file.to_owned()));
         self.code.push_str(code);
         self.code.push_str("end)()\n");
     }
 
     /// Returns the file and line of a line in the joined code.
     fn place(&self, line: usize) -> Option<String> {
-        let (first, file) = self.files.iter().rfind(|(first, _)| *first <= line)?;
+        let mut files = self.files.iter().map(|(start, file)| (self.code[..*start].lines().count() + 1, file));
+        let (first, file) = files.rfind(|(first, _)| *first <= line)?;
         Some(format!("{file}:{}", line - first + 1))
     }
 }
 
 /// Returns the code for FUNCTION LOAD and the prefix of its function names.
-fn functions(common: &Text) -> (String, Text) {
-    let mut text = common.clone();
+fn functions() -> (String, Text) {
+    let mut text = Text::common();
     for (name, code) in OPERATIONS {
         text.add(&format!("operations/{name}"), &format!("operations/{name}.lua"), code);
     }
@@ -130,14 +134,15 @@ fn functions(common: &Text) -> (String, Text) {
              flags = {{ {flags} }} }}\n"
         ));
     }
-    text.code.insert_str(0, &format!("#!lua name={prefix}\n"));
-    text.files.iter_mut().for_each(|(first, _)| *first += 1);
+    let header = format!("#!lua name={prefix}\n");
+    text.code.insert_str(0, &header);
+    text.files.iter_mut().for_each(|(start, _)| *start += header.len());
     (prefix, text)
 }
 
 /// Returns the code of one operation for EVALSHA.
-fn script(common: &Text, name: &str, code: &str) -> Script {
-    let mut text = common.clone();
+fn script(name: &str, code: &str) -> Script {
+    let mut text = Text::common();
     text.add("operation", &format!("operations/{name}.lua"), code);
     if !NEED_MEMORY.contains(&name) {
         // A server without free memory checks a script at its first write. PERSIST is never rejected, so the script can
@@ -194,7 +199,7 @@ impl Function {
     /// Converts a function call to a call for a server without functions.
     pub(super) fn as_script(&self, call: &Cmd) -> Cmd {
         let mut command = Cmd::with_capacity(ARGUMENTS, BYTES);
-        command.arg("EVALSHA").arg(self.script.hash());
+        command.arg("EVALSHA").arg(self.script().hash());
         for argument in call.args_iter().skip(2) {
             if let Arg::Simple(bytes) = argument {
                 command.arg(bytes);
@@ -205,7 +210,7 @@ impl Function {
 
     /// Returns the script that [`Function::as_script`] calls.
     pub(super) fn script(&self) -> &Script {
-        &self.script
+        self.script.get_or_init(|| script(self.operation, self.code))
     }
 }
 
@@ -231,7 +236,7 @@ mod tests {
         let mut call = LIBRARY.claim.call("root");
         call.arg(7).arg(&b"\xff\r\n"[..]).arg("");
         let mut expected = redis::cmd("EVALSHA");
-        expected.arg(LIBRARY.claim.script.hash()).arg(1).arg("root").arg(7).arg(&b"\xff\r\n"[..]).arg("");
+        expected.arg(LIBRARY.claim.script().hash()).arg(1).arg("root").arg(7).arg(&b"\xff\r\n"[..]).arg("");
         assert_eq!(LIBRARY.claim.as_script(&call).get_packed_command(), expected.get_packed_command());
     }
 }

@@ -1,6 +1,6 @@
 //! Tasks in blocks, closures, constants, modules of one name, under conditions; async closures in bodies.
 #![deny(warnings, unsafe_code)]
-#![allow(clippy::let_unit_value)]
+#![allow(clippy::let_unit_value, unused_qualifications, clippy::let_underscore_future, clippy::unwrap_used)]
 
 use dtq::prelude::*;
 

@@ -1,5 +1,6 @@
 //! Tasks out of macros by example, nested, with attributes, options and types from outside.
 #![deny(warnings)]
+#![allow(clippy::let_underscore_future)]
 
 use dtq::prelude::*;
 

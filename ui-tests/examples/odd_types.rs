@@ -1,6 +1,13 @@
 //! Types that are written oddly: aliases, associated types, parentheses, macros, paths through `self`, `super` and `crate`.
 #![deny(warnings)]
 #![warn(clippy::pedantic, clippy::nursery)]
+#![allow(
+    unreachable_pub,
+    unused_qualifications,
+    clippy::many_single_char_names,
+    clippy::derive_partial_eq_without_eq,
+    clippy::unused_async
+)]
 
 use dtq::prelude::*;
 use std::collections::BTreeMap;

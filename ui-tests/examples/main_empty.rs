@@ -1,5 +1,6 @@
 //! A program without set-up.
 #![deny(warnings, missing_docs)]
+#![allow(unreachable_pub)]
 mod hidden {
     #[dtq::main]
     pub async fn main() {}

@@ -1,5 +1,6 @@
 //! One `use` brings the function and its type; a glob and a re-export do, too.
 #![deny(warnings)]
+#![allow(unreachable_pub)]
 mod tasks {
     #[dtq::task]
     pub async fn charge(order: u64) {

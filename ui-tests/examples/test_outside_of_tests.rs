@@ -1,4 +1,5 @@
 //! A program that is no test leaves `#[dtq::test]` functions out, as it does `#[test]` ones.
+#![allow(clippy::unwrap_used)]
 use dtq::prelude::*;
 
 #[dtq::task]

@@ -1,5 +1,6 @@
 //! Every visibility, used from where it reaches.
 #![deny(warnings)]
+#![allow(unreachable_pub)]
 mod outer {
     pub mod inner {
         #[dtq::task]

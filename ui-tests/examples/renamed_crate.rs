@@ -1,4 +1,5 @@
 //! dtq under another path: a string, a path, a facade; there is no other way to it in sight.
+#![allow(unreachable_pub)]
 use dtq_ui_tests::deep::queue as q;
 
 mod tasks {

@@ -1,6 +1,6 @@
 //! A module named `dtq`, items that hide the standard library's names, no prelude, raw identifiers, names of one letter.
 #![no_implicit_prelude]
-#![allow(dead_code, unused_macros)]
+#![allow(dead_code, unused_macros, unreachable_pub)]
 
 mod dtq {
     pub struct Call;
@@ -21,10 +21,14 @@ macro_rules! vec {
     () => {};
 }
 macro_rules! module_path {
-    () => { compile_error!("hidden") };
+    () => {
+        compile_error!("hidden")
+    };
 }
 macro_rules! line {
-    () => { compile_error!("hidden") };
+    () => {
+        compile_error!("hidden")
+    };
 }
 
 #[::dtq::task]
