@@ -15,7 +15,7 @@ const REFUSALS: [(&str, &str); 13] = [
     ("MISCONF", "; it cannot save to disk: free disk space there and check its log"),
     ("OOM", "; it is out of memory: let workers drain the queues, or raise maxmemory"),
     ("BUSY", "; another client's script blocks it: end that with SCRIPT KILL"),
-    ("CLUSTERDOWN", "; the cluster does not serve this slot: check CLUSTER INFO"),
+    ("CLUSTERDOWN", "; the cluster does not serve this slot: check CLUSTER INFO and cluster-require-full-coverage"),
     ("TRYAGAIN", "; the slot is being moved, which ends by itself"),
     ("ASK", "; the slot of this queue is being moved: if that does not end, run redis-cli --cluster fix"),
     ("MOVED", "; the nodes do not agree yet which of them has this queue"),
