@@ -63,7 +63,8 @@ impl Sentinels {
         purpose: &Purpose,
     ) -> RedisResult<Connection> {
         let (deadline, mut links) = (Instant::now() + limit, self.no_links());
-        let mut reason = "no sentinel replies; if their ports have no TLS, write redis+sentinel://".to_owned();
+        let hint = store.tls().map_or("", |_| "; if their ports have no TLS, write redis+sentinel://");
+        let mut reason = format!("no sentinel replies{hint}");
         let attempts = async {
             loop {
                 let error = match self.ask_all(&mut links, limit, GRACE).await {
