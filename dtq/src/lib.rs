@@ -196,7 +196,7 @@ pub use dtq_macros::main;
 /// | `flavor = ".."` | `"current_thread"` | the runtime; `"multi_thread"` has two threads, which handlers need that call `block_in_place` |
 /// | `crate = path` | `::dtq` | the path of the dtq crate, when it is renamed or re-exported |
 ///
-/// ```
+/// ```test_harness
 /// use dtq::prelude::*;
 ///
 /// #[dtq::task]

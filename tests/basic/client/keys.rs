@@ -1,0 +1,83 @@
+//! Different arguments make different keys, and a known key with other arguments is reported.
+
+use dtq::{Client, EnqueueError};
+use dtq_tests::{Reply, World, existing, on_both_stores, task};
+
+#[dtq::task(idempotency_key = "{folder}:{name}")]
+async fn stores_file(folder: String, name: String) {
+    drop((folder, name));
+}
+
+#[dtq::task(unique = "{folder}:{name}/")]
+async fn renames_file(folder: String, name: String) {
+    drop((folder, name));
+}
+
+#[dtq::task(idempotency_key = "order-{order}")]
+async fn bills_order(order: String, cents: u64) {
+    drop((order, cents));
+}
+
+#[dtq::task(unique = "{user}")]
+async fn greets_user(user: u64, words: String) {
+    drop((user, words));
+}
+
+async fn different_arguments_make_different_keys(w: &World) {
+    let client = Client::with_store(w.store());
+    for (folder, name) in [("a:b", "c"), ("a", "b:c"), (r"a\", "b"), (r"a\:b", ""), ("a", r"\:b"), (r"a\\", "b:")] {
+        let (folder, name) = (folder.to_owned(), name.to_owned());
+        let stored = stores_file::enqueue(folder.clone(), name.clone()).on(&client).await;
+        assert!(stored.is_ok_and(|handle| !handle.is_duplicate()), "{folder:?} {name:?}");
+        let renamed = renames_file::enqueue(folder.clone(), name.clone()).on(&client).await.unwrap();
+        assert!(!renamed.is_duplicate(), "{folder:?} {name:?}");
+    }
+}
+
+async fn a_key_is_as_readable_as_its_arguments(w: &World) {
+    let client = Client::with_store(w.store());
+    let key = async |handle: &dtq::Handle<()>| handle.record().await.unwrap().unwrap().idempotency_key.unwrap();
+    let plain = stores_file::enqueue("photos".into(), "a b.jpg".into()).on(&client).await.unwrap();
+    assert_eq!(key(&plain).await, "photos:a b.jpg");
+    let alone = bills_order::enqueue(r"a-b:c\".into(), 5).on(&client).await.unwrap();
+    assert_eq!(key(&alone).await, r"order-a-b:c\", "nothing else is in the key");
+}
+
+async fn a_known_idempotency_key_with_other_arguments_is_reported(w: &World) {
+    let client = Client::with_store(w.store());
+    let call = |cents| bills_order::enqueue("17".into(), cents).on(&client);
+    assert!(!call(500).await.unwrap().has_other_arguments());
+    // While the task is unfinished, only a call sent together with it gets a handle.
+    assert!(matches!(call(900).await, Err(EnqueueError::InProgress { .. })));
+    w.succeed(&w.claim_one().await).await;
+    assert!(!call(500).await.unwrap().has_other_arguments());
+    assert!(call(900).await.unwrap().has_other_arguments());
+    let twins = bills_order::enqueue_many([("18".into(), 1), ("18".into(), 1), ("18".into(), 2)]).on(&client);
+    let differs: Vec<_> = twins.await.unwrap().iter().map(dtq::Handle::has_other_arguments).collect();
+    assert_eq!(differs, [false, false, true]);
+}
+
+async fn a_held_unique_key_with_other_arguments_is_reported(w: &World) {
+    let client = Client::with_store(w.store());
+    let call = |words: &str| greets_user::enqueue(7, words.into()).on(&client);
+    let differs = async |call: dtq::Call<greets_user>| call.await.unwrap().has_other_arguments();
+    assert!(!differs(call("hello")).await);
+    assert!(!differs(call("hello")).await);
+    assert!(differs(call("hi")).await);
+    let replace = || dtq::Unique::new("7").on_conflict(dtq::OnConflict::Replace);
+    assert!(!differs(call("hi").unique(replace())).await, "it took their place");
+    assert!(!differs(call("hi")).await);
+    assert!(differs(call("hello")).await);
+    w.claim_one().await;
+    assert!(differs(call("hello")).await);
+    let waits = w.enqueue(task("b").unique("k").delay(std::time::Duration::from_secs(60))).await;
+    let again = w.enqueue_again(task("b").unique("k").payload("{}")).await;
+    assert_eq!(again, existing(&waits).with_other_arguments());
+}
+
+on_both_stores! {
+    different_arguments_make_different_keys,
+    a_key_is_as_readable_as_its_arguments,
+    a_known_idempotency_key_with_other_arguments_is_reported,
+    a_held_unique_key_with_other_arguments_is_reported,
+}

@@ -1,0 +1,7 @@
+//! Typed calls and their handles.
+
+mod arguments;
+mod calls;
+mod keys;
+mod payload;
+mod requeue;

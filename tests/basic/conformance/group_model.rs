@@ -1,0 +1,181 @@
+//! Random calls, compared with a model of the limits and turns of groups.
+
+use std::time::Duration;
+
+use dtq::store::{Claim, DeclaredLimits, Verdict};
+use dtq::types::{Delivery, ErrorKind, Failure, GroupLimits, Rate, Status, TaskId};
+use dtq_tests::{World, on_both_stores, task, want};
+
+/// The unit of time in the model. The real time that a test takes is much shorter.
+const TICK: Duration = Duration::from_secs(600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// The ticks between two starts of a group that has a rate.
+const INTERVAL: u32 = 2;
+const GROUPS: usize = 5;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Limits {
+    of_name: Option<u32>,
+    of_group: Option<u32>,
+    /// The burst, if groups have a rate.
+    burst: Option<u32>,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    /// Tasks whose call was refused. They start first.
+    refused: Vec<TaskId>,
+    waiting: Vec<TaskId>,
+    running: u32,
+    /// The tick until which its starts use up its rate.
+    used_until: u32,
+    held_until: u32,
+    /// The step at which it went to the end of the turns.
+    turn: u32,
+    /// The last step at which it may have lost its place. A store need not keep the place of a group that cannot start.
+    latest_turn: u32,
+}
+
+#[derive(Debug, Default)]
+struct Model {
+    limits: Limits,
+    groups: [Group; GROUPS],
+    now: u32,
+    step: u32,
+}
+
+impl Model {
+    /// Returns how many ticks earlier the last task of a burst starts.
+    fn ahead(&self) -> u32 {
+        self.limits.burst.map_or(0, |burst| (burst - 1) * INTERVAL)
+    }
+
+    fn is_ready(&self, group: &Group) -> bool {
+        group.refused.len() + group.waiting.len() > 0
+            && self.limits.of_group.is_none_or(|limit| group.running < limit)
+            && (self.limits.burst.is_none() || group.used_until <= self.now + self.ahead())
+            && group.held_until <= self.now
+    }
+
+    /// Returns the groups that all limits permit to start a task.
+    fn permitted(&self) -> Vec<usize> {
+        let running: u32 = self.groups.iter().map(|group| group.running).sum();
+        let is_free = self.limits.of_name.is_none_or(|limit| running < limit);
+        (0..GROUPS).filter(|&n| is_free && self.is_ready(&self.groups[n])).collect()
+    }
+
+    fn next_step(&mut self) {
+        self.step += 1;
+        for n in 0..GROUPS {
+            if !self.is_ready(&self.groups[n]) {
+                self.groups[n].latest_turn = self.step;
+            }
+        }
+    }
+
+    fn enqueue(&mut self, n: usize, ids: Vec<TaskId>) {
+        let group = &mut self.groups[n];
+        if group.refused.is_empty() && group.waiting.is_empty() {
+            group.turn = self.step;
+        }
+        group.waiting.extend(ids);
+    }
+
+    /// Checks that a task may start next, and returns its group.
+    fn start(&mut self, id: &TaskId) -> usize {
+        self.next_step();
+        let is_first =
+            |group: &Group| group.refused.contains(id) || group.refused.is_empty() && group.waiting.first() == Some(id);
+        let n = self.groups.iter().position(is_first).unwrap_or_else(|| panic!("{id} is first in no group: {self:?}"));
+        let permitted = self.permitted();
+        assert!(permitted.contains(&n), "group {n} exceeds a limit: {self:?}");
+        let earlier = permitted.iter().find(|&&other| self.groups[other].latest_turn < self.groups[n].turn);
+        assert_eq!(earlier, None, "group {n} starts before its turn: {self:?}");
+        let group = &mut self.groups[n];
+        group.refused.retain(|other| other != id);
+        group.waiting.retain(|other| other != id);
+        group.running += 1;
+        group.used_until = group.used_until.max(self.now) + INTERVAL;
+        (group.turn, group.latest_turn) = (self.step, self.step);
+        n
+    }
+
+    fn refuse(&mut self, n: usize, id: TaskId, ticks: u32) {
+        let (until, ahead) = (self.now + ticks, self.ahead());
+        let group = &mut self.groups[n];
+        group.refused.push(id);
+        group.held_until = group.held_until.max(until);
+        group.used_until = group.used_until.max(until + ahead);
+    }
+}
+
+async fn compare(w: &World, seed: u64, limits: Limits) {
+    let rate = limits.burst.map(|burst| Rate::per_hour(6 / INTERVAL).burst(burst));
+    let groups = Some(GroupLimits { concurrency: limits.of_group, rate });
+    w.declare_limits("a", DeclaredLimits { concurrency: limits.of_name, groups, rate: None }).await;
+    let (mut rng, mut model) = (fastrand::Rng::with_seed(seed), Model { limits, ..Model::default() });
+    let mut running: Vec<(usize, Delivery)> = Vec::new();
+    for _ in 0..600 {
+        // Redis orders the turns of different calls by their ms.
+        w.advance(Duration::from_millis(2));
+        model.next_step();
+        let n = rng.usize(..GROUPS);
+        match rng.u8(..12) {
+            0 => {
+                w.advance(TICK);
+                model.now += 1;
+            }
+            1 | 2 => model.enqueue(n, w.enqueue_many(rng.usize(1..6), || task("a").group(n.to_string())).await),
+            3..=5 => {
+                let slots = rng.usize(1..8);
+                let started =
+                    w.claim_with(Claim { lease: DAY, heartbeat_timeout: DAY, ..want(slots) }).await.deliveries;
+                let is_full = started.len() == slots;
+                running.extend(started.into_iter().map(|one| (model.start(&one.lease.task_id), one)));
+                assert!(is_full || model.permitted().is_empty(), "another task may start: {model:?}");
+            }
+            6 => {
+                if let Some(id) = model.groups[n].waiting.pop() {
+                    w.cancel(&id).await;
+                }
+            }
+            _ if running.is_empty() => {}
+            _ => {
+                let (n, one) = running.swap_remove(rng.usize(..running.len()));
+                model.groups[n].running -= 1;
+                match rng.u8(..8) {
+                    0 => {
+                        let (ticks, failure) = (rng.u32(1..4), Failure::new(ErrorKind::RateLimited, "429"));
+                        w.settle_to(&one, Verdict::RateLimited { delay: TICK * ticks, failure }, Status::Queued).await;
+                        model.refuse(n, one.lease.task_id.clone(), ticks);
+                    }
+                    1 => w.fail(&one).await,
+                    _ => w.succeed(&one).await,
+                }
+            }
+        }
+    }
+}
+
+async fn without_limits(w: &World) {
+    compare(w, 1, Limits::default()).await;
+}
+
+async fn with_concurrency_limits(w: &World) {
+    compare(w, 2, Limits { of_name: Some(6), of_group: Some(2), burst: None }).await;
+}
+
+async fn with_a_rate(w: &World) {
+    compare(w, 3, Limits { burst: Some(1), ..Limits::default() }).await;
+}
+
+async fn with_all_limits_and_a_burst(w: &World) {
+    compare(w, 4, Limits { of_name: Some(5), of_group: Some(2), burst: Some(3) }).await;
+}
+
+on_both_stores! {
+    without_limits,
+    with_concurrency_limits,
+    with_a_rate,
+    with_all_limits_and_a_burst,
+}

@@ -1,0 +1,518 @@
+//! Groups of a task, which take turns and have limits of their own.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtq::clock::{Clock, ManualClock};
+use dtq::store::sqlite::{SqliteOptions, SqliteStore};
+use dtq::store::{Claim, DeclaredLimits, Store, Verdict};
+use dtq::types::{Delivery, ErrorKind, EventKind, Failure, GroupLimits, LimitChanges, Rate, Status, TaskId};
+use dtq_tests::{DEFAULT, LEASE, World, on_both_stores, queue, task, want, worker};
+use futures_util::future::join_all;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Declares that task `a` has groups with these limits.
+async fn declare(w: &World, concurrency: Option<u32>, rate: Option<Rate>) {
+    let groups = Some(GroupLimits { concurrency, rate });
+    w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
+}
+
+/// Enqueues tasks of a group, and notes the group of each.
+async fn enqueue(w: &World, groups: &mut HashMap<TaskId, String>, group: &str, count: usize) -> Vec<TaskId> {
+    let ids = w.enqueue_many(count, || task("a").group(group)).await;
+    groups.extend(ids.iter().map(|id| (id.clone(), group.to_owned())));
+    ids
+}
+
+/// Claims up to `slots` tasks. The store may need several claims to find the group whose turn it is.
+async fn start(w: &World, slots: usize) -> Vec<Delivery> {
+    for _ in 0..1000 {
+        let claimed = w.claim_with(want(slots)).await;
+        if !claimed.deliveries.is_empty() || !claimed.more {
+            return claimed.deliveries;
+        }
+    }
+    panic!("claiming does not end");
+}
+
+fn groups_of(held: &[Delivery], groups: &HashMap<TaskId, String>) -> String {
+    held.iter().map(|delivery| groups.get(&delivery.lease.task_id).map_or("-", |group| group.as_str())).collect()
+}
+
+async fn a_group_with_many_tasks_does_not_delay_the_others(w: &World) {
+    declare(w, None, None).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 2_500).await;
+    enqueue(w, &mut groups, "B", 1).await;
+    enqueue(w, &mut groups, "C", 3).await;
+    let mut order = String::new();
+    for _ in 0..8 {
+        let held = start(w, 1).await;
+        order += &groups_of(&held, &groups);
+        w.succeed(&held[0]).await;
+    }
+    assert_eq!(order, "ABCACACA");
+    // A new group has its turn after those that wait.
+    enqueue(w, &mut groups, "D", 2).await;
+    assert_eq!(groups_of(&start(w, 5).await, &groups), "ADADA");
+}
+
+async fn tasks_of_a_group_keep_their_order_and_priority(w: &World) {
+    declare(w, None, None).await;
+    let mut groups = HashMap::new();
+    let a = enqueue(w, &mut groups, "A", 2).await;
+    let b = enqueue(w, &mut groups, "B", 2).await;
+    let urgent = w.enqueue(task("a").group("A").priority(9)).await;
+    let ids: Vec<_> = start(w, 10).await.into_iter().map(|delivery| delivery.lease.task_id).collect();
+    assert_eq!(ids.len(), 5);
+    let place = |id: &TaskId| ids.iter().position(|other| other == id).unwrap();
+    assert!(place(&urgent) < place(&a[0]) && place(&a[0]) < place(&a[1]) && place(&b[0]) < place(&b[1]), "{ids:?}");
+}
+
+async fn a_group_runs_no_more_tasks_than_its_limit(w: &World) {
+    declare(w, Some(2), None).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 5).await;
+    enqueue(w, &mut groups, "B", 1).await;
+    w.enqueue(task("b")).await;
+    let held = start(w, 10).await;
+    let mut started: Vec<_> = groups_of(&held, &groups).chars().collect();
+    started.sort_unstable();
+    assert_eq!(started, ['-', 'A', 'A', 'B']);
+    let none = w.claim_with(want(10)).await;
+    assert!(none.deliveries.is_empty() && !none.more);
+    let of_a: Vec<_> = held.iter().filter(|one| groups_of(std::slice::from_ref(one), &groups) == "A").collect();
+    w.retry(of_a[0], Duration::ZERO).await;
+    assert_eq!(groups_of(&start(w, 10).await, &groups), "A", "the retry has the same group");
+    assert!(start(w, 10).await.is_empty());
+    // A reclaimed task counts once.
+    w.advance(LEASE * 2);
+    let again = w.sweep(10).await;
+    assert_eq!((again.len(), groups_of(&again, &groups).matches('A').count()), (4, 2));
+    assert!(start(w, 10).await.is_empty());
+}
+
+/// On Redis, several of these claims are in one millisecond.
+async fn claims_at_the_same_time_keep_the_turns(w: &World) {
+    declare(w, None, None).await;
+    let mut groups = HashMap::new();
+    for group in ["C", "B", "A"] {
+        enqueue(w, &mut groups, group, 20).await;
+    }
+    join_all((0..60).map(|_| w.claim(1))).await;
+    let started = w.events(&[queue(DEFAULT)]).await.into_iter().filter(|event| event.kind == EventKind::Started);
+    let order: String = started.map(|event| groups[&event.task.unwrap()].as_str()).collect();
+    assert_eq!(order, "CBA".repeat(20));
+}
+
+async fn each_group_has_its_own_rate(w: &World) {
+    declare(w, None, Some(Rate::per_hour(6))).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 3).await;
+    enqueue(w, &mut groups, "B", 2).await;
+    for expected in ["AB", "AB", "A", ""] {
+        let held = start(w, 10).await;
+        assert_eq!(groups_of(&held, &groups), expected);
+        for delivery in &held {
+            w.succeed(delivery).await;
+        }
+        let claimed = w.claim_with(want(10)).await;
+        assert!(claimed.deliveries.is_empty() && !claimed.more);
+        let waits = claimed.next_due.is_some_and(|due| due > 9 * MINUTE && due <= 11 * MINUTE);
+        assert!(waits || expected.len() < 2, "{:?}", claimed.next_due);
+        w.advance(11 * MINUTE);
+    }
+}
+
+async fn the_limits_of_the_name_apply_too(w: &World) {
+    let groups = Some(GroupLimits { concurrency: Some(2), rate: None });
+    w.declare_limits("a", DeclaredLimits { concurrency: Some(3), groups, rate: None }).await;
+    let mut groups = HashMap::new();
+    for group in ["A", "B", "C"] {
+        enqueue(w, &mut groups, group, 3).await;
+    }
+    let held = start(w, 10).await;
+    assert_eq!(groups_of(&held, &groups), "ABC");
+    w.succeed(&held[1]).await;
+    assert_eq!(groups_of(&start(w, 10).await, &groups), "A");
+    w.succeed(&held[0]).await;
+    w.succeed(&held[2]).await;
+    assert_eq!(groups_of(&start(w, 10).await, &groups), "BC");
+}
+
+async fn tasks_without_a_group_keep_their_place(w: &World) {
+    declare(w, None, None).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 3).await;
+    w.enqueue_many(2, || task("b")).await;
+    w.enqueue(task("a")).await;
+    let mut order = String::new();
+    for _ in 0..6 {
+        order += &groups_of(&start(w, 1).await, &groups);
+    }
+    assert_eq!(order, "A---AA");
+}
+
+async fn a_rate_of_groups_does_not_delay_tasks_without_one(w: &World) {
+    declare(w, None, Some(Rate::per_hour(1))).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 2).await;
+    assert_eq!(start(w, 10).await.len(), 1);
+    w.enqueue(task("a")).await;
+    assert_eq!(groups_of(&start(w, 10).await, &groups), "-");
+}
+
+async fn a_worker_that_does_not_know_the_task_changes_no_group(w: &World) {
+    declare(w, Some(1), None).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 3).await;
+    enqueue(w, &mut groups, "B", 2).await;
+    let old = Claim { worker: worker("old"), unknown: vec!["a".into()], ..want(10) };
+    assert!(w.drain(old).await.is_empty());
+    assert_eq!(groups_of(&start(w, 10).await, &groups), "AB");
+    assert!(start(w, 10).await.is_empty());
+}
+
+async fn waiting_tasks_can_be_cancelled(w: &World) {
+    declare(w, Some(1), None).await;
+    let mut groups = HashMap::new();
+    let a = enqueue(w, &mut groups, "A", 3).await;
+    enqueue(w, &mut groups, "B", 2).await;
+    let held = start(w, 10).await;
+    assert_eq!(held.len(), 2);
+    w.cancel(&a[1]).await;
+    w.succeed(&held[0]).await;
+    let next = start(w, 10).await;
+    assert_eq!((next.len(), &next[0].lease.task_id), (1, &a[2]));
+    assert_eq!(w.purge().await, 1);
+    w.succeed(&next[0]).await;
+    w.succeed(&held[1]).await;
+    assert!(start(w, 10).await.is_empty());
+    enqueue(w, &mut groups, "B", 1).await;
+    assert_eq!(start(w, 10).await.len(), 1);
+}
+
+async fn a_new_version_without_groups_starts_the_tasks_that_wait(w: &World) {
+    declare(w, Some(1), None).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 3).await;
+    let held = start(w, 10).await;
+    assert_eq!(held.len(), 1);
+    w.declare_limits("a", DeclaredLimits::default()).await;
+    w.succeed(&held[0]).await;
+    enqueue(w, &mut groups, "B", 1).await;
+    assert_eq!(start(w, 10).await.len(), 3);
+}
+
+async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
+    let failure = Failure::new(ErrorKind::RateLimited, "429");
+    w.settle_to(delivery, Verdict::RateLimited { delay, failure }, Status::Queued).await;
+}
+
+async fn a_refused_call(w: &World, rate: Option<Rate>) {
+    declare(w, None, rate).await;
+    let mut groups = HashMap::new();
+    let a = enqueue(w, &mut groups, "A", 4).await;
+    enqueue(w, &mut groups, "B", 2).await;
+    let held = start(w, 2).await;
+    assert_eq!(groups_of(&held, &groups), "AB");
+    refuse(w, &held[0], 20 * MINUTE).await;
+    w.succeed(&held[1]).await;
+    w.advance(2 * MINUTE);
+    let held = start(w, 10).await;
+    assert_eq!(groups_of(&held, &groups), "B");
+    w.succeed(&held[0]).await;
+    let claimed = w.claim_with(want(10)).await;
+    let due = claimed.next_due.unwrap();
+    assert!(claimed.deliveries.is_empty() && due > 17 * MINUTE && due <= 18 * MINUTE, "{claimed:?}");
+    // The group is known although it has no other tasks.
+    let shown = w.limits().await.tasks.remove(0);
+    let busiest = &shown.busiest_groups[0];
+    assert_eq!((shown.waiting_groups, busiest.group.as_str(), busiest.waiting), (1, "A", 4));
+    assert!(busiest.held_until.is_some());
+    w.advance(18 * MINUTE + MINUTE / 2);
+    let next = start(w, 10).await;
+    assert_eq!((&next[0].lease.task_id, next[0].lease.attempt), (&a[0], 1), "the refused call is repeated first");
+    assert_eq!(next.len(), if rate.is_some() { 1 } else { 4 }, "after that, the rate is even");
+    assert_eq!(w.limits().await.tasks.remove(0).busiest_groups.iter().filter_map(|group| group.held_until).count(), 0);
+    if rate.is_none() {
+        refuse(w, &next[0], 60 * MINUTE).await;
+        assert!(start(w, 10).await.is_empty());
+        assert!(w.resume(DEFAULT).await);
+        assert!(!w.resume(DEFAULT).await);
+        assert_eq!(start(w, 10).await.len(), 1);
+    }
+}
+
+async fn a_refused_call_holds_its_group_only(w: &World) {
+    a_refused_call(w, None).await;
+}
+
+async fn a_group_with_a_rate_starts_evenly_after_a_refused_call(w: &World) {
+    a_refused_call(w, Some(Rate::per_minute(1).burst(3))).await;
+}
+
+async fn new_groups_do_not_delay_an_old_one(w: &World) {
+    declare(w, None, Some(Rate::per_minute(1))).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "old", 3).await;
+    assert_eq!(groups_of(&start(w, 1).await, &groups), "old");
+    w.advance(2 * MINUTE);
+    enqueue(w, &mut groups, "X", 1).await;
+    // New groups never end. Only those that came before the old one's time may start before it.
+    let mut order = Vec::new();
+    for n in 0..4 {
+        enqueue(w, &mut groups, &format!("new {n}"), 2).await;
+        order.push(groups_of(&start(w, 1).await, &groups));
+        w.advance(Duration::from_secs(1));
+    }
+    assert!(order[..2].contains(&"old".to_owned()), "{order:?}");
+}
+
+async fn two_tasks_with_groups_share_a_queue(w: &World) {
+    for name in ["a", "b"] {
+        let groups = Some(GroupLimits::default());
+        w.declare_limits(name, DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
+        w.enqueue_many(3, || task(name).group("A")).await;
+        w.enqueue_many(3, || task(name).group("B")).await;
+    }
+    let held = start(w, 20).await;
+    let names: String = held.iter().map(|delivery| delivery.task.as_str()).collect();
+    assert_eq!((names.len(), names.matches('a').count()), (12, 6), "{names}");
+}
+
+async fn a_held_group_delays_no_other_task(w: &World) {
+    declare(w, Some(3), None).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 5).await;
+    let held = start(w, 2).await;
+    refuse(w, &held[0], DAY).await;
+    w.enqueue(task("a")).await;
+    enqueue(w, &mut groups, "B", 1).await;
+    assert_eq!(groups_of(&start(w, 10).await, &groups), "-B");
+    // The worker of a running task of the group dies: its next attempt waits, too.
+    w.advance(LEASE * 2);
+    let again = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..want(10) }).await.deliveries;
+    assert!(!groups_of(&again, &groups).contains('A'), "{}", groups_of(&again, &groups));
+}
+
+async fn a_task_of_low_priority_delays_no_other_group(w: &World) {
+    declare(w, None, None).await;
+    let mut groups = HashMap::new();
+    let low = w.enqueue(task("a").group("A").priority(0)).await;
+    groups.insert(low, "A".to_owned());
+    // Within one ms, Redis does not know the order of tasks with different priorities.
+    w.advance(Duration::from_millis(2));
+    let high = w.enqueue(task("a").group("B").priority(9)).await;
+    groups.insert(high, "B".to_owned());
+    w.advance(Duration::from_millis(2));
+    w.enqueue_many(4, || task("b")).await;
+    assert_eq!(groups_of(&start(w, 2).await, &groups), "AB");
+}
+
+async fn nothing_is_left_when_a_new_version_has_no_groups(w: &World) {
+    declare(w, Some(1), None).await;
+    let mut groups = HashMap::new();
+    enqueue(w, &mut groups, "A", 2).await;
+    for _ in 0..2 {
+        let held = start(w, 10).await;
+        w.declare_limits("a", DeclaredLimits::default()).await;
+        for delivery in &held {
+            w.succeed(delivery).await;
+        }
+    }
+    w.declare_limits("a", DeclaredLimits::default()).await;
+    assert!(start(w, 10).await.is_empty());
+    assert_eq!(w.limits().await.tasks, []);
+}
+
+/// Random calls, from a fixed seed for each round. No group exceeds its limit, and every task ends.
+async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
+    for seed in 0..4 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let rate = (seed % 2 == 1).then(|| Rate::per_hour(60).burst(2));
+        declare(w, Some(2), rate).await;
+        w.set_limits(LimitChanges::new().task("a", 5)).await;
+        let (mut groups, mut ids) = (HashMap::new(), Vec::new());
+        let mut held: Vec<Delivery> = Vec::new();
+        for round in 0..400 {
+            let is_ending = round >= 150;
+            match rng.u8(..if is_ending { 5 } else { 10 }) {
+                0 => w.advance(Duration::from_secs(rng.u64(1..200))),
+                1 | 2 => {
+                    let claim = Claim { lease: DAY, heartbeat_timeout: DAY, ..want(rng.usize(1..8)) };
+                    let unknown = if !is_ending && rng.u8(..4) == 0 { vec!["a".to_owned()] } else { Vec::new() };
+                    held.extend(w.claim_with(Claim { unknown, ..claim }).await.deliveries);
+                    let mut running: HashMap<&str, usize> = HashMap::new();
+                    for delivery in &held {
+                        *running.entry(groups.get(&delivery.lease.task_id).map_or("", String::as_str)).or_default() +=
+                            1;
+                    }
+                    let is_within = running.iter().all(|(group, count)| group.is_empty() || *count <= 2);
+                    assert!(is_within && held.len() <= 5, "seed {seed}, round {round}: {running:?}");
+                }
+                3 | 4 if !held.is_empty() => {
+                    let one = held.swap_remove(rng.usize(..held.len()));
+                    match rng.u8(..if is_ending { 1 } else { 6 }) {
+                        0 => w.succeed(&one).await,
+                        5 => refuse(w, &one, Duration::from_secs(rng.u64(..300))).await,
+                        1 => w.retry(&one, Duration::from_secs(rng.u64(..100))).await,
+                        2 => w.snooze(&one, Duration::from_secs(rng.u64(..100))).await,
+                        3 => w.release(&one).await,
+                        _ => w.fail(&one).await,
+                    }
+                }
+                5..=7 => {
+                    let (group, count) = (["A", "B", "C", "D"][rng.usize(..4)], rng.usize(1..4));
+                    ids.extend(enqueue(w, &mut groups, group, count).await);
+                }
+                8 if rng.bool() => drop(w.enqueue(task("a").priority(rng.u8(..10))).await),
+                8 => drop(w.resume(DEFAULT).await),
+                9 if !ids.is_empty() => {
+                    let id = &ids[rng.usize(..ids.len())];
+                    if held.iter().all(|delivery| delivery.lease.task_id != *id) {
+                        w.cancel(id).await;
+                    }
+                }
+                _ => {}
+            }
+        }
+        for delivery in held.drain(..) {
+            w.succeed(&delivery).await;
+        }
+        for _ in 0..1000 {
+            if w.stats().await.unfinished() == 0 {
+                break;
+            }
+            w.advance(MINUTE);
+            for delivery in start(w, 10).await {
+                w.succeed(&delivery).await;
+            }
+        }
+        assert_eq!(w.stats().await.unfinished(), 0, "seed {seed}: {:?}", w.limits().await);
+    }
+}
+
+async fn a_new_group_starts_although_many_are_at_their_limit(w: &World) {
+    declare(w, Some(1), None).await;
+    for n in 0..200 {
+        w.enqueue_many(2, || task("a").group(format!("g{n}"))).await;
+    }
+    assert_eq!(w.drain(want(100)).await.len(), 200);
+    w.enqueue(task("a").group("new")).await;
+    assert_eq!(start(w, 10).await.len(), 1);
+}
+
+async fn only_limited_tasks_are_listed(w: &World) {
+    declare(w, None, None).await;
+    w.succeed(&w.running(task("b")).await).await;
+    let names: Vec<_> = w.limits().await.tasks.into_iter().map(|limits| limits.task).collect();
+    assert_eq!(names, ["a"]);
+}
+
+async fn a_refused_call_holds_a_group_with_a_concurrency_limit(w: &World) {
+    declare(w, Some(2), None).await;
+    w.enqueue_many(2, || task("a").group("A")).await;
+    let first = w.claim_one().await;
+    refuse(w, &first, 60 * MINUTE).await;
+    assert_eq!(start(w, 10).await.len(), 0);
+}
+
+async fn limits_of_groups_apply_to_tasks_that_waited_before(w: &World) {
+    w.declare_limit("a", Some(1)).await;
+    w.enqueue_many(5, || task("a").group("A")).await;
+    assert_eq!(start(w, 10).await.len(), 1);
+    declare(w, Some(1), None).await;
+    assert_eq!(start(w, 10).await.len(), 0, "one of the group runs");
+}
+
+async fn a_reclaimed_task_waits_while_its_group_is_held(w: &World) {
+    declare(w, None, None).await;
+    w.enqueue_many(2, || task("a").group("A")).await;
+    let held = w.claim(2).await;
+    refuse(w, &held[0], 600 * MINUTE).await;
+    w.advance(LEASE * 2);
+    assert_eq!(w.sweep(10).await.len(), 0);
+}
+
+async fn a_group_continues_after_its_consumer_group_was_deleted(w: &World) {
+    if w.slack().is_zero() {
+        return;
+    }
+    declare(w, Some(1), None).await;
+    w.enqueue_many(3, || task("a").group("A")).await;
+    w.claim_one().await;
+    assert_eq!(start(w, 10).await.len(), 0);
+    w.server().command::<i64>(&["XGROUP", "DESTROY", "dtq:{default}:p5", "workers"]);
+    for _ in 0..5 {
+        for delivery in start(w, 10).await {
+            w.settle(&delivery, Verdict::Succeeded { result: None }).await;
+        }
+    }
+    assert_eq!(w.stats().await.unfinished(), 0);
+}
+
+/// Opens the store with a clock that is a day behind the former one.
+async fn a_day_back(w: &World) -> Arc<dyn Store> {
+    if !w.slack().is_zero() {
+        std::fs::write(w.server().dir().join("clock-offset"), 300_000_i64.to_ne_bytes()).unwrap();
+        return w.store();
+    }
+    let clock = ManualClock::new();
+    clock.advance(5 * MINUTE);
+    let options = SqliteOptions { clock: Clock::Manual(clock), ..SqliteOptions::default() };
+    Arc::new(SqliteStore::open(w.file(), options).unwrap())
+}
+
+/// The second task starts within 5 min after the clock was set back.
+async fn starts_after_the_clock_went_back(w: &World, limits: DeclaredLimits) {
+    w.declare_limits("a", limits).await;
+    w.advance(DAY);
+    w.enqueue_many(2, || task("a").group("A")).await;
+    assert_eq!(w.claim_with(Claim { lease: DAY, ..want(1) }).await.deliveries.len(), 1);
+    let claimed = a_day_back(w).await.claim(want(10)).await.unwrap();
+    assert!(claimed.deliveries.len() == 1 || claimed.next_due.is_some_and(|due| due < 5 * MINUTE), "{claimed:?}");
+}
+
+async fn groups_continue_after_the_clock_went_back(w: &World) {
+    let groups = Some(GroupLimits { concurrency: None, rate: None });
+    starts_after_the_clock_went_back(w, DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
+}
+
+async fn rates_continue_after_the_clock_went_back(w: &World) {
+    let rate = Some(Rate::per_minute(1));
+    starts_after_the_clock_went_back(w, DeclaredLimits { rate, ..DeclaredLimits::default() }).await;
+}
+
+on_both_stores! {
+    only_limited_tasks_are_listed,
+    a_new_group_starts_although_many_are_at_their_limit,
+    a_refused_call_holds_a_group_with_a_concurrency_limit,
+    limits_of_groups_apply_to_tasks_that_waited_before,
+    a_reclaimed_task_waits_while_its_group_is_held,
+    a_group_continues_after_its_consumer_group_was_deleted,
+    groups_continue_after_the_clock_went_back,
+    rates_continue_after_the_clock_went_back,
+    two_tasks_with_groups_share_a_queue,
+    a_held_group_delays_no_other_task,
+    a_task_of_low_priority_delays_no_other_group,
+    nothing_is_left_when_a_new_version_has_no_groups,
+    a_refused_call_holds_its_group_only,
+    a_group_with_a_rate_starts_evenly_after_a_refused_call,
+    new_groups_do_not_delay_an_old_one,
+    any_sequence_of_calls_keeps_the_limits,
+    a_group_with_many_tasks_does_not_delay_the_others,
+    tasks_of_a_group_keep_their_order_and_priority,
+    a_group_runs_no_more_tasks_than_its_limit,
+    claims_at_the_same_time_keep_the_turns,
+    each_group_has_its_own_rate,
+    the_limits_of_the_name_apply_too,
+    tasks_without_a_group_keep_their_place,
+    a_rate_of_groups_does_not_delay_tasks_without_one,
+    a_worker_that_does_not_know_the_task_changes_no_group,
+    waiting_tasks_can_be_cancelled,
+    a_new_version_without_groups_starts_the_tasks_that_wait,
+}

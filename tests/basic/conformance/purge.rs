@@ -1,0 +1,112 @@
+//! Cancelling all waiting tasks of a queue.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dtq::BulkReport;
+use dtq::store::Renewed;
+use dtq::types::{ErrorKind, EventKind, LimitChanges, QueueStats, Status, TaskId};
+use dtq_tests::{DEFAULT, RETENTION, World, on_both_stores, promptly, task, want};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A ready task, a delayed one, a retrying one and a running one.
+async fn some_of_each(w: &World) -> [TaskId; 4] {
+    let retrying = w.running(task("a")).await;
+    w.retry(&retrying, MINUTE).await;
+    let running = w.running(task("a")).await;
+    let delayed = w.enqueue(task("a").delay(MINUTE)).await;
+    let ready = w.enqueue(task("a")).await;
+    [ready, delayed, retrying.lease.task_id, running.lease.task_id]
+}
+
+async fn waiting_tasks_are_cancelled_and_running_ones_continue(w: &World) {
+    let ids = some_of_each(w).await;
+    assert_eq!((w.tasks().waiting().count().await.unwrap(), w.tasks().count().await.unwrap()), (3, 4));
+    assert_eq!(w.purge().await, 3);
+    for id in &ids[..3] {
+        let record = w.record(id).await;
+        assert_eq!(record.status, Status::Cancelled);
+        let last = record.last_failure().expect("the reason is kept");
+        assert_eq!((last.kind, last.message.as_str()), (ErrorKind::Cancelled, "not needed"));
+        assert_eq!(w.events_of(id).await.last(), Some(&EventKind::Cancelled));
+    }
+    assert_eq!(w.status(&ids[3]).await, Status::Running);
+    let stats = w.stats().await;
+    assert_eq!(stats, QueueStats { running: 1, cancelled: 3, retries: 1, ..QueueStats::default() });
+    w.advance(MINUTE * 2);
+    assert!(w.claim(10).await.is_empty());
+    w.advance(RETENTION * 2);
+    assert!(w.get(&ids[0]).await.is_none());
+}
+
+async fn the_first_reason_stands(w: &World) {
+    let held = w.running(task("a")).await;
+    let asked = w.running(task("a")).await;
+    w.cancel(&asked.lease.task_id).await;
+    let report = w.tasks().status(Status::Running).cancel("not needed").await.unwrap();
+    assert_eq!(report, BulkReport { requested: 2, ..BulkReport::default() });
+    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::CancelRequested("not needed".into())]);
+    assert_eq!(w.renew(&[&asked.lease]).await, [Renewed::CancelRequested("withdrawn".into())]);
+}
+
+async fn it_ends_while_more_is_enqueued(w: &World) {
+    let ids = w.enqueue_many(1500, || task("a")).await;
+    let stop = Arc::new(AtomicBool::new(false));
+    let producers = [w.store(), w.second_store().await].map(|store| {
+        let stop = Arc::clone(&stop);
+        tokio::spawn(async move {
+            while !stop.load(Ordering::Relaxed) {
+                store.enqueue((0..128).map(|_| task("a").build()).collect()).await.expect("enqueue");
+            }
+        })
+    });
+    let dropped = promptly("the purge", w.purge()).await;
+    stop.store(true, Ordering::Relaxed);
+    for producer in producers {
+        producer.await.expect("it stops");
+    }
+    assert!(dropped >= 1500, "{dropped}");
+    for id in [&ids[0], &ids[700], &ids[1499]] {
+        assert_eq!(w.status(id).await, Status::Cancelled);
+    }
+}
+
+async fn a_skipped_task_is_purged_too(w: &World) {
+    w.set_limits(LimitChanges::new().task("a", 1)).await;
+    w.enqueue_many(5, || task("a")).await;
+    let held = w.claim(10).await;
+    assert_eq!((held.len(), w.limits().await.tasks[0].held_back), (1, 4));
+    assert_eq!(w.purge().await, 4);
+    assert_eq!(w.limits().await.tasks[0].held_back, 0);
+    w.succeed(&held[0]).await;
+    assert!(w.claim(10).await.is_empty());
+    let next = w.running(task("a")).await;
+    w.succeed(&next).await;
+}
+
+async fn a_paused_queue_can_be_purged(w: &World) {
+    w.enqueue_many(3, || task("a")).await;
+    w.pause(DEFAULT).await;
+    assert_eq!(w.purge().await, 3);
+    w.resume(DEFAULT).await;
+    assert!(w.claim(3).await.is_empty());
+}
+
+async fn nothing_kept_leaves_nothing(w: &World) {
+    assert_eq!(w.purge().await, 0, "of a queue that there never was");
+    let id = w.enqueue(task("a").retention(Duration::ZERO)).await;
+    assert_eq!(w.purge().await, 1);
+    assert!(w.get(&id).await.is_none());
+    assert!(w.drain(want(5)).await.is_empty());
+}
+
+on_both_stores! {
+    waiting_tasks_are_cancelled_and_running_ones_continue,
+    the_first_reason_stands,
+    it_ends_while_more_is_enqueued,
+    a_skipped_task_is_purged_too,
+    a_paused_queue_can_be_purged,
+    nothing_kept_leaves_nothing,
+}

@@ -1,0 +1,240 @@
+//! Reports of running tasks: progress, log lines, checkpoints.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq::store::{Report, Verdict};
+use dtq::types::{Delivery, Lease, LogLine, Policy, Share, Status};
+use dtq_tests::{LEASE, RETENTION, World, failure, on_both_stores, task, unknown_id};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn empty(of: &Delivery) -> Report {
+    Report { lease: of.lease.clone(), progress: None, lines: Vec::new(), first_line: 0, checkpoint: None }
+}
+
+fn progress(of: &Delivery, done: f64, message: &str) -> Report {
+    Report { progress: Some((Share::of(done), message.to_owned())), ..empty(of) }
+}
+
+fn lines(of: &Delivery, first_line: u64, lines: &[&str]) -> Report {
+    Report { lines: lines.iter().map(ToString::to_string).collect(), first_line, ..empty(of) }
+}
+
+fn checkpoint(of: &Delivery, state: &'static str) -> Report {
+    Report { checkpoint: Some(Bytes::from_static(state.as_bytes())), ..empty(of) }
+}
+
+async fn send_reports(w: &World, reports: Vec<Report>) -> Vec<bool> {
+    w.store().report(reports).await.unwrap()
+}
+
+fn texts(log: &[LogLine]) -> Vec<(u32, &str)> {
+    log.iter().map(|line| (line.attempt, line.text.as_str())).collect()
+}
+
+async fn assert_reports_all(w: &World, of: &Delivery) {
+    let record = w.record(&of.lease.task_id).await;
+    let latest = record.progress.unwrap_or_else(|| panic!("no progress of a task that is {}", record.status));
+    assert_eq!(
+        (latest.done, latest.message.as_str(), latest.attempt),
+        (Share::of(0.5), "half", 1),
+        "{}",
+        record.status
+    );
+    assert_eq!(texts(&record.log), [(1, "a line")], "{}", record.status);
+    assert_eq!(record.checkpoint.as_deref(), Some(&b"[7]"[..]), "{}", record.status);
+}
+
+async fn what_a_running_task_reports_is_in_its_record(w: &World) {
+    let held = w.running(task("a")).await;
+    let before = w.record(&held.lease.task_id).await;
+    assert_eq!((before.progress, before.log, before.checkpoint), (None, vec![], None));
+    w.advance(MINUTE);
+    w.report_everything(&held).await;
+    assert_reports_all(w, &held).await;
+    let record = w.record(&held.lease.task_id).await;
+    w.assert_passed(record.progress.unwrap().at.since(record.enqueued_at), MINUTE);
+    w.assert_passed(record.log[0].at.since(record.enqueued_at), MINUTE);
+    assert_eq!(record.status, Status::Running);
+}
+
+async fn a_later_word_takes_the_place_of_an_earlier_one(w: &World) {
+    let held = w.running(task("a")).await;
+    send_reports(w, vec![progress(&held, 0.1, "first"), checkpoint(&held, "1")]).await;
+    send_reports(w, vec![progress(&held, 0.2, "second")]).await;
+    let record = w.record(&held.lease.task_id).await;
+    let latest = record.progress.unwrap();
+    assert_eq!((latest.done, latest.message.as_str()), (Share::of(0.2), "second"));
+    assert_eq!(record.checkpoint.as_deref(), Some(&b"1"[..]), "not touched by a report without one");
+    send_reports(w, vec![checkpoint(&held, "2"), checkpoint(&held, "")]).await;
+    assert_eq!(w.record(&held.lease.task_id).await.checkpoint.as_deref(), Some(&b""[..]), "an empty one is one");
+}
+
+async fn any_text_survives(w: &World) {
+    let held = w.running(task("a")).await;
+    let nasty = ["", " ", "a\nb\r\n", "nul \0 in it", "é \u{1F600} \u{2028}", "h5:x p9:", "\\n"];
+    for (n, text) in nasty.iter().enumerate() {
+        let all = Report { progress: Some((Share::of(1.0), text.to_string())), ..lines(&held, n as u64, &[text]) };
+        send_reports(w, vec![all]).await;
+        assert_eq!(w.record(&held.lease.task_id).await.progress.unwrap().message, *text);
+    }
+    let log = w.record(&held.lease.task_id).await.log;
+    assert_eq!(log.iter().map(|line| line.text.as_str()).collect::<Vec<_>>(), nasty);
+    let bytes: Vec<u8> = (0..=255).collect();
+    send_reports(w, vec![Report { checkpoint: Some(bytes.clone().into()), ..empty(&held) }]).await;
+    assert_eq!(w.record(&held.lease.task_id).await.checkpoint.as_deref(), Some(&bytes[..]));
+    w.succeed(&held).await;
+}
+
+async fn only_the_latest_lines_are_kept(w: &World) {
+    let held = w.running(task("a")).await;
+    for n in 0..25_u64 {
+        let texts: Vec<_> = (0..10).map(|m| format!("line {}", n * 10 + m)).collect();
+        send_reports(w, vec![Report { lines: texts, first_line: n * 10, ..empty(&held) }]).await;
+    }
+    let log = w.record(&held.lease.task_id).await.log;
+    assert_eq!(log.len(), LogLine::KEPT);
+    assert_eq!((log[0].text.as_str(), log[99].text.as_str()), ("line 150", "line 249"));
+}
+
+async fn a_report_sent_twice_writes_no_line_twice(w: &World) {
+    let held = w.running(task("a")).await;
+    for _ in 0..2 {
+        assert_eq!(send_reports(w, vec![lines(&held, 0, &["one", "two"])]).await, [true]);
+    }
+    // A part of it was stored before, and some lines were left out because there were too many.
+    send_reports(w, vec![lines(&held, 1, &["two", "three"]), lines(&held, 9, &["ten"])]).await;
+    send_reports(w, vec![lines(&held, 9, &["ten"])]).await;
+    let record = w.record(&held.lease.task_id).await;
+    assert_eq!(texts(&record.log), [(1, "one"), (1, "two"), (1, "three"), (1, "ten")]);
+}
+
+async fn reports_are_kept_through_every_transition(w: &World) {
+    let ways: [(&str, Verdict); 3] = [
+        ("retry", Verdict::Retry { delay: MINUTE, failure: failure("x") }),
+        ("snooze", Verdict::Snooze { delay: MINUTE }),
+        ("release", Verdict::Release),
+    ];
+    for (queue, verdict) in ways {
+        let held = w.running(task("a").queue(queue)).await;
+        assert!(!held.resumes);
+        w.report_everything(&held).await;
+        w.settle(&held, verdict).await;
+        assert_reports_all(w, &held).await;
+        w.advance(MINUTE);
+        let next = w.claim_one_of(queue).await;
+        assert!(next.resumes, "{queue}: the next attempt is latest that there is a checkpoint");
+        assert_reports_all(w, &held).await;
+        w.renew(&[&next.lease]).await;
+        w.cancel(&held.lease.task_id).await;
+        assert_reports_all(w, &held).await;
+        w.succeed(&next).await;
+        assert_reports_all(w, &held).await;
+    }
+}
+
+async fn a_reclaimed_task_has_what_the_lost_worker_reported(w: &World) {
+    let lost = w.running(task("a")).await;
+    w.report_everything(&lost).await;
+    w.advance(LEASE * 2);
+    let next = w.sweep(1).await.remove(0);
+    assert!(next.resumes && next.reclaimed);
+    assert_reports_all(w, &lost).await;
+    let late = Report { lines: vec!["late".into()], checkpoint: Some("[8]".into()), ..progress(&lost, 0.9, "late") };
+    assert_eq!(
+        send_reports(w, vec![late, progress(&next, 0.6, "continues"), lines(&next, 0, &["on"])]).await,
+        [false, true, true]
+    );
+    let record = w.record(&lost.lease.task_id).await;
+    let latest = record.progress.unwrap();
+    assert_eq!((latest.attempt, latest.message.as_str()), (2, "continues"));
+    assert_eq!(texts(&record.log), [(1, "a line"), (2, "on")]);
+    assert_eq!(record.checkpoint.as_deref(), Some(&b"[7]"[..]));
+}
+
+async fn a_redelivered_task_has_its_checkpoint(w: &World) {
+    let held = w.running(task("a")).await;
+    w.report_everything(&held).await;
+    let claim = dtq::store::Claim { holding: Some(vec![]), ..dtq_tests::want(1) };
+    let again = w.claim_with(claim).await.deliveries.remove(0);
+    assert!(again.resumes);
+    w.succeed(&again).await;
+}
+
+async fn a_stranger_writes_nothing(w: &World) {
+    let held = w.running(task("a")).await;
+    let id = held.lease.task_id.clone();
+    let strangers = [
+        Lease { attempt: 2, ..held.lease.clone() },
+        Lease { token: "made up".into(), ..held.lease.clone() },
+        Lease { task_id: unknown_id(id.queue().as_str()), ..held.lease.clone() },
+        Lease { task_id: unknown_id("never"), ..held.lease.clone() },
+    ];
+    for lease in strangers {
+        let latest = Report { lease, checkpoint: Some("1".into()), ..lines(&held, 0, &["x"]) };
+        assert_eq!(send_reports(w, vec![latest]).await, [false]);
+    }
+    let ended = w.running(task("b").queue("ended")).await;
+    w.succeed(&ended).await;
+    let before = (w.snapshot(&id).await, w.snapshot(&ended.lease.task_id).await);
+    assert_eq!(send_reports(w, vec![progress(&ended, 0.1, "late")]).await, [false]);
+    assert_eq!((w.snapshot(&id).await, w.snapshot(&ended.lease.task_id).await), before);
+    assert_eq!(before.0.record.unwrap().progress, None);
+    assert_eq!(w.store().report(vec![]).await.unwrap(), [false; 0]);
+}
+
+async fn reports_of_many_tasks_and_queues_are_answered_in_order(w: &World) {
+    let mut held = Vec::new();
+    for n in 0..150 {
+        held.push(w.running(task("a").queue(["x", "y", "z"][n % 3])).await);
+    }
+    w.succeed(&held[77]).await;
+    let reports = held.iter().enumerate().map(|(n, it)| progress(it, 0.5, &n.to_string())).collect();
+    let answers = send_reports(w, reports).await;
+    assert_eq!(answers.iter().enumerate().filter(|(_, kept)| !**kept).map(|(n, _)| n).collect::<Vec<_>>(), [77]);
+    for (n, it) in held.iter().enumerate().filter(|(n, _)| *n != 77) {
+        assert_eq!(w.record(&it.lease.task_id).await.progress.unwrap().message, n.to_string());
+    }
+}
+
+async fn reports_are_deleted_with_the_record(w: &World) {
+    for status in Status::ALL.into_iter().filter(|status| status.is_terminal()) {
+        let held = w.running(match status {
+            Status::Failed => task("a").no_dead_letter(),
+            Status::Expired => task("a").ttl(MINUTE),
+            _ => task("a"),
+        });
+        let held = held.await;
+        w.report_everything(&held).await;
+        match status {
+            Status::Succeeded => w.succeed(&held).await,
+            Status::Cancelled => w.drop_task(&held).await,
+            Status::Expired => {
+                w.snooze(&held, MINUTE * 2).await;
+                w.advance(MINUTE * 2);
+                assert!(w.claim(1).await.is_empty());
+            }
+            _ => w.fail(&held).await,
+        }
+        assert_eq!(w.status(&held.lease.task_id).await, status);
+        assert_reports_all(w, &held).await;
+        let kept = if status == Status::DeadLettered { Policy::DEAD_LETTER_RETENTION } else { RETENTION };
+        w.advance(kept + MINUTE);
+        assert_eq!(w.get(&held.lease.task_id).await, None, "{status}");
+    }
+}
+
+on_both_stores! {
+    what_a_running_task_reports_is_in_its_record,
+    a_later_word_takes_the_place_of_an_earlier_one,
+    any_text_survives,
+    only_the_latest_lines_are_kept,
+    a_report_sent_twice_writes_no_line_twice,
+    reports_are_kept_through_every_transition,
+    a_reclaimed_task_has_what_the_lost_worker_reported,
+    a_redelivered_task_has_its_checkpoint,
+    a_stranger_writes_nothing,
+    reports_of_many_tasks_and_queues_are_answered_in_order,
+    reports_are_deleted_with_the_record,
+}

@@ -1,0 +1,104 @@
+//! What a worker reports about its attempts.
+
+use std::time::Duration;
+
+use dtq::TaskError;
+use dtq::store::Claim;
+use dtq::types::{Counts, Span, Status};
+use dtq_tests::{Bench, DEFAULT, Probe, RealTime, World, eventually, on_both_stores, task, want};
+
+#[dtq::task(max_attempts = 2)]
+async fn tallied(#[state] probe: &Probe, fails: bool) -> Result<(), TaskError> {
+    probe.gate().await;
+    if fails { Err(std::io::Error::other("down").into()) } else { Ok(()) }
+}
+
+async fn total(b: &Bench<'_>) -> Counts {
+    b.client.queue(DEFAULT).series(Span::Day).await.unwrap().iter().map(|point| &point.counts).sum()
+}
+
+async fn attempts_are_in_the_series_when_the_worker_has_stopped(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    b.probe.open(4);
+    for fails in [false, false, true] {
+        b.runs_out(&b.client.scope(async { tallied::enqueue(fails).await }).await.unwrap()).await;
+    }
+    worker.stop().await;
+    let Counts { succeeded, retried, failed, other, waits, durations } = total(&b).await;
+    assert_eq!([succeeded, retried, failed, other, waits.count(), durations.count()], [2, 1, 1, 0, 4, 4]);
+}
+
+async fn a_lost_attempt_is_a_failure(w: &World) {
+    let (b, time) = (Bench::new(w), RealTime::of(w));
+    let id = w.enqueue(task("tallied").max_attempts(1)).await;
+    w.claim_with(Claim { lease: Duration::from_millis(100), ..want(1) }).await;
+    let worker = b.worker_with(Bench::config().heartbeat(Duration::from_millis(500))).await;
+    eventually("the task is reclaimed", || async {
+        time.tick();
+        (w.status(&id).await == Status::DeadLettered).then_some(())
+    })
+    .await;
+    worker.stop().await;
+    assert_eq!(total(&b).await, Counts { failed: 1, ..Counts::default() });
+}
+
+async fn a_heartbeat_has_the_version_and_the_running_tasks(w: &World) {
+    let b = Bench::new(w);
+    let id = w.enqueue(task("tallied").payload(r#"{"fails":false}"#)).await;
+    let before = w.now();
+    let worker = b.worker_with(Bench::config().version("1.8.0")).await;
+    let busy = || async { b.client.workers().await.unwrap().pop().filter(|info| !info.longest.is_empty()) };
+    let info = eventually("a heartbeat with a task", busy).await;
+    assert_eq!((&*info.version, &info.longest[0].id, &*info.longest[0].task), ("1.8.0", &id, "tallied"));
+    assert!((before..=w.now()).contains(&info.longest[0].since));
+    b.probe.open(1);
+    worker.stop().await;
+}
+
+on_both_stores! {
+    attempts_are_in_the_series_when_the_worker_has_stopped,
+    a_lost_attempt_is_a_failure,
+    a_heartbeat_has_the_version_and_the_running_tasks,
+}
+
+#[cfg(feature = "standard")]
+mod redis_only {
+    use dtq_tests::Monitor;
+
+    use super::*;
+
+    /// `redis_store/counts.rs` limits the commands of claims and settles. This test shows that a worker counts outside of them.
+    #[tokio::test]
+    async fn counting_takes_no_command_for_each_task() {
+        let w = World::redis().await;
+        let b = Bench::new(&w);
+        w.enqueue_new(vec![task("tallied").payload(r#"{"fails":false}"#).build(); 200]).await;
+        b.probe.open(200);
+        let mut monitor = Monitor::start(w.server());
+        let worker = b.worker().await;
+        eventually("all succeed", || async { (w.stats().await.succeeded == 200).then_some(()) }).await;
+        worker.stop().await;
+        let (mut is_counting, mut calls) = (false, 0);
+        for (sender, command) in monitor.seen_by(w.server()) {
+            if sender != "lua" {
+                is_counting = command.contains("_add_to_series");
+                calls += usize::from(is_counting);
+            }
+            assert!(is_counting || !command.contains("}:series:"), "{command}");
+        }
+        // One call at the exit, and one for each 10 s that `eventually` may wait.
+        assert!((1..10).contains(&calls), "{calls}");
+        assert_eq!(total(&b).await.succeeded, 200);
+    }
+
+    #[tokio::test]
+    async fn a_heartbeat_of_an_earlier_release_is_readable() {
+        let w = World::redis().await;
+        w.beat(dtq_tests::info("old"), dtq_tests::LEASE).await;
+        let text = r#"1 600000 {"concurrency":7,"running":0,"hanging":0,"queues":[],"tasks":[]}"#;
+        w.server().command::<()>(&["HSET", "dtq:{@fleet}:workers", "old", text]);
+        let info = w.store().workers().await.unwrap().remove(0);
+        assert_eq!((info.concurrency, &*info.version), (7, ""));
+    }
+}

@@ -1,0 +1,51 @@
+//! Times in the far future, and missed runs of a schedule.
+
+use std::time::Duration;
+
+use dtq::Timetable;
+use dtq::types::{Missed, Status, Timestamp};
+use dtq::{Client, NewSchedule};
+use dtq_tests::{Bench, World, eventually, on_both_stores, task};
+
+#[dtq::task]
+async fn runs_late() {}
+
+async fn a_time_after_the_year_2286_is_kept(w: &World) {
+    let client = Client::with_store(w.store());
+    // The beginning of the year 3000, and the last accepted instant.
+    for at in [32_503_680_000_000, 99_999_999_999_999].map(Timestamp::from_millis) {
+        let handle = runs_late::enqueue().at(at).on(&client).await.unwrap();
+        let record = handle.record().await.unwrap().unwrap();
+        assert_eq!((record.status, record.due_at), (Status::Pending, Some(at)));
+        assert!(w.claim(1).await.is_empty());
+    }
+    let error = runs_late::enqueue().at(Timestamp::from_millis(100_000_000_000_000)).on(&client).await.unwrap_err();
+    assert!(error.to_string().contains("5138"), "{error}");
+}
+
+async fn missed_runs_are_counted(w: &World) {
+    let b = Bench::new(w);
+    for (missed, enqueued) in [(Missed::Skip, 0), (Missed::Once, 1), (Missed::All, 6)] {
+        let timetable = Timetable::every(Duration::from_secs(600)).unwrap();
+        let schedule = NewSchedule::of(missed.as_str(), timetable, task("runs_late").payload("{}").build()).unwrap();
+        let id = b.client.schedules().add(schedule.missed(missed)).await.unwrap();
+        let schedule = async || b.client.schedules().get(&id).await.unwrap().unwrap().schedule;
+        let worker = b.worker().await;
+        let next = eventually("the next run is known", || async { schedule().await.next }).await;
+        worker.stop().await;
+        // Six runs are missed.
+        w.advance(next.since(w.now()) + Duration::from_secs(55 * 60));
+        let worker = b.worker().await;
+        let over = || async { schedule().await.next.filter(|next| *next > w.now()) };
+        eventually("the missed runs are handled", over).await;
+        worker.stop().await;
+        let schedule = schedule().await;
+        assert_eq!((schedule.enqueued, schedule.skipped), (enqueued, 6 - enqueued), "{missed:?}");
+        b.client.schedules().remove(&id).await.unwrap();
+    }
+}
+
+on_both_stores! {
+    a_time_after_the_year_2286_is_kept,
+    missed_runs_are_counted,
+}

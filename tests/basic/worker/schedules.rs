@@ -1,0 +1,178 @@
+//! Schedules that are added at run time, and run by workers.
+
+use std::time::Duration;
+
+use dtq::Timetable;
+use dtq::types::{Missed, Overlap, ScheduleId, Status};
+use dtq::{NewSchedule, ScheduleError, ScheduleInfo};
+use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
+use futures_util::future::join_all;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[dtq::task]
+async fn chimes(#[state] probe: &Probe, what: String) {
+    probe.note(what);
+}
+
+#[dtq::task]
+async fn chimes_long(#[state] probe: &Probe) {
+    probe.note("begins");
+    probe.inside(probe.gate()).await;
+}
+
+/// Every ten minutes, with a recorded line for each run.
+fn every_ten_minutes(what: &str) -> NewSchedule {
+    let timetable = Timetable::every(MINUTE * 10).unwrap();
+    NewSchedule::new("chimes", timetable, &chimes::enqueue(what.to_owned())).unwrap()
+}
+
+async fn add_schedule(b: &Bench<'_>, schedule: NewSchedule) -> ScheduleId {
+    b.client.schedules().add(schedule).await.unwrap()
+}
+
+async fn schedule_info(b: &Bench<'_>, id: &ScheduleId) -> ScheduleInfo {
+    b.client.schedules().get(id).await.unwrap().unwrap()
+}
+
+/// Waits until a worker has computed the next run, and moves the clock past it.
+async fn comes_to(b: &Bench<'_>, id: &ScheduleId, after: Duration) {
+    let next = || async { schedule_info(b, id).await.schedule.next.filter(|next| *next > b.w.now()) };
+    let next = eventually("the next run is computed", next).await;
+    b.w.advance(next.since(b.w.now()) + after);
+}
+
+async fn each_run_creates_one_task_with_three_workers(w: &World) {
+    let b = Bench::new(w);
+    let workers = [b.worker().await, b.worker().await, b.worker().await];
+    let id = add_schedule(&b, every_ten_minutes("bim")).await;
+    for tick in 1..=8 {
+        comes_to(&b, &id, Duration::from_millis(5)).await;
+        b.probe.noted("bim", tick).await;
+    }
+    let info = schedule_info(&b, &id).await;
+    assert_eq!((info.schedule.enqueued, b.probe.count("bim")), (8, 8));
+    assert_eq!(info.words, "every 10 minutes");
+    let last = w.get(&info.schedule.last_task.unwrap()).await.unwrap();
+    assert_eq!(last.payload.as_ref(), br#"{"what":"bim"}"#);
+    join_all(workers.map(dtq::RunningWorker::stop)).await;
+}
+
+/// Computes the first run, then lets it and five more pass without a worker.
+async fn missed_runs(w: &World, missed: Missed) -> usize {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let id = add_schedule(&b, every_ten_minutes("bim").missed(missed)).await;
+    let next = eventually("the next run is computed", || async { schedule_info(&b, &id).await.schedule.next }).await;
+    worker.stop().await;
+    w.advance(next.since(w.now()) + MINUTE * 55);
+    let worker = b.worker().await;
+    let over = || async { schedule_info(&b, &id).await.schedule.next.filter(|next| *next > w.now()) };
+    eventually("the missed runs are handled", over).await;
+    let enqueued = usize::try_from(schedule_info(&b, &id).await.schedule.enqueued).unwrap();
+    b.probe.noted("bim", enqueued).await;
+    worker.stop().await;
+    b.probe.count("bim")
+}
+
+async fn with_missed_skip_missed_runs_create_no_task(w: &World) {
+    assert_eq!(missed_runs(w, Missed::Skip).await, 0);
+}
+
+async fn one_task_replaces_the_missed_runs(w: &World) {
+    assert_eq!(missed_runs(w, Missed::Once).await, 1);
+}
+
+async fn with_missed_all_each_missed_run_creates_a_task(w: &World) {
+    assert_eq!(missed_runs(w, Missed::All).await, 6);
+}
+
+async fn a_run_does_not_wait_for_a_busy_worker(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker_with(Bench::config().concurrency(1)).await;
+    let id = add_schedule(&b, every_ten_minutes("bim")).await;
+    eventually("the next run is computed", || async { schedule_info(&b, &id).await.schedule.next }).await;
+    chimes_long::enqueue().on(&b.client).await.unwrap();
+    b.probe.noted("begins", 1).await;
+    for tick in 1..=3 {
+        comes_to(&b, &id, Duration::from_millis(5)).await;
+        let enqueued = || async { (schedule_info(&b, &id).await.schedule.enqueued == tick).then_some(()) };
+        eventually("the run starts", enqueued).await;
+    }
+    assert_eq!(b.probe.count("bim"), 0, "no worker has a free slot yet");
+    b.probe.open(1);
+    b.probe.noted("bim", 3).await;
+    worker.stop().await;
+}
+
+async fn a_run_is_skipped_while_the_last_task_runs(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let timetable = Timetable::cron("*/10 * * * *", "Europe/Berlin").unwrap();
+    let schedule = NewSchedule::new("long", timetable, &chimes_long::enqueue()).unwrap().overlap(Overlap::Skip);
+    let id = add_schedule(&b, schedule).await;
+    comes_to(&b, &id, Duration::from_millis(5)).await;
+    b.probe.noted("begins", 1).await;
+    comes_to(&b, &id, Duration::from_millis(5)).await;
+    let passed = || async { (schedule_info(&b, &id).await.schedule.skipped == 1).then_some(()) };
+    eventually("a run is skipped", passed).await;
+    let first = b.client.handle::<()>(schedule_info(&b, &id).await.schedule.last_task.unwrap());
+    b.probe.open(1);
+    b.reaches(&first, Status::Succeeded).await;
+    comes_to(&b, &id, Duration::from_millis(5)).await;
+    b.probe.noted("begins", 2).await;
+    b.probe.open(1);
+    worker.stop().await;
+}
+
+async fn an_operator_steers_a_schedule(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let schedules = b.client.schedules();
+    let id = add_schedule(&b, every_ten_minutes("old")).await;
+    assert!(matches!(schedules.add(every_ten_minutes("other")).await, Err(ScheduleError::Exists(_))));
+    schedules.pause(&id).await.unwrap();
+    let shown = schedule_info(&b, &id).await.to_string();
+    assert_eq!(shown, "default:chimes: chimes, every 10 minutes; paused");
+    schedules.run_now(&id).await.unwrap().result(PATIENCE).await.unwrap();
+    w.advance(MINUTE * 30);
+    assert_eq!(b.probe.notes(), ["old"]);
+    schedules.change(every_ten_minutes("new")).await.unwrap();
+    schedules.resume(&id).await.unwrap();
+    comes_to(&b, &id, Duration::from_millis(5)).await;
+    b.probe.noted("new", 1).await;
+    let listed = schedules.list().await.unwrap();
+    assert_eq!(listed.len(), 1);
+    assert!(listed[0].next.is_some() && listed[0].to_string().contains("; next 2"), "{}", listed[0]);
+    schedules.remove(&id).await.unwrap();
+    assert!(schedules.list().await.unwrap().is_empty());
+    assert!(matches!(schedules.run_now(&id).await, Err(ScheduleError::NotFound(_))));
+    w.advance(MINUTE * 30);
+    // This claim would return the due run.
+    chimes::enqueue("end".into()).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
+    assert_eq!(b.probe.notes(), ["old", "new", "end"]);
+    worker.stop().await;
+}
+
+async fn what_could_not_be_enqueued_is_no_schedule(w: &World) {
+    let b = Bench::new(w);
+    let timetable = Timetable::every(MINUTE).unwrap();
+    let long = chimes::enqueue("x".repeat(2 * 1024 * 1024));
+    let schedule = NewSchedule::new("long", timetable.clone(), &long).unwrap();
+    assert!(matches!(b.client.schedules().add(schedule).await, Err(ScheduleError::Enqueue(_))));
+    let delayed = chimes::enqueue("x".into()).delay(MINUTE);
+    assert!(matches!(NewSchedule::new("late", timetable.clone(), &delayed), Err(ScheduleError::Enqueue(_))));
+    assert!(matches!(NewSchedule::new("@", timetable, &chimes::enqueue("x".into())), Err(ScheduleError::Name(_))));
+    assert!(b.client.schedules().list().await.unwrap().is_empty());
+}
+
+on_both_stores! {
+    each_run_creates_one_task_with_three_workers,
+    with_missed_skip_missed_runs_create_no_task,
+    one_task_replaces_the_missed_runs,
+    with_missed_all_each_missed_run_creates_a_task,
+    a_run_does_not_wait_for_a_busy_worker,
+    a_run_is_skipped_while_the_last_task_runs,
+    an_operator_steers_a_schedule,
+    what_could_not_be_enqueued_is_no_schedule,
+}

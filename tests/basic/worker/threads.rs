@@ -1,0 +1,213 @@
+//! Plain functions that hang: they are still running after their attempt ended.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::Status;
+use dtq::{RunningWorker, Worker, WorkerConfig};
+use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores, promptly};
+use tokio::runtime::{Builder, Runtime};
+
+const SHORT: Duration = Duration::from_millis(50);
+
+/// Hangs until the test releases it.
+#[dtq::task(max_attempts = 1)]
+fn hangs(#[state] probe: &Probe) {
+    probe.note("hangs");
+    tokio::runtime::Handle::current().block_on(probe.gate());
+    probe.note("returned");
+}
+
+#[dtq::task]
+fn answers(n: u32) -> u32 {
+    n
+}
+
+#[dtq::task]
+async fn answers_async(n: u32) -> u32 {
+    n
+}
+
+/// Runs until the test opens the gate.
+#[dtq::task]
+fn computes(#[state] probe: &Probe) {
+    probe.note("computes");
+    tokio::runtime::Handle::current().block_on(probe.inside(probe.gate()));
+}
+
+/// The same in an async task.
+#[dtq::task]
+async fn waits(#[state] probe: &Probe) {
+    probe.note("waits");
+    probe.gate().await;
+}
+
+/// Like `computes`, in a queue that has only plain functions.
+#[dtq::task(queue = "functions")]
+fn computes_apart(#[state] probe: &Probe) {
+    probe.note("computes");
+    tokio::runtime::Handle::current().block_on(probe.inside(probe.gate()));
+}
+
+/// A runtime with few threads for blocking functions.
+fn small_runtime() -> Runtime {
+    Builder::new_multi_thread().worker_threads(1).max_blocking_threads(2).enable_all().build().unwrap()
+}
+
+/// Starts a worker on another runtime with its own store.
+async fn worker_on(runtime: &Runtime, b: &Bench<'_>, config: WorkerConfig) -> RunningWorker {
+    let client = Client::with_store(b.w.second_store().await);
+    runtime.spawn(Worker::new(client, b.app(), config).unwrap().start()).await.unwrap().unwrap()
+}
+
+/// Lets functions run longer than their timeout.
+async fn hang(b: &Bench<'_>, count: usize) {
+    let handles = hangs::enqueue_many((0..count).map(|_| ())).timeout(SHORT).on(&b.client).await.unwrap();
+    for handle in &handles {
+        b.reaches(handle, Status::DeadLettered).await;
+    }
+}
+
+async fn assert_answers(b: &Bench<'_>, handles: &[Handle<u32>]) {
+    for handle in handles {
+        assert!(handle.result(PATIENCE).await.is_ok(), "{:?}", b.w.get(handle.id()).await);
+    }
+}
+
+async fn tasks_go_to_a_worker_that_can_run_them(w: &World) {
+    let b = Bench::new(w);
+    let runtime = small_runtime();
+    let stuck = worker_on(&runtime, &b, Bench::config().concurrency(2)).await;
+    hang(&b, 2).await;
+    let handles = answers::enqueue_many(0..4).on(&b.client).await.unwrap();
+    let free = b.worker().await;
+    assert_answers(&b, &handles).await;
+    free.stop().await;
+    // Once the functions have returned, their worker runs tasks again.
+    b.probe.open(2);
+    let handles = answers::enqueue_many(0..4).on(&b.client).await.unwrap();
+    assert_answers(&b, &handles).await;
+    promptly("the worker stops", runtime.spawn(stuck.stop())).await.unwrap();
+    runtime.shutdown_background();
+}
+
+async fn a_worker_without_a_usable_slot_is_not_ready_and_reports_why(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker_with(Bench::config().concurrency(1).ready_threshold(Duration::from_millis(200))).await;
+    let readiness = worker.readiness();
+    let becomes = async |ready: bool| {
+        eventually(&format!("ready: {ready}"), || async { (readiness.is_ready() == ready).then_some(()) }).await;
+    };
+    becomes(true).await;
+    hang(&b, 1).await;
+    becomes(false).await;
+    let seen = || async { b.client.workers().await.unwrap().pop().filter(|worker| worker.hanging > 0) };
+    let seen = eventually("its heartbeat reports it", seen).await;
+    assert_eq!((seen.running, seen.hanging), (1, 1));
+    b.probe.open(1);
+    becomes(true).await;
+    worker.stop().await;
+}
+
+async fn neither_the_stop_nor_the_end_of_the_program_waits(w: &World) {
+    let b = Bench::new(w);
+    let runtime = small_runtime();
+    let worker = worker_on(&runtime, &b, Bench::config()).await;
+    hang(&b, 1).await;
+    let stopped = promptly("the worker stops", runtime.spawn(worker.stop())).await.unwrap();
+    assert!(stopped.drained);
+    let (ended, when_ended) = mpsc::channel();
+    std::thread::spawn(move || {
+        drop(runtime);
+        ended.send(()).unwrap();
+    });
+    eventually("the runtime ends", || async { when_ended.try_recv().ok() }).await;
+    assert_eq!(b.probe.count("returned"), 0);
+}
+
+async fn functions_use_the_threads_of_a_worker_and_other_tasks_the_rest_of_its_slots(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker_with(Bench::config().threads(2)).await;
+    let functions = computes::enqueue_many((0..5).map(|_| ())).on(&b.client).await.unwrap();
+    b.probe.noted("computes", 2).await;
+    assert_answers(&b, &answers_async::enqueue_many(0..4).on(&b.client).await.unwrap()).await;
+    b.probe.open(5);
+    for function in &functions {
+        b.reaches(function, Status::Succeeded).await;
+    }
+    assert_eq!(b.probe.most_inside(), 2);
+    worker.stop().await;
+}
+
+/// Each kind of queue has a claim loop, and both share the slots of the worker.
+async fn a_queue_of_functions_waits_for_a_free_slot_like_others(w: &World) {
+    let b = Bench::new(w);
+    let config = || Bench::config().queues([dtq_tests::queue("default"), dtq_tests::queue("functions")]);
+    let busy = b.worker_with(config().concurrency(1)).await;
+    let first = waits::enqueue().on(&b.client).await.unwrap();
+    b.probe.noted("waits", 1).await;
+    let function = computes_apart::enqueue().on(&b.client).await.unwrap();
+    let free = b.worker_with(config()).await;
+    // If the first worker had claimed the function, it would wait for the task that runs there.
+    b.probe.noted("computes", 1).await;
+    b.probe.open(2);
+    for id in [first.id(), function.id()] {
+        b.client.handle::<()>(id.clone()).result(PATIENCE).await.unwrap();
+    }
+    busy.stop().await;
+    free.stop().await;
+}
+
+async fn neither_kind_of_queue_starves_the_other(w: &World) {
+    let b = Bench::new(w);
+    b.probe.open(50);
+    let functions = computes_apart::enqueue_many((0..50).map(|_| ())).on(&b.client).await.unwrap();
+    let others = answers_async::enqueue_many(0..500).on(&b.client).await.unwrap();
+    let config = Bench::config().queues([dtq_tests::queue("default"), dtq_tests::queue("functions")]);
+    let worker = b.worker_with(config.concurrency(2).threads(1)).await;
+    assert_answers(&b, &others).await;
+    for function in &functions {
+        b.reaches(function, Status::Succeeded).await;
+    }
+    worker.stop().await;
+}
+
+async fn a_hanging_function_does_not_block_its_queue(w: &World) {
+    let b = Bench::new(w);
+    let config = Bench::config().queues([dtq_tests::queue("functions")]).threads(1);
+    let worker = b.worker_with(config).await;
+    let hanging = hangs::enqueue().queue("functions").timeout(SHORT).on(&b.client).await.unwrap();
+    b.reaches(&hanging, Status::DeadLettered).await;
+    let other = computes_apart::enqueue().on(&b.client).await.unwrap();
+    b.probe.noted("computes", 1).await;
+    b.probe.open(2);
+    b.reaches(&other, Status::Succeeded).await;
+    worker.stop().await;
+}
+
+async fn functions_that_one_worker_cannot_start_are_left_for_another(w: &World) {
+    let b = Bench::new(w);
+    let config = || Bench::config().queues([dtq_tests::queue("functions")]).threads(1);
+    let (one, other) = (b.worker_with(config()).await, b.worker_with(config()).await);
+    let functions = computes_apart::enqueue_many((0..2).map(|_| ())).on(&b.client).await.unwrap();
+    // If one of them had claimed both, the second function would wait for the first one.
+    b.probe.noted("computes", 2).await;
+    b.probe.open(2);
+    for function in &functions {
+        b.reaches(function, Status::Succeeded).await;
+    }
+    one.stop().await;
+    other.stop().await;
+}
+
+on_both_stores! {
+    functions_use_the_threads_of_a_worker_and_other_tasks_the_rest_of_its_slots,
+    functions_that_one_worker_cannot_start_are_left_for_another,
+    a_queue_of_functions_waits_for_a_free_slot_like_others,
+    a_hanging_function_does_not_block_its_queue,
+    neither_kind_of_queue_starves_the_other,
+    tasks_go_to_a_worker_that_can_run_them,
+    a_worker_without_a_usable_slot_is_not_ready_and_reports_why,
+    neither_the_stop_nor_the_end_of_the_program_waits,
+}

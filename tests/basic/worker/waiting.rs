@@ -1,0 +1,239 @@
+//! Waiting for results.
+
+use std::time::Duration;
+
+use dtq::ResultError;
+use dtq::prelude::*;
+use dtq::types::{ErrorKind, Status};
+use dtq_tests::{
+    Bench, DEFAULT, PATIENCE, Probe, World, eventually, lasting, on_both_stores, promptly, queue, unknown_id,
+};
+
+#[dtq::task]
+async fn answers_late(#[state] probe: &Probe, n: u64) -> u64 {
+    probe.gate().await;
+    n
+}
+
+#[dtq::task]
+pub(super) async fn answers_at_once() {}
+
+/// Ends in each way in which an attempt can end.
+#[dtq::task(max_attempts = 1)]
+async fn ends_badly(how: String) -> Result<u32, TaskError> {
+    match how.as_str() {
+        "permanent" => Err(TaskError::permanent("no such account")),
+        "panic" => panic!("in the handler"),
+        "timeout" => std::future::pending().await,
+        "drop" => Ok(0),
+        _ => Err(TaskError::new("the other side hung up")),
+    }
+}
+
+async fn errors_come_back_by_kind(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let ends = [
+        ("error", ErrorKind::Error, "the other side hung up"),
+        ("permanent", ErrorKind::Permanent, "no such account"),
+        ("panic", ErrorKind::Panic, "in the handler"),
+        ("timeout", ErrorKind::Timeout, "ran longer than its timeout of 50ms"),
+    ];
+    for (how, kind, words) in ends {
+        let call = ends_badly::enqueue(how.into()).timeout(Duration::from_millis(50));
+        let error = call.on(&b.client).await.unwrap().result(PATIENCE).await.unwrap_err();
+        assert_eq!((error.kind(), error.status()), (Some(kind), Some(Status::DeadLettered)));
+        assert!(error.failure().unwrap().message.contains(words), "{error}");
+    }
+    worker.stop().await;
+}
+
+async fn a_result_that_is_not_kept_and_an_unknown_one_are_different_errors(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = answers_late::enqueue(7).retention(Duration::ZERO).on(&b.client).await.unwrap();
+    let waiter = tokio::spawn({
+        let handle = handle.clone();
+        async move { handle.result(PATIENCE).await }
+    });
+    let _ = handle.result(Duration::from_millis(300)).await;
+    b.probe.open(1);
+    let error = promptly("the waiter wakes", waiter).await.unwrap().unwrap_err();
+    assert!(matches!(error, ResultError::ResultNotKept { .. }), "{error}");
+    assert_eq!(error.status(), Some(Status::Succeeded));
+    worker.stop().await;
+}
+
+async fn a_result_that_does_not_come_in_time_is_an_error_and_the_task_continues(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = answers_late::enqueue(7).on(&b.client).await.unwrap();
+    let error = handle.result(Duration::from_millis(30)).await.unwrap_err();
+    assert!(matches!(error, ResultError::Timeout { .. }), "{error:?}");
+    assert!(error.to_string().contains("did not finish within 30ms"), "{error}");
+    assert!(matches!(handle.result(Duration::ZERO).await, Err(ResultError::Timeout { .. })));
+    b.probe.open(1);
+    assert_eq!(promptly("the result", handle.result(Duration::MAX)).await.unwrap(), 7);
+    worker.stop().await;
+}
+
+async fn a_result_of_another_type_and_of_an_unknown_task_are_errors(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = answers_late::enqueue(7).on(&b.client).await.unwrap();
+    b.probe.open(1);
+    handle.result(PATIENCE).await.unwrap();
+    let wrong = b.client.handle::<Vec<String>>(handle.id().clone());
+    let error = wrong.result(PATIENCE).await.unwrap_err();
+    assert!(matches!(error, ResultError::Undecodable { .. }), "{error:?}");
+    let unknown = b.client.handle::<u64>(unknown_id(DEFAULT));
+    let error = unknown.result(PATIENCE).await.unwrap_err();
+    assert!(matches!(error, ResultError::NotKept { .. }), "{error:?}");
+    worker.stop().await;
+}
+
+async fn a_result_is_kept_for_its_retention(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = answers_late::enqueue(7).retention(Duration::from_secs(600)).on(&b.client).await.unwrap();
+    b.probe.open(1);
+    handle.result(PATIENCE).await.unwrap();
+    w.advance(Duration::from_secs(500));
+    handle.result(PATIENCE).await.unwrap();
+    w.advance(Duration::from_secs(101));
+    // A client that has seen the end by now gets the result, too.
+    assert!(matches!(
+        handle.result(PATIENCE).await,
+        Err(ResultError::NotKept { .. } | ResultError::ResultNotKept { .. })
+    ));
+    worker.stop().await;
+}
+
+async fn waiting_clients_get_the_end_of_a_task_without_retention(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = answers_late::enqueue(7).retention(Duration::ZERO).on(&b.client).await.unwrap();
+    let waiter = tokio::spawn({
+        let handle = b.client.handle::<()>(handle.id().clone());
+        async move { handle.result(PATIENCE).await }
+    });
+    // The client has checked the status at least once, because another client's timeout has passed.
+    let _ = handle.result(Duration::from_millis(300)).await;
+    b.probe.open(1);
+    let answer = promptly("the waiter wakes", waiter).await.unwrap();
+    // Its result is deleted, but the client knows how it ended. For a unit result, that is enough.
+    answer.unwrap();
+    assert_eq!(handle.status().await.unwrap(), None);
+    worker.stop().await;
+}
+
+async fn a_hundred_waiting_clients_all_get_their_result(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker_with(Bench::config().concurrency(100)).await;
+    let handles = answers_late::enqueue_many(0..100).on(&b.client).await.unwrap();
+    let waiters: Vec<_> =
+        handles.into_iter().map(|handle| tokio::spawn(async move { handle.result(PATIENCE).await })).collect();
+    b.probe.open(100);
+    for (n, waiter) in waiters.into_iter().enumerate() {
+        assert_eq!(promptly("a waiter wakes", waiter).await.unwrap().unwrap(), n as u64);
+    }
+    worker.stop().await;
+}
+
+async fn a_hundred_clients_that_wait_for_one_task_all_get_its_result(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = answers_late::enqueue(7).on(&b.client).await.unwrap();
+    let waiters: Vec<_> = (0..100)
+        .map(|_| {
+            let handle = handle.clone();
+            tokio::spawn(async move { handle.result(PATIENCE).await })
+        })
+        .collect();
+    b.probe.open(1);
+    for waiter in waiters {
+        assert_eq!(promptly("a waiter wakes", waiter).await.unwrap().unwrap(), 7);
+    }
+    worker.stop().await;
+}
+
+async fn clients_that_wait_in_another_queue_get_their_result_too(w: &World) {
+    let b = Bench::new(w);
+    let first = answers_late::enqueue(1).on(&b.client).await.unwrap();
+    let waiter = tokio::spawn(async move { first.result(PATIENCE).await });
+    let second = answers_at_once::enqueue().queue("second").on(&b.client).await.unwrap();
+    let worker = b.worker_with(Bench::config().queues([queue(DEFAULT), queue("second")])).await;
+    second.result(PATIENCE).await.unwrap();
+    b.probe.open(1);
+    assert_eq!(promptly("the first one returns", waiter).await.unwrap().unwrap(), 1);
+    assert_eq!(second.status().await.unwrap(), Some(Status::Succeeded));
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn never_started(n: u64) -> u64 {
+    n
+}
+
+async fn a_timeout_says_that_the_task_waits_for_a_worker(w: &World) {
+    let b = Bench::new(w);
+    let queued = never_started::enqueue(1).on(&b.client).await.unwrap();
+    let error = queued.result(Duration::ZERO).await.unwrap_err();
+    assert!(matches!(error, ResultError::Timeout { status: Some(Status::Queued), .. }), "{error:?}");
+    assert!(error.to_string().contains("it waits for a worker"), "{error}");
+    let delayed = never_started::enqueue(2).delay(Duration::from_secs(60)).on(&b.client).await.unwrap();
+    let error = delayed.result(Duration::ZERO).await.unwrap_err();
+    assert!(error.to_string().ends_with("it is not due yet"), "{error}");
+}
+
+on_both_stores! {
+    errors_come_back_by_kind,
+    a_result_that_is_not_kept_and_an_unknown_one_are_different_errors,
+    a_result_that_does_not_come_in_time_is_an_error_and_the_task_continues,
+    a_result_of_another_type_and_of_an_unknown_task_are_errors,
+    a_result_is_kept_for_its_retention,
+    waiting_clients_get_the_end_of_a_task_without_retention,
+    a_hundred_waiting_clients_all_get_their_result,
+    a_hundred_clients_that_wait_for_one_task_all_get_its_result,
+    clients_that_wait_in_another_queue_get_their_result_too,
+    a_timeout_says_that_the_task_waits_for_a_worker,
+}
+
+#[cfg(feature = "standard")]
+mod redis_only {
+    use dtq_tests::commands_sent;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_thousand_waiting_clients_share_one_connection_and_do_not_poll() {
+        const MANY: u64 = 1000;
+        let w = World::redis().await;
+        let b = Bench::new(&w);
+        let handles = answers_late::enqueue_many(0..MANY).on(&b.client).await.unwrap();
+        let waiters: Vec<_> =
+            handles.into_iter().map(|handle| tokio::spawn(async move { handle.result(10 * PATIENCE).await })).collect();
+        let before = eventually("the first looks are over", || async {
+            let before = commands_sent(&w, "fcall");
+            lasting(Duration::from_millis(300)).await;
+            (before >= MANY && commands_sent(&w, "fcall") == before).then_some(before)
+        })
+        .await;
+        lasting(Duration::from_secs(1)).await;
+        assert_eq!(commands_sent(&w, "fcall"), before, "no client polls");
+        let clients: String = w.server().command(&["INFO", "clients"]);
+        assert!(clients.contains("blocked_clients:1"), "{clients}");
+        assert!(
+            clients.contains("connected_clients:3"),
+            "one for all calls, one that waits, and this question's: {clients}"
+        );
+        // The worker has its own client.
+        let apart = Bench { client: Client::with_store(w.second_store().await), probe: b.probe.clone(), w: &w };
+        let worker = apart.worker_with(Bench::config().concurrency(1000)).await;
+        b.probe.open(usize::try_from(MANY).unwrap());
+        for (n, waiter) in waiters.into_iter().enumerate() {
+            assert_eq!(promptly("a waiter wakes", waiter).await.unwrap().unwrap(), n as u64);
+        }
+        worker.stop().await;
+    }
+}

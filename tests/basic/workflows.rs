@@ -1,0 +1,685 @@
+//! Workflows on both stores, with workers in this process.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::store::ActionOutcome;
+use dtq::types::{Status, TaskId};
+use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
+use futures_util::future::join_all;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Requeues the workflow that is a dead letter. The store refuses that until the steps that its failure cancelled have ended.
+async fn requeue(b: &Bench<'_>) {
+    let letters = b.client.queue("default").dead_letters();
+    let requeued = || async { (letters.requeue("repaired").await.unwrap().done == 1).then_some(()) };
+    eventually("the workflow is requeued", requeued).await;
+}
+
+/// Notes its call.
+#[dtq::task(max_attempts = 1)]
+async fn step_note(#[state] probe: &Probe, what: String) -> String {
+    probe.note(&what);
+    format!("{what}!")
+}
+
+#[dtq::task(queue = "elsewhere", max_attempts = 1)]
+async fn step_fail(what: String) -> Result<(), TaskError> {
+    Err(format!("no {what}").into())
+}
+
+/// Waits until the test opens the gate.
+#[dtq::task]
+async fn step_wait(ctx: &Context, #[state] probe: &Probe) {
+    probe.note("waits");
+    tokio::select! {
+        () = probe.gate() => {}
+        () = ctx.cancelled() => probe.note("cancelled"),
+    }
+}
+
+#[dtq::task]
+async fn flow_chain(flow: &Flow, name: String) -> Result<String, TaskError> {
+    let one = flow.run(step_note::enqueue(format!("{name} 1"))).await?;
+    let two = flow.run(step_note::enqueue(format!("{one} 2"))).await?;
+    Ok(two)
+}
+
+async fn a_chain_passes_results_on_and_calls_each_step_once(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_chain::enqueue("a".into()).on(&b.client).await.unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), "a 1! 2!");
+    assert_eq!((b.probe.count("a 1"), b.probe.count("a 1! 2")), (1, 1));
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_parallel(flow: &Flow) -> Result<Vec<String>, TaskError> {
+    let steps = ["x", "y", "z"].map(|name| flow.run(step_note::enqueue(name.into())));
+    Ok(join_all(steps).await.into_iter().collect::<Result<_, _>>()?)
+}
+
+async fn parallel_steps_all_end(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_parallel::enqueue().on(&b.client).await.unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), ["x!", "y!", "z!"]);
+    assert_eq!(b.probe.notes().len(), 3);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_many(flow: &Flow, count: u32) -> usize {
+    let none: Vec<_> = flow.run_many(step_note::enqueue_many(Vec::new())).await;
+    let all = flow.run_many(step_note::enqueue_many((0..count).map(|n| n.to_string()))).await;
+    let in_order = all.iter().enumerate().all(|(n, result)| result.as_deref() == Ok(&format!("{n}!")));
+    if in_order { none.len() + all.len() } else { 0 }
+}
+
+async fn many_steps_return_their_results_in_order(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_many::enqueue(300).on(&b.client).await.unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 300);
+    assert_eq!(b.probe.notes().len(), 300);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_catch(flow: &Flow) -> Result<String, TaskError> {
+    let failed = flow.run(step_fail::enqueue("luck".into())).await.unwrap_err();
+    flow.run(step_fail::enqueue("mercy".into())).await?;
+    Ok(failed.message)
+}
+
+async fn a_failed_step_returns_its_error_and_is_no_dead_letter(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker_with(Bench::config().queues(["default", "elsewhere"].map(dtq_tests::queue))).await;
+    let handle = flow_catch::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    let record = handle.record().await.unwrap().unwrap();
+    assert_eq!(record.last_failure().unwrap().message, "step `step_fail` failed: no mercy");
+    assert_eq!(b.client.queue("elsewhere").stats().await.unwrap().dead_lettered, 0);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_approval(flow: &Flow) -> Result<String, TaskError> {
+    tokio::select! {
+        name = flow.signal::<String>("approved") => Ok(format!("approved by {name}")),
+        () = flow.sleep(HOUR) => Ok("too late".into()),
+    }
+}
+
+async fn a_signal_or_a_time_resumes(w: &World) {
+    let b = Bench::new(w);
+    let early = flow_approval::enqueue().on(&b.client).await.unwrap();
+    assert!(b.client.signal(early.id(), "approved", &"ann").await.unwrap());
+    let worker = b.worker().await;
+    assert_eq!(early.result(PATIENCE).await.unwrap(), "approved by ann");
+    assert!(!b.client.signal(early.id(), "approved", &"ann").await.unwrap(), "it is finished");
+
+    let (asked, late) =
+        (flow_approval::enqueue().on(&b.client).await.unwrap(), flow_approval::enqueue().on(&b.client).await.unwrap());
+    b.reaches(&asked, Status::Pending).await;
+    b.reaches(&late, Status::Pending).await;
+    let record = asked.record().await.unwrap().unwrap();
+    assert_eq!((record.waits_for.as_deref(), record.due_at.is_some()), (Some("signal approved"), true));
+    let listed = b.client.queue("default").tasks().status(Status::Pending).list(10).await.unwrap();
+    assert!(listed.len() == 2 && listed.iter().all(|task| task.waits_for == record.waits_for), "{listed:?}");
+    assert!(b.client.signal(asked.id(), "approved", &17).await.unwrap(), "a value of another type is ignored");
+    assert!(b.client.signal(asked.id(), "approved", &"bob").await.unwrap());
+    assert_eq!(asked.result(PATIENCE).await.unwrap(), "approved by bob");
+    w.advance(HOUR);
+    assert_eq!(late.result(PATIENCE).await.unwrap(), "too late");
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_deadline(flow: &Flow) -> Result<String, TaskError> {
+    tokio::select! {
+        noted = flow.run(step_note::enqueue("in time".into())) => Ok(noted?),
+        () = flow.sleep(HOUR) => Err("too late".into()),
+    }
+}
+
+async fn a_time_counts_from_the_call_however_long_the_workflow_was_queued(w: &World) {
+    let b = Bench::new(w);
+    let handle = flow_deadline::enqueue().on(&b.client).await.unwrap();
+    w.advance(3 * HOUR);
+    let worker = b.worker().await;
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), "in time!");
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_unfinished(flow: &Flow) -> Result<(), TaskError> {
+    let slow = flow.run(step_wait::enqueue());
+    flow.run(step_gated::enqueue(1)).await?;
+    Ok(slow.await?)
+}
+
+/// Can be paid once.
+#[dtq::task(idempotency_key = "paid-{order}", max_attempts = 1)]
+async fn step_pay(#[state] probe: &Probe, order: u32) -> Result<u32, TaskError> {
+    probe.note("pays");
+    if order == 13 { Err("no luck".into()) } else { Ok(order) }
+}
+
+#[dtq::task]
+async fn flow_pay(flow: &Flow, order: u32) -> Result<u32, TaskError> {
+    Ok(flow.run(step_pay::enqueue(order)).await?)
+}
+
+async fn a_step_that_another_task_has_done_ends_as_that_task_did(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let paid = step_pay::enqueue(17).on(&b.client).await.unwrap();
+    assert_eq!(paid.result(PATIENCE).await.unwrap(), 17);
+    assert_eq!(flow_pay::enqueue(17).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap(), 17);
+    assert_eq!(b.probe.count("pays"), 1);
+    let unpaid = step_pay::enqueue(13).on(&b.client).await.unwrap();
+    b.reaches(&unpaid, Status::DeadLettered).await;
+    let error = flow_pay::enqueue(13).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap_err().to_string();
+    assert!(error.contains("step `step_pay` dead_lettered: no luck"), "{error}");
+    // An unfinished task is not the step.
+    let later = step_pay::enqueue(18).delay(HOUR).on(&b.client).await.unwrap();
+    let error = flow_pay::enqueue(18).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap_err().to_string();
+    assert!(error.contains(&format!("not enqueued, because task {} has not ended", later.id())), "{error}");
+    worker.stop().await;
+}
+
+/// Returns how each step ended.
+#[dtq::task]
+async fn flow_ends(flow: &Flow) -> Vec<String> {
+    let withdrawn = flow.run(step_note::enqueue("withdrawn".into()).queue("unread")).await;
+    let late = flow.run(step_note::enqueue("late".into()).queue("unread").ttl(HOUR)).await;
+    let unrecorded = flow.run(step_note::enqueue("unrecorded".into()).retention(Duration::ZERO)).await;
+    [withdrawn, late, unrecorded].map(|end| end.unwrap_or_else(|error| error.status)).into()
+}
+
+async fn a_workflow_gets_each_end_of_a_step(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_ends::enqueue().on(&b.client).await.unwrap();
+    let unread = b.client.queue("unread");
+    let waits = || async { (unread.stats().await.unwrap().queued == 1).then_some(()) };
+    eventually("the first step waits", waits).await;
+    unread.tasks().waiting().cancel("not needed").await.unwrap();
+    eventually("the second step waits", waits).await;
+    w.advance(2 * HOUR);
+    let other = b.worker_with(Bench::config().queues([dtq_tests::queue("unread")])).await;
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), ["cancelled", "expired", "unrecorded!"]);
+    other.stop().await;
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_nested(flow: &Flow, depth: u32) -> Result<u32, TaskError> {
+    match depth {
+        0 => Ok(u32::try_from(flow.run_many(step_note::enqueue_many(Vec::new())).await.len()).unwrap_or(u32::MAX)),
+        _ => Ok(flow.run(flow_nested::enqueue(depth - 1)).await? + 1),
+    }
+}
+
+async fn nested_workflows_need_one_slot(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker_with(Bench::config().concurrency(1)).await;
+    let handle = flow_nested::enqueue(5).on(&b.client).await.unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 5);
+    worker.stop().await;
+}
+
+#[dtq::task(max_attempts = 1)]
+async fn step_ship(#[state] probe: &Probe, order: u32, street: String) -> Result<String, TaskError> {
+    probe.note("ships");
+    if street.is_empty() { Err("no street".into()) } else { Ok(format!("{order} to {street}")) }
+}
+
+#[dtq::task]
+async fn flow_address(flow: &Flow, order: u32, street: String) -> Result<String, TaskError> {
+    flow.run(step_note::enqueue(format!("charge {order}"))).await?;
+    let parcel = flow.run(step_ship::enqueue(order, street)).await?;
+    Ok(flow.run(step_note::enqueue(parcel)).await?)
+}
+
+#[dtq::task]
+async fn flow_with_inner(flow: &Flow) -> Result<u32, TaskError> {
+    Ok(flow.run(flow_repaired::enqueue()).await?)
+}
+
+async fn a_requeue_continues_the_failed_workflow_within_a_workflow(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_with_inner::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    w.advance(24 * HOUR);
+    b.probe.note("opened");
+    requeue(&b).await;
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 6);
+    let times = |note: &str| b.probe.count(note);
+    assert_eq!((times("paid"), times("gated 0"), times("gated 1"), times("paid! 6")), (1, 1, 2, 1));
+    worker.stop().await;
+}
+
+async fn a_failed_step_that_a_person_has_repeated_counts(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_with_inner::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    let inner = b.client.steps(handle.id()).await.unwrap().remove(0).error.unwrap().id;
+    b.probe.note("opened");
+    b.client.requeue([inner.clone()]).send("first this").await.unwrap();
+    assert_eq!(b.client.handle::<u32>(inner).result(PATIENCE).await.unwrap(), 6);
+    w.advance(24 * HOUR);
+    requeue(&b).await;
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 6);
+    let times = |note: &str| b.probe.count(note);
+    assert_eq!((times("paid"), times("gated 0"), times("gated 1"), times("paid! 6")), (1, 1, 2, 1));
+    worker.stop().await;
+}
+
+/// Fails in one branch, while the other one continues.
+#[dtq::task]
+async fn flow_branches(flow: &Flow) -> Result<u32, TaskError> {
+    let one = async {
+        flow.run(step_note::enqueue("one".into())).await?;
+        Ok(flow.run(step_gated::enqueue(2)).await?)
+    };
+    let other = async { Ok::<_, TaskError>(flow.run(step_gated::enqueue(1)).await?) };
+    let (one, other) = futures_util::try_join!(one, other)?;
+    Ok(one + other)
+}
+
+async fn a_requeue_repeats_the_failure_of_one_branch_whatever_the_other_has_called(w: &World) {
+    let b = Bench::new(w);
+    // The steps end together, before the workflow continues.
+    let handle = flow_branches::enqueue().on(&b.client).await.unwrap();
+    let worker = b.worker_with(Bench::config().concurrency(1)).await;
+    b.reaches(&handle, Status::DeadLettered).await;
+    b.probe.note("opened");
+    requeue(&b).await;
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 3);
+    assert_eq!((["one", "gated 1", "gated 2"].map(|note| b.probe.count(note))), [1, 2, 1]);
+    worker.stop().await;
+}
+
+/// Runs until its cancellation, and then for as long as the test wants.
+#[dtq::task]
+async fn step_stubborn(ctx: &Context, #[state] probe: &Probe) -> Result<(), TaskError> {
+    probe.note("stubborn");
+    ctx.cancelled().await;
+    probe.gate().await;
+    Err("interrupted".into())
+}
+
+#[dtq::task]
+async fn flow_stubborn(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(step_stubborn::enqueue()).await?)
+}
+
+#[dtq::task]
+async fn flow_outer_stubborn(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(flow_stubborn::enqueue()).await?)
+}
+
+async fn a_workflow_is_requeued_only_when_its_steps_have_ended(w: &World) {
+    let b = Bench::new(w);
+    // A step may still run at the end.
+    let worker = b.worker_with(Bench::config().drain_timeout(Duration::from_millis(100))).await;
+    let requeue = |id: &TaskId| {
+        let request = b.client.requeue([id.clone()]);
+        async move { request.send("").await.unwrap().remove(0) }
+    };
+    let (one, outer) = (
+        flow_stubborn::enqueue().on(&b.client).await.unwrap(),
+        flow_outer_stubborn::enqueue().on(&b.client).await.unwrap(),
+    );
+    b.probe.noted("stubborn", 2).await;
+    for handle in [&one, &outer] {
+        handle.cancel("").await.unwrap();
+        b.reaches(handle, Status::Cancelled).await;
+    }
+    assert_eq!(requeue(one.id()).await, ActionOutcome::HasSteps);
+    // The inner workflow has ended, but not its step.
+    let inner_ended = || async { (b.client.steps(outer.id()).await.unwrap()[0].ended == 1).then_some(()) };
+    eventually("the inner workflow ends", inner_ended).await;
+    assert_eq!(requeue(outer.id()).await, ActionOutcome::Done);
+    b.reaches(&outer, Status::DeadLettered).await;
+    let record = outer.record().await.unwrap().unwrap();
+    assert!(record.last_failure().unwrap().message.contains("has steps that have not ended"), "{record:?}");
+    b.probe.open(2);
+    eventually("all has ended", || async {
+        (b.client.queue("default").stats().await.unwrap().unfinished() == 0).then_some(())
+    })
+    .await;
+    for handle in [&one, &outer] {
+        assert_eq!(requeue(handle.id()).await, ActionOutcome::Done);
+    }
+    b.probe.noted("stubborn", 4).await;
+    for handle in [&one, &outer] {
+        handle.cancel("").await.unwrap();
+    }
+    b.probe.open(2);
+    worker.stop().await;
+}
+
+async fn a_deadline_begins_again_after_each_requeue(w: &World) {
+    let b = Bench::new(w);
+    // A step may still run at the end.
+    let worker = b.worker_with(Bench::config().drain_timeout(Duration::from_millis(100))).await;
+    let handle = flow_gateway_with_deadline::enqueue().on(&b.client).await.unwrap();
+    for round in 1..=3 {
+        b.probe.noted("stubborn", round).await;
+        b.reaches(&handle, Status::Pending).await;
+        w.advance(HOUR + HOUR / 10);
+        b.reaches(&handle, Status::DeadLettered).await;
+        b.probe.open(1);
+        let ended = || async { (b.client.steps(handle.id()).await.unwrap()[0].ended == 1).then_some(()) };
+        eventually("the step has ended", ended).await;
+        requeue(&b).await;
+    }
+    b.probe.noted("stubborn", 4).await;
+    b.probe.open(1);
+    handle.cancel("").await.unwrap();
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_gateway_with_deadline(flow: &Flow) -> Result<(), TaskError> {
+    tokio::select! {
+        answer = flow.run(step_stubborn::enqueue()) => Ok(answer?),
+        () = flow.sleep(HOUR) => Err("the gateway did not answer within an hour".into()),
+    }
+}
+
+/// Fails after it has caught another error.
+#[dtq::task]
+async fn flow_refund(flow: &Flow) -> Result<u32, TaskError> {
+    let paid = flow.run(step_gated::enqueue(1)).await;
+    if paid.is_err() {
+        flow.run(step_note::enqueue("refund".into())).await?;
+    }
+    Ok(paid?)
+}
+
+async fn a_requeue_that_can_repeat_nothing_says_so(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_refund::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    b.probe.note("opened");
+    requeue(&b).await;
+    let requeued = || async { handle.record().await.unwrap()?.requeued };
+    eventually("it is requeued", requeued).await;
+    b.reaches(&handle, Status::DeadLettered).await;
+    let record = handle.record().await.unwrap().unwrap();
+    assert!(record.last_failure().unwrap().message.ends_with("enqueue a new one)"), "{record:?}");
+    assert_eq!((b.probe.count("refund"), b.probe.count("gated 1")), (1, 1));
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_sizes(flow: &Flow, sizes: Vec<u32>) -> Result<Vec<u32>, TaskError> {
+    Ok(flow.run_many(step_gated::enqueue_many(sizes)).await.into_iter().collect::<Result<_, _>>()?)
+}
+
+async fn corrected_arguments_have_their_own_key(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    assert_eq!(step_pay::enqueue(18).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap(), 18);
+    let handle = flow_pay::enqueue(13).on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    b.client.requeue([handle.id().clone()]).arguments(r#"{"order":18}"#).send("").await.unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 18);
+    assert_eq!(b.probe.count("pays"), 2);
+    worker.stop().await;
+}
+
+async fn corrected_arguments_never_give_old_results(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_sizes::enqueue(vec![2, 1]).on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    b.probe.note("opened");
+    let correct = |sizes: &str| {
+        let request = b.client.requeue([handle.id().clone()]).arguments(format!(r#"{{"sizes":{sizes}}}"#));
+        async move { request.send("").await.unwrap() }
+    };
+    // The first task has succeeded with another argument.
+    correct("[4,3]").await;
+    b.reaches(&handle, Status::DeadLettered).await;
+    let record = handle.record().await.unwrap().unwrap();
+    assert!(
+        record.last_failure().unwrap().message.contains("`step_gated` was called with other arguments before"),
+        "{record:?}"
+    );
+    correct("[2,1]").await;
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), [2, 1]);
+    worker.stop().await;
+}
+
+/// A signal before the first start, and a limit.
+#[dtq::task(queue = "limited")]
+async fn flow_early(flow: &Flow) -> Result<(), TaskError> {
+    flow.signal::<()>("go").await;
+    Ok(flow.run(step_wait::enqueue()).await?)
+}
+
+async fn an_early_signal_and_a_limit_keep_the_history(w: &World) {
+    let b = Bench::new(w);
+    let limits = dtq::types::LimitChanges::new().concurrency(3);
+    b.client.queue("limited").set_limits(limits, "").await.unwrap();
+    let handle = flow_early::enqueue().on(&b.client).await.unwrap();
+    assert!(b.client.signal(handle.id(), "go", &()).await.unwrap());
+    let worker = b.worker_with(Bench::config().queues(["default", "limited"].map(dtq_tests::queue))).await;
+    b.probe.noted("waits", 1).await;
+    b.reaches(&handle, Status::Pending).await;
+    handle.cancel("").await.unwrap();
+    b.probe.noted("cancelled", 1).await;
+    b.reaches(&handle, Status::Cancelled).await;
+    worker.stop().await;
+}
+
+async fn a_requeue_with_corrected_arguments_keeps_what_is_done(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_address::enqueue(17, String::new()).on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    let requeue = b.client.requeue([handle.id().clone()]).arguments(r#"{"order":17,"street":"Elm St"}"#);
+    requeue.send("street added").await.unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), "17 to Elm St!");
+    assert_eq!((b.probe.count("charge 17"), b.probe.count("ships")), (1, 2));
+    let handle = flow_address::enqueue(18, String::new()).on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    let requeue = b.client.requeue([handle.id().clone()]).arguments(r#"{"order":19,"street":"Elm St"}"#);
+    requeue.send("another order").await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    let record = handle.record().await.unwrap().unwrap();
+    assert!(
+        record
+            .last_failure()
+            .unwrap()
+            .message
+            .contains("`step_note` was called with other arguments before (changed arguments: what)"),
+        "{record:?}"
+    );
+    worker.stop().await;
+}
+
+async fn a_requeued_workflow_repeats_the_steps_that_its_failure_cancelled(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_unfinished::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    b.probe.note("opened");
+    b.probe.open(2);
+    requeue(&b).await;
+    handle.result(PATIENCE).await.unwrap();
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_outer(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(flow_inner::enqueue()).await?)
+}
+
+#[dtq::task]
+async fn flow_inner(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(step_wait::enqueue()).await?)
+}
+
+async fn a_deadline_does_not_pass_while_the_workflow_is_a_dead_letter(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_gateway::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    w.advance(3 * HOUR);
+    b.probe.note("opened");
+    requeue(&b).await;
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_gateway(flow: &Flow) -> Result<u32, TaskError> {
+    tokio::select! {
+        paid = flow.run(step_gated::enqueue(1)) => Ok(paid?),
+        () = flow.sleep(HOUR) => Ok(0),
+    }
+}
+
+async fn a_cancellation_reaches_running_steps_at_any_depth(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_outer::enqueue().on(&b.client).await.unwrap();
+    b.probe.noted("waits", 1).await;
+    handle.cancel("").await.unwrap();
+    b.probe.noted("cancelled", 1).await;
+    b.reaches(&handle, Status::Cancelled).await;
+    // The audit log has what a person did.
+    assert_eq!(b.client.queue("default").audit(None, 10).await.unwrap().len(), 1);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_race(flow: &Flow) -> Result<String, TaskError> {
+    let slow = flow.run(step_wait::enqueue());
+    let quick = flow.run(step_note::enqueue("quick".into()));
+    tokio::select! {
+        _ = slow => Err("the slow one ended".into()),
+        quick = quick => Ok(quick?),
+    }
+}
+
+async fn a_dropped_step_is_cancelled(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_race::enqueue().on(&b.client).await.unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), "quick!");
+    let left = || async {
+        let stats = b.client.queue("default").stats().await.unwrap();
+        (stats.unfinished() == 0).then_some(())
+    };
+    eventually("the other step ends", left).await;
+    worker.stop().await;
+}
+
+/// Fails until the test opens the gate.
+#[dtq::task(max_attempts = 1)]
+async fn step_gated(#[state] probe: &Probe, n: u32) -> Result<u32, TaskError> {
+    probe.note(format!("gated {n}"));
+    match probe.count("opened") {
+        0 if n % 2 == 1 => Err("not yet".into()),
+        _ => Ok(n),
+    }
+}
+
+#[dtq::task]
+async fn flow_repaired(flow: &Flow) -> Result<u32, TaskError> {
+    let paid = flow.run(step_note::enqueue("paid".into())).await?;
+    let results = flow.run_many(step_gated::enqueue_many(0..4)).await;
+    let sum = results.into_iter().sum::<Result<u32, _>>()?;
+    flow.run(step_note::enqueue(format!("{paid} {sum}"))).await?;
+    Ok(sum)
+}
+
+async fn a_requeued_workflow_repeats_only_the_steps_that_failed(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_repaired::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    b.probe.note("opened");
+    requeue(&b).await;
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 6);
+    let times = |note: &str| b.probe.count(note);
+    assert_eq!((times("paid"), times("gated 0"), times("gated 1"), times("paid! 6")), (1, 1, 2, 1));
+    worker.stop().await;
+}
+
+/// Breaks the rule: it awaits a call.
+#[dtq::task]
+async fn flow_awaits(_flow: &Flow) -> Result<(), TaskError> {
+    step_note::enqueue("never".into()).await?;
+    Ok(())
+}
+
+/// Breaks the rule: it awaits a Tokio timer.
+#[dtq::task]
+async fn flow_tokio(flow: &Flow) {
+    flow.log("began");
+    tokio::time::sleep(HOUR).await;
+}
+
+/// Breaks the rule: its calls differ each time.
+#[dtq::task]
+async fn flow_random(flow: &Flow) -> Result<(), TaskError> {
+    flow.run(step_note::enqueue(fastrand::u64(..).to_string())).await?;
+    Ok(())
+}
+
+async fn a_workflow_that_breaks_the_rule_waits_for_a_correction(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    for (handle, words) in [
+        (flow_tokio::enqueue().on(&b.client).await.unwrap(), "it used Tokio"),
+        (flow_awaits::enqueue().on(&b.client).await.unwrap(), "it awaited a call: write `flow.run("),
+        (flow_random::enqueue().on(&b.client).await.unwrap(), "the same program called `step_note` before"),
+    ] {
+        b.reaches(&handle, Status::Retrying).await;
+        let record = handle.record().await.unwrap().unwrap();
+        assert!(record.last_failure().unwrap().message.contains(words), "{record:?}");
+    }
+    assert_eq!(b.probe.count("never"), 0);
+    worker.stop().await;
+}
+
+on_both_stores! {
+    a_chain_passes_results_on_and_calls_each_step_once,
+    parallel_steps_all_end,
+    many_steps_return_their_results_in_order,
+    a_failed_step_returns_its_error_and_is_no_dead_letter,
+    a_requeued_workflow_repeats_only_the_steps_that_failed,
+    a_requeue_with_corrected_arguments_keeps_what_is_done,
+    a_failed_step_that_a_person_has_repeated_counts,
+    a_requeue_repeats_the_failure_of_one_branch_whatever_the_other_has_called,
+    an_early_signal_and_a_limit_keep_the_history,
+    a_workflow_is_requeued_only_when_its_steps_have_ended,
+    a_deadline_begins_again_after_each_requeue,
+    a_requeue_that_can_repeat_nothing_says_so,
+    corrected_arguments_never_give_old_results,
+    corrected_arguments_have_their_own_key,
+    a_requeue_continues_the_failed_workflow_within_a_workflow,
+    a_step_that_another_task_has_done_ends_as_that_task_did,
+    a_workflow_gets_each_end_of_a_step,
+    nested_workflows_need_one_slot,
+    a_signal_or_a_time_resumes,
+    a_cancellation_reaches_running_steps_at_any_depth,
+    a_dropped_step_is_cancelled,
+    a_deadline_does_not_pass_while_the_workflow_is_a_dead_letter,
+    a_time_counts_from_the_call_however_long_the_workflow_was_queued,
+    a_requeued_workflow_repeats_the_steps_that_its_failure_cancelled,
+    a_workflow_that_breaks_the_rule_waits_for_a_correction,
+}

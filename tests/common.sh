@@ -1,0 +1,34 @@
+# shellcheck shell=bash
+# Functions that the test scripts share.
+
+step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
+
+fail() { echo "$*" >&2; exit 1; }
+
+has() { command -v "$1" >/dev/null 2>&1; }
+
+as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi; }
+
+# Installs a package unless its command is there already.
+need() { # need COMMAND APT_PACKAGE [BREW_FORMULA]
+    has "$1" && return
+    if has apt-get; then
+        as_root apt-get update -qq
+        as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2"
+    elif has brew && [ $# -eq 3 ]; then
+        brew install "$3"
+    fi
+    has "$1" || fail "$1 is not on the PATH: install it (Debian's package is $2), then run this again"
+}
+
+# The tests start their own servers on loopback, with a movable clock that is written in C.
+need_redis() {
+    local version remedy="set DTQ_TEST_SERVER to the absolute path of a Redis or Valkey server, version 7 or later"
+    need cc build-essential
+    [ -n "${DTQ_TEST_SERVER:-}" ] || need redis-server redis-server redis
+    version=$("${DTQ_TEST_SERVER:-redis-server}" --version) || fail "the server cannot be run: $remedy"
+    echo "$version"
+    case "$version" in
+        *" v="[1-6].*) fail "some tests need Redis functions: $remedy" ;;
+    esac
+}

@@ -1,0 +1,54 @@
+"""Starts the `dashboard` example and a browser."""
+import contextlib
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+from playwright.sync_api import expect, sync_playwright
+
+ROOT = Path(__file__).resolve().parents[3]
+PATIENCE = 120_000  # ms; the machine may be busy
+expect.set_options(timeout=PATIENCE)
+
+
+class Shop:
+    def __init__(self, process, browser):
+        self.process, self.browser, self.errors = process, browser, []
+        port = re.search(r"http://127.0.0.1:(\d+)", process.stdout.readline())[1]
+        process.stdout.readline()
+        # Browsers trust localhost like HTTPS. Another name shows what works over plain HTTP.
+        self.url = f"http://shop.test:{port}/"
+
+    def open(self, path="", width=1440, theme="light", **options):
+        size = {"width": width, "height": 844 if width < 800 else 900}
+        context = self.browser.new_context(viewport=size, color_scheme=theme, base_url=self.url, **options)
+        context.set_default_timeout(PATIENCE)
+        page = context.new_page()
+        page.on("pageerror", lambda error: self.errors.append(error))
+        page.on("console", lambda line: "Content Security Policy" in line.text and self.errors.append(line.text))
+        page.goto(self.url + path)
+        return page
+
+    def roll_back(self):
+        print(file=self.process.stdin, flush=True)
+        assert "Rolled back" in self.process.stdout.readline()
+
+    def stop(self):
+        self.process.send_signal(signal.SIGINT)
+        self.process.wait()
+
+
+@contextlib.contextmanager
+def running():
+    program = os.environ["DASHBOARD_EXAMPLE"]
+    with subprocess.Popen([program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            with sync_playwright() as playwright:
+                hosts = "--host-resolver-rules=MAP shop.test 127.0.0.1, MAP * ~NOTFOUND"
+                arguments = [hosts, "--no-proxy-server", "--disable-gpu", "--disable-quic"]
+                yield Shop(process, playwright.chromium.launch(executable_path=shutil.which("chromium"), args=arguments))
+        finally:
+            process.send_signal(signal.SIGINT)

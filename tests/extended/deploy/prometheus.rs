@@ -1,0 +1,65 @@
+//! Prometheus accepts the metrics, and its files in `examples/deploy`.
+
+use std::fs;
+use std::time::Duration;
+
+use dtq::types::Status;
+use dtq::{Client, NewSchedule, Timetable};
+use dtq_tests::{Desk, PATIENCE, World, http, on_both_stores, stdout_of, task, temp_dir};
+use serde_json::{Value, json};
+
+use crate::installed::tool;
+
+const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yml");
+const CONFIG: &str = include_str!("../../../examples/deploy/prometheus.yml");
+const GRAFANA: &str = include_str!("../../../examples/deploy/grafana.json");
+
+/// Runs `promtool check` in a folder with these files. The first one is its input.
+fn promtool(arguments: &[&str], files: &[(&str, &str)]) {
+    let dir = temp_dir();
+    files.iter().for_each(|(name, text)| fs::write(dir.path().join(name), text).unwrap());
+    let input = fs::File::open(dir.path().join(files[0].0)).unwrap();
+    stdout_of(tool("promtool/usr/bin/promtool").arg("check").args(arguments).current_dir(dir.path()).stdin(input));
+}
+
+#[test]
+fn prometheus_accepts_the_configuration_the_alerts_and_the_queries_of_the_dashboard() {
+    promtool(&["config", "config.yml"], &[("config.yml", CONFIG), ("alerts.yml", ALERTS), ("dtq.key", "dtq_0")]);
+    let dashboard: Value = serde_json::from_str(&GRAFANA.replace("$__rate_interval", "5m")).unwrap();
+    let targets = dashboard["panels"].as_array().unwrap().iter().flat_map(|panel| panel["targets"].as_array().unwrap());
+    let rules: Value =
+        targets.zip(0..).map(|(it, n)| json!({ "record": format!("q{n}"), "expr": it["expr"] })).collect();
+    let rules = json!({ "groups": [{ "name": "dashboard", "rules": rules }] }).to_string();
+    promtool(&["rules", "rules.yml"], &[("rules.yml", &rules)]);
+}
+
+async fn assert_accepted(address: &str, path: &str, sample: &str) {
+    let metrics = http::get(address, path, &[]).await.text;
+    assert!(metrics.contains(sample), "{metrics}");
+    promtool(&["metrics"], &[("input", &metrics)]);
+}
+
+async fn prometheus_accepts_the_metrics_of_a_worker(w: &World) {
+    let desk = Desk::new(w);
+    let worker = desk.worker(&["--listen", "127.0.0.1:0"]).await;
+    let address = worker.http_address().await;
+    http::await_status(&address, "/readyz", 200).await;
+    desk.quick(1).await.result(PATIENCE).await.unwrap();
+    assert_accepted(&address, "/metrics", "dtq_attempts_total{").await;
+}
+
+async fn prometheus_accepts_the_metrics_of_a_store_with_many_queues(w: &World) {
+    let client = Client::with_store(w.store());
+    w.bring(Status::DeadLettered, task("a")).await;
+    w.enqueue_new((0..205).map(|n| task("a").queue(&format!("q{n:03}")).build()).collect()).await;
+    let timetable = Timetable::cron("*/10 * * * *", "UTC").unwrap();
+    client.schedules().add(NewSchedule::of("often", timetable, task("a").build()).unwrap()).await.unwrap();
+    w.pause("q000").await;
+    w.advance(Duration::from_secs(1800));
+    assert_accepted(&http::serve(client).await, "/metrics/fleet", r#"queue="other""#).await;
+}
+
+on_both_stores! {
+    prometheus_accepts_the_metrics_of_a_worker,
+    prometheus_accepts_the_metrics_of_a_store_with_many_queues,
+}

@@ -1,0 +1,12 @@
+//! The extended tier: topologies, chaos, packaging, and checks by external tools. `./test.sh extended` installs the tools.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod browser;
+mod chaos;
+mod deploy;
+mod full_disk;
+mod installed;
+mod packaging;
+mod python_producer;
+mod schemathesis;
+mod topologies;

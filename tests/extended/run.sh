@@ -1,0 +1,89 @@
+#!/usr/bin/env bash
+# The extended tier. Runs all parts, or those that the arguments name.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+source tests/common.sh
+
+PARTS=(lints features suite topologies servers oldest-rust)
+tools="$PWD/target/test-tools"
+valkey="$tools/valkey-9.1/bin/valkey-server"
+
+# Repeats the tests of a lower tier that match the filters. A filter that matches nothing is an error.
+rerun() { # rerun TIER FILTER...
+    local names filter
+    names=$(cargo test-standard --locked --quiet --test "$1" -- --list)
+    for filter in "${@:2}"; do
+        grep -qF -- "$filter" <<<"$names" || fail "no test of the $1 tier matches $filter: update $0"
+    done
+    cargo test-standard --locked --quiet --test "$1" -- "${@:2}"
+}
+
+lints() {
+    step "Lua lints"
+    luacheck --quiet dtq/src/store/redis/lua
+    step "licences, sources and duplicates of dependencies"
+    "$tools/cargo-deny/bin/cargo-deny" --locked check licenses sources bans
+    step "lints of this tier and the tools"
+    cargo clippy --locked --workspace --features standard,web --all-targets -- -D warnings
+    cargo clippy --locked --workspace --features standard,web --test extended -- -D warnings
+    step "API documentation"
+    # With an example, the dependencies have the same features as for the lints, and are not checked again.
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --features standard,web --lib --example hello --no-deps
+}
+
+features() {
+    local names feature
+    names=$(sed -n '/^\[features\]/,/^\[/s/^\([a-z0-9_-]*\) = .*/\1/p' dtq/Cargo.toml)
+    [ -n "$names" ] || fail "no features found in dtq/Cargo.toml: update $0"
+    for feature in "" $names; do
+        step "only this feature: ${feature:-none}"
+        CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features --features "$feature" -- -D warnings
+    done
+}
+
+suite() {
+    step "unit tests of the tools"
+    cargo test --locked --workspace --features standard,web --bin bench --bin chaos
+    step "failovers, chaos, browser, OpenAPI, packaging and deployment files"
+    cargo test-extended --locked
+}
+
+topologies() {
+    step "the basic tier over Sentinel, with TLS and without functions"
+    DTQ_TEST_TOPOLOGY=sentinel rerun basic ::redis::
+    step "the basic tier on a Valkey cluster"
+    DTQ_TEST_TOPOLOGY=cluster DTQ_TEST_SERVER="$valkey" rerun basic ::redis::
+}
+
+servers() {
+    local server
+    for server in "$tools"/redis-{6.2,8.6}/bin/redis-server; do
+        step "the basic tier on $("$server" --version)"
+        DTQ_TEST_SERVER="$server" rerun basic ::redis::
+    done
+    for server in "$tools"/redis-{6.2,8.6}/bin/redis-server "$valkey"; do
+        step "subscribers, server settings and the command line on $("$server" --version)"
+        DTQ_TEST_SERVER="$server" rerun standard settlement:: redis_store::settings:: cli::
+    done
+}
+
+oldest-rust() (
+    export PATH="$tools/oldest-rust/bin:$PATH" CARGO_TARGET_DIR="$PWD/target/oldest-rust"
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+    step "plain \`cargo test\` without a server, on $(rustc --version)"
+    DTQ_TEST_SERVER=/nonexistent cargo test --locked --quiet
+    step "all features on $(rustc --version)"
+    cargo check --locked --quiet -p dtq --all-features
+)
+
+[ $# -gt 0 ] || set -- "${PARTS[@]}"
+for part in "$@"; do
+    [[ " ${PARTS[*]} " == *" $part "* ]] || fail "unknown part \"$part\": choose from ${PARTS[*]}"
+done
+
+step "requirements"
+tests/extended/install.sh
+for part in "$@"; do
+    "$part"
+done
+step "passed: $*"

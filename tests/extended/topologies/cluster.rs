@@ -1,0 +1,207 @@
+//! Queues on the nodes of a cluster.
+
+use std::time::Duration;
+
+use dtq::Client;
+use dtq::store::Claim;
+use dtq::types::Status;
+use dtq_tests::{Cluster, PATIENCE, Probe, World, eventually, http, lasting, queue, task, want};
+
+use super::{QUEUES, config, enqueue, fails_with, gated_anywhere, store, store_within, warnings, worker};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slot_that_moves_key_by_key_stops_only_its_queue_and_loses_nothing() {
+    let cluster = Cluster::start(3).unwrap();
+    let (producer, idle) = (store(&cluster.url()), Client::with_store(store(&cluster.url())));
+    let (kept, cancelled) = (enqueue(&producer, "b").await.unwrap(), enqueue(&producer, "b").await.unwrap());
+    idle.cancel(&cancelled, "").await.unwrap();
+    let moving = cluster.begin_move("{b}", 1).unwrap();
+    loop {
+        let error = enqueue(&producer, "b").await.unwrap_err();
+        assert!(
+            error.to_string().contains("being moved") && error.is_transient() && !error.may_be_applied(),
+            "{error}"
+        );
+        producer.claim(Claim { queue: queue("b"), ..want(1) }).await.unwrap_err();
+        enqueue(&producer, "c").await.unwrap();
+        if moving.move_keys(1).unwrap() == 0 {
+            break;
+        }
+    }
+    moving.finish().unwrap();
+    let later = enqueue(&producer, "b").await.unwrap();
+    let claimed = producer.claim(Claim { queue: queue("b"), ..want(9) }).await.unwrap().deliveries;
+    assert!(claimed.into_iter().map(|task| task.lease.task_id).eq([kept, later]));
+    // This client still has the old slots, and its listing begins with commands that have no key.
+    assert_eq!(idle.queue("b").tasks().status(Status::Cancelled).list(9).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_worker_does_not_reclaim_running_tasks_after_the_outage_of_their_queue() {
+    let (cluster, probe) = (Cluster::start(2).unwrap(), Probe::default());
+    let client = Client::with_store(store(&cluster.url()));
+    let owner = worker(store(&cluster.url()), &probe, config(&["b"])).await;
+    let handle = gated_anywhere::enqueue("task".into()).queue("b").on(&client).await.unwrap();
+    probe.noted("task", 1).await;
+    let mut workers = vec![owner];
+    for _ in 0..5 {
+        workers.push(worker(store(&cluster.url()), &probe, config(&["b"])).await);
+    }
+    let moving = cluster.begin_move("{b}", 1).unwrap();
+    // Longer than the heartbeat timeout. The heartbeats to the slot of the workers continue.
+    lasting(Duration::from_secs(6)).await;
+    moving.finish().unwrap();
+    let later = gated_anywhere::enqueue("later".into()).queue("b").on(&client).await.unwrap();
+    probe.noted("later", 1).await;
+    probe.open(9);
+    assert_eq!(handle.result(PATIENCE).await.unwrap() + &later.result(PATIENCE).await.unwrap(), "tasklater");
+    assert_eq!(probe.count("task"), 1);
+    futures_util::future::join_all(workers.into_iter().map(dtq::RunningWorker::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tasks_of_a_dead_worker_are_reclaimed_on_a_node_whose_clock_is_ahead() {
+    let (w, probe) = (World::cluster().await, Probe::default());
+    let name = QUEUES.into_iter().find(|name| w.server_of(name).port() != w.server_of("@fleet").port()).unwrap();
+    gated_anywhere::enqueue("task".into()).queue(name).on(&Client::with_store(w.store())).await.unwrap();
+    w.claim_one_of(name).await;
+    w.server_of(name).advance(Duration::from_secs(3600));
+    probe.open(1);
+    let worker = worker(w.store(), &probe, config(&[name])).await;
+    probe.noted("task", 1).await;
+    worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_does_not_reply_stops_only_its_queues() {
+    let (w, probe) = (World::cluster().await, Probe::default());
+    let [stopped, working] = [true, false].map(|same| {
+        QUEUES.into_iter().find(|name| (w.server_of(name).port() == w.server_of("@fleet").port()) == same).unwrap()
+    });
+    let (client, impatient) = (Client::with_store(w.store()), store_within(&w.place(), Duration::from_secs(2)));
+    let worker = worker(impatient.clone(), &probe, config(&QUEUES)).await;
+    let call = |name: &str| gated_anywhere::enqueue(name.into()).queue(name).on(&client);
+    let (held, first) = (call(stopped).await.unwrap(), call(working).await.unwrap());
+    probe.noted(stopped, 1).await;
+    probe.noted(working, 1).await;
+    let (node, name) = (w.server_of(stopped), queue(stopped));
+    node.pause();
+    probe.open(100);
+    probe.noted(&format!("{stopped} passed"), 1).await;
+    // The worker cannot send the log line of that task, and the list of workers is on the same node.
+    let error = fails_with("the node does not reply", || impatient.stats(&name)).await;
+    assert!(error.to_string().contains(&format!("(node 127.0.0.1:{})", node.port())), "{error}");
+    for handle in [first, call(working).await.unwrap()] {
+        eventually("a task of another node succeeds", || async {
+            (w.status(handle.id()).await == Status::Succeeded).then_some(())
+        })
+        .await;
+    }
+    node.resume();
+    assert_eq!(held.result(PATIENCE).await.unwrap(), stopped);
+    assert_eq!(probe.count(stopped), 1);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn gated_without_reports(#[state] probe: &Probe) {
+    probe.inside(probe.gate()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attempts_that_cannot_be_settled_leave_their_capacity_to_other_queues() {
+    let (cluster, probe) = (Cluster::start(2).unwrap(), Probe::default());
+    let client = Client::with_store(store(&cluster.url()));
+    // With one slot, a worker has capacity for two unsettled tasks.
+    let worker = worker(store(&cluster.url()), &probe, config(&QUEUES).concurrency(1)).await;
+    let running =
+        async |count| eventually("running tasks", || async { (probe.now_inside() == count).then_some(()) }).await;
+    let mut moves = Vec::new();
+    for name in ["b", "c"] {
+        gated_without_reports::enqueue().queue(name).on(&client).await.unwrap();
+        running(1).await;
+        moves.push(cluster.begin_move(name, 1).unwrap());
+        probe.open(1);
+        running(0).await;
+    }
+    probe.open(1);
+    gated_without_reports::enqueue().queue("a").on(&client).await.unwrap().result(PATIENCE).await.unwrap();
+    moves.into_iter().for_each(|moving| moving.finish().unwrap());
+    worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_finds_the_successor_of_the_only_node_in_its_url() {
+    let mut cluster = Cluster::with_replicas(2).unwrap();
+    let store = store(&format!("redis+cluster://127.0.0.1:{}", cluster.nodes()[0].port()));
+    assert!(warnings(&store).await.contains("min-replicas-to-write is 0"));
+    let id = enqueue(&store, "b").await.unwrap();
+    cluster.await_replicas().unwrap();
+    cluster.kill(0).unwrap();
+    assert!(warnings(&store).await.contains("cannot be reached"));
+    cluster.fail_over(0).unwrap();
+    assert!(eventually("the queue is back", || async { store.get(&id).await.ok() }).await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_leaves_a_former_primary_that_denies_its_calls() {
+    let cluster = Cluster::start(2).unwrap();
+    let store = store(&cluster.url());
+    enqueue(&store, "b").await.unwrap();
+    cluster.move_slot("{b}", 1).unwrap();
+    cluster.nodes()[0].query::<()>("ACL SETUSER default resetkeys").unwrap();
+    assert!(eventually("the new node replies", || async { store.stats(&queue("b")).await.ok() }).await.queued == 1);
+}
+
+#[tokio::test]
+async fn the_settings_of_each_node_are_checked() {
+    let w = World::cluster().await;
+    assert_eq!(warnings(&w.store()).await.matches("append-only").count(), 1);
+    let (node, host) = (w.server_of("c"), format!("127.0.0.1:{}", w.server_of("c").port()));
+    node.command::<()>(&["CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru"]);
+    let error = w.store().probe().await.unwrap_err().to_string();
+    assert!(error.contains(&format!("(node {host})")) && error.contains("allkeys-lru"), "{error}");
+    assert!(w.store().describe().await.unwrap().settings.contains(&("fullest_node", host)));
+    let error = store(&node.url()).probe().await.unwrap_err().to_string();
+    assert!(error.contains("write redis+cluster://"), "{error}");
+    assert!(w.store().broker().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slot_that_moves_at_once_keeps_its_running_tasks() {
+    let w = World::cluster().await;
+    enqueue(&w.store(), "b").await.unwrap();
+    let (running, from, to) = (w.claim_one_of("b").await, w.server_of("b"), w.server_of("c"));
+    // With the endless timeout of these nodes, Valkey never connects them to each other.
+    for node in [from, to] {
+        node.command::<()>(&["CONFIG", "SET", "cluster-node-timeout", "60000"]);
+        let is_connected = || !node.command::<String>(&["CLUSTER", "NODES"]).contains("disconnected");
+        eventually("the nodes are connected", || async { is_connected().then_some(()) }).await;
+    }
+    let slot = from.command::<u16>(&["CLUSTER", "KEYSLOT", "b"]).to_string();
+    let target: String = to.command(&["CLUSTER", "MYID"]);
+    from.command::<()>(&["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", &slot, &slot, "NODE", &target]);
+    eventually("the slot has moved", || async { from.try_command::<i64>(&["EXISTS", "b"]).err() }).await;
+    w.succeed(&running).await;
+}
+
+#[tokio::test]
+async fn a_queue_whose_node_is_down_is_named_and_hides_no_other() {
+    let w = &World::cluster().await;
+    let others = ["default", "@fleet"].map(|name| w.server_of(name).port());
+    let lost = ["a", "b", "c"].into_iter().find(|name| !others.contains(&w.server_of(name).port())).unwrap();
+    w.enqueue(task("charge")).await;
+    w.enqueue(task("charge").queue(lost)).await;
+    w.server_of(lost).try_command::<()>(&["SHUTDOWN", "NOSAVE"]).unwrap_err();
+
+    let address = http::serve(Client::with_store(w.store())).await;
+    for (path, expected) in [
+        ("/", format!("{lost} cannot be read.").as_str()),
+        ("/", "No worker reads default."),
+        ("/failures", &format!("queues that cannot be read: {lost}")),
+        ("/metrics/fleet", "dtq_queues_unreadable 1"),
+    ] {
+        let text = http::without_tags(&http::get(&address, path, &[]).await.text);
+        assert!(text.contains(expected), "{expected:?} is not on {path}: {text}");
+    }
+}

@@ -1,0 +1,113 @@
+//! Workflows whose steps are on other nodes of a cluster.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::Status;
+use dtq_tests::{Bench, Cluster, PATIENCE, Probe, World, eventually, replication};
+
+use super::{QUEUES, config, gated_anywhere, store, worker};
+
+#[dtq::task(queue = "b")]
+async fn calls_another_node(flow: &Flow, with_key: bool) -> Result<String, TaskError> {
+    let step = gated_anywhere::enqueue("step".into()).queue("a");
+    Ok(flow.run(if with_key { step.idempotency_key("step") } else { step }).await?)
+}
+
+/// Fails with the number 13 until the test notes a repair.
+#[dtq::task(queue = "a", max_attempts = 1, idempotency_key = "{number}")]
+async fn counts_elsewhere(#[state] probe: &Probe, number: u32) -> Result<u32, TaskError> {
+    probe.note("counted");
+    if number == 13 && probe.count("repaired") == 0 { Err("unlucky".into()) } else { Ok(number) }
+}
+
+#[dtq::task(queue = "b")]
+async fn sums_elsewhere(flow: &Flow, count: u32) -> Result<u32, TaskError> {
+    Ok(flow.run_many(counts_elsewhere::enqueue_many(0..count)).await.into_iter().sum::<Result<_, _>>()?)
+}
+
+async fn has_one_ready(client: &Client, queue: &str) {
+    let is_ready = || async { client.queue(queue).stats().await.ok().filter(|stats| stats.queued == 1) };
+    eventually(&format!("{queue} has a ready task"), is_ready).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_steps_run_once_with_keys_and_a_requeue_and_leave_no_transfers() {
+    let w = World::cluster().await;
+    let b = Bench::new(&w);
+    let workers =
+        [b.worker_with(config(&QUEUES)).await, worker(w.second_store().await, &b.probe, config(&QUEUES)).await];
+    counts_elsewhere::enqueue(7).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
+    let handle = sums_elsewhere::enqueue(300).on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    b.probe.note("repaired");
+    b.client.requeue([handle.id().clone()]).send("repaired").await.unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), (0..300).sum::<u32>());
+    assert_eq!(b.probe.count("counted"), 301);
+    let kept = |from, to| w.server_of(from).command::<u32>(&["XLEN", &format!("dtq:{{{from}}}:outbox:{to}")]);
+    assert!(kept("b", "a") > 0);
+    eventually("the outboxes are empty", || async {
+        w.advance(Duration::from_secs(61));
+        (kept("a", "b") + kept("b", "a") == 0).then_some(())
+    })
+    .await;
+    for worker in workers {
+        worker.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_workflow_cancels_a_step_that_has_not_reached_its_queue() {
+    let (cluster, probe) = (Cluster::start(2).unwrap(), Probe::default());
+    let client = Client::with_store(store(&cluster.url()));
+    let moving = cluster.begin_move("{a}", 0).unwrap();
+    let first = worker(store(&cluster.url()), &probe, config(&["b"])).await;
+    let handle = calls_another_node::enqueue(false).on(&client).await.unwrap();
+    let waits = || async { handle.record().await.unwrap().filter(|it| it.status == Status::Pending) };
+    eventually("the workflow waits", waits).await;
+    first.stop().await;
+    moving.finish().unwrap();
+    // The worker that cancels the steps makes this call, possibly before its first heartbeat.
+    assert_eq!(client.store().unfinished_steps(handle.id()).await.unwrap().len(), 1);
+    client.cancel(handle.id(), "").await.unwrap();
+    let second = worker(store(&cluster.url()), &probe, config(&["b"])).await;
+    handle.result(PATIENCE).await.unwrap_err();
+    let stats = client.queue("a").stats().await.unwrap();
+    assert_eq!((stats.queued, stats.cancelled), (0, 1));
+    second.stop().await;
+}
+
+/// Lets a failover of one node lose that a workflow called its step. Returns how often the step ran.
+async fn runs_after_losing_the_writes_of(queue: &str, with_key: bool) -> usize {
+    let (mut cluster, probe) = (Cluster::with_replicas(2).unwrap(), Probe::default());
+    let (client, node) = (Client::with_store(store(&cluster.url())), cluster.node_of(queue).unwrap());
+    let handle = calls_another_node::enqueue(with_key).on(&client).await.unwrap();
+    cluster.await_replicas().unwrap();
+    replication::cut(&cluster.replicas()[node]).unwrap();
+    let first = worker(store(&cluster.url()), &probe, config(&["b"])).await;
+    has_one_ready(&client, "a").await;
+    first.stop().await;
+    cluster.kill(node).unwrap();
+    cluster.fail_over(node).unwrap();
+    let second = worker(store(&cluster.url()), &probe, config(&QUEUES)).await;
+    probe.noted("step", 1).await;
+    eventually("the workflow has its step", || async {
+        client.store().unfinished_steps(handle.id()).await.ok()?.pop()
+    })
+    .await;
+    probe.open(9);
+    eventually("the workflow succeeds", || async { handle.result(Duration::from_secs(1)).await.ok() }).await;
+    second.stop().await;
+    probe.count("step")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_that_a_failover_lost_is_enqueued_again() {
+    assert_eq!(runs_after_losing_the_writes_of("a", false).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_workflow_whose_call_a_failover_lost_calls_its_step_again() {
+    assert_eq!(runs_after_losing_the_writes_of("b", false).await, 2);
+    assert_eq!(runs_after_losing_the_writes_of("b", true).await, 1);
+}

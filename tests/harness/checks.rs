@@ -1,0 +1,52 @@
+//! Runs the same check on each store.
+
+use futures_util::future::LocalBoxFuture;
+
+use crate::World;
+
+/// Turns each `async fn check(w: &World)` into the tests `sqlite::check` and, from the standard tier on, `redis::check`.
+///
+/// The compiler reports a check that is missing from the list as dead code.
+#[macro_export]
+macro_rules! on_both_stores {
+    ($($check:ident),+ $(,)?) => {
+        mod sqlite {
+            $(#[test]
+            fn $check() {
+                $crate::run_on_sqlite(|w| Box::pin(super::$check(w)));
+            })+
+        }
+
+        #[cfg(feature = "standard")]
+        mod redis {
+            $(#[test]
+            fn $check() {
+                $crate::run_on_redis(|w| Box::pin(super::$check(w)));
+            })+
+        }
+    };
+}
+
+/// A function pointer, so that thousands of tests share one runner. That compiles faster than `#[tokio::test]`.
+type Check = fn(&World) -> LocalBoxFuture<'_, ()>;
+
+/// Runs a check on an empty SQLite store.
+pub fn run_on_sqlite(check: Check) {
+    run(World::sqlite(), check);
+}
+
+/// Runs a check on an empty Redis store. `DTQ_TEST_TOPOLOGY` selects `single` (the default), `sentinel` or `cluster`.
+#[cfg(feature = "standard")]
+pub fn run_on_redis(check: Check) {
+    match std::env::var("DTQ_TEST_TOPOLOGY").as_deref().unwrap_or("single") {
+        "single" => run(World::redis(), check),
+        "sentinel" => run(World::sentinel(), check),
+        "cluster" => run(World::cluster(), check),
+        other => panic!("DTQ_TEST_TOPOLOGY is {other:?}: use single, sentinel or cluster"),
+    }
+}
+
+fn run(world: impl Future<Output = World>, check: Check) {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    runtime.block_on(async { check(&world.await).await });
+}

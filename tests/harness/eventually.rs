@@ -1,0 +1,39 @@
+//! The only places where the suite waits in real time.
+
+use std::future::Future;
+use std::time::{Duration, Instant};
+
+/// The time limit for events in real time. It is long because the machine may be busy.
+pub const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Polls until `ready` returns a value.
+///
+/// # Panics
+/// After 20 seconds without a value.
+pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ready: impl FnMut() -> F) -> T {
+    let started = Instant::now();
+    loop {
+        if let Some(answer) = ready().await {
+            return answer;
+        }
+        assert!(started.elapsed() < PATIENCE, "{what}: still not so after {PATIENCE:?}");
+        // A long wait polls less often, which leaves the processor to other tests.
+        tokio::time::sleep((started.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(10))).await;
+    }
+}
+
+/// Awaits a future that should complete by itself.
+///
+/// # Panics
+/// When it has not completed after 20 seconds.
+pub async fn promptly<T>(what: &str, future: impl Future<Output = T>) -> T {
+    match tokio::time::timeout(PATIENCE, future).await {
+        Ok(value) => value,
+        Err(_) => panic!("{what}: not done after {PATIENCE:?}"),
+    }
+}
+
+/// Keeps a fault active for this time. Its effect cannot be observed in another way.
+pub async fn lasting(fault: Duration) {
+    tokio::time::sleep(fault).await;
+}

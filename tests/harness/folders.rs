@@ -1,0 +1,41 @@
+//! Where tests find and put their files.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+/// Creates a temporary directory, in memory if the system has `/dev/shm`. Many tests sync at the same time, and a busy
+/// disk can be slower than their short leases.
+pub fn temp_dir() -> TempDir {
+    const PREFIX: &str = "dtq-tests-";
+    let in_memory = TempDir::with_prefix_in(PREFIX, "/dev/shm");
+    in_memory.or_else(|_| TempDir::with_prefix(PREFIX)).expect("create a temporary directory")
+}
+
+/// Returns the root of the repository.
+pub fn workspace_dir() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace")
+}
+
+/// Returns the build output folder of the running test, such as `target/debug`.
+pub(crate) fn profile_dir() -> PathBuf {
+    let test = std::env::current_exe().expect("the test binary's path");
+    test.ancestors().nth(2).expect("a test binary in `deps`").to_owned()
+}
+
+/// Returns a folder in the build output that `generate` has filled. It is generated again when `source` changes.
+pub(crate) fn generated(name: &str, source: &str, generate: fn(&Path) -> anyhow::Result<()>) -> PathBuf {
+    let mut hasher = DefaultHasher::new();
+    source.hash(&mut hasher);
+    let folder = profile_dir().join(format!("dtq-{name}-{:x}", hasher.finish()));
+
+    if !folder.exists() {
+        // Renamed when it is complete, because other test processes may do the same.
+        let draft = TempDir::new_in(profile_dir()).expect("create a temporary directory");
+        generate(draft.path()).unwrap_or_else(|error| panic!("cannot generate the {name}: {error:#}"));
+        let renamed = std::fs::rename(&draft, &folder);
+        assert!(folder.exists(), "cannot create {}: {renamed:?}", folder.display());
+    }
+    folder
+}

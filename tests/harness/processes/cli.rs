@@ -1,0 +1,36 @@
+//! Runs the `dtq` command.
+
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::{Desk, Ended, Program, build_binary, run};
+
+/// The command `dtq`, without the environment of the test.
+pub fn dtq_command(arguments: &[&str]) -> Command {
+    Program::command_of(build_binary("dtq"), arguments)
+}
+
+impl Desk {
+    /// Runs `dtq` on this desk's store.
+    pub fn dtq(&self, arguments: &[&str]) -> Ended {
+        run(dtq_command(arguments).env("DTQ_URL", &self.url))
+    }
+
+    /// Runs `dtq`, which must succeed without printing to standard error.
+    pub fn answer(&self, arguments: &[&str]) -> String {
+        let ended = self.dtq(arguments);
+        assert_eq!((ended.code, ended.err.as_str()), (Some(0), ""), "{arguments:?}: {ended:?}");
+        ended.out
+    }
+
+    /// The same with `--json`: an object for each line.
+    pub fn json(&self, arguments: &[&str]) -> Vec<Value> {
+        json_lines(&self.answer(&[arguments, &["--json"]].concat()))
+    }
+}
+
+/// Parses each line as JSON.
+pub fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error} in {line:?}"))).collect()
+}

@@ -1,0 +1,31 @@
+//! The ACL users of a test server. Their rights come from the documentation, so the tests show that they are enough.
+
+const PAGE: &str = include_str!("../../../docs/redis.md");
+
+/// Returns the rights of a worker's user in docs/redis.md.
+pub fn worker_rights() -> Vec<String> {
+    documented_rights(0)
+}
+
+/// Returns the server arguments that create two users with the password `pw`: `dtq` for workers, and `messages`, which
+/// also has the commands for subscribers and all keys.
+pub(super) fn arguments(has_functions: bool) -> Vec<String> {
+    let is_command = |right: &String| right.starts_with(['+', '-']);
+    let mut arguments = Vec::new();
+    arguments.extend(["--user", "dtq"].map(str::to_owned));
+    arguments.extend(worker_rights());
+    arguments.extend(["--user", "messages", "on", ">pw", "~*", "&*"].map(str::to_owned));
+    arguments.extend(worker_rights().into_iter().chain(documented_rights(1)).filter(is_command));
+    if !has_functions {
+        arguments.retain(|right| !right.contains("function") && !right.contains("fcall"));
+    }
+    arguments
+}
+
+/// Returns the words that follow `ACL SETUSER dtq` in the page's example with this index.
+fn documented_rights(example: usize) -> Vec<String> {
+    let rights = PAGE.split("ACL SETUSER dtq ").nth(example + 1).expect("the examples in docs/redis.md");
+    let (rights, _) = rights.split_once("\n```").expect("the end of the example");
+    let words = rights.split_whitespace().filter(|word| *word != "\\");
+    words.map(|word| word.trim_matches('\'').replace("PASSWORD", "pw")).collect()
+}

@@ -1,0 +1,192 @@
+//! The environment of a check: an empty store and its clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtq::clock::{Clock, ManualClock};
+use dtq::store::Store;
+use dtq::store::redis::{RedisOptions, RedisStore};
+use dtq::store::sqlite::{SqliteOptions, SqliteStore};
+use dtq::types::Timestamp;
+use tempfile::TempDir;
+
+use crate::{DEFAULT, RedisServer, Topology, temp_dir};
+
+/// An empty store for one test. The test moves its clock; on Redis, real time passes, too. Redis stores are used with the
+/// rights of the user `dtq` in docs/redis.md.
+pub struct World {
+    store: Arc<dyn Store>,
+    home: Home,
+}
+
+enum Home {
+    Sqlite { dir: TempDir, clock: ManualClock },
+    Redis(Topology),
+}
+
+/// Only the tiers that may use a server have these constructors.
+#[cfg(feature = "standard")]
+impl World {
+    /// A store on a redis-server of its own.
+    pub async fn redis() -> Self {
+        Self::redis_with(&[]).await
+    }
+
+    /// A store on a redis-server that was started with further arguments.
+    pub async fn redis_with(arguments: &[&str]) -> Self {
+        Self::on(Topology::Single(RedisServer::start_with(arguments))).await
+    }
+
+    /// A store on a redis-server that a sentinel names, over TLS. The server loads no functions.
+    pub async fn sentinel() -> Self {
+        Self::on(Topology::sentinel().unwrap()).await
+    }
+
+    /// A store on a cluster of three nodes.
+    pub async fn cluster() -> Self {
+        Self::on(Topology::cluster().unwrap()).await
+    }
+}
+
+impl World {
+    /// An embedded store in a temporary directory.
+    pub async fn sqlite() -> Self {
+        Self::sqlite_in(temp_dir()).await
+    }
+
+    /// An embedded store in the file `dtq.db` of this directory.
+    pub async fn sqlite_in(dir: TempDir) -> Self {
+        Self::at(Home::Sqlite { dir, clock: ManualClock::new() }).await
+    }
+
+    /// A store on these servers.
+    pub async fn on(servers: Topology) -> Self {
+        Self::at(Home::Redis(servers)).await
+    }
+
+    async fn at(home: Home) -> Self {
+        let store = home.open().await;
+        Self { store, home }
+    }
+
+    /// The store under test.
+    pub fn store(&self) -> Arc<dyn Store> {
+        self.store.clone()
+    }
+
+    /// A second handle on the same data, as in another process.
+    pub async fn second_store(&self) -> Arc<dyn Store> {
+        self.home.open().await
+    }
+
+    /// Drops all handles, and opens the same data again.
+    pub async fn reopened(self) -> Self {
+        let Self { store, home } = self;
+        drop(store);
+        Self::at(home).await
+    }
+
+    /// The same store without data. Its clock continues.
+    pub async fn emptied(self) -> Self {
+        let Self { store, home } = self;
+        drop(store);
+        let home = match home {
+            Home::Sqlite { clock, .. } => Home::Sqlite { dir: temp_dir(), clock },
+            Home::Redis(servers) => {
+                servers.primaries().iter().for_each(|server| server.command(&["FLUSHALL"]));
+                Home::Redis(servers)
+            }
+        };
+        Self::at(home).await
+    }
+
+    /// The current time of the store's clock.
+    pub fn now(&self) -> Timestamp {
+        match &self.home {
+            Home::Sqlite { clock, .. } => clock.now(),
+            Home::Redis(servers) => {
+                let (seconds, micros): (i64, i64) = servers.server_of(DEFAULT).command(&["TIME"]);
+                Timestamp::from_millis(seconds * 1000 + micros / 1000)
+            }
+        }
+    }
+
+    /// Moves the store's clock forward.
+    pub fn advance(&self, by: Duration) {
+        match &self.home {
+            Home::Sqlite { clock, .. } => clock.advance(by),
+            Home::Redis(servers) => servers.primaries().iter().for_each(|server| server.advance(by)),
+        }
+    }
+
+    /// The tolerance for instants and durations because real time passes. Zero on SQLite.
+    pub fn slack(&self) -> Duration {
+        match self.home {
+            Home::Sqlite { .. } => Duration::ZERO,
+            Home::Redis(_) => Duration::from_secs(10),
+        }
+    }
+
+    /// Where another process finds the same data: a URL or a path.
+    pub fn place(&self) -> String {
+        match &self.home {
+            Home::Sqlite { .. } => self.file().to_string_lossy().into_owned(),
+            Home::Redis(servers) => servers.worker_url(),
+        }
+    }
+
+    /// The Redis server of the default queue.
+    ///
+    /// # Panics
+    /// When this is not a Redis world.
+    pub fn server(&self) -> &RedisServer {
+        self.server_of(DEFAULT)
+    }
+
+    /// The Redis server of a queue.
+    ///
+    /// # Panics
+    /// When this is not a Redis world.
+    pub fn server_of(&self, queue: &str) -> &RedisServer {
+        match &self.home {
+            Home::Redis(servers) => servers.server_of(queue),
+            Home::Sqlite { .. } => panic!("this world has no redis-server"),
+        }
+    }
+
+    /// The database file of the store.
+    ///
+    /// # Panics
+    /// When this is not a SQLite world.
+    pub fn file(&self) -> std::path::PathBuf {
+        match &self.home {
+            Home::Sqlite { dir, .. } => dir.path().join("dtq.db"),
+            Home::Redis(_) => panic!("this world has no file"),
+        }
+    }
+}
+
+impl Home {
+    async fn open(&self) -> Arc<dyn Store> {
+        match self {
+            Self::Sqlite { dir, clock } => {
+                let options = SqliteOptions { clock: Clock::Manual(clock.clone()), ..SqliteOptions::default() };
+                Arc::new(SqliteStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
+            }
+            Self::Redis(servers) => {
+                // A busy machine may reply late. Tests of outages set their own limits.
+                let patient = Duration::from_secs(60);
+                let options =
+                    RedisOptions { response_timeout: patient, connect_timeout: patient, ..RedisOptions::default() };
+                Arc::new(RedisStore::connect(&servers.worker_url(), options).expect("connect"))
+            }
+        }
+    }
+}
+
+/// Asserts that a SQLite file passes its integrity check.
+pub fn assert_sound(path: &std::path::Path) {
+    let conn = rusqlite::Connection::open(path).unwrap();
+    let verdict: String = conn.query_row("PRAGMA integrity_check", (), |row| row.get(0)).unwrap();
+    assert_eq!(verdict, "ok");
+}

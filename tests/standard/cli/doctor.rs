@@ -1,0 +1,191 @@
+//! `doctor`: its findings and remedies.
+
+use dtq::types::{Status, WorkerInfo};
+use dtq_tests::{info, queue, task};
+
+use super::same_in_a_users_program;
+use super::*;
+
+/// A store without problems.
+async fn sound_redis() -> World {
+    World::redis_with(&["--appendonly", "yes"]).await
+}
+
+async fn a_sound_store_is_fine(w: &World) {
+    let desk = Desk::new(w);
+    w.bring(Status::Queued, task("a")).await;
+    w.beat(info("w1"), std::time::Duration::from_secs(3600)).await;
+    let findings = desk.json(&["doctor"]);
+    let checks: Vec<_> = findings.iter().map(|look| look["check"].as_str().unwrap()).collect();
+    assert_eq!(checks, ["store", "version", "clock", "settings", "workers", "queues"]);
+    assert!(findings.iter().all(|look| look["level"] == "ok" && look["remedy"].is_null()), "{findings:?}");
+    assert_eq!(desk.answer(&["doctor", "--quiet"]), "");
+    same_in_a_users_program(&desk, &["doctor", "--quiet"]);
+}
+
+async fn a_queue_that_no_worker_reads_is_found(w: &World) {
+    let desk = Desk::new(w);
+    w.bring(Status::Queued, task("a")).await;
+    w.bring(Status::Pending, task("a").queue("left-alone")).await;
+    w.bring(Status::Succeeded, task("a").queue("empty")).await;
+    w.beat(WorkerInfo { queues: vec![queue("default")], ..info("w1") }, std::time::Duration::from_secs(3600)).await;
+    let ended = desk.dtq(&["doctor", "--quiet"]);
+    assert_eq!((ended.code, ended.err.as_str()), (Some(1), ""), "{ended:?}");
+    let found = lines(
+        "
+        WRONG  queues        No worker reads left-alone. 1 task is waiting.
+                             -> start a worker with --queues left-alone
+        ",
+    );
+    assert_eq!(ended.out, found);
+}
+
+async fn tasks_that_no_live_worker_knows_are_found(w: &World) {
+    let desk = Desk::new(w);
+    w.enqueue_many(2, || task("chrage")).await;
+    w.enqueue(task("charge")).await;
+    w.beat(WorkerInfo { tasks: vec!["charge".into()], ..info("w1") }, std::time::Duration::from_secs(3600)).await;
+    let ended = desk.dtq(&["doctor", "--quiet", "--json"]);
+    assert_eq!(ended.code, Some(1), "{ended:?}");
+    let look = json_lines(&ended.out).remove(0);
+    assert_eq!(look["check"], "tasks", "{look}");
+    let says = "No worker knows the task chrage. Of the next tasks in default, no live worker has chrage (2, oldest ";
+    assert!(look["says"].as_str().unwrap().starts_with(says), "{look}");
+    assert!(look["remedy"].as_str().unwrap().contains("aliases"), "{look}");
+}
+
+async fn functions_that_hang_are_found(w: &World) {
+    let desk = Desk::new(w);
+    for (hanging, level, words) in [
+        (2, "note", "2 of 3 slots of worker w1 are blocked by functions that still run after their attempt ended"),
+        (3, "wrong", "it runs nothing else"),
+    ] {
+        let one = WorkerInfo { concurrency: 3, running: 3, hanging, ..info("w1") };
+        w.beat(one, std::time::Duration::from_secs(3600)).await;
+        assert_eq!(desk.json(&["workers"])[0]["hanging"], hanging);
+        assert!(desk.answer(&["status"]).contains(&format!("3 of 3, {hanging} hang")));
+        let findings = json_lines(&desk.dtq(&["doctor", "--json"]).out);
+        let look = findings.iter().find(|look| look["says"].as_str().unwrap().contains("slots")).unwrap();
+        assert_eq!((&look["check"], &look["level"]), (&"workers".into(), &level.into()));
+        assert!(look["says"].as_str().unwrap().contains(words), "{look}");
+    }
+}
+
+async fn workflows_that_cannot_continue_are_found(w: &World) {
+    let desk = Desk::new(w);
+    w.beat(info("w1"), std::time::Duration::from_secs(3600)).await;
+    w.enqueue(task("fulfill").max_attempts(u32::MAX)).await;
+    for _ in 0..3 {
+        let attempt = w.claim_one().await;
+        assert!(!desk.dtq(&["doctor", "--json"]).out.contains("cannot continue"));
+        w.retry(&attempt, std::time::Duration::ZERO).await;
+    }
+    let findings = json_lines(&desk.dtq(&["doctor", "--json"]).out);
+    let look = findings.iter().find(|look| look["check"] == "workflows").unwrap();
+    let says = look["says"].as_str().unwrap();
+    assert!(says.starts_with("1 workflow in default cannot continue, such as fulfill default:"), "{says}");
+    assert!(says.ends_with(": error: not yet"), "{says}");
+}
+
+async fn dead_letters_are_pointed_out(w: &World) {
+    let desk = Desk::new(w);
+    w.bring(Status::DeadLettered, task("a")).await;
+    let findings = desk.json(&["doctor"]);
+    let look = findings.iter().find(|look| look["check"] == "dead letters").unwrap();
+    let says = "1 in queue \"default\": `dtq dlq group --queue default` shows their errors";
+    assert_eq!((&look["level"], &look["says"]), (&"note".into(), &says.into()));
+}
+
+mod sqlite {
+    use dtq_tests::World;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn functions_that_hang_are_found() {
+        super::functions_that_hang_are_found(&World::sqlite().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn workflows_that_cannot_continue_are_found() {
+        super::workflows_that_cannot_continue_are_found(&World::sqlite().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn dead_letters_are_pointed_out() {
+        super::dead_letters_are_pointed_out(&World::sqlite().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn tasks_that_no_live_worker_knows_are_found() {
+        super::tasks_that_no_live_worker_knows_are_found(&World::sqlite().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_sound_store_is_fine() {
+        super::a_sound_store_is_fine(&World::sqlite().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_queue_that_no_worker_reads_is_found() {
+        super::a_queue_that_no_worker_reads_is_found(&World::sqlite().await).await;
+    }
+}
+
+mod redis {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn functions_that_hang_are_found() {
+        super::functions_that_hang_are_found(&sound_redis().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn dead_letters_are_pointed_out() {
+        super::dead_letters_are_pointed_out(&sound_redis().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn tasks_that_no_live_worker_knows_are_found() {
+        super::tasks_that_no_live_worker_knows_are_found(&sound_redis().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_sound_store_is_fine() {
+        super::a_sound_store_is_fine(&sound_redis().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_queue_that_no_worker_reads_is_found() {
+        super::a_queue_that_no_worker_reads_is_found(&sound_redis().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn settings_that_endanger_tasks_are_found_with_what_to_do() {
+        for (arguments, words) in [
+            (&["--appendonly", "no"][..], ["append-only persistence is off", "Set appendonly yes"]),
+            (
+                &["--appendonly", "yes", "--maxmemory-policy", "allkeys-lru"],
+                ["maxmemory-policy is allkeys-lru", "CONFIG SET maxmemory-policy noeviction"],
+            ),
+        ] {
+            let w = World::redis_with(arguments).await;
+            let ended = Desk::new(&w).dtq(&["doctor", "--json", "--quiet"]);
+            assert_eq!(ended.code, Some(1), "{ended:?}");
+            let look = json_lines(&ended.out).remove(0);
+            assert_eq!(look["check"], "settings", "{look}");
+            for word in words {
+                assert!(look["says"].as_str().unwrap().contains(word), "{word:?} is not in {look}");
+            }
+            assert!(look["remedy"].is_string(), "{look}");
+        }
+    }
+}
+
+#[test]
+fn a_store_that_is_away_is_a_finding_without_its_password() {
+    let ended = run(dtq_command(&["doctor", "--json"]).env("DTQ_URL", "redis://me:hunter2@127.0.0.1:1/"));
+    assert_eq!(ended.code, Some(1), "{ended:?}");
+    let look = json_lines(&ended.out).remove(0);
+    assert_eq!((&look["level"], &look["check"]), (&"wrong".into(), &"store".into()), "{look}");
+    assert!(look["says"].as_str().unwrap().contains("127.0.0.1:1"), "{look}");
+    assert!(!format!("{ended:?}").contains("hunter2"), "{ended:?}");
+}

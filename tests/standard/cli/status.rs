@@ -1,0 +1,47 @@
+//! `status`.
+
+use dtq::types::{Status, WorkerInfo};
+use dtq_tests::{info, task, temp_dir};
+
+use super::same_in_a_users_program;
+use super::*;
+
+async fn status_shows_a_summary(w: &World) {
+    let desk = Desk::new(w);
+    let empty = desk.answer(&["status"]);
+    assert!(empty.ends_with("\n\nno queue ever held a task\n\nno worker is alive\n"), "{empty}");
+    w.bring(Status::Queued, task("a")).await;
+    w.beat(WorkerInfo { concurrency: 8, running: 3, ..info("w1") }, std::time::Duration::from_secs(3600)).await;
+    let shown = desk.answer(&["status"]);
+    let (first, rest) = shown.split_once('\n').unwrap();
+    assert!(["SQLite 3.", "Redis ", "Valkey "].iter().any(|product| first.starts_with(product)), "{first}");
+    let expected = lines(
+        "
+        queue ready oldest running delayed retrying dead letters
+        default 1 SPAN 0 0 0 0
+
+        1 worker, 3 of 8 slots busy
+        worker running seen queues
+        w1 3 of 8 SPAN ago default
+        ",
+    );
+    assert_eq!(tidy(rest), format!("\n{expected}"));
+    same_in_a_users_program(&desk, &["status"]);
+    let status = desk.json(&["status"]).remove(0);
+    assert_eq!((&status["queues"][0]["queued"], &status["workers"][0]["id"]), (&1.into(), &"w1".into()));
+    assert!(status["store"]["version"].is_string() && status["at"].is_string(), "{status}");
+}
+
+async fn it_may_be_shown_again_and_again(w: &World) {
+    let desk = Desk::new(w);
+    let mut command = dtq_command(&["status", "--watch", "--every", "100ms", "--json"]);
+    w.enqueue(task("a")).await;
+    let program = Program::start_in(temp_dir(), command.env("DTQ_URL", &desk.url));
+    program.logs(r#""queued":1"#, 2).await;
+    w.enqueue(task("a")).await;
+    program.logs(r#""queued":2"#, 1).await;
+    program.signal("INT");
+    assert_eq!(program.exits().await.0, Some(0), "{}", program.log());
+}
+
+on_both_stores!(status_shows_a_summary, it_may_be_shown_again_and_again);

@@ -1,0 +1,58 @@
+//! A worker dies at each step of a workflow. Another one continues, and each step is created once.
+
+use std::collections::BTreeSet;
+
+use dtq_tests::{PATIENCE, TaskBuilder, World};
+
+use super::scene::Scene;
+
+const STEPS: u32 = 3;
+
+/// The worker is killed at `point`. Another worker runs the steps if they are in another queue.
+async fn killed(w: &World, point: &str, queue: &str) {
+    let scene = Scene::on(w);
+    let arguments =
+        serde_json::json!({ "folder": scene.desk.folder.path(), "steps": STEPS, "queue": queue }).to_string();
+    let with = |task: TaskBuilder| task.payload(arguments.clone()).max_attempts(u32::MAX);
+    let errand = scene.enqueue_as("errand", "", with).await;
+    let _steps = scene.desk.worker(&["--queues", "elsewhere"]).await;
+    scene.worker_frozen_at(point).await.kill();
+    let _other = scene.worker().await;
+    assert_eq!(errand.result(PATIENCE).await.unwrap(), (0..STEPS).sum::<u32>());
+    // The step of the killed worker may run again. Then it has the same id.
+    let created: BTreeSet<String> = scene.desk.reports().into_iter().collect();
+    assert_eq!(created.len(), STEPS as usize, "{created:?}");
+}
+
+pub(super) async fn before_the_first_step_is_stored(w: &World) {
+    killed(w, "history.applied", "elsewhere").await;
+}
+
+pub(super) async fn stored_steps_with_a_lost_reply(w: &World) {
+    killed(w, "advance.applied", "elsewhere").await;
+}
+
+pub(super) async fn within_the_call_of_a_step_before_the_commit(w: &World) {
+    killed(w, "advance.uncommitted:2", "elsewhere").await;
+}
+
+pub(super) async fn before_the_workflow_is_suspended(w: &World) {
+    killed(w, "settle.before", "elsewhere").await;
+}
+
+pub(super) async fn suspended_with_a_lost_reply(w: &World) {
+    killed(w, "settle.applied", "elsewhere").await;
+}
+
+pub(super) async fn before_a_step_is_settled(w: &World) {
+    killed(w, "settle.before:2", "default").await;
+}
+
+pub(super) async fn a_settled_step_with_a_lost_reply(w: &World) {
+    killed(w, "settle.applied:2", "default").await;
+}
+
+pub(super) async fn after_the_workflow_has_returned_before_the_settle(w: &World) {
+    // Each step takes one suspension, and the next settlement ends the workflow.
+    killed(w, &format!("settle.before:{}", STEPS + 1), "elsewhere").await;
+}

@@ -1,0 +1,133 @@
+//! The buttons of the dashboard.
+
+use dtq::types::{LimitChanges, Rate, Status};
+use dtq_tests::{every, on_both_stores, task};
+
+use super::*;
+
+async fn a_queue_is_paused_limited_and_purged(w: &World) {
+    w.bring(Status::Running, task("a")).await;
+    w.enqueue_many(1001, || task("a")).await;
+    let queue = client(w).queue("default");
+    let page = open(w, "/queue?name=default").await.press("Pause default", &[("reason", "down")]).await;
+    let page = page.shows("by ann: “down”").press("Resume default", &[]).await;
+
+    queue.set_limits(LimitChanges::new().depth(5000), "meanwhile").await.unwrap();
+    page.press("Change limits", &[("concurrency", "many")]).await.shows("concurrency: ");
+    let page = page.press("Change limits", &[("concurrency", "3"), ("rate", "50/s")]).await;
+    let limits = queue.limits().await.unwrap();
+    assert_eq!((limits.concurrency, limits.rate, limits.max_depth), (Some(3), Some(Rate::per_second(50)), Some(5000)));
+    assert_eq!(limits.paused, None);
+
+    w.advance(MINUTE);
+    w.enqueue(task("later")).await;
+    page.press("Purge default", &[("confirm", "other")]).await.shows("nothing was changed");
+    assert_eq!(page.press("Purge default", &[("confirm", "default")]).await.headline(), "1,001 cancelled.");
+    assert_eq!((w.stats().await.queued, w.stats().await.running), (1, 1));
+    open(w, "/activity").await.shows("cancelled 1,001 tasks in default");
+}
+
+async fn a_row_of_failures_requeues_only_what_it_showed(w: &World) {
+    fail_many(w, 3, || task("charge"), "order 17: timed out").await;
+    fail_many(w, 2, || task("charge"), "order 17: timed out twice").await;
+    fail_many(w, 1, || task("refund"), "order 18: timed out").await;
+    let page = open(w, "/failures").await;
+    assert_eq!(page.headline(), "6 dead letters in the last hour. 66 % have the same error in default.");
+    w.advance(MINUTE);
+    fail_many(w, 4, || task("charge"), "order 19: timed out").await;
+    let future = w.now().plus(HOUR).as_millis().to_string();
+    page.press("Requeue 3", &[("as_of", &future)]).await.shows("the time of the store");
+    assert_eq!(page.press("Requeue 3", &[]).await.headline(), "3 requeued.");
+    assert_eq!(page.press("Requeue 3", &[]).await.headline(), "0 requeued.");
+    assert_eq!(page.press("Discard 2", &[]).await.headline(), "2 discarded.");
+    assert_eq!((w.stats().await.queued, w.stats().await.dead_letters), (3, 5));
+}
+
+async fn a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons(w: &World) {
+    for queue in ["a", "b", "c"] {
+        for customer in ["ada", "bob"] {
+            fail_many(w, 2, || task("mail").queue(queue).payload(format!(r#"{{"to":"{customer}"}}"#)), "no").await;
+        }
+    }
+    let late = w.running(task("mail").queue("a").payload(r#"{"to":"ada"}"#)).await;
+    let page = open(w, "/tasks?filter=queue:a,b+ada").await;
+    w.advance(Duration::from_secs(1));
+    w.fail(&late).await;
+    let done = page.press("Requeue all", &[]).await;
+    assert_eq!(done.headline(), "4 requeued.");
+    assert_eq!(done.follow("Back").await.press("Cancel all", &[]).await.headline(), "4 cancelled.");
+    assert_eq!(w.stats_of("c").await.dead_letters, 4);
+    assert!(open(w, "/api/v1/audit").await.html.contains("ada"));
+    assert!(!get(&site(w, Role::Read), "/api/v1/audit").await.html.contains("ada"));
+}
+
+async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
+    let id = w.bring(Status::DeadLettered, task("a")).await.id;
+    let (page, payload) = (open(w, &format!("/task?id={id}")).await, r#"{"n":9007199254740993,"x":1e-320}"#);
+    assert_eq!(page.press("Requeue with this payload", &[("payload", "{")]).await.status, 422);
+    let ready = page.press("Requeue with this payload", &[("payload", payload), ("reason", "corrected")]).await;
+    ready
+        .shows("a is ready.")
+        .shows("9007199254740993,")
+        .shows("1e-320")
+        .shows("ann requeued 1 task in default: “corrected”");
+    assert_eq!(w.record(&id).await.payload, payload);
+    page.press("Requeue", &[]).await.shows("nothing changed: it is queued");
+    ready.press("Cancel task", &[("reason", "ordered twice")]).await.shows("a was cancelled at").shows("ordered twice");
+}
+
+async fn a_task_that_disappears_between_two_clicks_gives_a_sentence(w: &World) {
+    let id = w.bring(Status::DeadLettered, task("charge")).await.id;
+    let (list, page) = (open(w, "/failures").await, open(w, &format!("/task?id={id}")).await);
+    client(w).purge_dead_letter(&id, "").await.unwrap();
+    for gone in [list.follow("charge").await, page.press("Requeue", &[]).await, page.press("Discard", &[]).await] {
+        assert_eq!(gone.shows("the task never existed, or its retention is over").status, 404);
+    }
+}
+
+async fn a_schedule_is_run_paused_and_changed(w: &World) {
+    w.add(every(3600, "default:nightly")).await;
+    let page = open(w, "/schedules").await.follow("nightly").await;
+    page.press("Run now", &[]).await.shows(" is ready.");
+    page.press("Pause", &[]).await.shows("nightly is paused.").press("Resume", &[]).await.shows("The next run is at");
+    assert_eq!(page.press("Change", &[("when", "61 * * * *")]).await.status, 422);
+    page.press("Change", &[("when", "30 2 * * *"), ("zone", "Europe/Berlin")])
+        .await
+        .shows("runs at 02:30, Europe/Berlin");
+}
+
+async fn neither_a_reader_nor_another_site_can_send_a_form(w: &World) {
+    w.enqueue(task("a")).await;
+    let page = open(w, "/queue?name=default").await;
+    for button in ["Pause default", "Purge default"] {
+        for (role, origin) in [(Role::Read, "http://example.com"), (Role::Operate, "http://other.example")] {
+            let (path, form) = page.form(button, &[]);
+            assert_eq!(send(&site(w, role), Request::post(path).header("origin", origin), form).await.status, 403);
+        }
+    }
+    open(w, "/activity").await.shows("No manual actions.");
+}
+
+async fn tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_them(w: &World) {
+    let dead = w.bring(Status::DeadLettered, task("a")).await.id;
+    w.enqueue(task("a")).await;
+    w.enqueue_many(3, || task("a").delay(HOUR)).await;
+    let (ready, waiting) = (open(w, "/tasks?filter=status:ready").await, open(w, "/queue?name=default").await);
+    w.advance(2 * HOUR);
+    w.requeue(&dead).await;
+    w.claim(0).await;
+    assert_eq!(w.stats().await.queued, 5);
+    assert_eq!(ready.press("Cancel all", &[]).await.headline(), "1 cancelled.");
+    assert_eq!(waiting.press("Purge default", &[]).await.headline(), "3 cancelled.");
+}
+
+on_both_stores!(
+    tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_them,
+    a_queue_is_paused_limited_and_purged,
+    a_row_of_failures_requeues_only_what_it_showed,
+    a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons,
+    a_task_is_requeued_with_every_digit_of_another_payload,
+    a_task_that_disappears_between_two_clicks_gives_a_sentence,
+    a_schedule_is_run_paused_and_changed,
+    neither_a_reader_nor_another_site_can_send_a_form,
+);

@@ -1,0 +1,156 @@
+//! The dashboard on both stores, as a browser without a script uses it. `tests/extended/browser` has the tests in a real browser.
+
+mod actions;
+mod large_store;
+mod pages;
+mod problems;
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::{HeaderMap, Request, request};
+use dtq::Client;
+use dtq::store::{Claim, Measurement, Settlement, Verdict};
+use dtq::types::{Counts, TaskId};
+use dtq::web::{Access, Role, Site};
+use dtq_tests::{TaskBuilder, World, failure, http, queue, want};
+use tower::ServiceExt;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+/// The time to live of a heartbeat that outlasts a test.
+const ALIVE: Duration = Duration::from_secs(30 * 24 * 3600);
+
+fn client(w: &World) -> Client {
+    Client::with_store(w.store()).acting_as("ben")
+}
+
+/// Returns a new dashboard, which has nothing in its caches.
+fn site(w: &World, role: Role) -> Router {
+    Site::new(client(w)).access(move |_| Some(Access::new("ann", role))).router()
+}
+
+/// Opens a page with the role `operate`.
+async fn open(w: &World, path: &str) -> Page {
+    get(&site(w, Role::Operate), path).await
+}
+
+async fn get(site: &Router, path: &str) -> Page {
+    send(site, Request::get(path), String::new()).await
+}
+
+/// Sends a request, and follows redirects.
+async fn send(site: &Router, request: request::Builder, body: String) -> Page {
+    let request = request.header("host", "example.com").body(Body::from(body)).unwrap();
+    let path = request.uri().to_string();
+    let (head, body) = site.clone().oneshot(request).await.unwrap().into_parts();
+    let html = String::from_utf8(axum::body::to_bytes(body, usize::MAX).await.unwrap().into()).unwrap();
+    let page = Page { site: site.clone(), path, status: head.status.as_u16(), headers: head.headers, html };
+    match page.headers.get("location") {
+        Some(link) => Box::pin(get(site, &page.resolve(link.to_str().unwrap()))).await,
+        None => page,
+    }
+}
+
+fn encode(text: &str) -> String {
+    text.bytes().map(|byte| format!("%{byte:02X}")).collect()
+}
+
+fn unescape(html: &str) -> String {
+    html.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&")
+}
+
+/// Returns all texts between a start and an end.
+fn between<'a>(html: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Item = &'a str> {
+    html.split(start).skip(1).filter_map(move |rest| Some(rest.split_once(end)?.0))
+}
+
+fn attribute(html: &str, name: &str) -> String {
+    between(html, &format!(" {name}=\""), "\"").next().map(unescape).unwrap_or_default()
+}
+
+fn text(html: &str) -> String {
+    unescape(&http::without_tags(html))
+}
+
+struct Page {
+    site: Router,
+    path: String,
+    status: u16,
+    headers: HeaderMap,
+    html: String,
+}
+
+impl Page {
+    fn resolve(&self, link: &str) -> String {
+        assert!(!link.starts_with('/'), "{link} would not work behind a proxy that removes a prefix");
+        let (folder, _) = self.path.split('?').next().unwrap().rsplit_once('/').unwrap();
+        format!("{folder}/{}", link.trim_start_matches("./"))
+    }
+
+    fn headline(&self) -> String {
+        text(between(&self.html, "<h1>", "</h1>").next().expect("a headline")).trim().to_owned()
+    }
+
+    #[track_caller]
+    fn shows(&self, words: &str) -> &Self {
+        assert!(text(&self.html).contains(words), "{words:?} is not on {}: {}", self.path, text(&self.html));
+        self
+    }
+
+    fn links(&self) -> impl Iterator<Item = String> {
+        [" href=\"", " src=\""]
+            .into_iter()
+            .flat_map(|name| between(&self.html, name, "\""))
+            .map(|it| self.resolve(&unescape(it)))
+    }
+
+    async fn follow(&self, label: &str) -> Self {
+        let link = between(&self.html, "<a", "</a>").find(|link| link.ends_with(&format!(">{label}")));
+        get(&self.site, &self.resolve(&attribute(link.unwrap_or_else(|| panic!("no link {label}")), "href"))).await
+    }
+
+    /// Returns the target and the content of the form with this button, after a person has typed into it.
+    fn form(&self, label: &str, typed: &[(&str, &str)]) -> (String, String) {
+        let button = |form| between(form, "<button", "</button>").find(|it| it.ends_with(&format!(">{label}")));
+        let form = between(&self.html, "<form", "</form>").find(|form| button(form).is_some());
+        let form = form.unwrap_or_else(|| panic!("no button {label:?} on {}: {}", self.path, text(&self.html)));
+        let inputs =
+            between(form, "<input", ">").chain(button(form)).map(|it| (attribute(it, "name"), attribute(it, "value")));
+        let kept = inputs.filter(|(name, _)| typed.iter().all(|(other, _)| other != name));
+        let fields = kept.chain(typed.iter().map(|(name, value)| (name.to_string(), value.to_string())));
+        (
+            self.resolve(&attribute(form, "action")),
+            fields.map(|(name, value)| format!("{name}={}&", encode(&value))).collect(),
+        )
+    }
+
+    /// Presses a button, and `Continue` until a bulk action has ended.
+    async fn press(&self, label: &str, typed: &[(&str, &str)]) -> Self {
+        let mut form = self.form(label, typed);
+        loop {
+            let page = send(&self.site, Request::post(form.0).header("origin", "http://example.com"), form.1).await;
+            if !page.html.contains("id=\"next-part\"") {
+                return page;
+            }
+            form = page.form("Continue", &[]);
+        }
+    }
+}
+
+/// Makes dead letters in a queue without ready tasks.
+async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, error: &str) -> Vec<TaskId> {
+    let ids = w.enqueue_new(vec![like().build(); count]).await;
+    let running = w.drain(Claim { queue: ids[0].queue().clone(), ..want(128) }).await;
+    let failed = |delivery| Settlement { delivery, verdict: Verdict::Failed { failure: failure(error) } };
+    w.store().settle(running.into_iter().map(failed).collect()).await.unwrap();
+    ids
+}
+
+/// Counts attempts of the task `charge` that took a second each.
+async fn count_attempts(w: &World, in_queue: &str, succeeded: u64, failed: u64) {
+    let mut counts = Counts { succeeded, failed, ..Counts::default() };
+    (0..succeeded + failed).for_each(|_| counts.durations.record(Duration::from_secs(1)));
+    w.store().add_to_series(&queue(in_queue), Measurement::Counts([("charge".into(), counts)].into())).await.unwrap();
+}

@@ -1,0 +1,176 @@
+//! What all pages have in common, and the lists of tasks.
+
+use std::collections::BTreeSet;
+
+use dtq::types::{Status, WorkerInfo};
+use dtq::{Flow, TaskError};
+use dtq_tests::{Bench, every, info, on_both_stores, task};
+
+use super::*;
+
+const ATTACK: &str = "\"'><injected a=b></textarea></title>";
+const KEY: &str = "a/b%2F?c#d e+f";
+
+/// Stores tasks with each status, and hostile text wherever a program can put some.
+async fn fill(w: &World) {
+    let hostile = || task("shop::a.b-c").payload(serde_json::json!({ "secret": ATTACK }).to_string());
+    for status in Status::ALL.into_iter().rev() {
+        w.bring(status, hostile().queue(&format!("at.{status}-1")).unique(ATTACK)).await;
+    }
+    count_attempts(w, "default", 1, 9).await;
+    fail_many(w, 1, || hostile().key(KEY), ATTACK).await;
+    w.add(every(60, "default:shop::a.b-c")).await;
+    w.beat(WorkerInfo { version: ATTACK.into(), ..info(ATTACK) }, ALIVE).await;
+    client(w).acting_as(ATTACK).queue("default").pause(ATTACK).await.unwrap();
+}
+
+/// Opens all pages that links lead to, and checks that they exist.
+async fn crawl(site: &Router, start: &str) -> Vec<Page> {
+    let (mut pages, mut seen, mut open) = (Vec::new(), BTreeSet::new(), vec![start.to_owned()]);
+    while let Some(path) = open.pop() {
+        let page = get(site, &path).await;
+        assert_eq!(page.status, 200, "{path}: {}", text(&page.html));
+        open.extend(page.links().filter(|link| seen.insert(link.clone())));
+        pages.push(page);
+    }
+    for name in ["queue?", "task?", "schedule?", "dtq.js", "workers"] {
+        assert!(seen.iter().any(|link| link.contains(name)), "no link to {name}");
+    }
+    pages
+}
+
+async fn no_text_injects_html_and_no_site_can_frame_a_page(w: &World) {
+    fill(w).await;
+    let site = site(w, Role::Operate);
+    let mut pages = crawl(&site, "/").await;
+    assert!(pages.iter().filter(|page| page.html.contains("&lt;injected")).count() > 10);
+    for path in [
+        "tasks?filter",
+        "tasks?after",
+        "task?id",
+        "queue?name",
+        "search?q",
+        "overview?span",
+        "overview?x",
+        "login?back",
+    ] {
+        pages.push(get(&site, &format!("/{path}={}", encode(ATTACK))).await);
+    }
+    for page in pages {
+        assert!(page.status < 500 && !page.html.contains("<injected"), "{}: {}", page.path, page.html);
+        assert!(page.headers["content-security-policy"].to_str().unwrap().contains("frame-ancestors 'none'"));
+        assert!(!page.headers.contains_key("access-control-allow-origin"));
+    }
+}
+
+async fn readers_see_no_payload_no_address_and_no_button(w: &World) {
+    fill(w).await;
+    let (reader, id) = (site(w, Role::Read), w.find_by_key(KEY).await.unwrap());
+    for page in crawl(&reader, "/").await {
+        for hidden in ["secret", "method=\"post\"", w.store().address()] {
+            assert!(!page.html.contains(hidden), "{hidden} is on {}", page.path);
+        }
+    }
+    for path in ["/tasks?filter=secret", &format!("/download?id={id}&part=Payload")] {
+        assert_eq!(get(&reader, path).await.status, 403, "{path}");
+        assert!(open(w, path).await.html.contains("injected"), "{path}");
+    }
+    assert_eq!(get(&site(w, Role::Submit), "/").await.status, 403);
+    assert_eq!(get(&Site::new(client(w)).access(|_| None).router(), "/").await.status, 401);
+}
+
+async fn the_search_finds_ids_keys_queues_names_and_text(w: &World) {
+    let id = w.enqueue(task("charge").queue("high").key(KEY).payload(r#"{"order":4817}"#)).await;
+    w.enqueue(task("refund")).await;
+    w.beat(WorkerInfo { tasks: vec!["charge".into()], ..info("w1") }, ALIVE).await;
+    for (search, path) in [(&*id.to_string(), "/task?"), (KEY, "/task?"), ("charge", "/tasks?"), ("4817", "/tasks?")] {
+        let page = open(w, &format!("/search?q={}", encode(search))).await;
+        assert!(page.path.starts_with(path) && !page.shows("4817").html.contains("refund"), "{search}: {}", page.path);
+    }
+    assert_eq!(open(w, "/search?q=high").await.path, "/queue?name=high");
+}
+
+async fn the_pages_of_a_list_have_each_task_once(w: &World) {
+    let mut ids = fail_many(w, 30, || task("a"), "no").await;
+    for queue in ["default", "high"] {
+        ids.extend(w.enqueue_many(60, || task("a").queue(queue)).await);
+    }
+    ids.push(w.enqueue(task("a").delay(HOUR)).await);
+    let (mut page, mut listed) = (open(w, "/tasks").await, Vec::<TaskId>::new());
+    loop {
+        listed.extend(between(&page.html, "name=\"id\" value=\"", "\"").map(|id| id.parse::<TaskId>().unwrap()));
+        if !page.html.contains("Next 50") {
+            break;
+        }
+        page = page.follow("Next 50").await;
+    }
+    ids.sort();
+    listed.sort();
+    assert_eq!(listed, ids);
+}
+
+async fn activity_shows_new_events(w: &World) {
+    w.enqueue(task("a")).await;
+    let site = site(w, Role::Read);
+    get(&site, "/activity").await.shows("No manual actions.");
+    let id = w.enqueue(task("a")).await;
+    get(&site, "/activity?again").await.shows(&format!("queued{id}"));
+}
+
+#[dtq::task(max_attempts = 1)]
+async fn dashboard_ship(street: String) -> Result<(), TaskError> {
+    if street.is_empty() { Err("unknown street".into()) } else { Ok(()) }
+}
+
+#[dtq::task]
+async fn dashboard_fulfill(flow: &Flow) -> Result<(), TaskError> {
+    flow.run(dashboard_ship::enqueue("High Street".to_owned())).await?;
+    Ok(flow.run(dashboard_ship::enqueue(String::new())).await?)
+}
+
+async fn a_workflow_shows_its_steps(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let workflow = dashboard_fulfill::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&workflow, Status::DeadLettered).await;
+    worker.stop().await;
+    let page = open(w, &format!("/task?id={}", workflow.id())).await;
+    let steps: Vec<_> = between(&page.html, "<li ", "</li>").map(text).collect();
+    assert!(steps.len() == 2 && steps[0] == "dashboard_ship" && steps[1].contains("unknown street"), "{steps:?}");
+}
+
+on_both_stores!(
+    a_workflow_shows_its_steps,
+    no_text_injects_html_and_no_site_can_frame_a_page,
+    readers_see_no_payload_no_address_and_no_button,
+    the_search_finds_ids_keys_queues_names_and_text,
+    the_pages_of_a_list_have_each_task_once,
+    activity_shows_new_events,
+);
+
+#[tokio::test]
+async fn links_work_under_any_prefix() {
+    let w = &World::sqlite().await;
+    fill(w).await;
+    let site = site(w, Role::Operate);
+    let app = Router::new().nest_service("/dtq", site.clone()).nest("/a/{b}/dtq", site);
+    for start in ["/dtq", "/dtq/", "/a/b/dtq"] {
+        crawl(&app, start).await;
+    }
+    assert_eq!(
+        get(&app, "/dtq").await.follow("default").await.press("Resume default", &[]).await.path,
+        "/dtq/queue?name=default"
+    );
+}
+
+/// The process of the dashboard has a clock that is behind that of the worker, as after the clock was set back.
+#[tokio::test]
+async fn no_time_is_negative_when_the_clock_goes_back() {
+    let w = &World::sqlite().await;
+    w.advance(HOUR);
+    fill(w).await;
+    for page in crawl(&dtq::web::router(Client::connect(&format!("sqlite:{}", w.place())).unwrap()), "/").await {
+        let is_sound = !page.html.contains(">-") && !page.html.contains("NaN");
+        assert!(is_sound || page.path.ends_with(".js"), "{}: {}", page.path, page.html);
+    }
+}

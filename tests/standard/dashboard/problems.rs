@@ -1,0 +1,217 @@
+//! The problems that the overview reports.
+
+use dtq::store::sampling::sample_queues;
+use dtq::types::{RunningTask, Status, WorkerInfo};
+use dtq_tests::{every, info, on_both_stores, task};
+
+use super::*;
+
+/// Moves the clock to the start of the next minute, and returns that minute.
+fn next_minute(w: &World) -> String {
+    w.advance(MINUTE - Duration::from_millis(w.now().as_millis() as u64 % 60_000));
+    w.now().to_string()[11..16].to_owned()
+}
+
+async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64) {
+    for _ in 0..count {
+        count_attempts(w, "default", succeeded, failed).await;
+        next_minute(w);
+    }
+}
+
+/// Returns the problems on the overview, after checking that `doctor` has the same in the same order. Leaves out that the
+/// servers of the tests have no append-only file.
+async fn problems(w: &World) -> Vec<String> {
+    let (page, doctor) = (open(w, "/overview?problems=all").await, open(w, "/api/v1/doctor").await);
+    let sections = between(&page.html, "<section class=\"problem ", "</b>").filter(|it| !it.starts_with('"'));
+    let mut headlines: Vec<_> = sections.map(text).collect();
+    let doctor: serde_json::Value = serde_json::from_str(&doctor.html).unwrap();
+    let wrong: Vec<_> = doctor["items"].as_array().unwrap().iter().filter(|it| it["level"] == "wrong").collect();
+    let is_same = wrong.iter().zip(&headlines).all(|(it, headline)| it["says"].as_str().unwrap().starts_with(headline));
+    assert!(is_same && wrong.len() == headlines.len(), "{headlines:?} {wrong:?}");
+    headlines.retain(|headline| !headline.starts_with("A setting"));
+    headlines
+}
+
+async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
+    fail_many(w, 3, || task("charge"), "not of this incident").await;
+    minutes(w, 5, 50, 1).await;
+    w.beat(WorkerInfo { version: "1.8.0".into(), ..info("w1") }, ALIVE).await;
+    minutes(w, 3, 50, 1).await;
+    assert_eq!(problems(w).await, [""; 0]);
+
+    let start = next_minute(w);
+    minutes(w, 8, 5, 50).await;
+    let end = w.now().to_string()[11..16].to_owned();
+    fail_many(w, 2, || task("refund"), "timed out after 30 s").await;
+    let latest = fail_many(w, 7, || task("charge"), "timed out after 60 s").await.remove(6);
+    fail_many(w, 1, || task("charge"), "declined").await;
+    assert_eq!(problems(w).await, [format!("default has been failing since {start}.")]);
+    let page = open(w, "/").await;
+    page.shows("10 dead letters, 90 % with the same error.").shows("timed out after # s 7 charge, 2 refund");
+    page.shows(" min after version 1.8.0 started on 1 worker");
+    page.follow("Open latest failure").await.shows(&latest.to_string());
+
+    minutes(w, 1, 50, 0).await;
+    assert_eq!(problems(w).await, [format!("default failed from {start} to {end}.")]);
+    w.advance(3 * HOUR);
+    open(w, "/").await.shows("10 dead letters are left.").press("Requeue one", &[]).await.shows("charge is ready.");
+    assert_eq!(open(w, "/").await.press("Requeue 9", &[]).await.headline(), "9 requeued.");
+    let later = w.claim_one().await;
+    w.fail(&later).await;
+    assert_eq!(problems(w).await, [""; 0]);
+}
+
+async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
+    w.beat(info("w1"), ALIVE).await;
+    for _ in 0..2 {
+        let running = w.running(task("charge")).await;
+        w.retry(&running, ALIVE).await;
+    }
+    let start = std::iter::repeat_with(|| next_minute(w)).find(|minute| minute.ends_with('0')).unwrap();
+    minutes(w, 90, 0, 9).await;
+    let page = open(w, "/").await;
+    page.shows(&format!("failing since {start}. 2 retrying tasks")).shows("not yet 2 charge").shows("no change before");
+    assert!(page.html.contains("aria-current=\"true\">8 h"));
+    fail_many(w, 1, || task("other"), "unrelated").await;
+    open(w, "/").await.shows("not yet 2 charge");
+}
+
+async fn a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not(w: &World) {
+    w.beat(info("w1"), ALIVE).await;
+    for _ in 0..7 {
+        next_minute(w);
+        w.enqueue_many(10, || task("charge")).await;
+        sample_queues(&*w.store()).await.unwrap();
+    }
+    assert_eq!(problems(w).await, ["default is falling behind."]);
+    open(w, "/queue?name=default").await.shows("10 more every minute");
+    for _ in 0..6 {
+        next_minute(w);
+        for delivery in w.claim(5).await {
+            w.succeed(&delivery).await;
+        }
+        sample_queues(&*w.store()).await.unwrap();
+    }
+    let headline = open(w, "/queue?name=default").await.headline();
+    assert_eq!(headline, "default is catching up. The backlog will be done in about 8 min.");
+}
+
+async fn problems_come_in_the_order_of_their_urgency(w: &World) {
+    let id = w.bring(Status::Running, task("charge")).await.id;
+    let longest = vec![RunningTask { id, task: "charge".into(), since: w.now() }];
+    let worker = |name: &str| WorkerInfo { version: name.into(), tasks: vec!["charge".into()], ..info(name) };
+    count_attempts(w, "default", 20, 0).await;
+    w.beat(WorkerInfo { longest, ..worker("1") }, ALIVE).await;
+    w.beat(worker("2"), ALIVE).await;
+    w.planned(every(3600, "default:nightly"), MINUTE).await;
+    w.enqueue(task("charge_v2")).await;
+    w.enqueue(task("report").queue("reports")).await;
+    let since = next_minute(w);
+    client(w).queue("mails").pause("provider is down").await.unwrap();
+    w.advance(2 * HOUR + 10 * MINUTE);
+    let expected = [
+        "No worker reads reports.",
+        &format!("mails has been paused since {since}"),
+        "No worker knows the task charge_v2.",
+        "1 task in default has been running for over 2 h.",
+        "The schedule nightly is 2 h late.",
+        "Versions 1 and 2 have both been running for 2 h.",
+    ];
+    assert_eq!(problems(w).await, expected);
+    open(w, "/").await.shows("by ben: “provider is down”. 0 tasks are waiting.").shows(" more problem");
+}
+
+async fn one_failing_task_is_found_in_a_busy_queue(w: &World) {
+    w.beat(info("w1"), ALIVE).await;
+    fail_many(w, 9, || task("resize"), "no such format").await;
+    count_attempts(w, "default", 300, 0).await;
+    let failed = Measurement::Counts([("resize".into(), Counts { failed: 9, ..Counts::default() })].into());
+    w.store().add_to_series(&queue("default"), failed).await.unwrap();
+    assert_eq!(problems(w).await, ["The task resize is failing in default."]);
+    open(w, "/").await.follow("Open tasks").await.shows("no such format");
+}
+
+async fn expiring_tasks_are_a_problem(w: &World) {
+    w.beat(info("w1"), ALIVE).await;
+    w.enqueue_many(9, || task("alert").ttl(MINUTE)).await;
+    sample_queues(&*w.store()).await.unwrap();
+    w.advance(2 * MINUTE);
+    assert!(w.claim(9).await.is_empty());
+    assert_eq!(problems(w).await, ["Tasks are expiring in default."]);
+    w.advance(5 * MINUTE);
+    assert_eq!(problems(w).await, [""; 0]);
+}
+
+on_both_stores!(
+    one_failing_task_is_found_in_a_busy_queue,
+    expiring_tasks_are_a_problem,
+    an_incident_is_followed_from_its_start_to_the_requeue,
+    the_axis_contains_the_start_of_a_long_incident,
+    a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not,
+    problems_come_in_the_order_of_their_urgency,
+);
+
+#[tokio::test]
+async fn a_store_without_problems_has_a_summary() {
+    let w = &World::sqlite().await;
+    w.beat(info("w1"), ALIVE).await;
+    assert_eq!(open(w, "/").await.headline(), "No tasks yet. 1 worker is ready.");
+    w.enqueue(task("charge")).await;
+    minutes(w, 2, 600, 0).await;
+    assert_eq!(
+        open(w, "/").await.headline(),
+        "No problems. 1 worker, 1 queue, 1,200 tasks succeeded in the last hour."
+    );
+}
+
+#[tokio::test]
+async fn a_nearly_full_server_is_reported() {
+    let w = &World::redis_with(&["--maxmemory", "100mb"]).await;
+    w.server().command::<()>(&["SETRANGE", "large", "97000000", "x"]);
+    assert!(open(w, "/").await.headline().starts_with("Redis uses 9"));
+}
+
+#[tokio::test]
+async fn a_queue_can_be_paused_on_a_full_server() {
+    let w = World::redis().await;
+    w.enqueue(task("charge")).await;
+    let w = &w.reopened().await;
+    w.server().command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    open(w, "/queue?name=default").await.press("Pause default", &[]).await.shows("default has been paused");
+}
+
+#[tokio::test]
+async fn a_server_with_too_few_replicas_is_reported() {
+    let w = &World::redis_with(&["--min-replicas-to-write", "1"]).await;
+    open(w, "/").await.shows("The store rejects writes").shows("too few replicas");
+}
+
+#[tokio::test]
+async fn a_user_that_may_only_read_causes_no_alarm() {
+    let w = &World::redis_with(&["--appendonly", "yes"]).await;
+    w.bring(Status::Succeeded, task("charge")).await;
+    w.server().command::<()>(&["ACL", "SETUSER", "dtq", "-@write"]);
+    open(w, "/").await.shows("No problems.");
+}
+
+#[tokio::test]
+async fn damaged_data_hides_only_its_part_of_a_page() {
+    let w = &World::redis().await;
+    for (queue, key) in [("damaged", "counters"), ("default", "audit")] {
+        w.enqueue(task("charge").queue(queue)).await;
+        w.server().command::<()>(&["SET", &format!("dtq:{{{queue}}}:{key}"), "text"]);
+    }
+    w.server().command::<()>(&["SET", "dtq:{default}:series:1h", "no series"]);
+    open(w, "/tasks").await.press("Cancel all", &[]).await.shows("damaged cannot be read; nothing was changed");
+    open(w, "/").await.shows("damaged cannot be read.").shows("No worker reads default.");
+    open(w, "/queue?name=default").await.shows("Manual actions cannot be shown").shows("Waiting time");
+    assert!(!get(&site(w, Role::Read), "/").await.html.contains("127.0.0.1"));
+}
+
+#[tokio::test]
+async fn a_store_that_is_away_gives_a_sentence_and_the_page_tries_again() {
+    let page = get(&dtq::web::router(Client::connect("redis://me:secret@127.0.0.1:1").unwrap()), "/").await;
+    assert_eq!((page.status, page.headline().as_str()), (503, "The store does not reply."));
+    assert!(page.html.contains("<main data-live>"));
+}

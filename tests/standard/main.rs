@@ -1,0 +1,16 @@
+//! The standard tier: tests that need one Redis server, whole programs, HTTP or a model.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod cli;
+mod crash_windows;
+mod dashboard;
+mod dependencies;
+mod examples;
+mod exhaustive;
+mod model;
+mod outage;
+mod previous_version;
+mod program;
+mod redis_store;
+mod settlement;
+mod web;

@@ -1,0 +1,100 @@
+//! Stores that reject writes: the output of `doctor` and the log.
+
+use dtq_tests::{Desk, Ended, Fault, PATIENCE, Program, Proxy, RedisServer, World, eventually, run, temp_dir};
+use rusqlite::Connection;
+
+/// Asserts that `doctor` fails with this message.
+fn assert_found(url: &str, words: &[&str]) {
+    let ended: Ended = run(Program::command(&["doctor", "--quiet"]).env("DTQ_URL", url));
+    assert_eq!(ended.code, Some(1), "{ended:?}");
+    for word in words {
+        assert!(ended.out.contains(word), "{word:?} is not in:\n{}", ended.out);
+    }
+}
+
+/// It finds no other problem.
+async fn server(arguments: &[&str]) -> RedisServer {
+    let server = RedisServer::start_with(&[&["--appendonly", "yes"], arguments].concat());
+    let sound = run(Program::command(&["doctor"]).env("DTQ_URL", server.url()));
+    assert_eq!(sound.code, Some(0), "{sound:?}");
+    server
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_finds_too_few_replicas() {
+    let server = server(&[]).await;
+    let _: () = server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    assert_found(&server.url(), &["WRONG  writes", "NOREPLICAS", "-> too few replicas are connected: start them"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_finds_a_read_only_server() {
+    let server = server(&[]).await;
+    let _: () = server.command(&["REPLICAOF", "127.0.0.1", "1"]);
+    assert_found(&server.url(), &["WRONG", "point the URL at the primary"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_finds_a_server_that_cannot_save() {
+    let data = temp_dir();
+    let server = server(&["--save", "3600 1", "--dir", &data.path().to_string_lossy()]).await;
+    std::fs::remove_dir_all(data.path()).unwrap();
+    let _: redis::Value = server.command(&["BGSAVE"]);
+    let failed = || async { server.log().contains("Background saving error").then_some(()) };
+    eventually("the save fails", failed).await;
+    assert_found(&server.url(), &["WRONG  writes", "MISCONF", "free disk space there"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_finds_a_locked_file() {
+    let w = World::sqlite().await;
+    let other = Connection::open(w.file()).unwrap();
+    other.execute_batch("BEGIN IMMEDIATE").unwrap();
+    assert_found(&Desk::new(&w).url, &["WRONG  writes", "database is locked", "shorten its transactions"]);
+}
+
+/// A worker in an outage whose cause changes.
+async fn logs_the_reasons(desk: &Desk, program: &Program, first: &str, change: impl FnOnce(), second: &str) {
+    program.logs("the store failed", 1).await;
+    assert!(program.lines("the store failed")[0].contains(first), "{}", program.log());
+    change();
+    program.logs("the store still fails, for another reason", 1).await;
+    assert!(program.lines("for another reason")[0].contains(second), "{}", program.log());
+    assert_eq!(desk.reports(), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_names_the_new_reason_of_an_outage_on_redis() {
+    let server = RedisServer::start();
+    let proxy = Proxy::to(server.port()).await.unwrap();
+    let mut desk = Desk::at(server.url());
+    desk.url = proxy.url();
+    let program = desk.worker(&[]).await;
+    program.logs(" ready: ", 1).await;
+    proxy.set(Fault::Refuse);
+    let change = || {
+        let _: () = server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+        proxy.set(Fault::None);
+    };
+    logs_the_reasons(&desk, &program, "cannot be reached", change, "NOREPLICAS").await;
+    let _: () = server.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    assert_eq!(desk.quick(1).await.result(PATIENCE).await.unwrap(), 1);
+    program.logs("the store works again", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_names_the_new_reason_of_an_outage_on_sqlite() {
+    let w = World::sqlite().await;
+    let desk = Desk::new(&w);
+    let program = desk.worker(&[]).await;
+    program.logs(" ready: ", 1).await;
+    let other = Connection::open(w.file()).unwrap();
+    eventually("the lock is free", || async { other.execute_batch("BEGIN IMMEDIATE").ok() }).await;
+    let aside = w.file().with_file_name("aside.db");
+    let change = || std::fs::rename(w.file(), &aside).unwrap();
+    logs_the_reasons(&desk, &program, "database is locked", change, "deleted, moved or replaced").await;
+    std::fs::rename(&aside, w.file()).unwrap();
+    other.execute_batch("ROLLBACK").unwrap();
+    assert_eq!(desk.quick(1).await.result(PATIENCE).await.unwrap(), 1);
+    program.logs("the store works again", 1).await;
+}

@@ -1,0 +1,121 @@
+//! Outages of the store: it is not available, rejects writes, does not reply, or loses data. In every outage, workers
+//! neither exit nor spin, log its start and its end once, and continue within two seconds of the store's return.
+
+mod connection;
+mod delays;
+mod diagnosis;
+mod dropped_connection;
+mod longer_than_leases;
+mod producers;
+mod readiness;
+mod refusals;
+mod server;
+mod sqlite;
+mod sqlite_locked;
+mod sqlite_shared;
+mod state_lost;
+mod unsent;
+mod waiters;
+
+use std::time::{Duration, Instant};
+
+use dtq_tests::{Desk, PATIENCE, Program, Proxy, RedisServer, eventually};
+
+/// Workers continue within this time of a store's return.
+const RETURN: Duration = Duration::from_secs(2);
+
+/// A server that keeps its data when it is killed.
+const LASTING: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
+
+/// A server behind a proxy. The test connects to the server directly, and its workers through the proxy.
+struct Site {
+    server: RedisServer,
+    proxy: Proxy,
+    desk: Desk,
+}
+
+impl Site {
+    async fn new() -> Self {
+        Self::with(&[]).await
+    }
+
+    /// With additional arguments for the server.
+    async fn with(arguments: &[&str]) -> Self {
+        let server = RedisServer::start_with(arguments);
+        let proxy = Proxy::to(server.port()).await.unwrap();
+        let mut desk = Desk::at(server.url());
+        desk.url = proxy.url();
+        Self { server, proxy, desk }
+    }
+
+    /// Starts a worker, and waits until it runs tasks.
+    async fn worker(&self, arguments: &[&str]) -> Program {
+        let program = worker(&self.desk, arguments).await;
+        self.desk.quick(0).await.result(PATIENCE).await.unwrap();
+        eventually("it is listed", || async { self.desk.client.workers().await.unwrap().pop() }).await;
+        program
+    }
+}
+
+/// Starts a worker, and waits for its usual log lines.
+async fn worker(desk: &Desk, arguments: &[&str]) -> Program {
+    let program = desk.worker(arguments).await;
+    program.logs(" ready: ", 1).await;
+    program
+}
+
+/// The time until a new task has finished.
+async fn time_of_a_task(desk: &Desk) -> Duration {
+    let began = Instant::now();
+    // The client may have to connect again, too.
+    let handle = eventually("a task is accepted", || desk.try_quick(1)).await;
+    eventually("a result comes", || async { handle.result(PATIENCE).await.ok() }).await;
+    began.elapsed()
+}
+
+/// Asserts that tasks run again in time.
+async fn assert_works(desk: &Desk, program: &Program) {
+    let took = time_of_a_task(desk).await;
+    assert!(took < RETURN, "{took:?}\n{}", program.log());
+}
+
+/// The log lines about the outage.
+fn outages(program: &Program) -> usize {
+    program.lines("the store failed").len()
+}
+
+/// The warnings and errors in the log.
+fn troubles(program: &Program) -> Vec<String> {
+    [" WARN ", "ERROR "].iter().flat_map(|level| program.lines(level)).filter(|line| !is_of_the_start(line)).collect()
+}
+
+/// Redis warns about the settings of a test server.
+fn is_of_the_start(line: &str) -> bool {
+    line.contains("append-only persistence is off")
+}
+
+/// The resources that a worker process uses during a fault.
+struct Use<'p> {
+    program: &'p Program,
+    cpu: Duration,
+    lines: usize,
+    began: Instant,
+}
+
+impl<'p> Use<'p> {
+    fn of(program: &'p Program) -> Self {
+        let lines = program.log().lines().count();
+        Self { program, cpu: program.cpu(), lines, began: Instant::now() }
+    }
+
+    /// Asserts that it did not exit, was idle nearly all the time, and logged few lines.
+    fn assert_calm(&self, most_lines: usize) {
+        let Self { program, cpu, lines, began } = self;
+        assert!(!program.ended(), "it ended:\n{}", program.log());
+        // A tenth of one processor, plus the start: this is an unoptimized build.
+        let (used, passed) = (program.cpu() - *cpu, began.elapsed());
+        assert!(used < passed / 10 + Duration::from_millis(150), "{used:?} of {passed:?}\n{}", program.log());
+        let lines = program.log().lines().count() - lines;
+        assert!(lines <= most_lines, "{lines} lines:\n{}", program.log());
+    }
+}

@@ -1,0 +1,67 @@
+//! On SQLite, the recording is the file after the first half of the scenario, as SQL.
+
+use std::fs;
+use std::ops::Range;
+
+use dtq_tests::{World, temp_dir};
+use rusqlite::Connection;
+
+use super::recorded;
+use super::scenario::{HALF, STEPS, compare, time_of};
+
+/// Runs steps, and returns what they have read.
+async fn play(w: &World, steps: Range<usize>) -> String {
+    let mut read = String::new();
+    for step in steps {
+        w.advance(time_of(step).since(w.now()));
+        read += &STEPS[step].1(w).await;
+    }
+    read
+}
+
+async fn after_first_half() -> World {
+    let w = World::sqlite().await;
+    play(&w, 0..HALF).await;
+    w
+}
+
+/// Returns the statements that create the file again. The first line has its version.
+fn dump(w: &World) -> String {
+    let file = Connection::open(w.file()).unwrap();
+    let select = |query: &str| -> Vec<String> {
+        file.prepare(query).unwrap().query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect()
+    };
+    let pragma = |name| select(&format!("SELECT 'PRAGMA {name} = ' || {name} FROM pragma_{name}"));
+    let mut statements = ["user_version", "application_id"].map(pragma).concat();
+    statements.extend(select("SELECT sql FROM sqlite_schema WHERE name NOT LIKE 'sqlite%'"));
+    for table in select("SELECT name FROM sqlite_schema WHERE type = 'table'") {
+        let columns = select(&format!("SELECT format('quote(\"%w\")', name) FROM pragma_table_info('{table}')"));
+        let values = columns.join(" || ', ' || ");
+        statements.extend(select(&format!("SELECT 'INSERT INTO {table} VALUES (' || {values} || ')' FROM {table}")));
+    }
+    statements.join(";\n") + ";\n"
+}
+
+#[tokio::test]
+async fn this_version_continues_with_the_file_of_the_previous_one() {
+    let dir = temp_dir();
+    let previous = fs::read_to_string(recorded("file.sql")).unwrap();
+    Connection::open(dir.path().join("dtq.db")).unwrap().execute_batch(&previous).unwrap();
+    let (upgraded, own) = (World::sqlite_in(dir).await, after_first_half().await.reopened().await);
+    compare(&play(&upgraded, HALF..STEPS.len()).await, &play(&own, HALF..STEPS.len()).await).unwrap();
+}
+
+/// The previous version opens every file that has its version number.
+#[tokio::test]
+async fn the_file_differs_only_if_its_version_does() {
+    let (current, previous) = (dump(&after_first_half().await), fs::read_to_string(recorded("file.sql")).unwrap());
+    if current.lines().next() == previous.lines().next() {
+        compare(&current, &previous).expect("another format needs another VERSION in sqlite/schema.rs");
+    }
+}
+
+#[tokio::test]
+#[ignore = "records this version, at a release"]
+async fn record() {
+    fs::write(recorded("file.sql"), dump(&after_first_half().await)).unwrap();
+}

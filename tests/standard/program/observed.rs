@@ -1,0 +1,41 @@
+//! Spans, middleware, and a program's own `tracing` subscriber.
+
+use dtq_tests::Program;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_e2e_observed");
+
+#[tokio::test]
+async fn log_lines_of_handlers_show_their_task() {
+    // The filter names only the program.
+    let program = Program::start(Program::command_of(PROGRAM, &[]).env("RUST_LOG", "e2e_observed=info"));
+    for (task, line) in [("works", "working"), ("computes", "computing")] {
+        program.logs(line, 1).await;
+        let line = program.lines(line).remove(0);
+        for words in [format!("task=\"{task}\""), "id=default:5-".into(), "attempt=1".into(), "queue=default".into()] {
+            assert!(line.contains(&words), "{words:?} is not in {line}");
+        }
+    }
+    assert_eq!(program.lines("set-up begins").len(), 1);
+    program.logs("measured works attempt 1: None", 1).await;
+    program.logs("measured computes attempt 1: Some(\"no result\")", 1).await;
+}
+
+#[tokio::test]
+async fn the_subscriber_of_the_program_gets_the_spans_and_ends_last() {
+    let program = Program::start(Program::command_of(PROGRAM, &[]).env("E2E_EXPORTER", "1"));
+    program.logs("exported attempt task=\"works\" id=default:5-", 1).await;
+    program.logs("exported attempt task=\"computes\" id=default:5-", 1).await;
+    assert_eq!(program.lines("worker starts").len(), 0, "dtq has installed its own subscriber");
+    program.signal("TERM");
+    assert_eq!(program.exits().await.0, Some(0));
+    assert_eq!(program.log().lines().last(), Some("flushed, runtime: true"));
+}
+
+#[tokio::test]
+async fn a_client_without_a_worker_reports_its_store() {
+    // This program enqueues through the client that `DTQ_URL` selects.
+    let program = Program::start(Program::command_of(env!("CARGO_BIN_EXE_e2e_producer"), &[]).env("RUST_LOG", "info"));
+    program.exits().await;
+    let line = program.lines("this client created a new store").remove(0);
+    assert!(line.contains("dtq.db"), "{line}");
+}

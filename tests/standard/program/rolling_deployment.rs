@@ -1,0 +1,308 @@
+//! Two versions of a program side by side: old workers leave unknown tasks to new ones.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::{ErrorKind, EventKind, NewTask, Status};
+use dtq::{RunningWorker, Worker, WorkerConfig};
+use dtq_tests::{DEFAULT, Desk, Ended, PATIENCE, Program, World, eventually, on_both_stores, queue, run, task};
+use serde_json::{Value, json};
+
+const OLD: &str = env!("CARGO_BIN_EXE_e2e_version_1");
+const NEW: &str = env!("CARGO_BIN_EXE_e2e_version_2");
+
+/// Starts a worker of a version, and waits until it is among the live ones.
+async fn start_version(desk: &Desk, program: &str, arguments: &[&str]) -> Program {
+    let before = desk.client.workers().await.unwrap().len();
+    let program = Program::start(Program::command_of(program, arguments).env("DTQ_URL", &desk.url));
+    let lives = || async { (desk.client.workers().await.unwrap().len() > before).then_some(()) };
+    eventually("the worker lives", lives).await;
+    program
+}
+
+/// Runs a command of a version.
+fn run_command(desk: &Desk, program: &str, arguments: &[&str]) -> Ended {
+    run(Program::command_of(program, arguments).env("DTQ_URL", &desk.url))
+}
+
+async fn enqueue<T>(desk: &Desk, name: &str, arguments: Value) -> Handle<T> {
+    desk.send(called(name, &arguments)).await
+}
+
+/// Waits until old workers have seen all earlier tasks. They claim tasks in order.
+async fn old_workers_have_looked(desk: &Desk) {
+    enqueue::<String>(desk, "greet", json!({ "name": "you" })).await.result(PATIENCE).await.unwrap();
+}
+
+fn called(name: &str, arguments: &Value) -> NewTask {
+    task(name).payload(arguments.to_string()).build()
+}
+
+async fn new_tasks_wait_for_the_first_new_worker(w: &World) {
+    let desk = Desk::new(w);
+    let _old = start_version(&desk, OLD, &[]).await;
+    let tasks = (0..20).map(|n| called("added", &json!({ "n": n }))).collect();
+    let handles = desk.client.enqueue_raw(tasks).await.unwrap();
+    old_workers_have_looked(&desk).await;
+    let _new = start_version(&desk, NEW, &[]).await;
+    for (n, handle) in handles.iter().enumerate() {
+        let result = desk.client.handle::<usize>(handle.as_ref().unwrap().id().clone()).result(PATIENCE).await;
+        assert_eq!(result.unwrap(), n);
+    }
+}
+
+async fn retries_and_runs_of_new_schedules_wait_for_new_workers(w: &World) {
+    let desk = Desk::new(w);
+    let _old = (start_version(&desk, OLD, &[]).await, start_version(&desk, OLD, &[]).await);
+    let _new = start_version(&desk, NEW, &[]).await;
+    let mut retried = Vec::new();
+    for _ in 0..10 {
+        retried.push(enqueue::<u32>(&desk, "fails_once", json!({})).await);
+    }
+    for handle in retried {
+        assert_eq!(handle.result(PATIENCE).await.unwrap(), 2);
+    }
+    let default = queue(DEFAULT);
+    let ran = desk.client.queue(&default).tasks().status(Status::Succeeded).task("new_schedule");
+    eventually("the schedule ran", || async { (ran.list(10).await.unwrap().len() >= 4).then_some(()) }).await;
+    assert_eq!(desk.client.queue(&default).dead_letters().list(10).await.unwrap(), []);
+}
+
+async fn an_old_worker_reclaims_a_new_task_without_using_its_last_attempt(w: &World) {
+    let desk = Desk::new(w);
+    let new = start_version(&desk, NEW, &[]).await;
+    let file = desk.folder.path().join("release");
+    let handle = enqueue::<u32>(&desk, "waits_for", json!({ "file": file })).await;
+    let runs = |attempt: u32| {
+        let began = file.with_extension(format!("attempt-{attempt}"));
+        async move { eventually("an attempt runs", || async { began.exists().then_some(()) }).await }
+    };
+    runs(1).await;
+    let _old = start_version(&desk, OLD, &[]).await;
+    new.kill();
+    let returned = || async { desk.events(handle.id()).await.contains(&EventKind::Released).then_some(()) };
+    eventually("the old worker returns the task", returned).await;
+    let _new = start_version(&desk, NEW, &[]).await;
+    runs(2).await;
+    std::fs::write(&file, "").unwrap();
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), 2);
+}
+
+async fn after_a_timeout_an_unknown_task_becomes_a_dead_letter(w: &World) {
+    let desk = Desk::new(w);
+    let _old = start_version(&desk, OLD, &["--unknown-task-timeout", "1s"]).await;
+    let handle = enqueue::<u64>(&desk, "added", json!({ "n": 1 })).await;
+    handle.result(PATIENCE).await.unwrap_err();
+    let record = desk.client.get(handle.id()).await.unwrap().unwrap();
+    assert_eq!((record.status, record.attempt), (Status::DeadLettered, 1));
+    let failure = record.last_failure().unwrap();
+    assert_eq!(failure.kind, ErrorKind::UnknownTask);
+    assert!(failure.message.contains("no task named \"added\"") && failure.message.contains("`aliases`"), "{failure}");
+}
+
+async fn tasks_that_no_live_worker_knows_are_shown_with_their_age(w: &World) {
+    let desk = Desk::new(w);
+    let _old = start_version(&desk, OLD, &[]).await;
+    let handle = enqueue::<u64>(&desk, "added", json!({ "n": 1 })).await;
+    old_workers_have_looked(&desk).await;
+    let shown = |command: &str| run_command(&desk, OLD, &[command]).out;
+    for command in ["doctor", "status"] {
+        let shown = shown(command);
+        assert!(shown.contains("no live worker") && shown.contains("added (1, oldest "), "{shown}");
+    }
+    let listed = shown("list");
+    let line = listed.lines().find(|line| line.contains(" added ")).unwrap();
+    assert!(line.contains(" ago ") && line.contains("no live worker has it"), "{listed}");
+    let _new = start_version(&desk, NEW, &[]).await;
+    handle.result(PATIENCE).await.unwrap();
+    for command in ["doctor", "status", "list"] {
+        assert!(!shown(command).contains("no live worker"), "{}", shown(command));
+    }
+}
+
+async fn a_new_program_lists_stored_tasks_that_it_could_not_run(w: &World) {
+    let desk = Desk::new(w);
+    for (name, arguments) in [
+        ("greet", json!({ "name": "you" })),
+        ("old_name", json!({ "n": 1 })),
+        ("shrink", json!({ "photo": 1, "quality": 7 })),
+    ] {
+        enqueue::<Value>(&desk, name, arguments).await;
+    }
+    let fine = run_command(&desk, NEW, &["tasks", "--check"]);
+    assert_eq!((fine.code, fine.out.as_str()), (Some(0), ""), "{fine:?}");
+    // Nor does it report success when it skipped a queue.
+    desk.send::<()>(task("removed").queue("images").build()).await;
+    let partly = run_command(&desk, NEW, &["tasks", "--check"]);
+    assert!(partly.err.contains("not checked: queue \"images\" (unfinished tasks: 1)"), "{partly:?}");
+    assert_eq!(run_command(&desk, NEW, &["tasks", "--check", "--queue", "images"]).code, Some(1));
+    let (weigh, removed) = ("weigh", "removed");
+    let stored =
+        [called(weigh, &json!({ "grams": 1 })), called(weigh, &json!({ "grams": 2 })), called(removed, &json!({}))];
+    desk.client.enqueue_raw(stored.to_vec()).await.unwrap();
+    let found = run_command(&desk, NEW, &["tasks", "--check", "--json"]);
+    assert_eq!(found.code, Some(1), "{found:?}");
+    let found: Vec<Value> = found.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let names: Vec<_> = found.iter().map(|it| (&it["task"], &it["count"])).collect();
+    assert_eq!(names, [(&removed.into(), &1.into()), (&weigh.into(), &2.into())]);
+    for (it, words) in found.iter().zip([["no task of this name", "`aliases`"], ["`scale`", "`#[arg(default)]`"]]) {
+        assert!(words.iter().all(|word| it["reason"].as_str().unwrap().contains(word)), "{it}");
+    }
+}
+
+/// The steps in docs/deployment.md.
+async fn each_change_of_the_recipe_works_while_both_versions_run(w: &World) {
+    let desk = Desk::new(w);
+    let _both = (start_version(&desk, OLD, &[]).await, start_version(&desk, NEW, &[]).await);
+    for n in 0..10 {
+        // A new argument: the old version ignores it, and the new version runs tasks without it.
+        for arguments in [json!({ "name": "you" }), json!({ "name": "you", "politely": false })] {
+            let greeting = enqueue::<String>(&desk, "greet", arguments).await.result(PATIENCE).await.unwrap();
+            assert!(["1: hello you", "2: hello you"].contains(&greeting.as_str()), "{greeting}");
+        }
+        // A removed argument.
+        for arguments in [json!({ "photo": n }), json!({ "photo": n, "quality": 7 })] {
+            enqueue::<String>(&desk, "shrink", arguments).await.result(PATIENCE).await.unwrap();
+        }
+        // A renamed task, under its old and its new name.
+        let old = enqueue::<u64>(&desk, "old_name", json!({ "n": n })).await.result(PATIENCE).await.unwrap();
+        assert!([n, n + 100].contains(&old), "{old}");
+        assert_eq!(enqueue::<u64>(&desk, "new_name", json!({ "n": n })).await.result(PATIENCE).await.unwrap(), n + 100);
+    }
+}
+
+async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
+    const COUNT: u64 = 10;
+    let desk = Desk::new(w);
+    let _old = start_version(&desk, OLD, &[]).await;
+    let mut journeys = Vec::new();
+    for photo in 0..COUNT {
+        journeys.push(enqueue::<u64>(&desk, "journey", json!({ "photo": photo })).await);
+    }
+    for journey in &journeys {
+        let waits = || async { (journey.record().await.unwrap()?.waits_for? == "signal go").then_some(()) };
+        eventually("it waits for the signal", waits).await;
+    }
+    let _new = start_version(&desk, NEW, &[]).await;
+    for journey in &journeys {
+        assert!(desk.client.signal(journey.id(), "go", &()).await.unwrap());
+    }
+    for (photo, journey) in (0..).zip(&journeys) {
+        let result = journey.result(PATIENCE).await.unwrap();
+        assert!([photo, photo + 100].contains(&result), "{result}");
+        let names: Vec<_> = desk.client.steps(journey.id()).await.unwrap().into_iter().map(|step| step.name).collect();
+        let count = |wanted: [&str; 2]| names.iter().filter(|name| wanted.contains(&name.as_str())).count();
+        let counts = [["shrink", ""], ["greet", ""], ["old_name", "new_name"]].map(count);
+        assert_eq!(counts, [1, 1, 1], "{names:?}");
+    }
+}
+
+async fn arguments_that_do_not_decode_name_the_remedy(w: &World) {
+    let desk = Desk::new(w);
+    let _new = start_version(&desk, NEW, &[]).await;
+    let handle = enqueue::<String>(&desk, "weigh", json!({ "grams": 1 })).await;
+    let error = handle.result(PATIENCE).await.unwrap_err().to_string();
+    assert!(error.contains("missing field `scale`") && error.contains("`#[arg(default)]`"), "{error}");
+}
+
+#[dtq::task]
+async fn every_version_has_it() {}
+
+#[dtq::task]
+async fn one_worker_has_it() {}
+
+/// An app of the old version.
+fn old_app() -> App {
+    let mut app = App::new();
+    app.only_registered().register::<every_version_has_it>();
+    app
+}
+
+/// An app of the new version.
+fn new_app() -> App {
+    let mut app = old_app();
+    app.register::<one_worker_has_it>();
+    app
+}
+
+/// Starts a worker in this process.
+async fn works(w: &World, app: App) -> RunningWorker {
+    let config = WorkerConfig::new().queues([queue(DEFAULT)]).concurrency(8);
+    Worker::new(Client::with_store(w.store()), app, config).unwrap().start().await.unwrap()
+}
+
+async fn one_new_worker_gets_its_tasks_among_many_old_ones(w: &World) {
+    const OLD: usize = 19;
+    let client = Client::with_store(w.store());
+    let mut workers = Vec::new();
+    for _ in 0..OLD {
+        workers.push(works(w, old_app()).await);
+    }
+    let alone = one_worker_has_it::enqueue().on(&client).await.unwrap();
+    let each = |name: &'static str, count: usize| {
+        let tasks = (0..count).map(|_| called(name, &json!({}))).collect();
+        let client = &client;
+        async move {
+            for handle in client.enqueue_raw(tasks).await.unwrap() {
+                client.handle::<()>(handle.unwrap().id().clone()).result(PATIENCE).await.unwrap();
+            }
+        }
+    };
+    for _ in 0..50 {
+        each("every_version_has_it", 8).await;
+    }
+    // Each old worker got the task at most once, or twice if it was claiming at that moment.
+    let returned = w.events_of(alone.id()).await.into_iter().filter(|kind| *kind == EventKind::Released).count();
+    assert!((1..=2 * OLD).contains(&returned), "returned {returned} times");
+    workers.push(works(w, new_app()).await);
+    alone.result(PATIENCE).await.unwrap();
+    for _ in 0..5 {
+        each("one_worker_has_it", 20).await;
+        each("every_version_has_it", 20).await;
+    }
+    assert_eq!(w.dead_letters().await, []);
+    for worker in workers {
+        worker.stop().await;
+    }
+}
+
+async fn a_task_that_a_live_worker_knows_never_becomes_a_dead_letter(w: &World) {
+    let client = Client::with_store(w.store());
+    let new = works(w, new_app()).await;
+    eventually("it lives", || async { (client.workers().await.unwrap().len() == 1).then_some(()) }).await;
+    let config = WorkerConfig::new().queues([queue(DEFAULT)]).unknown_task_timeout(Duration::ZERO);
+    let old = Worker::new(client.clone(), old_app(), config).unwrap().start().await.unwrap();
+    for _ in 0..50 {
+        one_worker_has_it::enqueue().on(&client).await.unwrap().result(PATIENCE).await.unwrap();
+    }
+    new.stop().await;
+    old.stop().await;
+}
+
+async fn after_a_long_outage_old_workers_wait_for_new_ones(w: &World) {
+    let client = Client::with_store(w.store());
+    let unknown = one_worker_has_it::enqueue().on(&client).await.unwrap();
+    w.advance(Duration::from_secs(3 * 24 * 3600));
+    let old = works(w, old_app()).await;
+    // It claims tasks in order.
+    every_version_has_it::enqueue().on(&client).await.unwrap().result(PATIENCE).await.unwrap();
+    let new = works(w, new_app()).await;
+    unknown.result(PATIENCE).await.unwrap();
+    new.stop().await;
+    old.stop().await;
+}
+
+on_both_stores! {
+    new_tasks_wait_for_the_first_new_worker,
+    retries_and_runs_of_new_schedules_wait_for_new_workers,
+    an_old_worker_reclaims_a_new_task_without_using_its_last_attempt,
+    after_a_timeout_an_unknown_task_becomes_a_dead_letter,
+    tasks_that_no_live_worker_knows_are_shown_with_their_age,
+    a_new_program_lists_stored_tasks_that_it_could_not_run,
+    each_change_of_the_recipe_works_while_both_versions_run,
+    workflows_go_on_in_either_version_and_call_no_step_twice,
+    arguments_that_do_not_decode_name_the_remedy,
+    one_new_worker_gets_its_tasks_among_many_old_ones,
+    a_task_that_a_live_worker_knows_never_becomes_a_dead_letter,
+    after_a_long_outage_old_workers_wait_for_new_ones,
+}

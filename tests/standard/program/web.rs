@@ -1,0 +1,150 @@
+//! The HTTP API of a worker program, and of the command `serve`.
+
+use dtq_tests::{Program, eventually, http, run, temp_dir};
+
+#[tokio::test]
+async fn a_worker_answers_while_its_handlers_block_all_threads() {
+    let dir = temp_dir();
+    let path = dir.path().to_owned();
+    let program = Program::start_in(dir, &mut Program::command(&["--listen", "127.0.0.1:0"]));
+    let address = program.http_address().await;
+    http::await_status(&address, "/readyz", 200).await;
+    let folder = serde_json::json!({ "folder": path }).to_string();
+    // More than the runtime has threads.
+    for _ in 0..std::thread::available_parallelism().unwrap().get() + 2 {
+        let ended = run(Program::command(&["enqueue", "block", &folder]).current_dir(&path));
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
+    eventually("a handler blocks", || async { (!program.file("reports").is_empty()).then_some(()) }).await;
+    assert_eq!(http::get(&address, "/livez", &[]).await.status, 200);
+    assert_eq!(http::get(&address, "/api/v1/status", &[]).await.status, 200);
+}
+
+#[tokio::test]
+async fn metrics_count_the_attempts_of_the_process() {
+    let dir = temp_dir();
+    let path = dir.path().to_owned();
+    std::fs::write(path.join("release"), "").unwrap();
+    let program = Program::start_in(dir, &mut Program::command(&["--listen", "127.0.0.1:0", "--concurrency", "7"]));
+    let address = program.http_address().await;
+    let folder = serde_json::json!({ "folder": path }).to_string();
+    let id = run(Program::command(&["enqueue", "slow", &folder]).current_dir(&path)).out;
+    let ended = run(Program::command(&["get", id.trim(), "--wait", "20s"]).current_dir(&path));
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    let metrics = http::get(&address, "/metrics", &[]).await;
+    assert!(metrics.head.contains("content-type: text/plain; version=0.0.4"), "{metrics:?}");
+    let text = metrics.body.as_str().unwrap();
+    for line in [
+        "# TYPE dtq_attempts_total counter",
+        r#"dtq_attempts_total{queue="default",task="slow",outcome="succeeded"} 1"#,
+        r#"dtq_attempt_duration_seconds_bucket{queue="default",task="slow",le="+Inf"} 1"#,
+        r#"dtq_attempt_duration_seconds_count{queue="default",task="slow"} 1"#,
+        r#"dtq_wait_duration_seconds_count{queue="default"} 1"#,
+        "dtq_worker_slots 7",
+        "dtq_worker_ready 1",
+    ] {
+        assert!(text.lines().any(|other| other == line), "{line}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn without_keys_only_names_of_this_machine_are_answered() {
+    let program = Program::start(&mut Program::command(&["--listen", "127.0.0.1:0"]));
+    let address = program.http_address().await;
+    assert_eq!(http::get(&address, "/api/v1/tasks", &["Host: attacker.example"]).await.status, 421);
+    assert_eq!(http::get(&address, "/api/v1/tasks", &["X-Forwarded-For: 10.0.0.7"]).await.status, 421);
+    assert_eq!(http::get(&address, "/api/v1/tasks", &[&format!("Host: {address}")]).await.status, 200);
+    assert_eq!(http::get(&address, "/livez", &["Host: 10.0.0.7"]).await.status, 200);
+    let nothing = http::get(&address, "/nothing", &[]).await;
+    assert_eq!((nothing.status, &nothing.body["title"]), (404, &"Not Found".into()));
+    program.signal("TERM");
+    assert_eq!(program.exits().await.0, Some(0));
+}
+
+#[tokio::test]
+async fn a_key_is_needed_where_keys_are_set() {
+    let created = run(&mut Program::command(&["key", "ann", "--role", "read"]));
+    assert_eq!(created.code, Some(0), "{created:?}");
+    let line = created.err.lines().find_map(|line| line.split("dtq.toml: ").nth(1)).unwrap();
+    let line = line.split(", or").next().unwrap();
+    let dir = temp_dir();
+    std::fs::write(dir.path().join("dtq.toml"), format!("{line}\nlisten = \"0.0.0.0:0\"\n")).unwrap();
+    let program = Program::start_in(dir, &mut Program::command(&["worker"]));
+    let address = program.http_address().await.replace("0.0.0.0", "127.0.0.1");
+    let key = format!("Authorization: Bearer {}", created.out.trim());
+    assert_eq!(http::get(&address, "/api/v1/tasks", &[]).await.status, 401);
+    assert_eq!(http::get(&address, "/api/v1/tasks", &["Authorization: Bearer dtq_0"]).await.status, 401);
+    assert_eq!(http::get(&address, "/api/v1/tasks", &[&key, "Host: any.example"]).await.status, 200);
+    http::await_status(&address, "/readyz", 200).await;
+}
+
+#[tokio::test]
+async fn a_link_leads_through_the_login_to_its_page() {
+    let created = run(&mut Program::command(&["key", "ann", "--role", "read"]));
+    let (secret, keys) = (created.out.trim(), created.err.split("DTQ_KEYS=").nth(1).unwrap().trim());
+    let program =
+        Program::start(Program::command(&["--listen", "127.0.0.1:0", "--label", "staging"]).env("DTQ_KEYS", keys));
+    let address = program.http_address().await;
+    let back = "back=workers%3fspan%3d8h";
+    assert!(http::get(&address, "/workers?span=8h", &[]).await.head.contains(&format!("location: login?{back}")));
+    assert_eq!(http::get(&address, "/dtq.css", &[]).await.status, 200);
+    assert_eq!(http::send(&address, "POST /login", &[], "key=dtq_0").await.status, 403);
+    for (origin, is_secure) in [("Origin: http://localhost", false), ("Origin: https://localhost", true)] {
+        let head = http::send(&address, "POST /login", &[origin], &format!("key={secret}&{back}")).await.head;
+        assert!(head.contains(&format!("set-cookie: dtq_key={secret}; httponly; samesite=lax")), "{head}");
+        assert!(head.contains("location: workers?span=8h") && head.contains("; secure") == is_secure, "{head}");
+    }
+    let page = http::get(&address, "/workers", &[&format!("Cookie: other=1; dtq_key={secret}")]).await;
+    assert!(page.text.contains("<title>Workers · staging · dtq</title>"), "{page:?}");
+    assert!(http::send(&address, "POST /logout", &[], "").await.head.contains("dtq_key=;"));
+}
+
+#[tokio::test]
+async fn the_command_serve_needs_no_worker() {
+    let dir = temp_dir();
+    let without_store = run(Program::command(&["serve"]).current_dir(dir.path()));
+    assert!(without_store.err.contains("there is no store at dtq.db"), "{without_store:?}");
+    let enqueued = run(Program::command(&["queue", "pause", "default", "--reason", "a test"]).current_dir(dir.path()));
+    assert_eq!(enqueued.code, Some(0), "{enqueued:?}");
+    let program = Program::start_in(dir, &mut Program::command(&["--listen", "127.0.0.1:0", "serve"]));
+    let address = program.http_address().await;
+    assert_eq!(http::get(&address, "/readyz", &[]).await.status, 200);
+    assert_eq!(http::get(&address, "/api/v1/workers", &[]).await.body["items"], serde_json::json!([]));
+    program.signal("TERM");
+    assert_eq!(program.exits().await.0, Some(0));
+}
+
+#[tokio::test]
+async fn open_event_streams_end_when_the_worker_stops() {
+    let program = Program::start(&mut Program::command(&["--listen", "127.0.0.1:0"]));
+    let address = program.http_address().await;
+    http::await_status(&address, "/readyz", 200).await;
+    let mut streams = Vec::new();
+    for _ in 0..10 {
+        let mut stream = http::begin(&address, "GET /api/v1/events", &["Accept: text/event-stream"], "").await;
+        http::read_until(&mut stream, "id: ").await;
+        streams.push(stream);
+    }
+    program.signal("TERM");
+    for stream in &mut streams {
+        // A stream that the server had to wait for would be cut before this last chunk.
+        http::read_until(stream, "\r\n0\r\n\r\n").await;
+    }
+    assert_eq!(program.exits().await.0, Some(0));
+}
+
+#[test]
+fn a_wrong_address_or_key_is_an_error_at_the_start() {
+    for (arguments, keys, words) in [
+        (&["--listen", "8420"][..], None, "listen (from --listen): \"8420\" is no address with a port"),
+        (&["--listen", "0.0.0.0:0"], None, "other machines need a key: the command `key NAME --role read`"),
+        (&["serve", "--listen", "0.0.0.0:0"], None, "other machines need a key"),
+        (&["serve"], Some("ann:admin"), "keys (from DTQ_KEYS): number 1: write NAME:ROLE:HASH"),
+        (&["key", "ann", "--role", "admin"], None, "\"admin\" is no role: write read, submit or operate"),
+        (&["key", "a,b", "--role", "read"], None, "the name"),
+    ] {
+        let ended = run(Program::command(arguments).envs(keys.map(|keys| ("DTQ_KEYS", keys))));
+        assert_eq!(ended.code, Some(2), "{ended:?}");
+        assert!(ended.err.contains(words), "{arguments:?}: {ended:?}");
+    }
+}

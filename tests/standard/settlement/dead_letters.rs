@@ -1,0 +1,208 @@
+//! Dead letters: messages without attempts left, undecodable ones, and permanent errors.
+
+use std::time::Duration;
+
+use dtq::types::{Backoff, Form};
+use dtq::{SubscriberDef, WorkerConfig};
+use dtq_tests::eventually;
+
+use super::bench::{claiming, reading, reliable, stream, with};
+use super::{Bench, GROUP, KEY};
+
+fn options(def: SubscriberDef) -> SubscriberDef {
+    with(def, |def| (def.max_attempts, def.backoff) = (3, Backoff::Fixed(Duration::ZERO)))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_over_the_cap_by_the_header_of_its_copies_writes_a_dead_letter_then_sends_xack() {
+    let bench = Bench::new();
+    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    let mut monitor = bench.monitor();
+    let first = bench.append("error");
+    bench.handled("error #3").await;
+    bench.settled().await;
+    let seen = bench.settling(&mut monitor);
+    let ids: Vec<(String, Vec<String>)> = bench.server.command(&["XREVRANGE", KEY, "+", "-", "COUNT", "1"]);
+    let acked = seen.iter().position(|command| *command == format!("XACK {KEY} {GROUP} {}", ids[0].0)).unwrap();
+    assert!(seen[..acked].iter().any(|command| command.starts_with("XADD dead * payload error")), "{seen:?}");
+    let dead = bench.entries("dead").remove(0).join(" ");
+    for tag in [
+        "h:dtq-source orders",
+        "h:dtq-kind error",
+        "h:dtq-reason as requested",
+        "h:dtq-attempts 3",
+        &format!("h:dtq-id {first}"),
+    ] {
+        assert!(dead.contains(tag), "{tag}: {dead}");
+    }
+    bench.counts(&worker, |stats| stats.dead_lettered, 1).await;
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_over_the_cap_without_a_place_for_dead_letters_is_dropped_and_counted() {
+    let bench = Bench::new();
+    let worker = bench.worker(options(stream())).await;
+    bench.append("error");
+    bench.handled("error #3").await;
+    bench.settled().await;
+    bench.counts(&worker, |stats| stats.dropped, 1).await;
+    let stats = worker.subscriber_stats()[0];
+    assert_eq!((stats.retried, stats.dead_lettered), (2, 0));
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_panic_is_an_attempt_that_failed() {
+    let bench = Bench::new();
+    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    bench.append("panic");
+    bench.handled("panic #3").await;
+    bench.settled().await;
+    let dead = bench.entries("dead").remove(0).join(" ");
+    assert!(dead.contains("h:dtq-kind panic") && dead.contains("bench.rs:") && dead.contains("as requested"), "{dead}");
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_timeout_is_an_attempt_that_failed() {
+    let bench = Bench::new();
+    let limit = Duration::from_millis(50);
+    let worker = bench
+        .worker(with(options(stream()), |def| {
+            def.timeout = Some(limit);
+            def.max_attempts = 1;
+            def.dead_letter = Some("dead");
+        }))
+        .await;
+    bench.append("wait");
+    bench.handled("wait #1").await;
+    bench.settled().await;
+    assert!(bench.entries("dead")[0].join(" ").contains("h:dtq-kind timeout"));
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_permanent_error_is_a_dead_letter_at_once() {
+    let bench = Bench::new();
+    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    for what in ["fatal", "undecodable"] {
+        bench.append(what);
+        bench.handled(&format!("{what} #1")).await;
+    }
+    bench.settled().await;
+    let kinds: Vec<_> = bench.entries("dead").iter().map(|fields| fields.join(" ")).collect();
+    assert_eq!(kinds.len(), 2);
+    assert!(kinds.iter().any(|fields| fields.contains("h:dtq-kind permanent")), "{kinds:?}");
+    assert!(kinds.iter().any(|fields| fields.contains("h:dtq-kind undecodable")), "{kinds:?}");
+    assert!(worker.stop().await.drained);
+}
+
+/// If a dead letter cannot be written, its message stays pending until the problem is solved.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_dead_letter_that_cannot_be_written_keeps_its_message_pending() {
+    let bench = Bench::new();
+    bench.server.command::<()>(&["SET", "dead", "no stream"]);
+    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    bench.append("fatal");
+    bench.handled("fatal #1").await;
+    bench.append("ack 9");
+    bench.handled("ack 9 #1").await;
+    eventually("only that one is pending", || async { (bench.pending() == 1).then_some(()) }).await;
+    bench.server.command::<()>(&["DEL", "dead"]);
+    bench.settled().await;
+    assert_eq!(bench.entries("dead").len(), 1);
+    assert!(worker.stop().await.drained);
+}
+
+/// A server without memory accepts acknowledgements but no new entries. The message must not be lost between the two.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_retry_that_the_server_refuses_stays_pending_until_it_is_taken() {
+    let bench = Bench::new();
+    let worker = bench.worker_of(WorkerConfig::new().concurrency(1), options(stream())).await;
+    bench.append("wait");
+    bench.handled("wait #1").await;
+    bench.append("error 1");
+    bench.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    bench.probe.open(1);
+    bench.handled("error 1 #1").await;
+    eventually("only that one is pending", || async { (bench.pending() == 1).then_some(()) }).await;
+    // Long enough for another attempt to settle.
+    dtq_tests::lasting(Duration::from_millis(500)).await;
+    assert_eq!((bench.pending(), bench.entries(KEY).len()), (1, 2), "neither copied nor acknowledged");
+    bench.server.command::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
+    bench.handled("error 1 #2").await;
+    bench.settled().await;
+    assert!(worker.stop().await.drained);
+}
+
+/// A dead letter is a new message: its reader starts with attempt 1 and may be of any group.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_dead_letter_of_a_retried_message_is_read_by_another_group_as_a_first_attempt() {
+    let bench = Bench::new();
+    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    let of_dead = with(reading(Form::Stream, "dead"), |def| def.group = "operators");
+    let reader = bench.worker(with(of_dead, |def| def.max_attempts = 1)).await;
+    bench.append("error 3");
+    bench.append("error");
+    bench.handled("error #3").await;
+    bench.handled_times("error #1", 2).await;
+    assert!(worker.stop().await.drained && reader.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_dead_letter_of_a_retried_message_is_read_as_a_first_attempt() {
+    let bench = Bench::new();
+    let idle = Duration::from_secs(600);
+    let worker = bench.worker(with(options(reliable(idle)), |def| def.dead_letter = Some("dead"))).await;
+    let of_dead = with(reliable(idle), |def| def.source = "dead");
+    let reader = bench.worker(with(of_dead, |def| def.max_attempts = 1)).await;
+    bench.push("error");
+    bench.handled("error #3").await;
+    bench.handled_times("error #1", 2).await;
+    assert!(worker.stop().await.drained && reader.stop().await.drained);
+}
+
+/// A retry by hand in the last attempt creates a dead letter that says so, and does not blame a dead worker.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_claiming_and_reliable_list_retried_by_hand_in_the_last_attempt_are_dead_letters() {
+    for def in [stream(), claiming(Duration::from_secs(600)), reliable(Duration::from_secs(600))] {
+        let bench = Bench::new();
+        let worker = bench
+            .worker(with(options(def), |def| {
+                def.max_attempts = 1;
+                def.dead_letter = Some("dead");
+            }))
+            .await;
+        match def.form {
+            Form::ReliableList => bench.push("again"),
+            _ => drop(bench.append("again")),
+        }
+        bench.counts(&worker, |stats| stats.dead_lettered, 1).await;
+        let dead = match def.form {
+            Form::ReliableList => bench.list("dead").remove(0).replace(": ", " "),
+            _ => bench.entries("dead").remove(0).join(" "),
+        };
+        assert!(dead.contains("dtq-kind retry") && dead.contains("dtq-attempts 1"), "{dead}");
+        assert_eq!(bench.probe.notes(), ["again #1"]);
+        assert!(worker.stop().await.drained);
+    }
+}
+
+/// The worker does not write copies and dead letters again when it repeats the acknowledgement.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_whose_xack_is_refused_writes_its_dead_letter_and_its_copy_once() {
+    let bench = Bench::new();
+    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    bench.server.command::<()>(&["ACL", "SETUSER", "messages", "-xack"]);
+    bench.append("fatal");
+    bench.append("retry 1");
+    bench.handled("retry 1 #2").await;
+    // Long enough for several attempts to settle.
+    dtq_tests::lasting(Duration::from_secs(2)).await;
+    assert_eq!(bench.pending(), 3, "nothing could be acknowledged");
+    bench.server.command::<()>(&["ACL", "SETUSER", "messages", "+xack"]);
+    bench.settled().await;
+    assert_eq!((bench.entries("dead").len(), bench.entries(KEY).len()), (1, 3));
+    assert!(worker.stop().await.drained);
+}

@@ -1,0 +1,21 @@
+//! Messages from other programs: the commands that a real server executes for each outcome and form.
+//!
+//! Test names begin with the form and name the outcome. The extended tier repeats them on other servers.
+
+mod bench;
+mod channels;
+mod claiming;
+mod dead_letters;
+mod delayed;
+mod kills;
+mod limits;
+mod list;
+mod order;
+mod outage;
+mod publish;
+mod recovery;
+mod reliable_list;
+mod start;
+mod stream;
+
+pub(crate) use bench::{Bench, GROUP, KEY};

@@ -1,0 +1,141 @@
+//! Reliable lists: a processing list has the values that a worker handles.
+
+use std::time::Duration;
+
+use dtq_tests::eventually;
+
+use super::bench::{reliable, with};
+use super::{Bench, KEY};
+
+const IDLE: Duration = Duration::from_secs(30);
+
+/// The only processing list.
+fn processing(bench: &Bench) -> Option<String> {
+    bench.server.keys().into_iter().find(|key| key.starts_with("{orders}:processing:"))
+}
+
+async fn done(bench: &Bench) {
+    eventually("nothing is left on a processing list", || async { processing(bench).is_none().then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_ack_sends_lrem() {
+    let bench = Bench::new();
+    let worker = bench.worker(reliable(IDLE)).await;
+    let mut monitor = bench.monitor();
+    bench.push("ack");
+    bench.handled("ack #1").await;
+    done(&bench).await;
+    let seen = bench.settling(&mut monitor);
+    assert_eq!(seen.len(), 2, "{seen:?}");
+    assert!(seen[1].starts_with("LREM {orders}:processing:dtq-") && seen[1].ends_with(" 1 ack"), "{seen:?}");
+    assert!(worker.stop().await.drained);
+    assert!(bench.server.keys().is_empty(), "{:?}", bench.server.keys());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_retry_sends_lpush_then_lrem() {
+    let bench = Bench::new();
+    let worker = bench.worker(reliable(IDLE)).await;
+    let mut monitor = bench.monitor();
+    bench.push("retry 1");
+    bench.handled("retry 1 #2").await;
+    done(&bench).await;
+    let seen = bench.settling(&mut monitor);
+    assert_eq!(seen[1], format!("LPUSH {KEY} dtq/1\\ndtq-retries: 1\\n\\nretry 1"));
+    assert!(seen[2].starts_with("LREM {orders}:processing:") && seen[2].ends_with(" 1 retry 1"), "{seen:?}");
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_drop_sends_lrem() {
+    let bench = Bench::new();
+    let worker = bench.worker(reliable(IDLE)).await;
+    let mut monitor = bench.monitor();
+    bench.push("drop");
+    bench.handled("drop #1").await;
+    done(&bench).await;
+    let seen = bench.settling(&mut monitor);
+    assert!(seen.len() == 2 && seen[1].starts_with("LREM ") && seen[1].ends_with(" 1 drop"), "{seen:?}");
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_over_the_cap_sends_lpush_to_the_dead_letters_then_lrem() {
+    let bench = Bench::new();
+    let options = with(reliable(IDLE), |def| {
+        def.max_attempts = 2;
+        def.dead_letter = Some("dead");
+    });
+    let worker = bench.worker(options).await;
+    let mut monitor = bench.monitor();
+    bench.push("retry");
+    bench.handled("retry #2").await;
+    done(&bench).await;
+    let seen = bench.settling(&mut monitor);
+    let last = &seen[seen.len() - 2..];
+    assert!(last[0].starts_with("LPUSH dead dtq/1\\n") && last[1].starts_with("LREM "), "{seen:?}");
+    let dead = bench.list("dead").remove(0);
+    assert!(dead.contains("dtq-reason: as requested\n") && dead.ends_with("\n\nretry"), "{dead}");
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_takes_back_what_a_dead_worker_left_in_order() {
+    let bench = Bench::new();
+    let now: (i64, i64) = bench.server.command(&["TIME"]);
+    bench.server.command::<()>(&["ZADD", "{orders}:consumers", &(now.0 * 1000).to_string(), "dtq-gone"]);
+    bench.server.command::<()>(&["LPUSH", "{orders}:processing:dtq-gone", "ack 9 a", "ack 9 b"]);
+    let worker = bench.worker_of(dtq::WorkerConfig::new().concurrency(1), reliable(IDLE)).await;
+    bench.push("ack 9 c");
+    bench.handled("ack 9 c #1").await;
+    assert_eq!(bench.probe.notes().len(), 1, "min_idle has not passed yet");
+    bench.server.advance(IDLE + Duration::from_secs(1));
+    bench.handled("ack 9 b #2").await;
+    assert_eq!(bench.probe.notes(), ["ack 9 c #1", "ack 9 a #2", "ack 9 b #2"]);
+    done(&bench).await;
+    bench.server.advance(Duration::from_secs(60));
+    let known = || async {
+        let consumers: Vec<String> = bench.server.command(&["ZRANGE", "{orders}:consumers", "0", "-1"]);
+        (consumers.len() == 1 && consumers[0] != "dtq-gone").then_some(())
+    };
+    eventually("the dead worker is forgotten", known).await;
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_ack_after_it_was_taken_back_is_refused() {
+    let bench = Bench::new();
+    let worker = bench.worker(reliable(IDLE)).await;
+    bench.push("wait");
+    bench.handled("wait #1").await;
+    let held = processing(&bench).unwrap();
+    bench.server.command::<()>(&["LMOVE", &held, "elsewhere", "LEFT", "RIGHT"]);
+    bench.probe.open(1);
+    bench.counts(&worker, |stats| stats.lost, 1).await;
+    assert_eq!(bench.list("elsewhere"), ["wait"]);
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_releases_unfinished_values_at_a_stop_uncounted() {
+    let bench = Bench::new();
+    let config = dtq::WorkerConfig::new().drain_timeout(Duration::from_millis(10));
+    let worker = bench.worker_of(config, reliable(IDLE)).await;
+    bench.push("wait");
+    bench.handled("wait #1").await;
+    assert!(!worker.stop().await.drained);
+    assert_eq!((bench.list(KEY), processing(&bench)), (vec!["wait".to_owned()], None));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_is_settled_by_hand_once() {
+    let bench = Bench::new();
+    let worker = bench.worker(reliable(IDLE)).await;
+    bench.push("hand");
+    bench.handled_times("hand settled", 2).await;
+    done(&bench).await;
+    assert_eq!(bench.probe.notes(), ["hand #1", "hand done", "hand settled", "hand settled"]);
+    bench.counts(&worker, |stats| stats.acked, 1).await;
+    assert!(worker.stop().await.drained);
+}

@@ -1,0 +1,125 @@
+//! Configuration errors that a worker reports when it starts.
+
+use std::time::Duration;
+
+use dtq::publish::{Destination, Outgoing, Publisher};
+use dtq::types::{DelayedRetry, Form};
+use dtq::{App, Client, SubscriberDef, Worker, WorkerConfig, WorkerError};
+
+use super::bench::{Scripted, reading, reliable, stream, with};
+use super::{Bench, KEY};
+
+fn started(url: Option<&str>, def: SubscriberDef, app: &mut App) -> Result<Worker, WorkerError> {
+    app.only_registered().subscribe_with::<Scripted>(|it| *it = def);
+    let config = WorkerConfig::new();
+    let config = match url {
+        Some(url) => config.subscribe_url(url),
+        None => config,
+    };
+    Worker::new(Client::connect("sqlite::memory:").unwrap(), std::mem::take(app), config)
+}
+
+#[test]
+fn missing_state_names_subscriber_and_type() {
+    let error = started(Some("redis://127.0.0.1:1"), stream(), &mut App::new()).unwrap_err().to_string();
+    assert!(error.contains("subscriber \"scripted\"") && error.contains("Probe"), "{error}");
+}
+
+/// The same options are errors of the compiler when they are in the attribute.
+#[test]
+fn invalid_options_are_refused_at_start() {
+    let channel = reading(Form::Channel, KEY);
+    for (def, problem) in [
+        (with(reading(Form::List, KEY), |def| def.asks = true), "reliable_list"),
+        (with(channel, |def| def.asks = true), "reliable_list"),
+        (reading(Form::Claiming, KEY), "min_idle"),
+        (reading(Form::ReliableList, KEY), "min_idle"),
+        (with(stream(), |def| def.dead_letter = Some(KEY)), "dead letters would be read again"),
+        (with(reading(Form::Pattern, "news.*"), |def| def.dead_letter = Some("news.dead")), "dead letters would be"),
+        (with(channel, |def| def.delayed_retry = Some(DelayedRetry::DurableZset)), "delayed_retry"),
+    ] {
+        let mut app = App::new();
+        app.state(super::bench::Probe::new());
+        let error = started(Some("redis://127.0.0.1:1"), def, &mut app).unwrap_err().to_string();
+        assert!(error.contains(problem) && error.contains("\"scripted\" at "), "{error}");
+    }
+}
+
+#[test]
+fn an_embedded_store_without_a_server_for_messages_names_the_remedy() {
+    let mut app = App::new();
+    app.state(super::bench::Probe::new());
+    let error = started(None, stream(), &mut app).unwrap_err().to_string();
+    for remedy in
+        ["--subscribe-url", "DTQ_SUBSCRIBE_URL", "dtq.toml", "WorkerConfig::subscribe_url", "stream \"orders\""]
+    {
+        assert!(error.contains(remedy), "{remedy}: {error}");
+    }
+}
+
+/// A key of the wrong type is logged, and the worker keeps trying, because the key may be deleted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_of_another_kind_keeps_the_worker_from_being_ready_until_it_is_gone() {
+    for def in [stream(), reliable(Duration::from_secs(60))] {
+        let bench = Bench::new();
+        bench.server.command::<()>(&["SET", KEY, "text"]);
+        let mut app = App::new();
+        app.only_registered().state(bench.probe.clone()).subscribe_with::<Scripted>(|it| *it = def);
+        let config = WorkerConfig::new().subscribe_url(bench.server.url());
+        let worker =
+            Worker::new(Client::connect("sqlite::memory:").unwrap(), app, config).unwrap().start().await.unwrap();
+        let readiness = worker.readiness();
+        dtq_tests::lasting(Duration::from_millis(300)).await;
+        assert!(!readiness.is_ready());
+        bench.server.command::<()>(&["DEL", KEY]);
+        dtq_tests::eventually("it reads", || async { readiness.is_ready().then_some(()) }).await;
+        assert!(worker.stop().await.drained);
+    }
+}
+
+/// A wrong password is an error at start. An unavailable server is not: the worker waits for it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_password_is_refused_at_start_and_a_stopped_server_is_waited_for() {
+    let guarded = Bench::of(dtq_tests::RedisServer::start_with(&["--requirepass", "right"]));
+    let start = async |url: String| {
+        let mut app = App::new();
+        app.state(super::bench::Probe::new());
+        started(Some(&url), stream(), &mut app).unwrap().start().await
+    };
+    let error = start(guarded.server.url_as(":hunter2")).await.unwrap_err().to_string();
+    assert!(error.contains("check the user and the password") && !error.contains("hunter2"), "{error}");
+    let away = start("redis://127.0.0.1:1/".into()).await.unwrap();
+    assert!(!away.readiness().is_ready());
+    away.stop().await;
+}
+
+/// Their connections are opened in different ways.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_list_and_channel_are_read_over_tls() {
+    let bench = Bench::of(dtq_tests::RedisServer::start_tls("server", &[]));
+    let publisher = Publisher::connect(&bench.server.messages_url()).unwrap();
+    for (def, to) in [
+        (stream(), Destination::stream(KEY)),
+        (reading(Form::List, "jobs"), Destination::list("jobs")),
+        (reading(Form::Channel, "news"), Destination::channel("news")),
+    ] {
+        let worker = bench.worker(def).await;
+        publisher.publish(Outgoing::text(to, def.source)).await.unwrap();
+        bench.handled(&format!("{} #1", def.source)).await;
+        assert!(worker.stop().await.drained);
+    }
+}
+
+/// Without another setting, the worker reads from the server of the store.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_of_the_stores_own_server_is_acked() {
+    let bench = Bench::new();
+    let mut app = App::new();
+    app.only_registered().state(bench.probe.clone()).subscribe::<Scripted>();
+    let client = Client::connect(&bench.server.url()).unwrap();
+    let worker = Worker::new(client, app, WorkerConfig::new()).unwrap().start().await.unwrap();
+    bench.append("ack");
+    bench.handled("ack #1").await;
+    bench.settled().await;
+    assert!(worker.stop().await.drained);
+}
