@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::{Client, ResultError};
-use dtq_tests::{Bench, Desk, PATIENCE, Probe, Program, RedisServer, World, eventually, lasting};
+use dtq::{App, Client, NewSchedule, ResultError, Timetable, Worker};
+use dtq_tests::{Bench, Desk, PATIENCE, Probe, Program, RedisServer, World, eventually, lasting, promptly, task};
+use futures_util::FutureExt;
 
 use super::{LASTING, Site, Use, assert_works, outages, troubles};
 
@@ -181,4 +182,49 @@ async fn a_redis_that_stops_replying_during_the_shutdown_does_not_delay_the_exit
     server.resume();
     assert_eq!(code, Some(4), "{}", program.log());
     assert!(after < Duration::from_secs(6), "{after:?}");
+}
+
+#[dtq::task]
+async fn runs_beside_a_schedule() {}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_with_a_schedule_claims_again_after_the_server_was_frozen() {
+    let server = RedisServer::start();
+    let desk = Desk::at(server.url());
+    // Connecting takes longer than the interval of the schedule check, so the two overlap.
+    let options = RedisOptions {
+        response_timeout: Duration::from_millis(500),
+        connect_timeout: Duration::from_millis(1500),
+        ..RedisOptions::default()
+    };
+    let client = Client::with_store(Arc::new(RedisStore::connect(&server.url(), options).unwrap()));
+    let mut app = App::new();
+    app.only_registered().register::<runs_beside_a_schedule>();
+    let worker = Worker::new(client, app, Bench::config()).unwrap().start().await.unwrap();
+    let nightly = Timetable::cron("30 2 * * *", "UTC").unwrap();
+    let schedule = NewSchedule::of("nightly", nightly, task("runs_beside_a_schedule").payload("{}").build()).unwrap();
+    let id = desk.client.schedules().add(schedule).await.unwrap();
+    eventually("the worker has planned it", || async {
+        desk.client.schedules().get(&id).await.unwrap()?.schedule.next
+    })
+    .await;
+
+    server.pause();
+    lasting(Duration::from_secs(6)).await;
+    server.resume();
+
+    runs_beside_a_schedule::enqueue().on(&desk.client).await.unwrap().result(PATIENCE).await.unwrap();
+    worker.stop().await;
+}
+
+/// As in a `select!` whose other branch makes a second call.
+#[tokio::test]
+async fn a_call_that_is_no_longer_polled_while_it_connects_blocks_no_other() {
+    let server = RedisServer::start();
+    let client = Client::connect(&server.url()).unwrap();
+    let mut first = Box::pin(client.queues());
+    assert!(first.as_mut().now_or_never().is_none());
+
+    promptly("the second call", client.queues()).await.unwrap();
+    first.await.unwrap();
 }

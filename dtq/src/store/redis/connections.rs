@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use futures_util::future::BoxFuture;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
 use redis::aio::AsyncPushSender;
 use redis::{Cmd, ErrorKind, Pipeline, RedisError, RedisResult, ServerErrorKind, Value};
 use tokio::runtime::{self, Handle};
@@ -50,10 +51,7 @@ pub(super) struct Connections {
     /// If there are sentinels, they name the host of each new connection.
     sentinels: Option<Arc<Sentinels>>,
     settings: Settings,
-    shared: Mutex<SharedConnection>,
-    /// Locked while connecting, so that concurrent callers open one connection. Each runtime has its own lock, so that
-    /// a blocked runtime does not delay others.
-    dialing: Mutex<HashMap<runtime::Id, Arc<tokio::sync::Mutex<()>>>>,
+    shared: Arc<Mutex<SharedConnection>>,
     /// Idle connections for commands that block, each with the runtime that runs it.
     idle_blocking: Mutex<Vec<(runtime::Id, Connection)>>,
     /// True if the server cannot load functions: it is older than version 7, or the user has no permission.
@@ -85,21 +83,40 @@ fn in_library(error: StoreError) -> StoreError {
     }
 }
 
+/// An attempt to open the shared connection. It returns the connection and its number.
+type Dial = BoxFuture<'static, RedisResult<(Connection, u64)>>;
+
 #[derive(Default)]
 struct SharedConnection {
     /// The connections by runtime. A connection stops working when its runtime ends or is blocked.
     connections: HashMap<runtime::Id, (Connection, u64)>,
-    /// The number of attempts to connect. It identifies a connection, so that the failure of an old one does not drop a
+    /// The attempts in progress by runtime, so that a blocked runtime does not delay others.
+    dials: HashMap<runtime::Id, WeakShared<Dial>>,
+    /// The number of connections so far. It identifies a connection, so that the failure of an old one does not drop a
     /// newer one.
-    dials: u64,
-    /// The error of the latest attempt to connect, if it failed.
-    failure: Option<RedisError>,
+    opened: u64,
+}
+
+impl SharedConnection {
+    fn get(&self, runtime: runtime::Id) -> Option<(Connection, u64)> {
+        self.connections.get(&runtime).filter(|(connection, _)| connection.is_open()).cloned()
+    }
+
+    fn insert(&mut self, runtime: runtime::Id, connection: Connection) -> (Connection, u64) {
+        if self.connections.len() >= RUNTIMES {
+            // Most of these runtimes have ended. A runtime that is still running connects again.
+            self.connections.clear();
+        }
+        self.opened += 1;
+        self.connections.insert(runtime, (connection.clone(), self.opened));
+        (connection, self.opened)
+    }
 }
 
 impl Connections {
     pub(super) fn new(address: Address, sentinels: Option<Arc<Sentinels>>, settings: Settings) -> Self {
-        let (shared, dialing, idle_blocking, without_functions) = Default::default();
-        Self { address, sentinels, settings, shared, dialing, idle_blocking, without_functions }
+        let (shared, idle_blocking, without_functions) = Default::default();
+        Self { address, sentinels, settings, shared, idle_blocking, without_functions }
     }
 
     /// Returns connections to the same server that run on the runtime `home`.
@@ -247,44 +264,36 @@ impl Connections {
             }
             self.drop_shared(number);
         }
-        let before = lock(&self.shared).dials;
-        let dialing = self.dialing();
-        let _dialing = dialing.lock().await;
-        if let Some(found) = self.present() {
-            return Ok(found);
-        }
-        // If an attempt failed while this caller waited for the lock, it returns that error. Otherwise the callers
-        // would time out one after the other.
-        let failed = Some(lock(&self.shared)).filter(|shared| shared.dials > before).and_then(|it| it.failure.clone());
-        if let Some(failure) = failed {
-            return Err(self.explain_dial(operation, &failure));
-        }
-        let dialed = self.dial(Purpose::Commands(self.options().response_timeout)).await;
-        let mut shared = lock(&self.shared);
-        shared.dials += 1;
-        shared.failure = dialed.as_ref().err().cloned();
-        let connection = dialed.map_err(|error| self.explain_dial(operation, &error))?;
-        if shared.connections.len() >= RUNTIMES {
-            // Most of these runtimes have ended. A runtime that is still running connects again.
-            shared.connections.clear();
-        }
-        let number = shared.dials;
-        shared.connections.insert(self.runtime().id(), (connection.clone(), number));
-        Ok((connection, number))
+        self.dial_shared().await.map_err(|error| self.explain_dial(operation, &error))
     }
 
-    fn dialing(&self) -> Arc<tokio::sync::Mutex<()>> {
-        let mut dialing = lock(&self.dialing);
-        if dialing.len() >= RUNTIMES {
-            // Locks in use are not affected.
-            dialing.clear();
+    /// Starts an attempt to connect, or joins the one in progress.
+    ///
+    /// Every caller drives the attempt. With a lock, a caller that is no longer polled would block all others forever.
+    fn dial_shared(&self) -> Shared<Dial> {
+        let runtime = self.runtime().id();
+        let mut state = lock(&self.shared);
+        if let Some(opened_meanwhile) = state.get(runtime) {
+            return std::future::ready(Ok(opened_meanwhile)).boxed().shared();
         }
-        dialing.entry(self.runtime().id()).or_default().clone()
+        if let Some(in_progress) = state.dials.get(&runtime).and_then(WeakShared::upgrade) {
+            return in_progress;
+        }
+
+        let shared = self.shared.clone();
+        let dial = self.dial(Purpose::Commands(self.options().response_timeout)).map(move |dialed| {
+            let mut state = lock(&shared);
+            state.dials.remove(&runtime);
+            Ok(state.insert(runtime, dialed?))
+        });
+        let dial = dial.boxed().shared();
+        state.dials.retain(|_, other| other.upgrade().is_some());
+        state.dials.extend(dial.downgrade().map(|weak| (runtime, weak)));
+        dial
     }
 
     fn present(&self) -> Option<(Connection, u64)> {
-        let shared = lock(&self.shared);
-        shared.connections.get(&self.runtime().id()).filter(|(connection, _)| connection.is_open()).cloned()
+        lock(&self.shared).get(self.runtime().id())
     }
 
     fn drop_shared(&self, number: u64) {
@@ -345,7 +354,7 @@ impl Connections {
         Ok(answer)
     }
 
-    async fn dial(&self, purpose: Purpose) -> RedisResult<Connection> {
+    fn dial(&self, purpose: Purpose) -> BoxFuture<'static, RedisResult<Connection>> {
         let (address, sentinels, limit) =
             (self.address.clone(), self.sentinels.clone(), self.options().connect_timeout);
         // Boxed, because it is large and each call would contain it.
@@ -357,8 +366,8 @@ impl Connections {
         });
         // The I/O task of a connection runs on the runtime that opens it.
         match &self.settings.home {
-            None => dial.await,
-            Some(home) => home.spawn(dial).await.unwrap_or_else(|error| Err(io::Error::other(error).into())),
+            None => dial,
+            Some(home) => home.spawn(dial).map(|joined| joined.map_err(io::Error::other)?).boxed(),
         }
     }
 

@@ -5,6 +5,7 @@ mod queue;
 pub(crate) mod schedule_runs;
 pub(crate) mod unknown_tasks;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
@@ -28,6 +29,8 @@ pub(crate) struct Fetcher {
     capacity: Capacity,
     queues: Vec<Queue>,
     failed_runs: FailedRuns,
+    /// True while the loop has capacity, but no ready tasks. It then claims by itself when a schedule is due.
+    idle: AtomicBool,
 }
 
 /// The most concurrent claim rounds while the queues are long.
@@ -54,6 +57,7 @@ impl Fetcher {
             capacity,
             queues,
             failed_runs: FailedRuns::default(),
+            idle: AtomicBool::new(false),
         };
         used.map(fetcher).collect()
     }
@@ -62,12 +66,18 @@ impl Fetcher {
         &self.executor.worker
     }
 
+    /// Claims tasks and starts the runs of schedules until the worker stops.
+    pub(crate) async fn run(&self) {
+        tokio::join!(self.claim_tasks(), self.worker().stopping.run_until_cancelled(self.watch_schedules()));
+    }
+
     /// Claims tasks until the worker stops.
     ///
     /// A round claims from each queue once. Finished tasks free capacity for the next round meanwhile. If the
     /// queues are long, several rounds run concurrently to hide the round trip time. A pending claim is never
-    /// dropped, because its tasks would wait until their leases expire.
-    pub(crate) async fn run(&self) {
+    /// dropped, because its tasks would wait until their leases expire. For the same reason, this loop awaits
+    /// nothing outside of its `select!` while a round is pending.
+    async fn claim_tasks(&self) {
         let stopping = &self.worker().stopping;
         let mut outage = self.worker().outage("claim tasks");
         let mut rounds = FuturesUnordered::new();
@@ -76,8 +86,8 @@ impl Fetcher {
         let (mut more, mut next_due) = (false, None);
         // True after a wait, which may have taken a notification, until the next round.
         let mut notified = false;
-        // Checked in each iteration, because the first queues may use all capacity.
-        while stopping.run_until_cancelled(self.check_overdue_schedules()).await.is_some() {
+        loop {
+            self.idle.store(false, Ordering::Relaxed);
             let redeliver = self.queues.iter().any(|queue| queue.redelivery_is_due(Instant::now()));
             if redeliver {
                 // Such a round runs alone.
@@ -92,12 +102,12 @@ impl Fetcher {
                     rounds.push(self.round(permits, redeliver, std::mem::take(&mut notified)));
                     continue;
                 }
-                () = tokio::time::sleep(SCHEDULE_INTERVAL), if self.queues.iter().any(Queue::is_scheduled) => continue,
             };
             max_rounds = if round.full { MAX_ROUNDS } else { 1 };
             more |= round.more;
             next_due = earliest([next_due, round.next_due]);
             let idle = rounds.is_empty() && !more;
+            self.idle.store(idle, Ordering::Relaxed);
             let result = match round.failed {
                 Some(error) => Err(error),
                 None if idle => self.wait(next_due).await.map(|woken| notified = woken),
@@ -143,9 +153,15 @@ impl Fetcher {
         Ok(waited.is_some())
     }
 
-    async fn check_overdue_schedules(&self) {
-        for queue in self.queues.iter().filter(|queue| queue.schedules_are_overdue()) {
-            self.check(queue).await;
+    /// Checks the schedules of queues that the rounds do not reach, because running tasks use all capacity.
+    async fn watch_schedules(&self) {
+        loop {
+            let upcoming = self.queues.iter().filter_map(Queue::next_schedule_check).filter(|left| !left.is_zero());
+            tokio::time::sleep(upcoming.min().unwrap_or(SCHEDULE_INTERVAL)).await;
+            if !self.idle.load(Ordering::Relaxed) {
+                self.check_all(self.queues.iter().filter(|queue| queue.next_schedule_check() == Some(Duration::ZERO)))
+                    .await;
+            }
         }
     }
 

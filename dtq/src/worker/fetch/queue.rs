@@ -104,14 +104,9 @@ impl Queue {
         }
     }
 
-    /// Returns true if the queue has schedules.
-    pub(crate) fn is_scheduled(&self) -> bool {
-        lock(&self.state).schedules_checked.is_some()
-    }
-
-    /// Returns true if the last check for due schedules is at least [`SCHEDULE_INTERVAL`] ago.
-    pub(crate) fn schedules_are_overdue(&self) -> bool {
-        lock(&self.state).schedules_checked.is_some_and(|at| at.elapsed() >= SCHEDULE_INTERVAL)
+    /// Returns the time until the next check for due schedules: zero if it is overdue, `None` if the queue has none.
+    pub(crate) fn next_schedule_check(&self) -> Option<Duration> {
+        lock(&self.state).schedules_checked.map(|at| SCHEDULE_INTERVAL.saturating_sub(at.elapsed()))
     }
 
     /// Records that the reply to a claim may be lost.
@@ -171,10 +166,10 @@ mod tests {
     fn only_queues_with_schedules_are_checked_for_them() {
         let queue = Queue::new(QueueName::default(), 1, &Registry::empty());
         queue.claimed(&Claimed::default());
-        assert!(!queue.is_scheduled());
+        assert_eq!(queue.next_schedule_check(), None);
         lock(&queue.state).schedules_checked = Instant::now().checked_sub(SCHEDULE_INTERVAL);
-        assert!(queue.schedules_are_overdue());
+        assert_eq!(queue.next_schedule_check(), Some(Duration::ZERO));
         queue.claimed(&Claimed::default());
-        assert!(queue.is_scheduled() && !queue.schedules_are_overdue());
+        assert!(queue.next_schedule_check() > Some(Duration::ZERO));
     }
 }
