@@ -9,6 +9,7 @@ mod duplicates;
 mod keys;
 mod lease;
 mod life;
+mod log_panics;
 mod once;
 mod order;
 mod panics;

@@ -14,6 +14,7 @@ use crate::types::Status;
 use crate::worker::by_queue::by_queue;
 use crate::worker::fetch::capacity::{self, UnsettledPermit};
 use crate::worker::health::outage::Outage;
+use crate::worker::health::supervise::contain;
 use crate::worker::state::WorkerState;
 
 /// A finished attempt and its share of the worker's capacity, which is free once the store has settled the
@@ -70,16 +71,20 @@ async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<F
 /// Settles a batch, and returns its length.
 async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
     let mut outage = worker.outage("settle");
-    if send(worker, &settlements, &mut outage).await.is_err() {
+    if !try_send(worker, &settlements, &mut outage).await {
         // One rejected settlement must not affect the others. A batch of one was already rejected.
         for one in &settlements {
-            let rejected =
-                settlements.len() == 1 || send(worker, std::slice::from_ref(one), &mut outage).await.is_err();
+            let rejected = settlements.len() == 1 || !try_send(worker, std::slice::from_ref(one), &mut outage).await;
             worker.settlement_failed.fetch_or(rejected, Ordering::AcqRel);
         }
     }
     settlements.iter().for_each(|one| worker.leases.remove(&one.delivery.lease));
     settlements.len()
+}
+
+/// Returns true if the store has applied the settlements. A panic counts as a rejection.
+async fn try_send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> bool {
+    matches!(contain("settle", send(worker, settlements, outage)).await, Some(Ok(())))
 }
 
 /// Sends settlements until the store applies or rejects them. A retry is safe, because an applied settlement has no

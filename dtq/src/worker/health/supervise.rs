@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -11,10 +11,20 @@ use tokio::sync::oneshot;
 /// Runs a loop until it returns. If it panics, logs an error and starts it again.
 pub(crate) async fn supervise<F: Future<Output = ()>>(name: &'static str, mut start: impl FnMut() -> F) {
     const PAUSE: Duration = Duration::from_millis(500);
-    while AssertUnwindSafe(start()).catch_unwind().await.is_err() {
-        tracing::error!(name, "worker loop panicked and was restarted; please report this bug");
+    while contain(name, start()).await.is_none() {
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Runs a part of the named loop. If it panics, logs an error and returns `None`. A loop that has work waiting in
+/// memory wraps each batch in this, because a restart would drop that work.
+pub(crate) async fn contain<T>(name: &'static str, part: impl Future<Output = T>) -> Option<T> {
+    let output = AssertUnwindSafe(part).catch_unwind().await.ok();
+    if output.is_none() {
+        // The cause may be the program's log subscriber, which would panic again.
+        let _ = catch_unwind(|| tracing::error!(name, "worker loop panicked and continues; please report this bug"));
+    }
+    output
 }
 
 /// Runs a future in a thread with its own runtime. Handlers that block the main runtime do not delay it. The returned

@@ -10,6 +10,7 @@ use crate::context::progress::{AttemptReports, Written};
 use crate::store::{BATCH, Report, Result, Store};
 use crate::worker::by_queue::by_queue;
 use crate::worker::health::outage::Outage;
+use crate::worker::health::supervise::contain;
 use crate::worker::state::WorkerState;
 
 /// The pause between two calls, unless an attempt waits for its report.
@@ -59,21 +60,25 @@ async fn run_queue(
 ) {
     let (mut outage, mut batch) = (worker.outage("send reports"), Vec::new());
     while attempts.recv_many(&mut batch, BATCH).await > 0 {
-        let taken = batch.drain(..).map(|reports| {
-            let (report, revision) = reports.take();
-            (report, Sent { reports, revision })
-        });
-        let (reports, sent): (Vec<Report>, Vec<Sent>) = taken.unzip();
-        if send(store, &reports, &sent, &mut outage).await.is_ok() {
-            continue;
-        }
-        // One rejected report must not affect the others.
-        for (report, sent) in reports.iter().zip(&sent) {
-            let alone = send(store, std::slice::from_ref(report), std::slice::from_ref(sent), &mut outage).await;
-            if let Err(error) = alone {
-                tracing::warn!(id = %report.lease.task_id, %error, "report rejected by the store");
-                sent.answer(Written::Refused(error.to_string()));
-            }
+        contain("reports", send_batch(store, std::mem::take(&mut batch), &mut outage)).await;
+    }
+}
+
+async fn send_batch(store: &dyn Store, batch: Vec<Arc<AttemptReports>>, outage: &mut Outage) {
+    let taken = batch.into_iter().map(|reports| {
+        let (report, revision) = reports.take();
+        (report, Sent { reports, revision })
+    });
+    let (reports, sent): (Vec<Report>, Vec<Sent>) = taken.unzip();
+    if send(store, &reports, &sent, outage).await.is_ok() {
+        return;
+    }
+    // One rejected report must not affect the others.
+    for (report, sent) in reports.iter().zip(&sent) {
+        let alone = send(store, std::slice::from_ref(report), std::slice::from_ref(sent), outage).await;
+        if let Err(error) = alone {
+            tracing::warn!(id = %report.lease.task_id, %error, "report rejected by the store");
+            sent.answer(Written::Refused(error.to_string()));
         }
     }
 }
