@@ -208,7 +208,24 @@ async fn a_batch_has_a_result_for_each_task(w: &World) {
     );
 }
 
-on_both_stores!(
+/// The worst case: each task needs its own definition, and the record of its duplicate.
+#[tokio::test]
+async fn a_repeated_batch_takes_no_round_trip_for_each_task() {
+    let w = World::redis().await;
+    let api = Api::new(&w).await;
+    let tasks: Vec<_> = (0..1000).map(|n| json!({ "task": format!("task-{n}") })).collect();
+    let batch = json!({ "token": "t", "tasks": tasks });
+    api.expect(202, "POST /tasks/batch", batch.clone()).await;
+
+    let reads = || w.server().info("total_reads_processed").unwrap().parse::<u64>().unwrap();
+    let before = reads();
+    let reply = api.expect(202, "POST /tasks/batch", batch).await;
+    let round_trips = reads() - before;
+    assert_eq!(reply["items"][999]["created"], false);
+    assert!(round_trips < 250, "{round_trips} round trips");
+}
+
+on_both_stores! {
     a_task_has_the_options_of_its_definition_or_of_the_request,
     an_idempotency_key_has_one_task,
     a_token_is_remembered_for_five_minutes_after_its_task,
@@ -218,4 +235,4 @@ on_both_stores!(
     an_unknown_task_gets_a_warning_and_keeps_every_digit,
     a_stored_definition_gives_options_and_demands_keys,
     a_batch_has_a_result_for_each_task,
-);
+}

@@ -2,7 +2,7 @@
 //!
 //! A task without an idempotency key gets one from the token of its request. So a repeated request creates no second task.
 
-use std::collections::hash_map::{Entry, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::time::Duration;
 
@@ -20,8 +20,10 @@ use super::body::Body;
 use super::calls;
 use super::fields::{Fields, invalid, missing};
 use crate::client::by_name::{Definition, NamedCall, no_worker_has};
+use crate::client::overview::read_each;
 use crate::client::{EnqueueError, Handle};
 use crate::internal::times::{duration, utc};
+use crate::store::StoreError;
 use crate::task::registry::Keys;
 use crate::types::{Deferral, Idempotency, NewTask, OnConflict, Record, TaskId, Unique, WorkerInfo};
 use crate::web::Site;
@@ -96,21 +98,29 @@ pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): B
         return Err(HttpError::invalid("Idempotency-Key: give the batch a `token`, or each task an `idempotency_key`"));
     }
     let reply = async {
-        let (mut definitions, mut checked) = (HashMap::new(), Vec::new());
-        for (index, json) in tasks.into_iter().enumerate() {
-            let at_task = |error: HttpError| error.at(&index.to_string()).at("tasks");
-            let (call, keys) = Fields::of_json(Some(&json)).and_then(|it| it.read(call)).map_err(at_task)?;
-            let definition = match definitions.entry(call.task.clone()) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(site.definition(&call.task).await?),
-            };
-            checked.push(Checked::new(&site, definition, (call, keys), &format!("{token}/{index}")).map_err(at_task)?);
-        }
+        let checked = check_batch(&site, &tasks, &token).await?;
         let results = enqueue(&site, &checked).await?.into_iter();
         let items: Vec<_> = results.map(|result| result.map_or_else(|error| error.object(), |it| it.object)).collect();
         Ok((StatusCode::ACCEPTED, Json(json!({ "items": items }))).into_response())
     };
     reply.await.map_err(|error| repeatable(error, &token))
+}
+
+/// Checks all tasks of a batch. Their definitions are read concurrently, once for each name.
+async fn check_batch(site: &Site, tasks: &[Box<RawValue>], token: &str) -> Result<Vec<Checked>, HttpError> {
+    let calls: Vec<_> = tasks.iter().map(|json| Fields::of_json(Some(json))?.read(call)).collect();
+
+    let names: BTreeSet<_> = calls.iter().flatten().map(|(call, _)| call.task.clone()).collect();
+    let names = Vec::from_iter(names);
+    let found = read_each(&names, |name| Definition::find(&site.client, site.registry(), name)).await;
+    let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let definitions: HashMap<_, _> = names.iter().zip(found).collect();
+
+    let checked = calls.into_iter().enumerate().map(|(index, call)| {
+        call.and_then(|call| Checked::new(site, &definitions[&call.0.task], call, &format!("{token}/{index}")))
+            .map_err(|error| error.at(&index.to_string()).at("tasks"))
+    });
+    checked.collect()
 }
 
 /// Takes the token of the request, or creates one.
@@ -142,17 +152,15 @@ fn call(it: &mut Fields) -> Result<(NamedCall, Keys), HttpError> {
 async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, HttpError>>, HttpError> {
     let workers = if all.iter().any(|it| it.is_unknown) { site.client.workers().await? } else { Vec::new() };
     let replies = site.client.enqueue_raw(all.iter().map(|it| it.task.clone()).collect()).await?;
+    let replies: Vec<_> = all.iter().zip(replies).collect();
+    let conflicts = read_each(&replies, |(checked, reply)| checked.key_conflict(site, reply)).await;
+
     let mut results = Vec::new();
-    for (checked, reply) in all.iter().zip(replies) {
-        let earlier = match &reply {
-            Ok(handle) if handle.is_duplicate() => site.client.get(handle.id()).await?,
-            Err(EnqueueError::InProgress { id, .. }) => site.client.get(id).await?,
-            _ => None,
-        };
-        results.push(match earlier.filter(|earlier| checked.reuses_key_of(earlier)) {
+    for ((checked, reply), conflict) in replies.into_iter().zip(conflicts) {
+        results.push(match conflict? {
             Some(earlier) => {
                 let field = if checked.has_token { "token" } else { "idempotency_key" };
-                Err(invalid(field, "it was used with another task or payload: use a new one").with("id", earlier.id))
+                Err(invalid(field, "it was used with another task or payload: use a new one").with("id", earlier))
             }
             None => checked.accepted(reply, &workers),
         });
@@ -190,6 +198,20 @@ impl Checked {
         }
         site.client.limits().check(&task)?;
         Ok(Self { task, has_token, is_unknown: matches!(definition, Definition::Unknown) })
+    }
+
+    /// Returns the earlier task that has this task's key, if it is another call.
+    async fn key_conflict(
+        &self,
+        site: &Site,
+        reply: &Result<Handle<Value>, EnqueueError>,
+    ) -> Result<Option<TaskId>, StoreError> {
+        let earlier = match reply {
+            Ok(handle) if handle.is_duplicate() => site.client.get(handle.id()).await?,
+            Err(EnqueueError::InProgress { id, .. }) => site.client.get(id).await?,
+            _ => None,
+        };
+        Ok(earlier.filter(|earlier| self.reuses_key_of(earlier)).map(|earlier| earlier.id))
     }
 
     /// Returns true if an earlier task has the same idempotency key, but is another call.
