@@ -1,6 +1,6 @@
 //! Compares the checks of the macros at compile time with those of the library at run time.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dtq::Timetable;
 

@@ -1,6 +1,6 @@
 //! `stop`: running tasks may end, and the others are released.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::{EventKind, Status};
@@ -80,11 +80,10 @@ async fn an_idle_worker_stops_at_once(w: &World) {
     let b = Bench::new(w);
     let mut config = Bench::config().drain_timeout(Duration::MAX);
     config.poll = Duration::from_secs(60);
+    config.heartbeat = config.poll;
     let worker = b.worker_with(config).await;
     eventually("it is listed", || async { (b.client.workers().await.unwrap().len() == 1).then_some(()) }).await;
-    let began = Instant::now();
-    assert!(worker.stop().await.drained);
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+    assert!(promptly("the stop", worker.stop()).await.drained);
 }
 
 on_both_stores! {
