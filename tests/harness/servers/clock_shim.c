@@ -3,6 +3,7 @@
 // If the second number in the file is not 0, the clock stands still at that time.
 // (libfaketime cannot be used: it does not get along with jemalloc.)
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -52,8 +53,15 @@ static const void *interpose[] = {(const void *)shifted_gettimeofday, (const voi
 
 #else
 
+// The C library needs no system call. The allocator reads the clock before this is set.
+static int (*libc_clock_gettime)(clockid_t, struct timespec *);
+
+__attribute__((constructor)) static void find_libc_clock(void) {
+    libc_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
+}
+
 int clock_gettime(clockid_t id, struct timespec *ts) {
-    int rc = (int)syscall(SYS_clock_gettime, id, ts);
+    int rc = libc_clock_gettime ? libc_clock_gettime(id, ts) : (int)syscall(SYS_clock_gettime, id, ts);
     if (rc == 0 && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) shift(ts);
     return rc;
 }

@@ -69,7 +69,7 @@ fn library() -> PathBuf {
 fn compile(folder: &Path) -> anyhow::Result<()> {
     std::fs::write(folder.join("shim.c"), SOURCE)?;
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-O2", "-o", LIBRARY, "shim.c"]).current_dir(folder);
+    compiler.args(["-shared", "-fPIC", "-O2", "-o", LIBRARY, "shim.c", "-ldl"]).current_dir(folder);
     ensure!(compiler.status().context("cannot run cc: install a C compiler")?.success(), "cc failed");
     Ok(())
 }

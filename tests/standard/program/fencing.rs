@@ -33,7 +33,7 @@ async fn fenced_off(desk: &Desk, how: &str) -> (Program, Program, Handle<u32>) {
     // The handler's token fires. Then its result is rejected.
     desk.reported("cancelled 1").await;
     desk.reported("ended 1").await;
-    old.logs("lease lost", 1).await;
+    old.logs(&format!("rejected (was the worker paused longer than its lease?) id={}", task.id()), 1).await;
     let events = desk.events(task.id()).await;
     assert_eq!(events, [Queued, Started, Reclaimed, Started, DuplicateAbsorbed]);
     let record = task.record().await.unwrap().unwrap();
