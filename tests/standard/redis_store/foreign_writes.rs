@@ -1,7 +1,8 @@
 //! People and other programs write to the streams of a queue on Redis, too. What they break ends visibly, and blocks nothing.
 
-use dtq::types::{Status, TaskId};
-use dtq_tests::{LEASE, World, task};
+use dtq::store::TaskQuery;
+use dtq::types::{ListOrder, Status, TaskFilter, TaskId};
+use dtq_tests::{LEASE, World, queue, task};
 
 const STREAM: &str = "dtq:{default}:p5";
 
@@ -43,4 +44,36 @@ async fn an_entry_that_cannot_be_read_is_a_dead_letter_with_its_bytes() {
     let record = w.record(&format!("default:5-{entry}").parse().unwrap()).await;
     assert_eq!((record.status, &record.payload[..]), (Status::DeadLettered, &b"its bytes"[..]));
     assert!(record.attempts[0].failure.message.contains("no JSON"), "{record:?}");
+}
+
+#[tokio::test]
+async fn a_task_name_that_is_not_utf_8_harms_no_other_task() {
+    let w = World::redis().await;
+    w.enqueue_many(5, || task("a")).await;
+    let mut add = redis::cmd("XADD");
+    add.arg(STREAM).arg("*").arg(b"caf\xe9").arg("{}").arg("options").arg(r#"{"max_attempts":1}"#);
+    add.exec(&mut w.server().connection().unwrap()).unwrap();
+    w.enqueue_many(5, || task("a")).await;
+
+    let queued = TaskQuery {
+        queue: queue("default"),
+        statuses: vec![Status::Queued],
+        filter: TaskFilter::default(),
+        order: ListOrder::OldestFirst,
+        after: None,
+        limit: 100,
+    };
+    assert_eq!(w.list(queued).await.len(), 11);
+
+    let deliveries = w.claim(20).await;
+    assert_eq!(deliveries.len(), 10);
+    for delivery in &deliveries {
+        w.succeed(delivery).await;
+    }
+
+    w.advance(LEASE * 2);
+    assert!(w.sweep(10).await.is_empty());
+    let letters = w.dead_letters().await;
+    assert_eq!(letters.len(), 1);
+    assert_eq!(w.record(&letters[0].id).await.task, "caf\u{fffd}");
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use redis::Value;
 
 use super::RedisStore;
@@ -56,7 +55,14 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
     let lost = lost(&claim.queue, reply::list(values.next()?)?)?;
     let mut deliveries = Vec::with_capacity(values.len() / 4);
     while let Some(entry) = values.next() {
-        deliveries.push(delivery(claim, now, reply::text(entry)?, &mut values)?);
+        let entry = reply::text(entry)?;
+        match delivery(claim, now, &entry, [values.next()?, values.next()?, values.next()?]) {
+            Some(delivery) => deliveries.push(delivery),
+            None => tracing::error!(
+                queue = %claim.queue, entry,
+                "stream entry is not a valid task; it loses an attempt each time its lease expires"
+            ),
+        }
     }
     let claimed = Claimed {
         deliveries,
@@ -75,7 +81,7 @@ fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
     while let Some(id) = values.next() {
         lost.push(LostAttempt {
             task: task_format::task_id(queue, &reply::text(id)?)?,
-            name: reply::text(values.next()?)?,
+            name: reply::lossy_text(values.next()?)?,
             attempt: u32::try_from(reply::int(&values.next()?)?).ok()?,
             status: task_format::status(&reply::text(values.next()?)?)?,
             reason: reply::text(values.next()?)?,
@@ -84,20 +90,15 @@ fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
     Some(lost)
 }
 
-fn delivery(
-    claim: &Claim,
-    now: Timestamp,
-    entry: String,
-    values: &mut impl Iterator<Item = Value>,
-) -> Option<Delivery> {
-    let (task, payload, options): (String, Bytes, Bytes) =
-        (reply::text(values.next()?)?, reply::bytes(values.next()?)?, reply::bytes(values.next()?)?);
-    let options = Options::read(&options)?;
-    let id = task_format::task_id(&claim.queue, options.id.as_deref().unwrap_or(&entry))?;
+fn delivery(claim: &Claim, now: Timestamp, entry: &str, [task, payload, options]: [Value; 3]) -> Option<Delivery> {
+    let task = reply::text(task)?;
+    let payload = reply::bytes(payload)?;
+    let options = Options::read(&reply::bytes(options)?)?;
+    let id = task_format::task_id(&claim.queue, options.id.as_deref().unwrap_or(entry))?;
     let attempt = options.attempt();
     let token = Token {
-        entry: &entry,
-        task: options.id.as_deref().unwrap_or(&entry),
+        entry,
+        task: options.id.as_deref().unwrap_or(entry),
         attempt,
         started: now,
         worker: claim.worker.as_str(),
@@ -110,7 +111,7 @@ fn delivery(
         policy: options.policy(),
         enqueued_at: task_format::enqueued_at(&id),
         expires_at: options.expires_at(task_format::enqueued_at(&id)),
-        ready_at: if options.reclaimed { now } else { options.ready_at(&entry)? },
+        ready_at: if options.reclaimed { now } else { options.ready_at(entry)? },
         claimed_at: now,
         reclaimed: options.reclaimed,
         resumes: options.checkpoint,

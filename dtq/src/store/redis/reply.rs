@@ -41,6 +41,11 @@ pub(super) fn text(value: Value) -> Option<String> {
     }
 }
 
+/// Returns a string that another program may have written. Bytes that are not UTF-8 are replaced.
+pub(super) fn lossy_text(value: Value) -> Option<String> {
+    Some(String::from_utf8_lossy(&bytes(value)?).into_owned())
+}
+
 /// Returns a stream entry: its id and its fields in order.
 pub(super) fn entry(value: Value) -> Option<(String, Vec<(String, Bytes)>)> {
     let mut parts = list(value)?.into_iter();
@@ -53,10 +58,10 @@ pub(super) fn entry(value: Value) -> Option<(String, Vec<(String, Bytes)>)> {
     Some((id, fields))
 }
 
-/// Returns the value of a field as text.
+/// Returns the value of a field as text. Bytes that are not UTF-8 are replaced.
 pub(super) fn field(fields: &[(String, Bytes)], name: &str) -> Option<String> {
     let (_, value) = fields.iter().find(|(key, _)| key == name)?;
-    String::from_utf8(value.to_vec()).ok()
+    Some(String::from_utf8_lossy(value).into_owned())
 }
 
 /// A stream entry whose field names may be binary: its id, its fields in order, and any values after the fields.

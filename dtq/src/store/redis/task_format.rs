@@ -337,9 +337,9 @@ pub(super) fn status(name: &str) -> Option<Status> {
 pub(super) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> Option<Record> {
     let parts = Parts {
         status: status(&reply::text(values.next()?)?)?,
-        name: reply::text(values.next()?)?,
+        name: reply::lossy_text(values.next()?)?,
         options: Options::read(&reply::bytes(values.next()?)?)?,
-        known: serde_json::from_slice(&reply::bytes(values.next()?)?).ok()?,
+        known: serde_json::from_str(&reply::lossy_text(values.next()?)?).ok()?,
     };
     let payload = reply::bytes(values.next()?)?;
     Some(parts.record(id, payload, values.next().and_then(reply::bytes)))
@@ -359,7 +359,7 @@ struct Listed {
 pub(super) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
     let mut lines = text.splitn(2, |byte| *byte == b'\n');
     let Listed { status: name, name: task, options, record: known, ready } =
-        serde_json::from_slice(lines.next()?).ok()?;
+        serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).ok()?;
     let (ready_at, payload_start) = (ready.map(Timestamp::from_millis), TaskSummary::start_of(lines.next()?));
     let record = Parts { status: status(&name)?, name: task, options, known }.record(id, Bytes::new(), None);
     Some((TaskSummary { ready_at, payload_start, ..TaskSummary::from(&record) }, record.policy.retention))
