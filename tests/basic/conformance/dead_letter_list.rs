@@ -137,10 +137,24 @@ async fn the_newest_come_first_down_to_the_end_of_the_retention(w: &World) {
     assert_eq!(second.next, None);
 }
 
+/// Early versions of Redis 6.2 trim too much from a stream whose entries are this far apart.
+async fn an_expired_dead_letter_takes_no_newer_one_with_it(w: &World) {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    dead(w, "old", ErrorKind::Error, "failed").await;
+    w.advance(DAY * 25);
+    dead(w, "newer", ErrorKind::Error, "failed").await;
+    w.advance(DAY * 25);
+    let newest = dead(w, "newest", ErrorKind::Error, "failed").await;
+    w.advance(DAY * 10);
+    w.sweep(1).await;
+    assert_eq!(w.dead_letters().await.into_iter().map(|letter| letter.id).collect::<Vec<_>>(), [newest]);
+}
+
 on_both_stores! {
     each_condition_of_a_filter_counts,
     pages_are_whole_while_letters_come_and_go,
     one_call_looks_at_a_bounded_number,
     a_filter_fills_its_pages_and_continues_where_it_was,
     the_newest_come_first_down_to_the_end_of_the_retention,
+    an_expired_dead_letter_takes_no_newer_one_with_it,
 }

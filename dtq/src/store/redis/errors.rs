@@ -147,7 +147,8 @@ fn refused_command(operation: &'static str, store: String, detail: String) -> St
     }
     if detail.contains("unknown command") {
         let detail = format!(
-            "it lacks a command; dtq needs Redis 6.2 or Valkey, and redis+sentinel:// for a sentinel ({detail})"
+            "it lacks a command; dtq needs Redis 6.2 (7.0 for sharded channels) or Valkey, and redis+sentinel:// \
+             for a sentinel ({detail})"
         );
         return StoreError::Unusable { store, detail };
     }

@@ -19,6 +19,7 @@
 
 local queue = require('queue')
 local ready = require('ready')
+local trim_before = require('trim_before')
 
 local outbox = { KEPT = 60000 }
 
@@ -41,7 +42,7 @@ local function trim(q, peer, applied)
   if q.now < tonumber(at) then return end
   local key, last = q.root .. 'outbox:' .. peer, time .. '-' .. number
   local has_lost_some = redis.call('XRANGE', key, '(' .. applied, last, 'COUNT', 1)[1]
-  if not has_lost_some then redis.call('XTRIM', key, 'MINID', time .. '-' .. (number + 1)) end
+  if not has_lost_some then trim_before(key, time .. '-' .. (number + 1)) end
   redis.call('HSET', q.root .. 'trims', peer, (q.now + outbox.KEPT) .. ' ' .. applied)
 end
 

@@ -8,6 +8,7 @@ local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local task = require('task')
+local trim_before = require('trim_before')
 local workers = require('workers')
 
 local DELETED = 'payload missing: the entry of the task was deleted from its stream'
@@ -58,7 +59,7 @@ end
 -- Removes old dead letters, and the names of workers that own nothing and are gone for long. Their names are never used
 -- again.
 local function tidy(q, priorities, consumer)
-  redis.call('XTRIM', q.root .. 'dead', 'MINID', q.now - task.DEAD_LETTER_RETENTION)
+  trim_before(q.root .. 'dead', (q.now - task.DEAD_LETTER_RETENTION) .. '-0')
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)

@@ -27,7 +27,12 @@ impl Scripts {
             due: script(include_str!("lua/due.lua")),
             claim: script(include_str!("lua/claim.lua")),
             renew: script(include_str!("lua/renew.lua")),
-            tidy: script(include_str!("lua/tidy.lua")),
+            tidy: script(concat!(
+                "local trim_before = (function()\n",
+                include_str!("../lua/trim_before.lua"),
+                "end)()\n",
+                include_str!("lua/tidy.lua")
+            )),
             take: script(include_str!("lua/take.lua")),
             silent: script(include_str!("lua/silent.lua")),
             recover: script(include_str!("lua/recover.lua")),

@@ -3,6 +3,7 @@
 -- ARGV: group, this consumer (or '' to include it), prefix of dtq's consumers, idle time after which a consumer is gone
 -- (ms; 0: any), 'trim' or ''.
 -- Returns the number of removed consumers and of deleted entries.
+-- luacheck: read globals trim_before (scripts.rs prepends it)
 local function map(pairs_of)
   local out = {}
   for n = 1, #pairs_of, 2 do out[pairs_of[n]] = pairs_of[n + 1] end
@@ -47,6 +48,6 @@ if ARGV[5] == 'trim' then
     local needs = pending[1] > 0 and pending[2] or after(is['last-delivered-id'])
     if not least or before(needs, least) then least = needs end
   end
-  if least then trimmed = redis.call('XTRIM', key, 'MINID', least) end
+  if least then trimmed = trim_before(key, least) end
 end
 return { forgotten, trimmed }
