@@ -29,6 +29,11 @@
 //!
 //! The file `docs/guarantee.md` in the repository states the exact guarantees.
 
+#![cfg_attr(
+    not(any(feature = "sqlite", feature = "redis")),
+    allow(dead_code, reason = "some code only serves the stores")
+)]
+
 #[doc(hidden)]
 pub mod __private;
 #[cfg(feature = "cli")]

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use dtq_tests::workspace_dir;
 
-fn path(name: &str) -> PathBuf {
+/// Returns a path in the tools folder, and panics if it does not exist.
+pub(crate) fn path(name: &str) -> PathBuf {
     let path = workspace_dir().join("target/test-tools").join(name);
     assert!(path.exists(), "{} is missing: run tests/extended/install.sh", path.display());
     path

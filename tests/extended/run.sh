@@ -13,7 +13,7 @@ rerun() { # rerun TIER FILTER...
     local names filter
     names=$(cargo test-standard --locked --quiet --test "$1" -- --list)
     for filter in "${@:2}"; do
-        grep -qF -- "$filter" <<<"$names" || fail "no test of the $1 tier matches $filter: update $0"
+        grep -qF -- "${filter#--skip=}" <<<"$names" || fail "no test of the $1 tier matches $filter: update $0"
     done
     cargo test-standard --locked --quiet --test "$1" -- "${@:2}"
 }
@@ -55,21 +55,26 @@ topologies() {
     DTQ_TEST_TOPOLOGY=cluster DTQ_TEST_SERVER="$valkey" rerun basic ::redis::
 }
 
+# Runs the basic tier on a server, and the tests of the standard tier that match the filters.
+on_server() ( # on_server PROGRAM FILTER...
+    export DTQ_TEST_SERVER="$1"
+    step "$("$1" --version): the basic tier, and the standard tier with ${*:2}"
+    rerun basic ::redis::
+    rerun standard "${@:2}"
+)
+
 servers() {
-    local server
-    for server in "$tools"/redis-{6.2,8.6}/bin/redis-server; do
-        step "the basic tier on $("$server" --version)"
-        DTQ_TEST_SERVER="$server" rerun basic ::redis::
-    done
-    for server in "$tools"/redis-{6.2,8.6}/bin/redis-server "$valkey"; do
-        step "subscribers, server settings and the command line on $("$server" --version)"
-        DTQ_TEST_SERVER="$server" rerun standard settlement:: redis_store::settings:: cli::
-    done
+    local version_dependent=(settlement:: redis_store::settings:: cli::)
+    # Sharded channels need Redis 7.
+    on_server "$tools/redis-6.2/bin/redis-server" "${version_dependent[@]}" --skip=::sharded_
+    on_server "$valkey" "${version_dependent[@]}"
+    # Newer systems install Redis 8, so the whole standard tier must pass on it.
+    on_server "$tools/redis-8.6/bin/redis-server" --skip=sqlite --skip=exhaustive::
 }
 
 oldest-rust() (
     export PATH="$tools/oldest-rust/bin:$PATH" CARGO_TARGET_DIR="$PWD/target/oldest-rust"
-    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false RUSTFLAGS="-D unused"
     step "plain \`cargo test\` without a server, on $(rustc --version)"
     DTQ_TEST_SERVER=/nonexistent cargo test --locked --quiet
     step "all features on $(rustc --version)"

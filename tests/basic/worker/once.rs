@@ -138,7 +138,8 @@ async fn is_cut_off(ctx: &Context, #[state] probe: &Probe, key: String) -> Resul
 
 async fn what_a_timeout_cut_off_is_done_again(w: &World) {
     let b = Bench::new(w);
-    let call = is_cut_off::enqueue("timeout".into()).timeout(Duration::from_millis(50));
+    // The second attempt has the same timeout, and must finish within it on a busy machine.
+    let call = is_cut_off::enqueue("timeout".into()).timeout(Duration::from_secs(3));
     let handle = call.on(&b.client).await.unwrap();
     let worker = b.worker().await;
     let result = eventually("it succeeds", || async {

@@ -5,9 +5,7 @@ use std::time::Duration;
 use dtq::ResultError;
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{
-    Bench, DEFAULT, PATIENCE, Probe, World, eventually, lasting, on_both_stores, promptly, queue, unknown_id,
-};
+use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, on_both_stores, promptly, queue, unknown_id};
 
 #[dtq::task]
 async fn answers_late(#[state] probe: &Probe, n: u64) -> u64 {
@@ -201,7 +199,7 @@ on_both_stores! {
 
 #[cfg(feature = "standard")]
 mod redis_only {
-    use dtq_tests::commands_sent;
+    use dtq_tests::{commands_sent, eventually, lasting};
 
     use super::*;
 

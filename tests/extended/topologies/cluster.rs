@@ -5,9 +5,12 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::store::Claim;
 use dtq::types::Status;
-use dtq_tests::{Cluster, PATIENCE, Probe, World, eventually, http, lasting, queue, task, want};
+use dtq_tests::{
+    Cluster, PATIENCE, Probe, ServerConfig, Topology, World, eventually, http, lasting, queue, task, want,
+};
 
 use super::{QUEUES, config, enqueue, fails_with, gated_anywhere, store, store_within, warnings, worker};
+use crate::installed;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slot_that_moves_key_by_key_stops_only_its_queue_and_loses_nothing() {
@@ -169,7 +172,8 @@ async fn the_settings_of_each_node_are_checked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slot_that_moves_at_once_keeps_its_running_tasks() {
-    let w = World::cluster().await;
+    let valkey = ServerConfig::for_tests().program(installed::path("valkey-9.1/bin/valkey-server"));
+    let w = World::on(Topology::Cluster(Cluster::launch(&valkey, 3, 0).unwrap())).await;
     enqueue(&w.store(), "b").await.unwrap();
     let (running, from, to) = (w.claim_one_of("b").await, w.server_of("b"), w.server_of("c"));
     // With the endless timeout of these nodes, Valkey never connects them to each other.
@@ -196,8 +200,8 @@ async fn a_queue_whose_node_is_down_is_named_and_hides_no_other() {
 
     let address = http::serve(Client::with_store(w.store())).await;
     for (path, expected) in [
-        ("/", format!("{lost} cannot be read.").as_str()),
-        ("/", "No worker reads default."),
+        ("/overview", format!("{lost} cannot be read.").as_str()),
+        ("/overview", "No worker reads default."),
         ("/failures", &format!("queues that cannot be read: {lost}")),
         ("/metrics/fleet", "dtq_queues_unreadable 1"),
     ] {

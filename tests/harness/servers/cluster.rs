@@ -34,7 +34,7 @@ impl Cluster {
     }
 
     /// Starts `nodes` primaries, and either no replicas or one for each primary.
-    pub(super) fn launch(config: &ServerConfig, nodes: usize, replicas: usize) -> anyhow::Result<Self> {
+    pub fn launch(config: &ServerConfig, nodes: usize, replicas: usize) -> anyhow::Result<Self> {
         // No node may count as failed, however busy the machine is and however far a test moves the clocks.
         let timeout_ms = if config.movable_clock { "1000000000000000" } else { "3600000" };
         let config = config.clone().args(&["--cluster-enabled", "yes", "--cluster-node-timeout", timeout_ms]);

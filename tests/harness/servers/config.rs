@@ -1,5 +1,7 @@
 //! The settings that a server starts with.
 
+use std::path::PathBuf;
+
 use super::server::{RedisServer, free_port, retry_port_conflicts};
 use super::{ServerVersion, users};
 
@@ -18,6 +20,8 @@ pub enum Appendonly {
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct ServerConfig {
+    /// Replaces the server program of this run.
+    pub(super) program: Option<PathBuf>,
     pub(super) arguments: Vec<String>,
     /// The names and contents of files that are in the server's folder when it starts.
     pub(super) files: Vec<(&'static str, String)>,
@@ -55,6 +59,12 @@ impl ServerConfig {
     /// Adds command-line arguments, for example `["--requirepass", "secret"]`.
     pub fn args(mut self, arguments: &[&str]) -> Self {
         self.arguments.extend(arguments.iter().map(ToString::to_string));
+        self
+    }
+
+    /// Runs this program, for a test of something that only one server version has.
+    pub fn program(mut self, path: PathBuf) -> Self {
+        self.program = Some(path);
         self
     }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use redis::{IntoConnectionInfo, RedisConnectionInfo};
 use tempfile::TempDir;
 
 use super::version::{NOT_INSTALLED, server_command};
@@ -90,7 +91,7 @@ impl RedisServer {
     }
 
     fn command_line(&self) -> anyhow::Result<Command> {
-        let mut command = server_command();
+        let mut command = self.config.program.as_ref().map_or_else(server_command, Command::new);
         command.args(&self.config.arguments);
         command.args(["--bind", "127.0.0.1", "--port", &self.port.to_string(), "--repl-diskless-sync-delay", "0"]);
         if !self.config.arguments.iter().any(|argument| argument == "--save") {
@@ -204,7 +205,12 @@ impl RedisServer {
 impl RedisServer {
     /// Opens a connection.
     pub fn connection(&self) -> redis::RedisResult<redis::Connection> {
-        let connection = redis::Client::open(self.url())?.get_connection()?;
+        // Without `CLIENT SETINFO`, which a `Monitor` would see.
+        let info = self
+            .url()
+            .into_connection_info()?
+            .set_redis_settings(RedisConnectionInfo::default().set_skip_set_lib_name());
+        let connection = redis::Client::open(info)?.get_connection()?;
         connection.set_read_timeout(Some(TIMEOUT))?;
         Ok(connection)
     }

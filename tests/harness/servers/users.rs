@@ -1,10 +1,18 @@
 //! The ACL users of a test server. Their rights come from the documentation, so the tests show that they are enough.
 
+use super::ServerVersion;
+
 const PAGE: &str = include_str!("../../../docs/redis.md");
 
-/// Returns the rights of a worker's user in docs/redis.md.
+/// Returns the rights of a worker's user in docs/redis.md, for the server version of this run.
 pub fn worker_rights() -> Vec<String> {
-    documented_rights(0)
+    let mut rights = documented_rights(0);
+    rights.retain(|right| ServerVersion::current().has_functions() || !needs_functions(right));
+    rights
+}
+
+fn needs_functions(right: &str) -> bool {
+    right.contains("function") || right.contains("fcall")
 }
 
 /// Returns the server arguments that create two users with the password `pw`: `dtq` for workers, and `messages`, which
@@ -16,9 +24,7 @@ pub(super) fn arguments(has_functions: bool) -> Vec<String> {
     arguments.extend(worker_rights());
     arguments.extend(["--user", "messages", "on", ">pw", "~*", "&*"].map(str::to_owned));
     arguments.extend(worker_rights().into_iter().chain(documented_rights(1)).filter(is_command));
-    if !has_functions {
-        arguments.retain(|right| !right.contains("function") && !right.contains("fcall"));
-    }
+    arguments.retain(|right| has_functions || !needs_functions(right));
     arguments
 }
 

@@ -37,7 +37,19 @@ async fn raw_keys_a_server_without_persistence_is_warned_of() {
 #[tokio::test]
 async fn raw_keys_a_user_without_admin_rights_can_work() {
     let server = RedisServer::start();
-    let words = ["ACL", "SETUSER", "small", "on", ">pw", "~dtq:*", "&dtq:*", "+@all", "-@dangerous", "-@admin"];
+    let words = [
+        "ACL",
+        "SETUSER",
+        "small",
+        "on",
+        ">pw",
+        "~dtq:*",
+        "resetchannels",
+        "&dtq:*",
+        "+@all",
+        "-@dangerous",
+        "-@admin",
+    ];
     let _: () = server.command(&words);
     let store = store(&server.url_as("small:pw"));
     let warnings = store.probe().await.unwrap();
@@ -52,7 +64,7 @@ async fn raw_keys_a_denied_command_names_the_rights_of_the_documented_user() {
     let store = store(&server.worker_url());
     let rights = worker_rights();
     let all: Vec<_> = ["ACL", "SETUSER", "dtq"].into_iter().chain(rights.iter().map(String::as_str)).collect();
-    for denied in [&["-xadd"][..], &["-fcall", "-eval", "-evalsha"], &["resetkeys"]] {
+    for denied in [&["-xadd"][..], &["-@scripting"], &["resetkeys"]] {
         let _: () = server.command(&[&["ACL", "SETUSER", "dtq"], denied].concat());
         let error = store.enqueue(vec![task("a").build()]).await.unwrap_err();
         assert!(matches!(error, StoreError::Unusable { .. }), "{denied:?}: {error:?}");

@@ -107,6 +107,19 @@ async fn stream_settlement_waits_for_a_server_that_is_away() {
     assert!(worker.stop().await.drained);
 }
 
+/// Closes the worker's connections during a read. Between two reads it would reconnect without missing a reply.
+async fn interrupt_a_read(bench: &Bench) {
+    let is_reading = |info: String| info.contains("blocked_clients:1");
+    dtq_tests::eventually("a read is interrupted", || async {
+        is_reading(bench.server.command(&["INFO", "clients"])).then_some(())?;
+        let mut kill = redis::pipe();
+        kill.atomic().cmd("INFO").arg("clients").cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).ignore();
+        let (info,) = kill.query(&mut bench.server.connection().unwrap()).unwrap();
+        is_reading(info).then_some(())
+    })
+    .await;
+}
+
 /// An entry whose delivery was lost with the reply still belongs to this worker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_entry_of_a_lost_answer_is_acked_without_waiting_for_recovery() {
@@ -117,10 +130,6 @@ async fn stream_entry_of_a_lost_answer_is_acked_without_waiting_for_recovery() {
     let consumers: Vec<Vec<redis::Value>> = bench.server.command(&["XINFO", "CONSUMERS", KEY, GROUP]);
     let name: String = redis::from_redis_value(consumers[0][1].clone()).unwrap();
     // The server does the same for a reader that disconnects before it gets the reply.
-    let stop = ["CLIENT", "PAUSE", "300", "WRITE"];
-    bench.server.command::<()>(&stop);
-    bench.server.command::<()>(&["CLIENT", "UNPAUSE"]);
-    bench.server.command::<String>(&["MULTI"]);
     let mut connection = redis::Client::open(bench.server.url()).unwrap().get_connection().unwrap();
     let _: redis::Value = redis::pipe()
         .atomic()
@@ -139,7 +148,7 @@ async fn stream_entry_of_a_lost_answer_is_acked_without_waiting_for_recovery() {
         .query(&mut connection)
         .unwrap();
     // The worker does not know of the entry yet. After a lost connection it reads its pending entries.
-    bench.server.command::<i64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    interrupt_a_read(&bench).await;
     bench.handled("ack 9 lost #1").await;
     bench.settled().await;
     assert!(worker.stop().await.drained);
@@ -155,7 +164,7 @@ async fn reliable_list_value_of_a_lost_answer_is_acked_without_waiting_for_recov
     };
     let consumer = dtq_tests::eventually("it reads", reads).await;
     bench.server.command::<()>(&["LPUSH", &format!("{{orders}}:processing:{consumer}"), "ack 9 lost"]);
-    bench.server.command::<i64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    interrupt_a_read(&bench).await;
     bench.handled("ack 9 lost #1").await;
     bench.answers(&["KEYS", "{orders}:processing:*"], Vec::<String>::new()).await;
     assert!(worker.stop().await.drained);

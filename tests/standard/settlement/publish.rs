@@ -26,16 +26,23 @@ async fn stream_list_and_channel_get_what_is_published() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_without_a_subscriber_answers_0() {
+    assert_counts_receivers(Form::Channel, Destination::channel(KEY)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sharded_without_a_subscriber_answers_0() {
+    assert_counts_receivers(Form::Sharded, Destination::sharded(KEY)).await;
+}
+
+async fn assert_counts_receivers(form: Form, to: Destination) {
     let bench = Bench::new();
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
-    for (form, to) in [(Form::Channel, Destination::channel(KEY)), (Form::Sharded, Destination::sharded(KEY))] {
-        let message = || Outgoing::text(to.clone(), "ack 9 received");
-        assert_eq!(publisher.publish(message()).await.unwrap(), Published::Receivers(0));
-        let worker = bench.worker(reading(form, KEY)).await;
-        assert_eq!(publisher.publish(message()).await.unwrap(), Published::Receivers(1));
-        bench.handled("ack 9 received #1").await;
-        assert!(worker.stop().await.drained);
-    }
+    let message = || Outgoing::text(to.clone(), "ack 9 received");
+    assert_eq!(publisher.publish(message()).await.unwrap(), Published::Receivers(0));
+    let worker = bench.worker(reading(form, KEY)).await;
+    assert_eq!(publisher.publish(message()).await.unwrap(), Published::Receivers(1));
+    bench.handled("ack 9 received #1").await;
+    assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
