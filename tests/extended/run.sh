@@ -55,21 +55,20 @@ topologies() {
     DTQ_TEST_TOPOLOGY=cluster DTQ_TEST_SERVER="$valkey" rerun basic ::redis::
 }
 
-# Runs the basic tier on a server, and the tests of the standard tier that match the filters.
-on_server() ( # on_server PROGRAM FILTER...
+on_server() ( # on_server PROGRAM BASIC_FILTER STANDARD_FILTER...
     export DTQ_TEST_SERVER="$1"
-    step "$("$1" --version): the basic tier, and the standard tier with ${*:2}"
-    rerun basic ::redis::
-    rerun standard "${@:2}"
+    step "$("$1" --version): ${*:2}"
+    rerun basic "$2"
+    rerun standard "${@:3}"
 )
 
 servers() {
     local version_dependent=(settlement:: redis_store::settings:: cli::)
     # Sharded channels need Redis 7.
-    on_server "$tools/redis-6.2/bin/redis-server" "${version_dependent[@]}" --skip=::sharded_
-    on_server "$valkey" "${version_dependent[@]}"
+    on_server "$tools/redis-6.2/bin/redis-server" ::redis:: "${version_dependent[@]}" --skip=::sharded_
+    on_server "$valkey" ::redis:: "${version_dependent[@]}"
     # Newer systems install Redis 8, so the whole standard tier must pass on it.
-    on_server "$tools/redis-8.6/bin/redis-server" --skip=sqlite --skip=exhaustive::
+    on_server "$tools/redis-8.6/bin/redis-server" ::redis --skip=sqlite --skip=exhaustive::
 }
 
 oldest-rust() (

@@ -200,7 +200,7 @@ on_both_stores! {
 
 #[cfg(feature = "standard")]
 mod redis_only {
-    use dtq_tests::lasting;
+    use dtq_tests::{Monitor, lasting};
 
     use super::*;
 
@@ -211,21 +211,19 @@ mod redis_only {
         let w = World::redis().await;
         let b = Bench::new(&w);
         let worker = b.worker_with(short_grace()).await;
-        let asked = || {
-            let stats: String = w.server().command(&["INFO", "commandstats"]);
-            stats.lines().find(|line| line.starts_with("cmdstat_xread:")).map(ToOwned::to_owned)
-        };
+        let mut monitor = Monitor::start(w.server());
+        let mut reads = || monitor.seen(w.server()).iter().filter(|command| command.starts_with("\"XREAD\"")).count();
         let idle = b.client.clone();
         eventually("the worker lives", || async { (!idle.workers().await.unwrap().is_empty()).then_some(()) }).await;
         lasting(Duration::from_secs(1)).await;
-        assert_eq!(asked(), None);
+        assert_eq!(reads(), 0);
         let handle = listens::enqueue("finish".into()).on(&b.client).await.unwrap();
         b.probe.noted("runs", 1).await;
         lasting(Duration::from_secs(1)).await;
         let clients: String = w.server().command(&["CLIENT", "LIST"]);
         let blocked = clients.lines().filter(|client| client.contains("cmd=xread")).count();
         assert_eq!(blocked, 1, "{clients}");
-        assert!(asked().is_some_and(|stats| stats.contains(":calls=1,")), "{:?}", asked());
+        assert_eq!(reads(), 1);
         handle.cancel("enough").await.unwrap();
         handle.result(PATIENCE).await.unwrap();
         worker.stop().await;

@@ -79,7 +79,8 @@ async fn stream_settles_on_another_connection_than_the_one_that_reads() {
     assert!(reads.iter().all(|reader| *reader == reads[0] && !settles.contains(reader)), "{seen:?}");
     // After the login, no other command uses the connection that reads.
     let others = seen.iter().filter(|(who, command)| who == reads[0] && !command.contains("XREADGROUP"));
-    let others: Vec<_> = others.filter(|(_, command)| !command.contains("AUTH")).collect();
+    let others: Vec<_> =
+        others.filter(|(_, command)| !command.contains("AUTH") && !command.contains("SETINFO")).collect();
     assert!(others.is_empty(), "{others:?}");
     assert!(worker.stop().await.drained);
 }
