@@ -1,7 +1,8 @@
 //! A photo service: people upload photos, and get a mail when the thumbnails are ready. The web server and a worker run
 //! in one process.
 //!
-//! `cargo run --example web-service --features web`; with `DTQ_URL=redis://127.0.0.1:6379` the same on Redis. `web-service-worker` adds workers.
+//! `cargo run --example web-service --features web`; with `DTQ_URL=redis://127.0.0.1:6379` the same on Redis.
+//! `web-service-worker` adds workers.
 
 #![allow(clippy::print_stdout, reason = "a program for a terminal")]
 

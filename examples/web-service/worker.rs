@@ -1,6 +1,5 @@
-//! A worker of the photo service in its own program. Run it next to `web-service`, in the same folder, once or several times:
-//!
-//! `cargo run --example web-service-worker --features web`. `cargo run --example web-service-worker --features web -- status` shows the queues.
+//! A worker of the photo service in its own program. Run it next to `web-service`, in the same folder, once or
+//! several times: `cargo run --example web-service-worker --features web`. Add `-- status` to see the queues.
 
 mod tasks;
 

@@ -8,7 +8,8 @@ const TASKS: u64 = 400;
 fn chaos(arguments: &str) -> Ended {
     let arguments: Vec<_> = arguments.split(' ').collect();
     // It starts redis-server, and sends signals.
-    run(Program::command_of(build_binary("chaos"), &arguments).env("PATH", std::env::var("PATH").unwrap()))
+    let inherited = std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "DTQ_TEST_SERVER");
+    run(Program::command_of(build_binary("chaos"), &arguments).envs(inherited))
 }
 
 /// The JSON line and the exit code.

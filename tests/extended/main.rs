@@ -4,6 +4,7 @@
 mod browser;
 mod chaos;
 mod deploy;
+mod fan_out;
 mod full_disk;
 mod installed;
 mod packaging;

@@ -20,12 +20,12 @@ rerun() { # rerun TIER FILTER...
 
 lints() {
     step "Lua lints"
-    luacheck --quiet dtq/src/store/redis/lua
+    luacheck --quiet dtq/src/store/redis
     step "licences, sources and duplicates of dependencies"
     "$tools/cargo-deny/bin/cargo-deny" --locked check licenses sources bans
     step "lints of this tier and the tools"
     cargo clippy --locked --workspace --features standard,web --all-targets -- -D warnings
-    cargo clippy --locked --workspace --features standard,web --test extended -- -D warnings
+    cargo clippy --locked --workspace --features standard,web --test allocations --test extended -- -D warnings
     step "API documentation"
     # With an example, the dependencies have the same features as for the lints, and are not checked again.
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --features standard,web --lib --example hello --no-deps
@@ -64,16 +64,16 @@ on_server() ( # on_server PROGRAM BASIC_FILTER STANDARD_FILTER...
 
 servers() {
     local version_dependent=(settlement:: redis_store::settings:: cli::)
-    # Sharded channels need Redis 7.
+    # `::redis::` leaves out the `redis_only` modules, which count function calls. Sharded channels need Redis 7.
     on_server "$tools/redis-6.2/bin/redis-server" ::redis:: "${version_dependent[@]}" --skip=::sharded_
-    on_server "$valkey" ::redis:: "${version_dependent[@]}"
-    # Newer systems install Redis 8, so the whole standard tier must pass on it.
+    on_server "$valkey" ::redis "${version_dependent[@]}"
+    # Newer systems install Redis 8, so every test that uses a server must pass on it.
     on_server "$tools/redis-8.6/bin/redis-server" ::redis --skip=sqlite --skip=exhaustive::
 }
 
 oldest-rust() (
     export PATH="$tools/oldest-rust/bin:$PATH" CARGO_TARGET_DIR="$PWD/target/oldest-rust"
-    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false RUSTFLAGS="-D unused"
+    export CARGO_INCREMENTAL=0 RUSTFLAGS="-D unused"
     step "plain \`cargo test\` without a server, on $(rustc --version)"
     DTQ_TEST_SERVER=/nonexistent cargo test --locked --quiet
     step "all features on $(rustc --version)"

@@ -8,9 +8,11 @@ use tempfile::TempDir;
 /// Creates a temporary directory, in memory if the system has `/dev/shm`. Many tests sync at the same time, and a busy
 /// disk can be slower than their short leases.
 pub fn temp_dir() -> TempDir {
-    const PREFIX: &str = "dtq-tests-";
-    let in_memory = TempDir::with_prefix_in(PREFIX, "/dev/shm");
-    in_memory.or_else(|_| TempDir::with_prefix(PREFIX)).expect("create a temporary directory")
+    const MEMORY: &str = "/dev/shm";
+    // Containers often have only 64 MB there.
+    let has_space = rustix::fs::statvfs(MEMORY).is_ok_and(|fs| fs.f_bavail * fs.f_frsize >= 1 << 29);
+    let parent = if has_space { MEMORY.into() } else { std::env::temp_dir() };
+    TempDir::with_prefix_in("dtq-tests-", parent).expect("create a temporary directory")
 }
 
 /// Returns the root of the repository.

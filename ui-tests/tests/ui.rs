@@ -73,7 +73,7 @@ fn assert_refused_with_any_wording(cases: &[PathBuf]) {
 }
 
 #[test]
-fn cases_with_the_compiler_s_wording_are_in_their_own_folder() {
+fn rustc_specific_cases_are_in_their_own_folder() {
     for file in files("fail", "stderr") {
         let errors = fs::read_to_string(&file).unwrap();
         let quotes_rustc = errors.lines().any(|line| line.starts_with("error[") || line.starts_with("warning"));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use serde_json::Value;
 
@@ -33,9 +33,9 @@ pub fn build_binary(name: &str) -> String {
 }
 
 fn build(kind: &str, name: &str) -> String {
-    static BUILT: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
-    let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
-    let path = built.entry(format!("{kind} {name}")).or_insert_with(|| {
+    static BUILT: Mutex<BTreeMap<String, Arc<OnceLock<String>>>> = Mutex::new(BTreeMap::new());
+    let built = BUILT.lock().unwrap().entry(format!("{kind} {name}")).or_default().clone();
+    let path = built.get_or_init(|| {
         let messages =
             stdout_of(cargo().args(["build-for-tests", "--message-format=json-render-diagnostics", kind, name]));
         let messages = messages.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());

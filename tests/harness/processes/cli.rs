@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Desk, Ended, Program, build_binary, run};
 
-/// The command `dtq`, without the environment of the test.
+/// The `dtq` command, without the environment of the test.
 pub fn dtq_command(arguments: &[&str]) -> Command {
     Program::command_of(build_binary("dtq"), arguments)
 }

@@ -123,13 +123,12 @@ impl Program {
     }
 
     /// Repeats a signal until it has exited. A signal that follows another one immediately is ignored.
-    pub async fn exits_after_more_signals(&self, signal: &str) -> (Option<i32>, Duration) {
-        let began = Instant::now();
+    pub async fn exits_after_more_signals(&self, signal: &str) -> Option<i32> {
         let status = eventually("the program ends", || async {
             self.signal(signal);
             self.child.borrow_mut().try_wait().unwrap()
         });
-        (status.await.code(), began.elapsed())
+        status.await.code()
     }
 }
 

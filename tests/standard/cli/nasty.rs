@@ -78,7 +78,9 @@ fn at_a_terminal(desk: &Desk, arguments: &[&str], answer: &str) -> Ended {
     let path = std::env::var_os("PATH").unwrap_or_default();
     script.env("DTQ_URL", &desk.url).env("TERM", "xterm").env("PATH", path).env("SHELL", "/bin/sh");
     let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    std::io::Write::write_all(&mut child.stdin.take().unwrap(), answer.as_bytes()).unwrap();
+    // The input stays open, because a terminal may echo its end.
+    let mut input = child.stdin.take().unwrap();
+    std::io::Write::write_all(&mut input, answer.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     Ended { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }

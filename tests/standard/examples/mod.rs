@@ -1,6 +1,5 @@
 //! The examples, run as in the README.
 
-mod fan_out;
 mod web_service;
 
 use std::collections::BTreeMap;

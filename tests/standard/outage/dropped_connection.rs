@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::{Client, EnqueueError, Handle};
-use dtq_tests::{Forgotten, RedisServer, eventually, lasting};
+use dtq_tests::{Forgotten, lasting};
 
 use super::producers::Producer;
 
@@ -91,6 +91,8 @@ async fn a_repeated_enqueue_stores_each_task_once() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_are_kept_alive() {
+    use dtq_tests::{RedisServer, eventually};
+
     let server = RedisServer::start();
     let client = Client::connect(&server.url()).unwrap();
     client.queues().await.unwrap();

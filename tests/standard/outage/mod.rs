@@ -7,6 +7,7 @@ mod diagnosis;
 mod dropped_connection;
 mod longer_than_leases;
 mod producers;
+mod proxy;
 mod readiness;
 mod refusals;
 mod server;

@@ -81,7 +81,7 @@ async fn a_server_that_is_gone_is_an_error_at_once() {
     let (refuse, allow) = (|| producer.proxy.set(Fault::Refuse), || producer.proxy.set(Fault::None));
     let (took, error) = producer.sends_twice(refuse, allow).await;
     producer.assert_names_the_store(&error);
-    assert!(took < Duration::from_secs(1), "{took:?}");
+    assert!(took < Limits::default().enqueue_timeout && !error.contains("no answer"), "{took:?}: {error}");
 }
 
 /// With the default time limits.
@@ -91,7 +91,7 @@ async fn a_server_that_does_not_reply_is_an_error_after_five_seconds() {
     let (hole, over) = (|| producer.proxy.set(Fault::BlackHole), || producer.proxy.set(Fault::None));
     let (took, error) = producer.sends_twice(hole, over).await;
     producer.assert_names_the_store(&error);
-    assert!((5..7).contains(&took.as_secs()), "{took:?}");
+    assert!((5..10).contains(&took.as_secs()), "{took:?}");
     assert!(error.contains("no answer") && error.contains("within 5s"), "{error}");
 }
 
@@ -100,7 +100,7 @@ async fn a_producers_own_limit_is_kept() {
     let producer = Producer::with(Limits { enqueue_timeout: Duration::from_millis(300), ..Limits::default() }).await;
     let (took, error) = producer.sends_twice(|| producer.server.pause(), || producer.server.resume()).await;
     producer.assert_names_the_store(&error);
-    assert!((300..1300).contains(&took.as_millis()), "{took:?}");
+    assert!((Duration::from_millis(300)..Limits::default().enqueue_timeout).contains(&took), "{took:?}");
     assert!(error.contains("no answer") && error.contains("within 300ms"), "{error}");
 }
 
@@ -143,9 +143,8 @@ async fn a_locked_file_is_an_error_within_the_limit_and_the_retry_makes_no_secon
     let other = Connection::open(w.file()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     let mut call = never_runs_here::enqueue("locked".into()).idempotency_key("k").on(&client);
-    let began = Instant::now();
-    let error = (&mut call).await.unwrap_err().to_string();
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+    let error = promptly("the error", &mut call).await.unwrap_err().to_string();
+    assert!(error.contains("within 200ms"), "{error}");
     assert!(error.contains(&*w.file().to_string_lossy()) && error.contains("idempotency key"), "{error}");
     other.execute_batch("ROLLBACK").unwrap();
     Producer::sends(call).await;

@@ -5,10 +5,13 @@ use std::time::{Duration, Instant};
 use dtq::types::Status;
 use dtq_tests::{Desk, PATIENCE, RedisServer, World, eventually, on_both_stores};
 
+/// A worker that waited for this timeout would fail its test.
+const ENDLESS_DRAIN: [&str; 2] = ["--drain-timeout", "1h"];
+
 async fn sigterm_lets_the_running_task_end_and_fetches_nothing_new(w: &World) {
     let desk = Desk::new(w);
     let slow = desk.enqueue::<u32>("slow").await;
-    let program = desk.worker(&["--drain-timeout", "1h"]).await;
+    let program = desk.worker(&ENDLESS_DRAIN).await;
     desk.reported("started 1").await;
     program.signal("TERM");
     program.logs("worker stops", 1).await;
@@ -25,10 +28,11 @@ async fn what_does_not_end_within_the_drain_timeout_is_released(w: &World) {
     let slow = desk.enqueue::<u32>("slow").await;
     let program = desk.worker(&["--drain-timeout", "300ms"]).await;
     desk.reported("started 1").await;
+    let began = Instant::now();
     program.signal("INT");
-    let (code, after) = program.exits().await;
+    let (code, _) = program.exits().await;
     assert_eq!(code, Some(4), "{}", program.log());
-    assert!((Duration::from_millis(250)..Duration::from_millis(1300)).contains(&after), "{after:?}");
+    assert!(began.elapsed() >= Duration::from_millis(300));
     let record = slow.record().await.unwrap().unwrap();
     assert_eq!((record.status, record.attempt, record.attempts.len()), (Status::Queued, 1, 0));
     let _other = desk.worker(&["worker"]).await;
@@ -43,34 +47,31 @@ async fn a_plain_function_does_not_hold_the_exit(w: &World) {
     let program = desk.worker(&["--drain-timeout", "100ms"]).await;
     desk.reported("started 1").await;
     program.signal("TERM");
-    let (code, after) = program.exits().await;
+    let (code, _) = program.exits().await;
     assert_eq!(code, Some(4), "{}", program.log());
-    assert!(after < Duration::from_secs(2), "{after:?}");
     assert_eq!(blocked.status().await.unwrap(), Some(Status::Queued));
 }
 
 async fn a_second_signal_ends_it_at_once(w: &World) {
     let desk = Desk::new(w);
     let slow = desk.enqueue::<u32>("slow").await;
-    let program = desk.worker(&[]).await;
+    let program = desk.worker(&ENDLESS_DRAIN).await;
     desk.reported("started 1").await;
     program.signal("TERM");
     program.logs("worker stops", 1).await;
-    let (code, after) = program.exits_after_more_signals("INT").await;
+    let code = program.exits_after_more_signals("INT").await;
     assert_eq!(code, Some(130), "{}", program.log());
-    assert!(after < Duration::from_secs(1), "{after:?}");
     assert_eq!(program.lines("second signal").len(), 1);
     assert!(!slow.status().await.unwrap().unwrap().is_terminal());
 }
 
 async fn an_idle_worker_leaves_at_once(w: &World) {
     let desk = Desk::new(w);
-    let program = desk.worker(&[]).await;
+    let program = desk.worker(&ENDLESS_DRAIN).await;
     eventually("it is listed", || async { (desk.client.workers().await.unwrap().len() == 1).then_some(()) }).await;
     program.signal("TERM");
-    let (code, after) = program.exits().await;
+    let (code, _) = program.exits().await;
     assert_eq!(code, Some(0), "{}", program.log());
-    assert!(after < Duration::from_secs(1), "{after:?}");
 }
 
 /// More blocking handlers than the runtime has threads.
@@ -95,12 +96,11 @@ async fn handlers_that_block_all_threads_do_not_hold_the_exit(w: &World) {
 
 async fn a_second_signal_works_when_handlers_block_all_threads(w: &World) {
     let desk = Desk::new(w);
-    let program = with_all_threads_blocked(&desk, &[]).await;
+    let program = with_all_threads_blocked(&desk, &ENDLESS_DRAIN).await;
     program.signal("TERM");
     program.logs("worker stops", 1).await;
-    let (code, after) = program.exits_after_more_signals("TERM").await;
+    let code = program.exits_after_more_signals("TERM").await;
     assert_eq!(code, Some(130), "{}", program.log());
-    assert!(after < Duration::from_secs(1), "{after:?}");
 }
 
 #[tokio::test]

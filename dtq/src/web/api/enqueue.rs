@@ -154,10 +154,11 @@ async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, Ht
     let replies = site.client.enqueue_raw(all.iter().map(|it| it.task.clone()).collect()).await?;
     let replies: Vec<_> = all.iter().zip(replies).collect();
     let conflicts = read_each(&replies, |(checked, reply)| checked.key_conflict(site, reply)).await;
+    let conflicts = conflicts.into_iter().collect::<Result<Vec<_>, _>>()?;
 
     let mut results = Vec::new();
     for ((checked, reply), conflict) in replies.into_iter().zip(conflicts) {
-        results.push(match conflict? {
+        results.push(match conflict {
             Some(earlier) => {
                 let field = if checked.has_token { "token" } else { "idempotency_key" };
                 Err(invalid(field, "it was used with another task or payload: use a new one").with("id", earlier))
@@ -200,7 +201,7 @@ impl Checked {
         Ok(Self { task, has_token, is_unknown: matches!(definition, Definition::Unknown) })
     }
 
-    /// Returns the earlier task that has this task's key, if it is another call.
+    /// Returns the earlier task that has this task's key, if its name or payload differs.
     async fn key_conflict(
         &self,
         site: &Site,

@@ -153,7 +153,7 @@ impl Fetcher {
         Ok(waited.is_some())
     }
 
-    /// Checks the schedules of queues that the rounds do not reach, because running tasks use all capacity.
+    /// Checks the schedules of queues that no round has reached lately, for example because there is no capacity.
     async fn watch_schedules(&self) {
         loop {
             let upcoming = self.queues.iter().filter_map(Queue::next_schedule_check).filter(|left| !left.is_zero());
@@ -185,7 +185,7 @@ impl Fetcher {
 
     /// Claims from each queue until `permits` are used up, which are at most a batch.
     ///
-    /// `redeliver`: also requests tasks whose delivery was lost. No other claim may be pending then, because
+    /// `redeliver`: also requests tasks whose delivery was lost. No other round may be pending then, because
     /// the store compares the leases that the worker holds. `notified`: the worker may have taken a notification before.
     async fn round(&self, mut permits: Permits, redeliver: bool, notified: bool) -> Round {
         let mut round = Round::default();

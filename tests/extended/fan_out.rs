@@ -4,15 +4,13 @@ use std::fs;
 
 use dtq_tests::{Desk, Program, World, build_example, eventually, on_both_stores};
 
-use crate::program::SHORT;
-
 const FILES: u64 = 10_000;
 
 async fn each_of_10_000_steps_is_created_once_although_the_worker_is_killed(w: &World) {
     let desk = Desk::new(w);
     let texts = desk.folder.path().join("texts");
     let start = || {
-        let mut command = Program::command_of(build_example("fan-out"), &SHORT);
+        let mut command = Program::command_of(build_example("fan-out"), &["--lease", "1500ms"]);
         Program::start(command.env("DTQ_URL", &desk.url).env("TEXTS", &texts))
     };
     let queue = desk.client.queue("default");
