@@ -166,6 +166,24 @@ async fn what_could_not_be_enqueued_is_no_schedule(w: &World) {
     assert!(b.client.schedules().list().await.unwrap().is_empty());
 }
 
+async fn a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks(w: &World) {
+    let b = Bench::new(w);
+    // The worker claims some tasks in advance.
+    for _ in 0..4 {
+        chimes_long::enqueue().on(&b.client).await.unwrap();
+    }
+    let worker = b.worker_with(Bench::config().concurrency(1)).await;
+    b.probe.noted("begins", 1).await;
+
+    let id = add_schedule(&b, every_ten_minutes("bim")).await;
+    comes_to(&b, &id, Duration::from_millis(5)).await;
+    eventually("the run has a task", || async { schedule_info(&b, &id).await.schedule.last_task }).await;
+
+    b.probe.open(4);
+    b.probe.noted("bim", 1).await;
+    worker.stop().await;
+}
+
 on_both_stores! {
     each_run_creates_one_task_with_three_workers,
     with_missed_skip_missed_runs_create_no_task,
@@ -175,4 +193,5 @@ on_both_stores! {
     a_run_is_skipped_while_the_last_task_runs,
     an_operator_steers_a_schedule,
     what_could_not_be_enqueued_is_no_schedule,
+    a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks,
 }

@@ -68,7 +68,8 @@ impl Fetcher {
 
     /// Claims tasks and starts the runs of schedules until the worker stops.
     pub(crate) async fn run(&self) {
-        tokio::join!(self.claim_tasks(), self.worker().stopping.run_until_cancelled(self.watch_schedules()));
+        let schedules = join_all(self.queues.iter().map(|queue| self.watch_schedules(queue)));
+        tokio::join!(self.claim_tasks(), self.worker().stopping.run_until_cancelled(schedules));
     }
 
     /// Claims tasks until the worker stops.
@@ -153,15 +154,18 @@ impl Fetcher {
         Ok(waited.is_some())
     }
 
-    /// Checks the schedules of queues that no round has reached lately, for example because there is no capacity.
-    async fn watch_schedules(&self) {
+    /// Checks a queue's schedules when no round has reached it lately, for example because there is no capacity.
+    async fn watch_schedules(&self, queue: &Queue) {
         loop {
-            let upcoming = self.queues.iter().filter_map(Queue::next_schedule_check).filter(|left| !left.is_zero());
-            tokio::time::sleep(upcoming.min().unwrap_or(SCHEDULE_INTERVAL)).await;
-            if !self.idle.load(Ordering::Relaxed) {
-                self.check_all(self.queues.iter().filter(|queue| queue.next_schedule_check() == Some(Duration::ZERO)))
-                    .await;
+            let mut pause = queue.next_schedule_check();
+            if pause.is_zero() {
+                if !self.idle.load(Ordering::Relaxed) {
+                    self.check(queue).await;
+                }
+                pause = SCHEDULE_INTERVAL;
             }
+            // A round may find the queue's first schedule meanwhile, which shortens the interval.
+            tokio::time::sleep(pause.min(SCHEDULE_INTERVAL)).await;
         }
     }
 

@@ -24,6 +24,9 @@ const REDELIVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a worker checks for due schedules while it has no capacity. A run must not wait until a long task ends.
 pub(crate) const SCHEDULE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The interval for a queue in which the worker has seen no schedule yet. One can be added at run time.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
+
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(crate) name: QueueName,
@@ -33,13 +36,14 @@ pub(crate) struct Queue {
     state: Mutex<State>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     paused: bool,
     /// The time of the next declaration of limits; `None` before the first one.
     declare_at: Option<Instant>,
-    /// When the worker last checked for due schedules; `None` if the queue has none.
-    schedules_checked: Option<Instant>,
+    has_schedules: bool,
+    /// When the worker last checked for due schedules.
+    schedules_checked: Instant,
     redelivery: Option<Redelivery>,
 }
 
@@ -65,8 +69,14 @@ impl Queue {
             DeclaredLimits { concurrency: def.concurrency, rate: def.rate.map(with_burst), groups }
         };
         let tasks = names.map(|(name, def)| ((*name).to_owned(), limits(def))).collect();
-        let scheduled = registry.schedules().iter().any(|spec| *spec.id.queue() == name);
-        let state = State { schedules_checked: scheduled.then(Instant::now), ..State::default() };
+        let has_schedules = registry.schedules().iter().any(|spec| *spec.id.queue() == name);
+        let state = State {
+            paused: false,
+            declare_at: None,
+            has_schedules,
+            schedules_checked: Instant::now(),
+            redelivery: None,
+        };
         Self { limits: LimitsDeclaration { queue: name.clone(), tasks }, name, weight, state: Mutex::new(state) }
     }
 
@@ -93,9 +103,8 @@ impl Queue {
     /// Records the reply to a claim.
     pub(crate) fn claimed(&self, claimed: &Claimed) {
         let mut state = lock(&self.state);
-        if !claimed.due_schedules.is_empty() || state.schedules_checked.is_some() {
-            state.schedules_checked = Some(Instant::now());
-        }
+        state.has_schedules |= !claimed.due_schedules.is_empty();
+        state.schedules_checked = Instant::now();
         if std::mem::replace(&mut state.paused, claimed.paused) != claimed.paused {
             match claimed.paused {
                 true => tracing::info!(queue = %self.name, "queue paused; running tasks continue"),
@@ -104,9 +113,11 @@ impl Queue {
         }
     }
 
-    /// Returns the time until the next check for due schedules: zero if it is overdue, `None` if the queue has none.
-    pub(crate) fn next_schedule_check(&self) -> Option<Duration> {
-        lock(&self.state).schedules_checked.map(|at| SCHEDULE_INTERVAL.saturating_sub(at.elapsed()))
+    /// Returns the time until the next check for due schedules, or zero if it is overdue.
+    pub(crate) fn next_schedule_check(&self) -> Duration {
+        let state = lock(&self.state);
+        let interval = if state.has_schedules { SCHEDULE_INTERVAL } else { DISCOVERY_INTERVAL };
+        interval.saturating_sub(state.schedules_checked.elapsed())
     }
 
     /// Records that the reply to a claim may be lost.
@@ -163,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn only_queues_with_schedules_are_checked_for_them() {
+    fn queues_with_schedules_are_checked_more_often() {
         let queue = Queue::new(QueueName::default(), 1, &Registry::empty());
+        lock(&queue.state).schedules_checked -= SCHEDULE_INTERVAL;
+        assert!(!queue.next_schedule_check().is_zero());
+        lock(&queue.state).has_schedules = true;
+        assert!(queue.next_schedule_check().is_zero());
         queue.claimed(&Claimed::default());
-        assert_eq!(queue.next_schedule_check(), None);
-        lock(&queue.state).schedules_checked = Instant::now().checked_sub(SCHEDULE_INTERVAL);
-        assert_eq!(queue.next_schedule_check(), Some(Duration::ZERO));
-        queue.claimed(&Claimed::default());
-        assert!(queue.next_schedule_check() > Some(Duration::ZERO));
+        assert!(!queue.next_schedule_check().is_zero());
     }
 }
