@@ -77,3 +77,19 @@ async fn a_task_name_that_is_not_utf_8_harms_no_other_task() {
     assert_eq!(letters.len(), 1);
     assert_eq!(w.record(&letters[0].id).await.task, "caf\u{fffd}");
 }
+
+#[tokio::test]
+async fn options_of_the_wrong_type_harm_no_other_task() {
+    let w = World::redis().await;
+    let wrong = [r#"{"attempt":"x"}"#, r#"{"timeout":1.5}"#, r#"{"ttl":null}"#, r#"{"step":[]}"#, r#"{"id":7}"#, "[1]"];
+    for options in wrong {
+        let neighbour = w.enqueue(task("a")).await;
+        let entry: String = w.server().command(&["XADD", STREAM, "*", "b", "{}", "options", options]);
+        let claimed: Vec<_> = w.claim(10).await.into_iter().map(|delivery| delivery.lease.task_id).collect();
+        assert_eq!(claimed, [neighbour], "{options}");
+
+        let record = w.record(&format!("default:5-{entry}").parse().unwrap()).await;
+        assert_eq!(record.status, Status::DeadLettered, "{options}");
+        assert!(record.attempts[0].failure.message.contains(options), "{record:?}");
+    }
+}

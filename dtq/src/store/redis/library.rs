@@ -20,7 +20,8 @@ pub(super) struct Function {
 }
 
 /// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 20] = [
+const MODULES: [(&str, &str); 21] = [
+    ("parse_options", include_str!("lua/parse_options.lua")),
     ("trim_before", include_str!("lua/trim_before.lua")),
     ("queue", include_str!("lua/queue.lua")),
     ("ready", include_str!("lua/ready.lua")),

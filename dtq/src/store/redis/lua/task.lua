@@ -31,6 +31,7 @@
 --   step, was_step                         see flow.lua; `was_step`: it was a step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 
+local parse_options = require('parse_options')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
@@ -105,9 +106,10 @@ end
 
 -- Returns the task at an entry, without its record.
 function task.open(entry, fields)
-  local is_readable, options = true, {}
-  if fields[4] then is_readable, options = pcall(cjson.decode, fields[4]) end
-  if not is_readable or type(options) ~= 'table' then is_readable, options = false, {} end
+  local options = {}
+  if fields[4] then options = parse_options(fields[4]) end
+  local is_readable = options ~= nil
+  options = options or {}
   return {
     id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = fields[1], payload = fields[2],
     options = options, record = {}, is_readable = is_readable,

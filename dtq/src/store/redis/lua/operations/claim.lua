@@ -70,7 +70,7 @@ local function start(q, c, entry, fields, waited)
   if is_duplicate then
     queue.event(q, 'duplicate_absorbed', it.id, it.attempt)
   elseif not it.is_readable then
-    task.add_failure(q, it, q.now, 'undecodable', 'options that are not JSON: ' .. fields[4])
+    task.add_failure(q, it, q.now, 'undecodable', 'invalid options: ' .. fields[4])
     attempt.fail(q, it)
   else
     task.attach(it, task.text(q, it.id))

@@ -3,7 +3,8 @@
 -- ARGV: group, this consumer (or '' to include it), prefix of dtq's consumers, idle time after which a consumer is gone
 -- (ms; 0: any), 'trim' or ''.
 -- Returns the number of removed consumers and of deleted entries.
--- luacheck: read globals trim_before (scripts.rs prepends it)
+-- scripts.rs prepends the function `trim_before`.
+-- luacheck: read globals trim_before
 local function map(pairs_of)
   local out = {}
   for n = 1, #pairs_of, 2 do out[pairs_of[n]] = pairs_of[n + 1] end

@@ -1,0 +1,41 @@
+-- parse_options.lua: parses the options of a stream entry, which another program may have written. A value of the wrong
+-- type would raise an error in the middle of a call, and harm the other tasks in it. task.lua describes the options.
+
+local function is_text(value) return type(value) == 'string' end
+
+local function is_flag(value) return type(value) == 'boolean' end
+
+-- cjson encodes up to 14 digits exactly.
+local function is_millis(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 1e14 end
+
+local function is_count(value) return is_millis(value) and value < 2 ^ 32 end
+
+local function is_id(value) return is_text(value) and string.find(value, '^%d%-%d%d%d+%-%d+$') end
+
+local function is_requeued(list)
+  return type(list) == 'table' and #list == 3 and is_count(list[1]) and is_count(list[2]) and is_millis(list[3])
+end
+
+local function is_step(list)
+  return type(list) == 'table' and is_text(list[1]) and is_id(list[2]) and is_count(list[3])
+    and (#list == 3 or #list == 5 and is_count(list[4]) and is_count(list[5]))
+end
+
+local CHECKS = {
+  id = is_id, attempt = is_count, reclaimed = is_flag, checkpoint = is_flag, ready = is_millis,
+  max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
+  requeued = is_requeued, group = is_text, traceparent = is_text, step = is_step,
+  idempotency_key = is_text, key_retention = is_millis,
+  unique_key = is_text, unique_until = is_text, unique_period = is_millis,
+}
+
+-- Returns the options as a table, or nil if they are invalid. Unknown options are kept, because a later version may
+-- have written them.
+return function(text)
+  local is_json, options = pcall(cjson.decode, text)
+  if not is_json or type(options) ~= 'table' or options[1] ~= nil then return nil end
+  for name, value in pairs(options) do
+    if CHECKS[name] and not CHECKS[name](value) then return nil end
+  end
+  return options
+end
