@@ -38,7 +38,7 @@ async fn a_panic_while_settling_drops_no_waiting_settlement(w: &World) {
         for handle in &handles[1..] {
             b.reaches(handle, Status::Succeeded).await;
         }
-        worker.stop().await;
+        assert!(worker.stop().await.drained);
     };
 
     // With a single subscriber in the process, `tracing` lets other threads disable its events.

@@ -96,7 +96,8 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
         tracing::error!(%error, ?tasks, "attempts could not be settled together; those that cannot be settled \
             one by one run again when their leases expire");
     })?;
-    settlements.iter().zip(answers).for_each(|(one, answer)| log(one, answer));
+    // The settlements are applied, even if the program's log subscriber panics.
+    contain("settle", async { settlements.iter().zip(answers).for_each(|(one, answer)| log(one, answer)) }).await;
     Ok(())
 }
 

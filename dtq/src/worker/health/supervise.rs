@@ -22,7 +22,7 @@ pub(crate) async fn contain<T>(name: &'static str, part: impl Future<Output = T>
     let output = AssertUnwindSafe(part).catch_unwind().await.ok();
     if output.is_none() {
         // The cause may be the program's log subscriber, which would panic again.
-        let _ = catch_unwind(|| tracing::error!(name, "worker loop panicked and continues; please report this bug"));
+        let _ = catch_unwind(|| tracing::error!(name, "worker loop recovered from a panic; please report this bug"));
     }
     output
 }
