@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
-# Runs the standard tier of the tests, or with `extended` the extended one. CONTRIBUTING.md describes the tiers.
+# Runs the standard tier. Pass `extended` for the extended tier. CONTRIBUTING.md describes the tiers.
 set -euo pipefail
 cd "$(dirname "$0")"
 source tests/common.sh
 
+USAGE="usage: ./test.sh [extended [PART..]]; to run a single test: cargo test-standard NAME"
 case "${1:-}" in
     "") ;;
     extended) exec tests/extended/run.sh "${@:2}" ;;
-    *) fail "usage: ./test.sh [extended [PART..]]; to run a single test: cargo test-standard NAME" ;;
+    -h | --help) echo "$USAGE"; exit ;;
+    *) fail "$USAGE" ;;
 esac
 
 step "requirements"
@@ -20,6 +22,8 @@ step "lints"
 cargo clippy --locked --workspace --exclude dtq-tools --features standard,web --all-targets -- -D warnings
 
 step "tests"
+cargo test-standard --locked --no-run
+cargo build-for-tests --bin dtq
 cargo test-standard --locked --no-fail-fast
 
 step "doc tests"

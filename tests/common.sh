@@ -12,6 +12,7 @@ as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi; }
 # Installs a package unless its command is there already.
 need() { # need COMMAND APT_PACKAGE [BREW_FORMULA]
     has "$1" && return
+    echo "installing $1"
     if has apt-get; then
         as_root apt-get update -qq
         as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2"
@@ -25,7 +26,12 @@ need() { # need COMMAND APT_PACKAGE [BREW_FORMULA]
 need_redis() {
     local version remedy="set DTQ_TEST_SERVER to the absolute path of a Redis or Valkey server, version 7 or later"
     need cc build-essential
-    [ -n "${DTQ_TEST_SERVER:-}" ] || need redis-server redis-server redis
+    if [ -z "${DTQ_TEST_SERVER:-}" ] && ! has redis-server; then
+        case "$(LC_ALL=C apt-cache policy redis-server 2>/dev/null)" in
+            *"Candidate: 5:"[1-6].*) fail "this system's Redis package is too old: $remedy" ;;
+        esac
+        need redis-server redis-server redis
+    fi
     version=$("${DTQ_TEST_SERVER:-redis-server}" --version) || fail "the server cannot be run: $remedy"
     echo "$version"
     case "$version" in

@@ -23,12 +23,12 @@ lints() {
     luacheck --quiet dtq/src/store/redis
     step "licences, sources and duplicates of dependencies"
     "$tools/cargo-deny/bin/cargo-deny" --locked check licenses sources bans
-    step "lints of this tier and the tools"
-    cargo clippy --locked --workspace --features standard,web --all-targets -- -D warnings
-    cargo clippy --locked --workspace --features standard,web --test allocations --test extended -- -D warnings
+    step "lints with all features, this tier and the tools"
+    cargo clippy --locked --workspace --all-features --all-targets -- -D warnings
+    cargo clippy --locked --workspace --all-features --test allocations --test extended -- -D warnings
     step "API documentation"
     # With an example, the dependencies have the same features as for the lints, and are not checked again.
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --features standard,web --lib --example hello --no-deps
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --all-features --lib --example hello --no-deps
 }
 
 features() {
@@ -76,6 +76,8 @@ oldest-rust() (
     export CARGO_INCREMENTAL=0 RUSTFLAGS="-D unused"
     step "plain \`cargo test\` without a server, on $(rustc --version)"
     DTQ_TEST_SERVER=/nonexistent cargo test --locked --quiet
+    step "compile-fail cases on $(rustc --version)"
+    cargo test --locked --quiet -p dtq-ui-tests --test ui
     step "all features on $(rustc --version)"
     cargo check --locked --quiet -p dtq --all-features
 )

@@ -1,7 +1,6 @@
 //! Runs the same check on each store.
 
 use futures_util::future::LocalBoxFuture;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::World;
 
@@ -48,17 +47,6 @@ pub fn run_on_redis(check: Check) {
 }
 
 fn run(world: impl Future<Output = World>, check: Check) {
-    raise_open_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async { check(&world.await).await });
-}
-
-/// The default on macOS is 256, which is too low for tests that run in parallel.
-fn raise_open_file_limit() {
-    const WANTED: u64 = 8192;
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current.is_some_and(|current| current < WANTED) {
-        let current = Some(maximum.map_or(WANTED, |maximum| maximum.min(WANTED)));
-        setrlimit(Resource::Nofile, Rlimit { current, maximum }).expect("raise the limit on open files");
-    }
 }

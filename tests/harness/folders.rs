@@ -3,12 +3,15 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 
 /// Creates a temporary directory, in memory if the system has `/dev/shm`. Many tests sync at the same time, and a busy
 /// disk can be slower than their short leases.
 pub fn temp_dir() -> TempDir {
     const MEMORY: &str = "/dev/shm";
+    // Every test with a store or a server comes here first.
+    raise_open_file_limit();
     // Containers often have only 64 MB there.
     let has_space = rustix::fs::statvfs(MEMORY).is_ok_and(|fs| fs.f_bavail * fs.f_frsize >= 1 << 29);
     let parent = if has_space { MEMORY.into() } else { std::env::temp_dir() };
@@ -40,4 +43,14 @@ pub(crate) fn generated(name: &str, source: &str, generate: fn(&Path) -> anyhow:
         assert!(folder.exists(), "cannot create {}: {renamed:?}", folder.display());
     }
     folder
+}
+
+/// The default on macOS is 256, which is too low for tests that run in parallel.
+fn raise_open_file_limit() {
+    const WANTED: u64 = 8192;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    if current.is_some_and(|current| current < WANTED) {
+        let current = Some(maximum.map_or(WANTED, |maximum| maximum.min(WANTED)));
+        setrlimit(Resource::Nofile, Rlimit { current, maximum }).expect("raise the limit on open files");
+    }
 }

@@ -64,11 +64,14 @@ fn assert_refused_with_any_wording(cases: &[PathBuf]) {
         fs::copy(case, copies.path().join(case.file_name().unwrap())).unwrap();
     }
     let output = trybuild(&format!("{}/*.rs", copies.path().display())).env("TRYBUILD", "overwrite").output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let log = String::from_utf8_lossy(&output.stderr).replace(copies.path().to_str().unwrap(), "fail/rustc");
+    let accepted: Vec<_> = log.lines().filter(|line| line.ends_with("... error")).collect();
+    assert!(accepted.is_empty(), "these cases must not compile: {accepted:#?}");
+    assert!(output.status.success(), "{log}");
 
     // The test runner would hide the output of `eprintln!`.
     let note =
-        format!("note: the cases in fail/rustc do not compile; only Rust {RECORDED_WITH} compares their wording\n");
+        format!("note: the wording of the errors in fail/rustc was not compared; that needs Rust {RECORDED_WITH}\n");
     std::io::stderr().write_all(note.as_bytes()).unwrap();
 }
 

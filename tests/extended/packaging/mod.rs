@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use dtq_tests::{RedisServer, cargo, stdout_of, workspace_dir};
+use walkdir::WalkDir;
 
 /// Runs Cargo on the fixtures, one build at a time, because they share a target folder.
 struct Fixtures {
@@ -70,6 +71,7 @@ impl Fixtures {
             let folder = package.with_extension("");
             let (name, _) = folder.file_name().unwrap().to_str().unwrap().rsplit_once('-').unwrap();
             copy(&folder, &self.root.join(name));
+            remove_stale_files(&folder, &self.root.join(name));
         }
     }
 
@@ -108,6 +110,15 @@ fn copy(from: &Path, to: &Path) {
         match entry.file_type().unwrap().is_dir() {
             true => copy(&entry.path(), &target),
             false => write(&target, &fs::read_to_string(entry.path()).unwrap()),
+        }
+    }
+}
+
+/// Deletes the files of an earlier copy that the original no longer has.
+fn remove_stale_files(original: &Path, copy: &Path) {
+    for entry in WalkDir::new(copy).into_iter().map(Result::unwrap).filter(|entry| entry.file_type().is_file()) {
+        if !original.join(entry.path().strip_prefix(copy).unwrap()).exists() {
+            fs::remove_file(entry.path()).unwrap();
         }
     }
 }

@@ -53,7 +53,7 @@ static const void *interpose[] = {(const void *)shifted_gettimeofday, (const voi
 
 #else
 
-// The C library needs no system call. The allocator reads the clock before this is set.
+// libc's version uses the vDSO. It is NULL until the constructor runs, and jemalloc reads the clock before that.
 static int (*libc_clock_gettime)(clockid_t, struct timespec *);
 
 __attribute__((constructor)) static void find_libc_clock(void) {

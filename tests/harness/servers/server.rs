@@ -13,7 +13,7 @@ use anyhow::{Context, ensure};
 use redis::{IntoConnectionInfo, RedisConnectionInfo};
 use tempfile::TempDir;
 
-use super::version::{NOT_INSTALLED, server_command};
+use super::version::{not_installed, server_command};
 use super::{ServerClock, ServerConfig, ServerVersion, TIMEOUT, retry};
 use crate::processes::send_signal;
 use crate::temp_dir;
@@ -86,7 +86,7 @@ impl RedisServer {
     /// Starts a killed server. At first it may refuse connections, or reply that it is loading.
     pub fn start_without_waiting(&mut self) -> anyhow::Result<()> {
         self.log_offset = self.log().len();
-        self.child = Some(self.command_line()?.spawn().context(NOT_INSTALLED)?);
+        self.child = Some(self.command_line()?.spawn().with_context(not_installed)?);
         Ok(())
     }
 

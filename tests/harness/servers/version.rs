@@ -3,8 +3,15 @@
 use std::process::Command;
 use std::sync::LazyLock;
 
-pub(super) const NOT_INSTALLED: &str =
-    "cannot run redis-server: run ./test.sh to install it, or set DTQ_TEST_SERVER to the absolute path of a server";
+use anyhow::Context;
+
+/// Returns the error message for a server program that cannot be started.
+pub(super) fn not_installed() -> String {
+    match std::env::var("DTQ_TEST_SERVER") {
+        Ok(path) => format!("cannot run {path}: set DTQ_TEST_SERVER to the absolute path of a server, or unset it"),
+        Err(_) => "cannot run redis-server: run ./test.sh to install it".to_owned(),
+    }
+}
 
 /// Returns a command for the program in `DTQ_TEST_SERVER`, or for `redis-server` by default.
 pub(super) fn server_command() -> Command {
@@ -24,7 +31,7 @@ impl ServerVersion {
     /// Returns the version that this run uses. Panics if the program is missing.
     pub fn current() -> Self {
         static VERSION: LazyLock<ServerVersion> = LazyLock::new(|| {
-            let output = server_command().arg("--version").output().expect(NOT_INSTALLED);
+            let output = server_command().arg("--version").output().with_context(not_installed).unwrap();
             let text = String::from_utf8_lossy(&output.stdout);
             ServerVersion::parse(&text).unwrap_or_else(|| panic!("no server version in {text:?}"))
         });

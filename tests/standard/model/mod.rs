@@ -35,7 +35,8 @@ const LENGTH: usize = 100;
 const CASES: u32 = 235;
 
 fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
+    std::env::var(name)
+        .map_or(default, |value| value.parse().unwrap_or_else(|_| panic!("{name} is {value:?}: use a number")))
 }
 
 /// Tries sequences until one fails. Returns the shortest one found, and the reason.
@@ -84,6 +85,7 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
     let (sequences, played) = (Cell::new(0_u32), Cell::new(0));
     let seed = setting("DTQ_TEST_SEED", 1);
     let cases = u32::try_from(setting("DTQ_TEST_CASES", CASES.into())).expect("a number of cases");
+    assert!(cases > 0, "DTQ_TEST_CASES must be 1 or more");
     let result = search(seed, cases, |verbs| {
         let empty = runtime.block_on(async {
             match world.take() {
