@@ -234,7 +234,8 @@ impl Fetcher {
         queue.declare_limits(worker.store()).await?;
         failpoint::reach("claim", "before");
         let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
-        let reclaim_until = worker.contact.reclaims_until(&queue.name);
+        // A worker without capacity could not run what it reclaims, and the owner may still come back.
+        let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| max > 0);
         let claim = Claim {
             reclaim_until,
             holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
