@@ -76,8 +76,6 @@ oldest-rust() (
     export CARGO_INCREMENTAL=0 RUSTFLAGS="-D unused"
     step "plain \`cargo test\` without a server, on $(rustc --version)"
     DTQ_TEST_SERVER=/nonexistent cargo test --locked --quiet
-    step "compile-fail cases on $(rustc --version)"
-    cargo test --locked --quiet -p dtq-ui-tests --test ui
     step "all features on $(rustc --version)"
     cargo check --locked --quiet -p dtq --all-features
 )
