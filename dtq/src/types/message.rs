@@ -35,6 +35,8 @@ pub struct Incoming {
     pub payload: Option<Bytes>,
     /// The value as it is stored in a list or was published to a channel.
     pub raw: Bytes,
+    /// The id of this delivery of a reliable list's value, which distinguishes it from equal values; otherwise 0.
+    pub delivery_id: u64,
     /// How often the server has delivered the message, this delivery included; 1 where the server does not count.
     pub deliveries: u32,
 }

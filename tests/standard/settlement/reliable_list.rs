@@ -1,7 +1,11 @@
 //! Reliable lists: a processing list has the values that a worker handles.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use dtq::store::messages::{Ending, Inbox, Settling};
+use dtq::types::{Incoming, WorkerId};
+use dtq::{Client, WorkerConfig};
 use dtq_tests::eventually;
 
 use super::bench::{reliable, with};
@@ -28,7 +32,7 @@ async fn reliable_list_ack_sends_lrem() {
     done(&bench).await;
     let seen = bench.settling(&mut monitor);
     assert_eq!(seen.len(), 2, "{seen:?}");
-    assert!(seen[1].starts_with("LREM {orders}:processing:dtq-") && seen[1].ends_with(" 1 ack"), "{seen:?}");
+    assert!(seen[1].starts_with("LREM {orders}:processing:dtq-") && seen[1].ends_with(" -1 ack"), "{seen:?}");
     assert!(worker.stop().await.drained);
     assert!(bench.server.keys().is_empty(), "{:?}", bench.server.keys());
 }
@@ -43,7 +47,7 @@ async fn reliable_list_retry_sends_lpush_then_lrem() {
     done(&bench).await;
     let seen = bench.settling(&mut monitor);
     assert_eq!(seen[1], format!("LPUSH {KEY} dtq/1\\ndtq-retries: 1\\n\\nretry 1"));
-    assert!(seen[2].starts_with("LREM {orders}:processing:") && seen[2].ends_with(" 1 retry 1"), "{seen:?}");
+    assert!(seen[2].starts_with("LREM {orders}:processing:") && seen[2].ends_with(" -1 retry 1"), "{seen:?}");
     assert!(worker.stop().await.drained);
 }
 
@@ -56,7 +60,7 @@ async fn reliable_list_drop_sends_lrem() {
     bench.handled("drop #1").await;
     done(&bench).await;
     let seen = bench.settling(&mut monitor);
-    assert!(seen.len() == 2 && seen[1].starts_with("LREM ") && seen[1].ends_with(" 1 drop"), "{seen:?}");
+    assert!(seen.len() == 2 && seen[1].starts_with("LREM ") && seen[1].ends_with(" -1 drop"), "{seen:?}");
     assert!(worker.stop().await.drained);
 }
 
@@ -86,7 +90,7 @@ async fn reliable_list_takes_back_what_a_dead_worker_left_in_order() {
     let now: (i64, i64) = bench.server.command(&["TIME"]);
     bench.server.command::<()>(&["ZADD", "{orders}:consumers", &(now.0 * 1000).to_string(), "dtq-gone"]);
     bench.server.command::<()>(&["LPUSH", "{orders}:processing:dtq-gone", "ack 9 a", "ack 9 b"]);
-    let worker = bench.worker_of(dtq::WorkerConfig::new().concurrency(1), reliable(IDLE)).await;
+    let worker = bench.worker_of(WorkerConfig::new().concurrency(1), reliable(IDLE)).await;
     bench.push("ack 9 c");
     bench.handled("ack 9 c #1").await;
     assert_eq!(bench.probe.notes().len(), 1, "min_idle has not passed yet");
@@ -120,7 +124,7 @@ async fn reliable_list_ack_after_it_was_taken_back_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reliable_list_releases_unfinished_values_at_a_stop_uncounted() {
     let bench = Bench::new();
-    let config = dtq::WorkerConfig::new().drain_timeout(Duration::from_millis(10));
+    let config = WorkerConfig::new().drain_timeout(Duration::from_millis(10));
     let worker = bench.worker_of(config, reliable(IDLE)).await;
     bench.push("wait");
     bench.handled("wait #1").await;
@@ -137,5 +141,87 @@ async fn reliable_list_is_settled_by_hand_once() {
     done(&bench).await;
     assert_eq!(bench.probe.notes(), ["hand #1", "hand done", "hand settled", "hand settled"]);
     bench.counts(&worker, |stats| stats.acked, 1).await;
+    assert!(worker.stop().await.drained);
+}
+
+/// Returns a consumer that does only what the test tells it to.
+fn consumer(bench: &Bench) -> Arc<dyn Inbox> {
+    let client = Client::connect(&bench.server.messages_url()).unwrap();
+    client.store().broker().unwrap().open(&reliable(IDLE), &WorkerId::random())
+}
+
+async fn read_one(consumer: &dyn Inbox) -> Incoming {
+    let mut messages = consumer.read(1, Duration::from_millis(1)).await.unwrap();
+    assert_eq!(messages.len(), 1);
+    messages.remove(0)
+}
+
+#[tokio::test]
+async fn reliable_list_stale_ack_does_not_settle_an_equal_value() {
+    let bench = Bench::new();
+    let frozen = consumer(&bench);
+    let other = consumer(&bench);
+    bench.push("x");
+    let stale = read_one(&*frozen).await;
+    bench.server.advance(IDLE + Duration::from_secs(1));
+    assert_eq!(other.tidy().await.unwrap().recovered, 1);
+    let recovered = read_one(&*other).await;
+    assert_eq!(other.settle(&recovered, &Ending::Ack).await.unwrap(), Settling::Done);
+
+    bench.push("x");
+    let second = read_one(&*frozen).await;
+    assert_eq!(frozen.settle(&stale, &Ending::Ack).await.unwrap(), Settling::Lost);
+    assert_eq!(frozen.settle(&second, &Ending::Retry).await.unwrap(), Settling::Done);
+    assert_eq!(bench.list(KEY), ["dtq/1\ndtq-retries: 1\n\nx"]);
+}
+
+#[tokio::test]
+async fn reliable_list_repeated_ack_does_not_settle_an_equal_value() {
+    let bench = Bench::new();
+    let consumer = consumer(&bench);
+    bench.push("x");
+    bench.push("x");
+    let first = read_one(&*consumer).await;
+    let second = read_one(&*consumer).await;
+    assert_eq!(consumer.settle(&first, &Ending::Ack).await.unwrap(), Settling::Done);
+    assert_eq!(consumer.settle(&first, &Ending::Ack).await.unwrap(), Settling::Lost);
+    assert_eq!(consumer.settle(&second, &Ending::Retry).await.unwrap(), Settling::Done);
+    assert_eq!(bench.list(KEY).len(), 1);
+}
+
+#[tokio::test]
+async fn reliable_list_repeats_a_delivery_whose_reply_was_lost() {
+    let bench = Bench::new();
+    let consumer = consumer(&bench);
+    bench.push("x");
+    let first = read_one(&*consumer).await;
+    // What a read of an equal value leaves on the server.
+    let processing = processing(&bench).unwrap();
+    bench.server.command::<()>(&["LPUSH", &processing, "x"]);
+    bench.server.command::<()>(&["HSET", &processing.replace("processing", "deliveries"), "2", "x", "last", "2"]);
+
+    bench.push("y");
+    let repeated = read_one(&*consumer).await;
+    let next = read_one(&*consumer).await;
+    assert_eq!([&repeated.raw, &next.raw], ["x", "y"]);
+    for message in [first, repeated, next] {
+        assert_eq!(consumer.settle(&message, &Ending::Ack).await.unwrap(), Settling::Done);
+    }
+    done(&bench).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_is_drained_on_a_server_without_free_memory() {
+    let bench = Bench::new();
+    let worker = bench.worker(with(reliable(IDLE), |def| def.concurrency = Some(1))).await;
+    bench.push("wait");
+    bench.handled("wait #1").await;
+    for _ in 0..20 {
+        bench.push("ack");
+    }
+    bench.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    bench.probe.open(1);
+    bench.handled_times("ack #1", 20).await;
+    done(&bench).await;
     assert!(worker.stop().await.drained);
 }

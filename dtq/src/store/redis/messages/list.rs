@@ -1,7 +1,7 @@
 //! Lists, with a processing list for unsettled values (`reliable_list`) or without one (`list`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,7 +13,6 @@ use super::reader::Reader;
 use super::scripts::SCRIPTS;
 use super::steps;
 use super::steps::{Fence, Step};
-use super::unsettled::Unsettled;
 use super::{message_format, message_keys, millis, move_due};
 use crate::store::messages::{Ending, Inbox, Settling, Tidied};
 use crate::store::redis::connections::Connections;
@@ -35,35 +34,36 @@ struct ListState {
     consumer: String,
     /// The processing list of this consumer; `None` unless the list is reliable.
     processing: Option<String>,
+    /// The hash of this consumer's unsettled deliveries, see `lua/take.lua`.
+    deliveries: String,
     consumers: String,
     /// The key of the delayed copies.
     delayed: String,
-    unsettled: Unsettled,
     reader: tokio::sync::Mutex<Reader>,
-    /// True after a failed read. Its reply may have been lost, so the processing list may contain values that this
-    /// consumer never received.
-    reply_lost: AtomicBool,
+    /// The id of the last delivery that this consumer has received. The server repeats later ones.
+    received: AtomicU64,
 }
 
 impl ListInbox {
     pub(super) fn new(connections: Arc<Connections>, def: SubscriberDef, worker: &WorkerId) -> Self {
-        let (list, consumer) = (def.source, message_keys::consumer(worker));
+        let list = def.source;
+        let consumer = message_keys::consumer(worker);
         let shared = ListState {
             def,
             processing: (def.form == Form::ReliableList).then(|| message_keys::processing_of(list) + &consumer),
+            deliveries: message_keys::deliveries_of(list) + &consumer,
             consumer,
             consumers: message_keys::consumers(list),
             delayed: message_keys::delayed(list),
-            unsettled: Unsettled::default(),
             reader: Default::default(),
-            reply_lost: AtomicBool::new(false),
+            received: AtomicU64::new(0),
         };
         Self { connections, shared: Arc::new(shared) }
     }
 
     /// Returns the commands that settle a message, in order.
     fn steps(&self, message: &Incoming, ending: &Ending) -> Vec<Step> {
-        let ListState { def, processing, delayed, .. } = &*self.shared;
+        let ListState { def, processing, deliveries, delayed, .. } = &*self.shared;
         let copy = |counted| message_format::value(message, &message_format::again(message, counted));
         let first = match ending {
             Ending::Ack | Ending::Drop => None,
@@ -76,41 +76,62 @@ impl ListInbox {
                 Step::push(list, message_format::value(message, &message_format::dead(message, kind.as_str(), reason)))
             }),
         };
-        let remove = processing
-            .as_ref()
-            .map(|processing| Step::new("LREM", processing, [Bytes::from_static(b"1"), message.raw.clone()]));
-        first.into_iter().chain(remove).collect()
+        let mut steps = Vec::from_iter(first);
+        if let Some(processing) = processing {
+            // Removes the oldest of equal values, because the newest may not be delivered yet.
+            steps.push(Step::new("LREM", processing, [Bytes::from_static(b"-1"), message.raw.clone()]));
+            steps.push(Step::new("HDEL", deliveries, [message.delivery_id.to_string().into()]));
+        }
+        steps
     }
 
     fn fence(&self, message: &Incoming) -> Fence {
-        match &self.shared.processing {
-            // Without `min_idle` no other consumer recovers values, so no fence is needed.
-            Some(processing) if self.shared.def.min_idle.is_some() => {
-                Fence::Listed { processing: processing.clone(), value: message.raw.clone() }
-            }
-            _ => Fence::None,
+        let Some(processing) = &self.shared.processing else { return Fence::None };
+        Fence::Delivered {
+            deliveries: self.shared.deliveries.clone(),
+            processing: processing.clone(),
+            id: message.delivery_id,
+            value: message.raw.clone(),
         }
     }
 
-    fn accept(&self, values: impl IntoIterator<Item = Bytes>) -> Vec<Incoming> {
-        let values = values.into_iter().inspect(|value| self.shared.unsettled.take(value.clone()));
-        values.map(|value| message_format::of_value(self.shared.def.source.to_owned(), value)).collect()
+    fn message(&self, value: Bytes) -> Incoming {
+        message_format::of_value(self.shared.def.source.to_owned(), value)
     }
 
-    /// Moves available values to the processing list. If there are none, waits for the first one.
-    async fn take(&self, processing: &str, max: usize, block: Duration) -> Result<Vec<Bytes>> {
-        let ListState { def, consumer, consumers, .. } = &*self.shared;
+    /// Renews this consumer's heartbeat, and moves up to `max` available values to the processing list.
+    async fn take(&self, operation: &'static str, processing: &str, max: usize) -> Result<Vec<Incoming>> {
+        let ListState { def, consumer, consumers, deliveries, received, .. } = &*self.shared;
         let script = &SCRIPTS.take;
-        let mut call = script.call_on(&[def.source, processing, consumers]);
-        call.arg(consumer).arg(max);
-        let found = values(self.connections.eval(READ, script, &call).await?);
+        let mut call = script.call_on(&[def.source, processing, consumers, deliveries]);
+        call.arg(consumer).arg(max).arg(received.load(Ordering::Acquire));
+        let answer = self.connections.eval(operation, script, &call).await?;
+        let found: Vec<(u64, Value)> =
+            redis::from_redis_value(answer).map_err(|_| self.connections.corrupt(operation, "an unexpected reply"))?;
+
+        let mut messages = Vec::with_capacity(found.len());
+        for (delivery_id, value) in found {
+            received.fetch_max(delivery_id, Ordering::AcqRel);
+            messages.push(Incoming { delivery_id, ..self.message(reply::bytes(value).unwrap_or_default()) });
+        }
+        Ok(messages)
+    }
+
+    /// Takes available values of a reliable list. If there are none, waits for the first one.
+    async fn take_or_wait(&self, processing: &str, max: usize, block: Duration) -> Result<Vec<Incoming>> {
+        let found = self.take(READ, processing, max).await?;
         if !found.is_empty() {
             return Ok(found);
         }
+
         let mut wait = redis::cmd("BLMOVE");
-        wait.arg(def.source).arg(processing).arg("RIGHT").arg("LEFT").arg(block.as_secs_f64().max(0.001));
-        let mut reader = self.shared.reader.lock().await;
-        Ok(reply::bytes(reader.run(&self.connections, READ, &wait, block).await?).into_iter().collect())
+        wait.arg(self.shared.def.source).arg(processing).arg("RIGHT").arg("LEFT").arg(block.as_secs_f64().max(0.001));
+        let moved = self.shared.reader.lock().await.run(&self.connections, READ, &wait, block).await?;
+        if reply::bytes(moved).is_none() {
+            return Ok(Vec::new());
+        }
+        // A script cannot block, so the value gets its delivery id in a second call.
+        self.take(READ, processing, max).await
     }
 
     /// Removes values from the list. Waits for the first one.
@@ -133,54 +154,14 @@ impl ListInbox {
         Ok(found)
     }
 
-    /// Returns values on the processing list that this consumer never received, because a reply was lost.
-    async fn undelivered(&self, processing: &str, max: usize) -> Result<Vec<Bytes>> {
-        if !self.shared.reply_lost.load(Ordering::Acquire) {
-            return Ok(Vec::new());
-        }
-        // Reads the local values first. Values that are settled in the meantime are no longer on the list and are not
-        // reported.
-        let mut held = self.shared.unsettled.all();
-        let mut all = redis::cmd("LRANGE");
-        all.arg(processing).arg(0).arg(-1);
-        let mut found = values(self.connections.run(READ, &all).await?);
-        found.retain(|value| match held.get_mut(value).filter(|count| **count > 0) {
-            Some(count) => {
-                *count -= 1;
-                false
-            }
-            None => true,
-        });
-        // If there are more, the next read returns them.
-        self.shared.reply_lost.store(found.len() > max, Ordering::Release);
-        found.truncate(max);
-        Ok(found)
-    }
-
-    async fn read_available(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
-        let ListState { def, processing, delayed, .. } = &*self.shared;
-        let moved = match def.retries_in_process() {
-            true => Ok(()),
-            false => move_due(&self.connections, delayed, def.source, "LPUSH").await,
-        };
-        let found = match processing {
-            None => self.pop(max, block).await?,
-            Some(processing) => match self.undelivered(processing, max).await? {
-                found if found.is_empty() => self.take(processing, max, block).await?,
-                found => found,
-            },
-        };
-        // If moving delayed copies failed, available messages are still returned. Otherwise a server without free
-        // memory would never recover.
-        if found.is_empty() { moved.map(|()| Vec::new()) } else { Ok(self.accept(found)) }
-    }
-
     /// Recovers the values of one consumer that is gone. Returns true if there may be more.
     async fn recover(&self, idle: Duration, tidied: &mut Tidied) -> Result<bool> {
         let ListState { def, consumer, consumers, .. } = &*self.shared;
-        let (prefix, script) = (message_keys::processing_of(def.source), &SCRIPTS.silent);
+        let processing = message_keys::processing_of(def.source);
+        let deliveries = message_keys::deliveries_of(def.source);
+        let script = &SCRIPTS.silent;
         let mut call = script.call_on(&[consumers]);
-        call.arg(consumer).arg(millis(idle)).arg(&prefix).arg(BATCH);
+        call.arg(consumer).arg(millis(idle)).arg(&processing).arg(BATCH).arg(&deliveries);
         let answer = reply::list(self.connections.eval(TIDY, script, &call).await?).unwrap_or_default();
         tidied.forgotten += super::count(answer.first());
         let mut answer = answer.into_iter().skip(1);
@@ -189,12 +170,12 @@ impl ListInbox {
         };
         // The processing list starts with the newest value. The value that is pushed last is read first.
         let script = &SCRIPTS.recover;
-        let mut call = script.call_on(&[def.source, &format!("{prefix}{silent}"), consumers]);
+        let mut call = script.call_on(&[def.source, &(processing + &silent), consumers, &(deliveries + &silent)]);
         call.arg(&silent).arg(millis(idle));
         for value in left.iter().rev() {
             // The attempt of the other consumer counts. Otherwise a value that crashes its workers would be retried
             // forever.
-            let message = message_format::of_value(def.source.to_owned(), value.clone());
+            let message = self.message(value.clone());
             call.arg(value.as_ref())
                 .arg(message_format::value(&message, &message_format::again(&message, true)).as_ref());
         }
@@ -222,21 +203,26 @@ impl Inbox for ListInbox {
     }
 
     async fn read(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
-        let found = self.read_available(max, block).await;
-        if found.is_err() {
-            self.shared.reply_lost.store(true, Ordering::Release);
-        }
-        found
+        let ListState { def, processing, delayed, .. } = &*self.shared;
+        let moved = if def.retries_in_process() {
+            Ok(())
+        } else {
+            move_due(&self.connections, delayed, def.source, "LPUSH").await
+        };
+        let found = match processing {
+            None => self.pop(max, block).await?.into_iter().map(|value| self.message(value)).collect(),
+            Some(processing) => self.take_or_wait(processing, max, block).await?,
+        };
+        // If moving delayed copies failed, available messages are still returned. Otherwise a server without free
+        // memory would never recover.
+        if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
     }
 
     async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling> {
-        let steps = self.steps(message, ending);
-        let settling = match steps.as_slice() {
-            [] => Settling::Done,
-            steps => steps::run(&self.connections, &self.fence(message), steps, &mut 0).await?,
-        };
-        self.shared.unsettled.release(&message.raw);
-        Ok(settling)
+        match self.steps(message, ending).as_slice() {
+            [] => Ok(Settling::Done),
+            steps => steps::run(&self.connections, &self.fence(message), steps, &mut 0).await,
+        }
     }
 
     async fn put_back(&self, message: &Incoming, counted: bool) -> Result<()> {
@@ -248,13 +234,10 @@ impl Inbox for ListInbox {
     }
 
     async fn renew(&self) -> Result<Vec<String>> {
-        let ListState { def, consumer, consumers, processing, .. } = &*self.shared;
-        let Some(processing) = processing else { return Ok(Vec::new()) };
-        // Taking zero values only renews the consumer.
-        let script = &SCRIPTS.take;
-        let mut call = script.call_on(&[def.source, processing, consumers]);
-        call.arg(consumer).arg(0);
-        self.connections.eval("renew messages", script, &call).await.map(|_| Vec::new())
+        if let Some(processing) = &self.shared.processing {
+            self.take("renew messages", processing, 0).await?;
+        }
+        Ok(Vec::new())
     }
 
     async fn tidy(&self) -> Result<Tidied> {
@@ -271,14 +254,13 @@ impl Inbox for ListInbox {
     }
 
     async fn leave(&self) -> Result<()> {
-        let ListState { consumer, consumers, processing, .. } = &*self.shared;
+        let ListState { consumer, consumers, processing, deliveries, .. } = &*self.shared;
         let Some(processing) = processing else { return Ok(()) };
         let mut length = redis::cmd("LLEN");
         length.arg(processing);
         if super::count(Some(&self.connections.run(TIDY, &length).await?)) == 0 {
-            let mut forget = redis::cmd("ZREM");
-            forget.arg(consumers).arg(consumer);
-            self.connections.run(TIDY, &forget).await?;
+            self.connections.run(TIDY, redis::cmd("DEL").arg(deliveries)).await?;
+            self.connections.run(TIDY, redis::cmd("ZREM").arg(consumers).arg(consumer)).await?;
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ pub(super) fn of_entry(def: &SubscriberDef, id: String, all: Vec<(Bytes, Bytes)>
         _ => fields.iter().find(|(name, _)| name == def.payload.as_bytes()).map(|(_, value)| value.clone()),
     };
     let (source, id) = (def.source.to_owned(), Some(id));
-    Incoming { source, id, headers, fields, payload, raw: Bytes::new(), deliveries }
+    Incoming { source, id, headers, fields, payload, deliveries, ..Incoming::default() }
 }
 
 /// Converts a value of a list or channel to a message.

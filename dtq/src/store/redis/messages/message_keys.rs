@@ -5,6 +5,7 @@
 //! |---|---|---|---|---|---|
 //! | `{orders}:delayed:<group>` (stream), `{orders}:delayed` (list) | zset | delayed copies, as netstrings: a random id, then the entry's names and values, or the value; by due time (ms) | delayed copies | settling | reading |
 //! | `{orders}:processing:<consumer>` | list | unsettled values of that consumer (reliable list) | its concurrency | reading | settling, recovery |
+//! | `{orders}:deliveries:<consumer>` | hash | the same values by the ids of their deliveries, see `lua/take.lua` | its concurrency | reading | settling, recovery, leaving |
 //! | `{orders}:consumers` | zset | consumers of a reliable list by their latest heartbeat (ms) | live consumers | reading, renewal | recovery, leaving |
 
 use crate::types::WorkerId;
@@ -30,6 +31,11 @@ pub(super) fn delayed(list: &str) -> String {
 /// Returns the prefix of a list's processing lists.
 pub(super) fn processing_of(list: &str) -> String {
     beside(list, "processing:")
+}
+
+/// Returns the prefix of the hashes with the unsettled deliveries of a list's consumers.
+pub(super) fn deliveries_of(list: &str) -> String {
+    beside(list, "deliveries:")
 }
 
 /// Returns the key of a list's consumers.

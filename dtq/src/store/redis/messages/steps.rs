@@ -70,16 +70,16 @@ pub(super) enum Fence {
     None,
     /// The entry is pending for this consumer.
     Pending { stream: String, group: String, id: String, consumer: String },
-    /// The value is on this processing list.
-    Listed { processing: String, value: Bytes },
+    /// The delivery of a reliable list is unsettled, and its value is on the processing list.
+    Delivered { deliveries: String, processing: String, id: u64, value: Bytes },
 }
 
 impl Fence {
-    fn key(&self) -> Option<&str> {
+    fn keys(&self) -> Vec<&str> {
         match self {
-            Self::None => None,
-            Self::Pending { stream, .. } => Some(stream),
-            Self::Listed { processing, .. } => Some(processing),
+            Self::None => Vec::new(),
+            Self::Pending { stream, .. } => vec![stream],
+            Self::Delivered { deliveries, processing, .. } => vec![deliveries, processing],
         }
     }
 
@@ -88,7 +88,7 @@ impl Fence {
         match self {
             Self::None => vec![Bytes::new()],
             Self::Pending { group, id, consumer, .. } => vec![word("pending"), word(group), word(id), word(consumer)],
-            Self::Listed { value, .. } => vec![word("listed"), value.clone()],
+            Self::Delivered { id, value, .. } => vec![word("delivered"), word(&id.to_string()), value.clone()],
         }
     }
 }
@@ -137,7 +137,7 @@ async fn alone(connections: &Connections, step: &Step) -> Result<()> {
 }
 
 async fn fenced(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<Settling> {
-    let keys: Vec<&str> = fence.key().into_iter().chain(steps.iter().map(|step| step.key.as_str())).collect();
+    let keys: Vec<&str> = fence.keys().into_iter().chain(steps.iter().map(|step| step.key.as_str())).collect();
     let script = &SCRIPTS.steps;
     let mut call = script.call_on(&keys);
     fence.words().iter().for_each(|word| {

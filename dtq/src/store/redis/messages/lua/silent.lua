@@ -2,7 +2,7 @@
 -- only paused may still receive a value from a blocked read, so it is removed a minute after its last heartbeat.
 -- KEYS[1] consumers.
 -- ARGV: this consumer, time without a heartbeat after which a consumer is gone (ms), prefix of the processing lists,
--- maximum number of values.
+-- maximum number of values, prefix of the hashes of deliveries.
 -- Returns the number of removed consumers, then the consumer and its oldest values if one was found.
 local now = redis.call('TIME')
 local time = now[1] * 1000 + math.floor(now[2] / 1000)
@@ -14,6 +14,7 @@ for _, consumer in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', since, 'L
     if #values > 0 then return { forgotten, consumer, values } end
     if tonumber(redis.call('ZSCORE', KEYS[1], consumer)) < time - 60000 then
       redis.call('ZREM', KEYS[1], consumer)
+      redis.call('DEL', ARGV[5] .. consumer)
       forgotten = forgotten + 1
     end
   end

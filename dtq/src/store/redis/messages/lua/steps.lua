@@ -1,7 +1,7 @@
 -- Settles one message: checks that the caller still owns it, then runs the commands in order.
--- KEYS: all keys that are used; the fence checks the first one.
--- ARGV: the fence ('', or 'pending' <group> <id> <consumer>, or 'listed' <value>), then for each command the number of
--- its words and the words. DELAY <zset> <member> <ms> is not a server command: it adds a delayed copy.
+-- KEYS: all keys that are used; those of the fence come first.
+-- ARGV: the fence ('', or 'pending' <group> <id> <consumer>, or 'delivered' <id> <value>), then for each command the
+-- number of its words and the words. DELAY <zset> <member> <ms> is not a server command: it adds a delayed copy.
 -- Returns 1, or 0 if another consumer owns the message and nothing changed.
 local at = 0
 local function take()
@@ -14,8 +14,13 @@ if fence == 'pending' then
   local group, id, consumer = take(), take(), take()
   local held = redis.pcall('XPENDING', KEYS[1], group, id, id, 1, consumer)
   if held.err or #held == 0 then return 0 end
-elseif fence == 'listed' then
-  if not redis.call('LPOS', KEYS[1], take()) then return 0 end
+elseif fence == 'delivered' then
+  local id, value = take(), take()
+  if redis.call('HEXISTS', KEYS[1], id) == 0 then return 0 end
+  if not redis.call('LPOS', KEYS[2], value) then -- Another program has removed the value.
+    redis.call('HDEL', KEYS[1], id)
+    return 0
+  end
 end
 while at < #ARGV do
   local words = {}

@@ -1,11 +1,47 @@
--- Moves values from a list to a consumer's processing list, and renews the consumer's heartbeat.
--- KEYS: list, processing list, consumers. ARGV: consumer, maximum number of values. Returns the values.
+-- Renews a consumer's heartbeat, and delivers values of a reliable list to it.
+-- KEYS: list, processing list, consumers, deliveries.
+-- ARGV: consumer, maximum number of values, id of the last delivery that the consumer has received.
+-- Returns the id and the value of each delivery, oldest first.
+--
+-- Values can be equal, so each delivery has an id, which fences its settlement. The hash `deliveries` maps the ids of
+-- unsettled deliveries to their values, and `last` to the latest id. The newest values on the processing list may have no
+-- id: a blocking read has moved them there, or a recovery was interrupted.
+local list, processing, consumers, deliveries = unpack(KEYS)
+local consumer, most, received = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
+
+-- A server without free memory rejects a script only at its first write. It accepts ZREM, so the list can be drained.
 local now = redis.call('TIME')
-redis.call('ZADD', KEYS[3], string.format('%.0f', now[1] * 1000 + math.floor(now[2] / 1000)), ARGV[1])
+redis.call('ZREM', consumers, consumer)
+redis.call('ZADD', consumers, string.format('%.0f', now[1] * 1000 + math.floor(now[2] / 1000)), consumer)
+if most == 0 then return {} end
+
+local stored_last = tonumber(redis.call('HGET', deliveries, 'last'))
+local last = math.max(stored_last or 0, received)
+local unsettled = redis.call('HLEN', deliveries) - (stored_last and 1 or 0)
 local out = {}
-for n = 1, tonumber(ARGV[2]) do
-  local value = redis.call('LMOVE', KEYS[1], KEYS[2], 'RIGHT', 'LEFT')
+
+local function deliver(value)
+  last = last + 1
+  local id = string.format('%.0f', last)
+  redis.call('HSET', deliveries, id, value, 'last', id)
+  out[#out + 1] = { last, value }
+end
+
+-- Repeats the deliveries whose reply was lost.
+for id = received + 1, last do
+  if #out == most then return out end
+  local value = redis.call('HGET', deliveries, string.format('%.0f', id))
+  if value then out[#out + 1] = { id, value } end
+end
+
+for index = redis.call('LLEN', processing) - unsettled - 1, 0, -1 do
+  if #out == most then return out end
+  deliver(redis.call('LINDEX', processing, index))
+end
+
+while #out < most do
+  local value = redis.call('LMOVE', list, processing, 'RIGHT', 'LEFT')
   if not value then break end
-  out[n] = value
+  deliver(value)
 end
 return out
