@@ -148,6 +148,9 @@ pub trait Store: Send + Sync + 'static {
     ///    A task without attempts left fails, as with [`Verdict::Failed`] and `WorkerLost`. A task with a requested
     ///    cancellation is cancelled. The step applies only until [`Claim::reclaim_until`].
     ///
+    ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one and
+    ///    the limits permit its start.
+    ///
     ///    A store may skip this step in some claims. It runs at least every second, and always if
     ///    `Claim::sweep` is set. [`Claimed::lost`] lists the lost attempts, so that the worker can log them.
     /// 4. Moves queued tasks to `running` until `max` tasks are delivered. Event: `Started`. A task past its time to

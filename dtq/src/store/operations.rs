@@ -98,6 +98,8 @@ pub struct Claim {
     /// Names of tasks that the worker cannot run. The claim skips them: they stay `queued` at their place and do not
     /// block other tasks.
     pub unknown: Vec<String>,
+    /// True if the claim may deliver one [suspect](Delivery::suspect), before all other tasks.
+    pub accepts_suspect: bool,
 }
 
 /// The reply to a [`Claim`].
@@ -105,8 +107,10 @@ pub struct Claim {
 pub struct Claimed {
     /// Attempts to run now.
     pub deliveries: Vec<Delivery>,
-    /// True if more tasks were ready than were delivered.
+    /// True if more tasks were ready than were delivered. Suspects do not count.
     pub more: bool,
+    /// True if [suspects](Delivery::suspect) are waiting in the queue.
+    pub has_suspects: bool,
     /// Time until the next pending or retrying task, or the next run of a schedule, of this queue is due. A store may
     /// add a second while another idle worker waits for it.
     pub next_due: Option<Duration>,

@@ -241,6 +241,7 @@ mod tests {
             ready_at: Timestamp::default(),
             claimed_at: Timestamp::default(),
             reclaimed: false,
+            suspect: false,
             resumes: false,
             traceparent: None,
         };

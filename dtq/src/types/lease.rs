@@ -51,6 +51,9 @@ pub struct Delivery {
     pub claimed_at: Timestamp,
     /// True when the task was reclaimed: its last worker died, or did not renew its lease in time.
     pub reclaimed: bool,
+    /// True when the reclaimed task may have crashed its worker: it has lost two attempts in a row, or this is its last
+    /// one. A worker runs one suspect at a time, so that a poison task cannot use up the attempts of the others.
+    pub suspect: bool,
     /// True when the task's record has a checkpoint.
     pub resumes: bool,
     /// The span that enqueued the task.

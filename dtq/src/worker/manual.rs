@@ -60,6 +60,7 @@ impl ManualWorker {
             reclaim_until: Some(Timestamp::MAX),
             sweep: true,
             unknown: worker.unknown_tasks.names(),
+            accepts_suspect: true,
             ..claim_request(&worker.config, &worker.id, queue, max)
         };
         worker.store().claim(claim).await

@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use super::attempt::slots::Slots;
 use super::config::WorkerConfig;
+use super::fetch::isolation::Isolation;
 use super::fetch::unknown_tasks::UnknownTasks;
 use super::health::contact::StoreContact;
 use super::health::counts::AttemptCounts;
@@ -32,6 +33,7 @@ pub(crate) struct WorkerState {
     pub(crate) registry: Registry,
     pub(crate) states: Arc<States>,
     pub(crate) leases: HeldLeases,
+    pub(crate) isolation: Isolation,
     pub(crate) slots: Arc<Slots>,
     pub(crate) pending_reports: Arc<PendingReports>,
     pub(crate) unknown_tasks: UnknownTasks,
@@ -66,6 +68,7 @@ impl WorkerState {
             registry,
             states: Arc::new(states),
             leases: HeldLeases::default(),
+            isolation: Isolation::default(),
             slots: Slots::new(config.concurrency, config.threads)?,
             pending_reports: Arc::default(),
             unknown_tasks: UnknownTasks::new(config.unknown_task_timeout),

@@ -58,6 +58,7 @@ mod skipped;
 mod snooze;
 mod state;
 mod stats;
+mod suspects;
 mod task_limit;
 mod unique;
 mod unique_conflicts;

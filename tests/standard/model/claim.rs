@@ -19,14 +19,19 @@ impl Model {
             return Answer::Claimed { handed: vec![], more: false, later: false, paused: true };
         }
         self.promote(wish.queue);
-        let lost = self.end_hopeless(wish.queue);
+        let mut lost = self.end_hopeless(wish.queue);
+        lost.retain(|&number| !self.set_aside_if_suspect(number));
+        let suspect = self.choose_suspect(wish, &actual);
+        let mut handed = Vec::from_iter(suspect.map(|task| self.grant(task, wish, true)));
+        let actual = actual.get(handed.len()..).unwrap_or_default();
+
         let taken = actual.get(..lost.len()).filter(|actual| same_set(actual, &lost)).map_or(lost, <[usize]>::to_vec);
         let ready = self.ready(wish.queue);
-        let (room, rest) = (wish.max - taken.len(), actual.get(taken.len()..).unwrap_or_default());
+        let (room, rest) = (wish.max - handed.len() - taken.len(), actual.get(taken.len()..).unwrap_or_default());
         let fits = rest.len() == room.min(ready.len()) && self.is_fair(rest, &ready);
         let chosen = if fits { rest.to_vec() } else { ready.iter().copied().take(room).collect() };
 
-        let mut handed: Vec<_> = taken.into_iter().map(|task| self.take_over(task, wish)).collect();
+        handed.extend(taken.into_iter().map(|task| self.take_over(task, wish)));
         handed.extend(chosen.iter().map(|&task| self.grant(task, wish, false)));
         let waiting = [Status::Pending, Status::Retrying].map(|status| self.of_status(wish.queue, status)).concat();
         let later = waiting.into_iter().any(|number| self.task(number).due < Ticks::MAX);
@@ -78,9 +83,29 @@ impl Model {
         lost
     }
 
-    /// The ready tasks in order. Expires those past their time to live.
+    /// Makes a lost task a suspect if it was reclaimed before or has one attempt left. Returns whether it did.
+    fn set_aside_if_suspect(&mut self, number: usize) -> bool {
+        let task = self.task(number);
+        let is_suspect = task.reclaimed || task.attempt + 1 == task.new.max_attempts;
+        if is_suspect {
+            self.lose_attempt(number);
+            self.change(number, Status::Queued);
+            self.task(number).suspect = true;
+        }
+        is_suspect
+    }
+
+    /// Returns the suspect that a claim delivers. The order of suspects is not defined.
+    fn choose_suspect(&mut self, wish: &Wish, actual: &[usize]) -> Option<usize> {
+        let mut suspects = self.of_status(wish.queue, Status::Queued);
+        suspects.retain(|&number| wish.accepts_suspect() && self.task(number).suspect);
+        actual.first().filter(|first| suspects.contains(first)).or(suspects.first()).copied()
+    }
+
+    /// The ready tasks in order, without suspects. Expires those past their time to live.
     fn ready(&mut self, queue: usize) -> Vec<usize> {
         let mut ready = self.of_status(queue, Status::Queued);
+        ready.retain(|&number| !self.task(number).suspect);
         ready.retain(|&number| {
             let overdue = self.is_overdue(number);
             if overdue {
@@ -116,10 +141,14 @@ impl Model {
         (Reverse(task.level), task.place)
     }
 
-    fn take_over(&mut self, number: usize, wish: &Wish) -> Handed {
+    fn lose_attempt(&mut self, number: usize) {
         self.note(number, LOST);
         self.event(number, EventKind::Reclaimed);
         self.task(number).attempt += 1;
+    }
+
+    fn take_over(&mut self, number: usize, wish: &Wish) -> Handed {
+        self.lose_attempt(number);
         self.grant(number, wish, true)
     }
 
@@ -131,6 +160,7 @@ impl Model {
         let task = self.task(number);
         task.grant = Some(grant);
         task.lease_end = end;
+        task.reclaimed = reclaimed;
         task.settled_by = None;
         let attempt = task.attempt;
         self.grants.push(Grant { task: number, attempt, worker: wish.worker, settled: None });

@@ -24,6 +24,10 @@ pub(super) struct Task {
     /// The latest lease, and its end.
     pub(super) grant: Option<usize>,
     pub(super) lease_end: Ticks,
+    /// True while it runs after it was reclaimed.
+    pub(super) reclaimed: bool,
+    /// True while it waits as a suspect.
+    pub(super) suspect: bool,
     pub(super) cancel_requested: bool,
     pub(super) result: bool,
     /// The number in its arguments.
@@ -138,6 +142,8 @@ impl Model {
             forgotten: Ticks::MAX,
             grant: None,
             lease_end: 0,
+            reclaimed: false,
+            suspect: false,
             cancel_requested: false,
             result: false,
             payload: number,
@@ -331,6 +337,7 @@ impl Model {
         let (from, queue) = (task.status, task.new.queue);
         assert!(dtq_tests::TRANSITIONS.contains(&(from, to)), "the model moves a task from {from} to {to}");
         task.status = to;
+        task.suspect = false;
         if to != Status::Running && !is_kept {
             task.cancel_requested = false;
         }

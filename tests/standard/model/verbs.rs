@@ -97,6 +97,13 @@ pub(super) struct Wish {
     pub(super) sweep: bool,
 }
 
+impl Wish {
+    /// Only a claim without a maximum does, because it has a slot for each reclaimed task, too.
+    pub(super) fn accepts_suspect(&self) -> bool {
+        self.max == ALL
+    }
+}
+
 /// The result of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum End {

@@ -6,7 +6,7 @@ use dtq::Handle;
 use dtq::store::ActionOutcome;
 use dtq::types::EventKind::{DeadLettered, Queued, Started};
 use dtq::types::{DeadLetter, ErrorKind, Status};
-use dtq_tests::{Desk, PATIENCE, World, eventually, on_both_stores};
+use dtq_tests::{Desk, PATIENCE, World, eventually, on_both_stores, task};
 
 use super::SHORT;
 
@@ -64,6 +64,24 @@ async fn a_task_that_overflows_its_stack_each_time_ends_among_the_dead_letters(w
     poison_ends_among_the_dead_letters(w, "overflow").await;
 }
 
+/// The neighbours are claimed together with the poison task, and are still running when it aborts the process.
+async fn only_the_poison_task_becomes_a_dead_letter(w: &World) {
+    let desk = Desk::new(w);
+    let poison = desk.enqueue_with::<()>("abort", 3).await;
+    let mut neighbours = Vec::new();
+    for max_attempts in [2, 3, 3, 3, 3, 3] {
+        let payload = serde_json::json!({ "folder": desk.folder.path(), "n": 0, "millis": 200 }).to_string();
+        neighbours.push(desk.send::<u64>(task("nap").payload(payload).max_attempts(max_attempts).build()).await);
+    }
+    supervised_until_dead(&desk, &poison).await;
+
+    let _last = desk.worker(&SHORT).await;
+    for neighbour in &neighbours {
+        neighbour.result(PATIENCE).await.unwrap();
+    }
+    assert_eq!(&the_letter_says_that_its_worker_was_lost(&desk).await.id, poison.id());
+}
+
 async fn innocent_tasks_of_a_worker_that_was_killed_finish(w: &World) {
     let desk = Desk::new(w);
     let mut innocent = Vec::new();
@@ -111,6 +129,7 @@ async fn the_only_attempt_of_a_killed_worker_is_dead_lettered_and_never_runs_aga
 on_both_stores! {
     a_task_that_aborts_its_worker_each_time_ends_among_the_dead_letters,
     a_task_that_overflows_its_stack_each_time_ends_among_the_dead_letters,
+    only_the_poison_task_becomes_a_dead_letter,
     innocent_tasks_of_a_worker_that_was_killed_finish,
     the_only_attempt_of_a_killed_worker_is_dead_lettered_and_never_runs_again,
 }

@@ -25,7 +25,8 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<Claimed> 
         .arg(task_format::millis(claim.heartbeat_timeout).max(1))
         .arg(claim.reclaim_until.map_or(0, task_format::instant))
         .arg(if claim.sweep { "sweep" } else { "" })
-        .arg(claim.unknown.join("\n"));
+        .arg(claim.unknown.join("\n"))
+        .arg(if claim.accepts_suspect { "suspect" } else { "" });
     if let Some(holding) = &claim.holding {
         call.arg("redeliver");
         for token in holding.iter().filter_map(Token::of) {
@@ -53,6 +54,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
     let lost = lost(&claim.queue, reply::list(values.next()?)?)?;
+    let has_suspects = reply::int(&values.next()?)? == 1;
     let mut deliveries = Vec::with_capacity(values.len() / 4);
     while let Some(entry) = values.next() {
         let entry = reply::text(entry)?;
@@ -67,6 +69,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
     let claimed = Claimed {
         deliveries,
         more: state == "more",
+        has_suspects,
         next_due,
         next_reclaim,
         due_schedules,
@@ -114,6 +117,7 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, [task, payload, options]
         ready_at: if options.reclaimed { now } else { options.ready_at(entry)? },
         claimed_at: now,
         reclaimed: options.reclaimed,
+        suspect: options.suspect,
         resumes: options.checkpoint,
         traceparent: options.traceparent,
         lease: Lease { task_id: id, attempt, token },

@@ -20,13 +20,14 @@ pub(super) struct Function {
 }
 
 /// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 21] = [
+const MODULES: [(&str, &str); 22] = [
     ("parse_options", include_str!("lua/parse_options.lua")),
     ("trim_before", include_str!("lua/trim_before.lua")),
     ("queue", include_str!("lua/queue.lua")),
     ("ready", include_str!("lua/ready.lua")),
     ("reports", include_str!("lua/reports.lua")),
     ("task", include_str!("lua/task.lua")),
+    ("suspects", include_str!("lua/suspects.lua")),
     ("workers", include_str!("lua/workers.lua")),
     ("due", include_str!("lua/due.lua")),
     ("keys", include_str!("lua/keys.lua")),

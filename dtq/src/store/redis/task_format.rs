@@ -60,6 +60,8 @@ pub(super) struct Options {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) reclaimed: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) suspect: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) checkpoint: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     ready: Option<i64>,

@@ -104,8 +104,8 @@ pub(super) fn requeue(step: &mut Step<'_>, head: &Head, payload: Option<&[u8]>) 
                    earlier = earlier + attempt, requeued_at = ?5, discarded_at = NULL, cancel_reason = NULL, result = NULL,
                    noted = noted & ~?6
                WHERE seq = ?1";
-    let (now, reclaimed) = (step.now.as_millis(), StoredReports::RECLAIMED);
-    step.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, reclaimed])?;
+    let now = step.now.as_millis();
+    step.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, StoredReports::OF_ATTEMPT])?;
     if let Some(payload) = payload {
         step.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?.execute(params![head.seq, payload])?;
     }

@@ -10,7 +10,7 @@ use super::notifications::first_due;
 use super::task_format::{Head, head, status_code};
 use super::transaction::{Step, Txn};
 use super::transitions::TaskEnd;
-use super::{reclaim, redelivery, schedule_runs, task_limits};
+use super::{reclaim, redelivery, schedule_runs, suspects, task_limits};
 use crate::store::{BATCH, Claim, Claimed};
 use crate::types::{EventKind, Status, Timestamp};
 
@@ -35,6 +35,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
     let (more, redelivered) = (claimed.more, claimed.deliveries.len());
     let permitted = step.queue.rate.map(|rate| rate.permitted(step.queue.used_until, step.now));
     let capped = claimed.limit_to(step.queue.left().into_iter().chain(permitted).min());
+    let has_suspects = suspects::run(&mut step, &mut claimed)?;
     if step.queue.by_name || !claim.unknown.is_empty() {
         task_limits::take_ready(&mut step, &mut claimed)?;
     } else {
@@ -59,7 +60,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
     let next_reclaim = (waits && step.queue.running() > 0).then_some(LOOK);
     // Every worker gets the next due time, because that puts no load on a server.
     let Deliveries { deliveries, more, lost, .. } = claimed;
-    Ok(Claimed { deliveries, more, next_due, next_reclaim, paused: false, due_schedules, lost })
+    Ok(Claimed { deliveries, more, has_suspects, next_due, next_reclaim, paused: false, due_schedules, lost })
 }
 
 /// Promotes due tasks, earliest first.

@@ -3,7 +3,7 @@
 use rusqlite::Params;
 
 use super::errors::Outcome;
-use super::task_format::{Body, Grant, Head, OPEN, delivery, head_and_body, millis, status_code};
+use super::task_format::{Body, Grant, Head, OPEN, PARKED, delivery, head_and_body, millis, status_code};
 use super::transaction::Step;
 use super::transitions::TaskEnd;
 use super::workers;
@@ -63,7 +63,7 @@ impl<'a> Deliveries<'a> {
         loop {
             // One more than fits, to find out whether more tasks are ready.
             let wanted = self.free_slots() + 1;
-            let ready = agenda(step, Status::Queued, i64::MAX, wanted)?;
+            let ready = agenda(step, Status::Queued, PARKED - 1, wanted)?;
             let (last, expired_before) = (ready.len() < wanted, expiring);
             for (head, body) in ready {
                 if head.expired(step.now) && expiring > 0 {

@@ -40,6 +40,7 @@ mod schema;
 mod series;
 mod settle;
 mod store_time;
+mod suspects;
 mod task_format;
 mod task_keys;
 mod task_limits;

@@ -6,6 +6,7 @@ use rusqlite::{OptionalExtension, params};
 
 use super::deliveries::{Deliveries, agenda, limit, tasks};
 use super::errors::Outcome;
+use super::suspects;
 use super::task_format::{Body, Head, OPEN, StoredReports, head_and_body, status_code};
 use super::transaction::Step;
 use super::transitions::TaskEnd;
@@ -71,7 +72,12 @@ fn reclaim(step: &mut Step<'_>, claimed: &mut Deliveries<'_>, lost: Vec<(Head, B
         } else {
             step.add_attempt(&head, head.started_at, &failure)?;
             step.queue.event(EventKind::Reclaimed, head.attempt, head.id());
-            step.reopen_first(&head, head.attempt.saturating_add(1), OPEN)?;
+            let attempt = head.attempt.saturating_add(1);
+            if head.noted.was_reclaimed() || attempt == head.policy.max_attempts {
+                suspects::add(step, &head, attempt)?;
+            } else {
+                step.reopen_first(&head, attempt, OPEN)?;
+            }
             step.note(head.seq, StoredReports::RECLAIMED)?;
         }
         claimed.lost.push(lost);

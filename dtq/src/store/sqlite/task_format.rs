@@ -114,6 +114,10 @@ impl StoredReports {
     pub(super) const REFUSED: i64 = 64;
     /// The last worker was lost. This is cleared when the attempt ends.
     pub(super) const RECLAIMED: i64 = 128;
+    /// The reclaimed task is a suspect, see `suspects.rs`. This is cleared with [`Self::RECLAIMED`].
+    pub(super) const SUSPECT: i64 = 256;
+    /// The bits that apply to one attempt.
+    pub(super) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT;
 
     /// Decodes the stored bits.
     pub(super) const fn read(bits: i64) -> Self {
@@ -142,6 +146,10 @@ impl StoredReports {
 
     pub(super) const fn was_reclaimed(self) -> bool {
         self.0 & Self::RECLAIMED != 0
+    }
+
+    pub(super) const fn is_suspect(self) -> bool {
+        self.0 & Self::SUSPECT != 0
     }
 
     pub(super) const fn has_notes(self) -> bool {
@@ -308,6 +316,7 @@ pub(super) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -
         ready_at: if reclaimed { grant.at } else { head.ready_at() },
         claimed_at: grant.at,
         reclaimed,
+        suspect: head.noted.is_suspect(),
         resumes: head.noted.has_checkpoint(),
         traceparent: body.traceparent,
     }

@@ -176,8 +176,23 @@ impl TaskLimits {
         self.list.iter().filter(|state| state.may_start(self.now)).filter_map(|state| state.parked).min()
     }
 
+    /// Returns true if a task that does not wait in its lane may start now, by the limits of its name and its group.
+    pub(super) fn may_start_out_of_turn(&self, conn: &Connection, task: &Body) -> Outcome<bool> {
+        let is_below = |limit: Option<u32>, running: u64| limit.is_none_or(|limit| running < u64::from(limit));
+        let Some(state) = self.list.iter().find(|state| state.name == task.name) else { return Ok(true) };
+        if !is_below(state.limit, state.running) || state.waits_until(self.now) > self.now {
+            return Ok(false);
+        }
+
+        let (Some(groups), Some(group)) = (state.groups, &task.group) else { return Ok(true) };
+        let running = self.running.get(&lane(&task.name, Some(group))).copied().unwrap_or(0);
+        let sql = "SELECT 1 FROM turns WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND next_start > ?4";
+        let must_wait = conn.prepare_cached(sql)?.exists(params![self.queue, task.name, group, self.now.as_millis()])?;
+        Ok(is_below(groups.concurrency, running) && !must_wait)
+    }
+
     /// Counts the start of a task towards its rates. `group`: its group.
-    fn count_start(&mut self, step: &mut Step<'_>, name: &str, group: Option<&str>) -> Outcome<()> {
+    pub(super) fn count_start(&mut self, step: &mut Step<'_>, name: &str, group: Option<&str>) -> Outcome<()> {
         let Some(state) = self.of(name) else { return Ok(()) };
         if let Some(rate) = state.rate {
             state.used_until = rate.start(state.used_until, step.now, 1);

@@ -99,8 +99,8 @@ impl<'t> Step<'t> {
         self.unpark(head)?;
         let sql = "UPDATE tasks SET status = ?2, key = ?3, attempt = ?4, settled = ?5, started_at = ?6,
                        noted = noted & ~?7 WHERE seq = ?1";
-        let (status_code, reclaimed) = (status_code(status), StoredReports::RECLAIMED);
-        let values = [head.seq, status_code, key, i64::from(attempt), settled, since.as_millis(), reclaimed];
+        let cleared = StoredReports::OF_ATTEMPT;
+        let values = [head.seq, status_code(status), key, i64::from(attempt), settled, since.as_millis(), cleared];
         self.prepare(sql)?.execute(values)?;
         self.queue.moved(Some(head.status), status);
         if status != Status::Queued {

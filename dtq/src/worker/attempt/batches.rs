@@ -77,7 +77,7 @@ impl Batches {
     /// Adds a task to its batch. Returns the batch if the task is its first one: the caller must start it.
     pub(super) fn add(&self, batch: &Batch, delivery: Delivery, token: CancellationToken) -> Option<Arc<OpenBatch>> {
         let failures = delivery.lease.attempt.saturating_sub(1);
-        let size = (batch.size / SPLIT.saturating_pow(failures)).max(1);
+        let size = if delivery.suspect { 1 } else { (batch.size / SPLIT.saturating_pow(failures)).max(1) };
         let count = |size| usize::try_from(size).unwrap_or(usize::MAX);
         let key = (delivery.task.clone(), size, Payload::without(&delivery.payload, batch.each));
         let mut open = lock(&self.open);

@@ -49,7 +49,13 @@ impl Executor {
     pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         // Added before the attempt has a slot, because the lease must be renewed while it waits for one.
-        let token = self.worker.leases.add(delivery.lease.clone(), def.map(|def| (def.name, delivery.claimed_at)));
+        let started = def.map(|def| (def.name, delivery.claimed_at));
+        let isolation = delivery.reclaimed.then(|| self.worker.isolation.guard());
+        let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
+        if delivery.suspect {
+            tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,
+                "suspect started; this worker starts no other suspect until it ends");
+        }
         if let Some(batch) = def.and_then(|def| def.batch) {
             return self.join_batch(batch, delivery, token, permits);
         }

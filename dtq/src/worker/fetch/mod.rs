@@ -1,6 +1,7 @@
 //! The claim loop. It claims at most as many tasks as the worker has capacity for.
 
 pub(crate) mod capacity;
+pub(crate) mod isolation;
 mod queue;
 pub(crate) mod schedule_runs;
 pub(crate) mod unknown_tasks;
@@ -84,7 +85,7 @@ impl Fetcher {
         let mut rounds = FuturesUnordered::new();
         let mut max_rounds = 1;
         // The results of the rounds that ended while others were running.
-        let (mut more, mut next_due) = (false, None);
+        let mut found = Found::default();
         // True after a wait, which may have taken a notification, until the next round.
         let mut notified = false;
         loop {
@@ -105,13 +106,12 @@ impl Fetcher {
                 }
             };
             max_rounds = if round.full { MAX_ROUNDS } else { 1 };
-            more |= round.more;
-            next_due = earliest([next_due, round.next_due]);
-            let idle = rounds.is_empty() && !more;
+            found.add(&round.found);
+            let idle = rounds.is_empty() && !found.more;
             self.idle.store(idle, Ordering::Relaxed);
             let result = match round.failed {
                 Some(error) => Err(error),
-                None if idle => self.wait(next_due).await.map(|woken| notified = woken),
+                None if idle => self.wait(&found).await.map(|woken| notified = woken),
                 None => Ok(()),
             };
             match result {
@@ -125,7 +125,7 @@ impl Fetcher {
                 }
             }
             if rounds.is_empty() {
-                (more, next_due) = (false, None);
+                found = Found::default();
             }
         }
         while rounds.next().await.is_some() {}
@@ -141,15 +141,22 @@ impl Fetcher {
         permits
     }
 
-    /// Waits for a notification or a timeout. Returns false if the worker stops first.
-    async fn wait(&self, next_due: Option<Duration>) -> Result<bool> {
+    /// Waits for a notification or a timeout, or until the worker can claim a suspect. Returns false if the worker stops
+    /// first.
+    async fn wait(&self, found: &Found) -> Result<bool> {
         let worker = self.worker();
         let poll = worker.config.poll_interval();
-        let timeout = next_due.unwrap_or(poll).min(poll);
+        let timeout = found.next_due.unwrap_or(poll).min(poll);
         let queues = self.queues.iter().map(|queue| queue.name.clone()).collect();
         let wait = Wait { queues, timeout, unknown: worker.unknown_tasks.names() };
         self.monitor.call_started(Instant::now() + timeout);
-        let waited = worker.stopping.run_until_cancelled(worker.store().wait(wait)).await.transpose()?;
+        let woken = async {
+            tokio::select! {
+                result = worker.store().wait(wait) => result,
+                () = worker.isolation.free(), if found.suspects => Ok(()),
+            }
+        };
+        let waited = worker.stopping.run_until_cancelled(woken).await.transpose()?;
         self.monitor.call_succeeded();
         Ok(waited.is_some())
     }
@@ -176,7 +183,7 @@ impl Fetcher {
     /// Claims zero tasks from a queue. This starts the runs of schedules that are due, and notifies another worker if
     /// tasks are ready.
     async fn check(&self, queue: &Queue) {
-        match self.claim(queue, 0, false).await {
+        match self.claim(queue, 0, false, false).await {
             Ok(claimed) => drop(self.start_runs(&claimed.due_schedules).await),
             // The claims of the main loop report outages.
             Err(error) => tracing::debug!(queue = %queue.name, %error, "schedules could not be checked; retrying"),
@@ -195,21 +202,27 @@ impl Fetcher {
         let mut round = Round::default();
         let mut queues = self.order().into_iter();
         while let Some(queue) = queues.next() {
-            match self.claim(queue, permits.count(), redeliver).await {
+            // A redelivery may return a suspect, too. The guard lasts until the claimed tasks have guards of their own.
+            let wants_suspect = queue.has_suspects() && !(redeliver && queue.redelivery_is_due(Instant::now()));
+            let isolation = wants_suspect.then(|| self.worker().isolation.try_exclusive()).flatten();
+            match self.claim(queue, permits.count(), redeliver, isolation.is_some()).await {
                 Ok(claimed) => {
-                    round.more |= claimed.more;
+                    // If the claim accepted a suspect and got none, the suspects wait for a limit.
+                    let is_limited = isolation.is_some() && !claimed.deliveries.iter().any(|delivery| delivery.suspect);
+                    round.found.suspects |= claimed.has_suspects && !is_limited;
+                    round.found.more |= claimed.more;
                     round.full |= claimed.more && claimed.deliveries.len() == BATCH;
-                    round.next_due = earliest([round.next_due, claimed.next_due, claimed.next_reclaim]);
+                    round.found.next_due = earliest([round.found.next_due, claimed.next_due, claimed.next_reclaim]);
                     self.start(claimed.deliveries, &mut permits);
                     // A run of a schedule creates a ready task, which this worker may claim next.
-                    round.more |= self.start_runs(&claimed.due_schedules).await;
+                    round.found.more |= self.start_runs(&claimed.due_schedules).await;
                 }
                 Err(error) => round.failed = Some(error),
             }
             if permits.count() == 0 {
                 // This worker has no capacity for the remaining queues. If it was notified, it notifies
                 // another worker.
-                round.more = true;
+                round.found.more = true;
                 if notified {
                     self.check_all(queues).await;
                 }
@@ -228,7 +241,7 @@ impl Fetcher {
         }
     }
 
-    async fn claim(&self, queue: &Queue, max: usize, redeliver: bool) -> Result<Claimed> {
+    async fn claim(&self, queue: &Queue, max: usize, redeliver: bool, accepts_suspect: bool) -> Result<Claimed> {
         let worker = self.worker();
         self.monitor.call_started(Instant::now());
         queue.declare_limits(worker.store()).await?;
@@ -240,6 +253,7 @@ impl Fetcher {
             reclaim_until,
             holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
             unknown: worker.unknown_tasks.names(),
+            accepts_suspect,
             ..claim_request(&worker.config, &worker.id, &queue.name, max)
         };
         let claimed = worker.store().claim(claim).await;
@@ -295,20 +309,37 @@ pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &Qu
         sweep: false,
         holding: None,
         unknown: Vec::new(),
+        accepts_suspect: false,
     }
 }
 
 /// The result of a claim round.
 #[derive(Default)]
 struct Round {
-    /// More tasks may be ready.
-    more: bool,
+    found: Found,
     /// A claim returned a whole batch, and more tasks are ready.
     full: bool,
-    /// The time until the next task is due.
-    next_due: Option<Duration>,
     /// The error of the last claim that failed.
     failed: Option<StoreError>,
+}
+
+/// The work that claims have left in their queues.
+#[derive(Default)]
+struct Found {
+    /// More tasks may be ready.
+    more: bool,
+    /// Suspects wait for a worker that holds no reclaimed task.
+    suspects: bool,
+    /// The time until the next task is due.
+    next_due: Option<Duration>,
+}
+
+impl Found {
+    fn add(&mut self, other: &Self) {
+        self.more |= other.more;
+        self.suspects |= other.suspects;
+        self.next_due = earliest([self.next_due, other.next_due]);
+    }
 }
 
 fn earliest<const N: usize>(times: [Option<Duration>; N]) -> Option<Duration> {

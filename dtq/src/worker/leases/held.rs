@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::internal::lock;
 use crate::types::{Lease, QueueName, RunningTask, TaskId, Timestamp, WorkerInfo};
+use crate::worker::fetch::isolation::IsolationGuard;
 
 #[derive(Debug)]
 struct HeldLease {
@@ -20,6 +21,8 @@ struct HeldLease {
     token: CancellationToken,
     /// The reason, if cancellation of the task was requested.
     cancelled: Option<String>,
+    /// Set for a reclaimed task.
+    _isolation: Option<IsolationGuard>,
 }
 
 /// All held leases.
@@ -48,14 +51,14 @@ const LONGEST_CLAIM: Duration = Duration::from_secs(30);
 
 impl HeldLeases {
     /// Adds a lease, and returns the cancellation token for its handler.
-    pub(crate) fn add(&self, lease: Lease, started: Option<(&'static str, Timestamp)>) -> CancellationToken {
+    pub(crate) fn add(&self, lease: Lease, started: Option<(&'static str, Timestamp)>, isolation: Option<IsolationGuard>) -> CancellationToken {
         let token = CancellationToken::new();
         let mut state = lock(&self.state);
         let renewed = Some(Instant::now()).filter(|_| !state.cancelled.contains_key(&lease.task_id));
         if renewed.is_none() {
             self.urgent.notify_one();
         }
-        state.leases.insert(lease, HeldLease { started, renewed, token: token.clone(), cancelled: None });
+        state.leases.insert(lease, HeldLease { started, renewed, token: token.clone(), cancelled: None, _isolation: isolation });
         if state.leases.len() == 1 {
             self.first_added.notify_one();
         }
@@ -181,12 +184,12 @@ mod tests {
     async fn a_task_that_was_cancelled_before_its_lease_was_added_is_renewed_at_once() {
         let held = HeldLeases::default();
         let [first, second, third] = [1, 2, 3].map(|number| lease(number, ""));
-        held.add(first.clone(), None);
-        held.add(third, None);
+        held.add(first.clone(), None, None);
+        held.add(third, None, None);
         held.cancel_requested(vec![first.task_id.clone(), second.task_id.clone()]);
         held.urgent().await;
         assert_eq!(held.take_due(HOUR), [first]);
-        held.add(second.clone(), None);
+        held.add(second.clone(), None, None);
         held.urgent().await;
         assert_eq!(held.take_due(HOUR), [second]);
         assert_eq!((held.take_due(HOUR).len(), held.take_due(Duration::ZERO).len()), (0, 3));
@@ -196,7 +199,7 @@ mod tests {
     fn the_five_oldest_attempts_are_the_longest() {
         let held = HeldLeases::default();
         for (number, start) in (0..).zip([7, 3, 9, 1, 8, 2, 5]) {
-            held.add(lease(number, ""), Some(("a", Timestamp::from_millis(start))));
+            held.add(lease(number, ""), Some(("a", Timestamp::from_millis(start))), None);
         }
         assert!(held.longest().iter().map(|task| task.since.as_millis()).eq([1, 2, 3, 5, 7]));
     }
@@ -204,8 +207,8 @@ mod tests {
     #[test]
     fn removing_a_lease_keeps_the_next_one_of_the_same_attempt() {
         let held = HeldLeases::default();
-        held.add(lease(1, "first"), None);
-        held.add(lease(1, "second"), None);
+        held.add(lease(1, "first"), None, None);
+        held.add(lease(1, "second"), None, None);
         held.remove(&lease(1, "first"));
         assert_eq!(held.take_due(Duration::ZERO), [lease(1, "second")]);
     }

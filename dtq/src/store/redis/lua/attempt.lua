@@ -98,10 +98,12 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     queue.event(q, 'retry_scheduled', it.id, it.attempt)
     return 'retrying'
   end
-  if outcome == 'lost' and it.attempt < (it.options.max_attempts or attempt.MAX_ATTEMPTS) then
+  local max_attempts = it.options.max_attempts or attempt.MAX_ATTEMPTS
+  if outcome == 'lost' and it.attempt < max_attempts then
     queue.event(q, 'reclaimed', it.id, it.attempt)
     it.attempt, it.is_reclaimed = it.attempt + 1, true
-    task.make_ready(q, it, ready.FRONT)
+    local is_suspect = it.options.reclaimed or it.attempt == max_attempts
+    task.make_ready(q, it, is_suspect and ready.SUSPECTS or ready.FRONT)
     return 'queued'
   end
   return attempt.fail(q, it)

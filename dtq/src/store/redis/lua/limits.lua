@@ -512,6 +512,23 @@ function limits.may_start(q, it)
   return (not limit or not all.adopt and redis.call('SCARD', key) < limit) and not wait_of(q, it.name)
 end
 
+-- Returns whether a task that does not wait in its lane may start now, also by the limits of its group.
+function limits.may_start_out_of_turn(q, it)
+  if not limits.may_start(q, it) then return false end
+  local lane, group = lane_of(q, it)
+  if not group then return true end
+  local limit = rules_of(q, it.name).group_limit
+  if limit and (limits.read(q).adopt or redis.call('SCARD', permits(q, lane)) >= limit) then return false end
+  return tonumber(turn(q, it.name, group, q.now)) <= q.now
+end
+
+-- Called after such a task has started. The next task of its group may have to wait longer.
+function limits.started_out_of_turn(q, it)
+  local _, group = lane_of(q, it)
+  if group then redis.call('ZADD', turns(q, it.name), 'XX', turn(q, it.name, group, q.now), group) end
+  limits.touch(q, it.name)
+end
+
 -- Assigns permits to a running task.
 local function take_permits(q, it, lane, group)
   local rules = rules_of(q, it.name)

@@ -2,6 +2,7 @@
 --
 --   p9 .. p0     a stream for each priority, with one consumer group. Its pending list is the set of running tasks.
 --   p10          reclaimed tasks, which start before all others
+--   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
 --   large        exists while a payload in these streams may be larger than LARGE bytes. Then entries are read one by
 --                one.
@@ -12,7 +13,7 @@
 local queue = require('queue')
 
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
-local ready = { GROUP = queue.GROUP, FRONT = 10, LARGE = 8192, BYTES = 524288 }
+local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, LARGE = 8192, BYTES = 524288 }
 
 -- Returns the stream of an entry, and the id in it.
 function ready.locate(q, entry)
@@ -25,10 +26,10 @@ function ready.time(entry)
   return tonumber(string.match(entry, '^%d+%-(%d+)'))
 end
 
--- Finds the streams that exist. A queue has at most 11.
+-- Finds the streams that exist. A queue has at most 12.
 function ready.refresh(q)
   local found = {}
-  for priority = ready.FRONT, 0, -1 do
+  for priority = ready.SUSPECTS, 0, -1 do
     if redis.call('EXISTS', q.root .. 'p' .. priority) == 1 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')

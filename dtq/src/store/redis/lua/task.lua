@@ -23,6 +23,7 @@
 --
 -- Options are a JSON object, too. An entry has them if any differs from the default:
 --   id, attempt, reclaimed, checkpoint     of later entries than the first
+--   suspect                                see suspects.lua
 --   ready                                  when a released task had become ready
 --   max_attempts, timeout, retention, dead_letter, ttl
 --   requeued                               `[times, attempts before, time]`
@@ -187,7 +188,7 @@ function task.add_failure(q, it, started, kind, message)
 end
 
 -- Options that belong to one entry of a task, and to no later one.
-local OF_ENTRY = { id = true, attempt = true, reclaimed = true, checkpoint = true, ready = true }
+local OF_ENTRY = { id = true, attempt = true, reclaimed = true, suspect = true, checkpoint = true, ready = true }
 
 -- Returns the options of a task without an entry; nil if all have their default values.
 local function own_options(it)
@@ -215,6 +216,7 @@ end
 function task.make_ready(q, it, priority, time)
   local options, record = own_options(it) or {}, it.record
   options.id, options.ready, options.reclaimed = it.id, time, it.is_reclaimed
+  options.suspect = priority == ready.SUSPECTS or nil
   options.checkpoint = reports.has(it, 'c') or nil
   local entry = ready.add(q, priority, it.name, it.payload, cjson.encode(options))
   task.write(q, it.id, {

@@ -73,6 +73,7 @@ impl Simulated {
                 sweep: false,
                 holding: None,
                 unknown: Vec::new(),
+                accepts_suspect: false,
             };
             let mut claimed = store.claim(claim).await?;
             self.fleet.observed().claims += 1;

@@ -3,11 +3,12 @@
 -- ARGV   1 bound of the event stream, 2 name of the worker in the consumer groups (see workers.lua), 3 number of
 --        tasks at most, 4 heartbeat timeout of the worker in ms, 5 time until which it may reclaim tasks, or 0,
 --        6 `sweep` to look for lost tasks now, or empty, 7 names of tasks that the worker does not know, one on each
---        line. If a reply to this worker may have been lost: 8 `redeliver`, then the entries of all tasks that it runs
+--        line, 8 `suspect` if the worker accepts one (see suspects.lua), or empty. If a reply to this worker may have been
+--        lost: 9 `redeliver`, then the entries of all tasks that it runs
 -- Reply  1 time of the store, 2 `more` if other tasks are ready, `others` if only tasks are that the worker does not
 --        know, `paused`, or empty, 3 ms until the next task or schedule is due, or -1, 4 ms until another worker may be
 --        found gone, or -1, 5 name and text of each schedule that is due, 6 lost attempts that ended (see reclaim.lua),
---        then for each task: its entry, name, payload, options (JSON, or empty)
+--        7 whether suspects are waiting (0 or 1), then for each task: its entry, name, payload, options (JSON, or empty)
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
@@ -27,6 +28,7 @@ local ready = require('ready')
 local reclaim = require('reclaim')
 local reports = require('reports')
 local schedules = require('schedules')
+local suspects = require('suspects')
 local task = require('task')
 local workers = require('workers')
 
@@ -95,6 +97,14 @@ local function start_waiting(q, c, least)
   end
 end
 
+-- Starts the first suspect that the worker knows and the limits permit. Returns whether there was one.
+local function start_suspect(q, c)
+  local function may_start(it) return not c.unknown[it.name] and limits.may_start_out_of_turn(q, it) end
+  local it, fields = suspects.take(q, c.consumer, may_start)
+  if it and start(q, c, it.entry, fields) then limits.started_out_of_turn(q, it) end
+  return it ~= nil
+end
+
 -- Reads tasks that were never delivered. If the consumer group was deleted, a new one starts with all entries.
 local function read(c, stream, count)
   local found = redis.pcall('XREADGROUP', 'GROUP', ready.GROUP, c.consumer, 'COUNT', count, 'STREAMS', stream, '>')
@@ -160,7 +170,7 @@ end
 -- Redelivers tasks that this worker owns but does not know of.
 local function redeliver(q, c, priorities, ARGV)
   local is_known = {}
-  for i = 9, #ARGV do is_known[ARGV[i]] = true end
+  for i = 10, #ARGV do is_known[ARGV[i]] = true end
   for priority in string.gmatch(priorities, '%d+') do
     local stream, from = q.root .. 'p' .. priority, '-'
     repeat
@@ -252,17 +262,17 @@ end
 return function(KEYS, ARGV)
   local q, consumer, timeout = queue.open(KEYS[1], ARGV[1]), ARGV[2], tonumber(ARGV[4])
   local worker, state = workers.parse(consumer), read_state(q)
-  local reply = { q.now, '', -1, -1, {}, {} }
+  local reply = { q.now, '', -1, -1, {}, {}, 0 }
   local c = {
     consumer = consumer, reply = reply, schedules = reply[5], is_large = state.large, left = tonumber(ARGV[3]),
     skips = queue.BATCH, bytes = ready.BYTES, unknown = {},
   }
   for name in string.gmatch(ARGV[7], '[^\n]+') do c.unknown[name] = true end
-  local has_more = ARGV[8] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
+  local has_more = ARGV[9] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
   if q.limits.paused then
     reply[2] = 'paused'
     redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
-    if reply[7] then workers.beat(q, worker, timeout) end
+    if reply[8] then workers.beat(q, worker, timeout) end
     return reply
   end
 
@@ -274,7 +284,12 @@ return function(KEYS, ARGV)
   local is_capped = most < c.left
   c.left = math.min(c.left, most)
   local before = c.left
-  has_more = not read_all(q, c, state.priorities) and has_ready(q, c, state.priorities) or has_more
+  local priorities, has_suspects = suspects.split(state.priorities)
+  has_suspects = has_suspects and suspects.any_waiting(q)
+  local took_suspect = has_suspects and ARGV[8] == 'suspect' and c.left > 0 and start_suspect(q, c)
+  if took_suspect then has_suspects = suspects.any_waiting(q) end
+  if has_suspects then reply[7] = 1 end
+  has_more = not read_all(q, c, priorities) and has_ready(q, c, priorities) or has_more
   -- The end of a running task lets another one start, and notifies a worker; or a time does.
   local is_full = is_capped and c.left == 0
   limits.count_claimed(q, before - c.left)
@@ -287,6 +302,7 @@ return function(KEYS, ARGV)
   limits.update(q)
   state.next_due = due.first(q, state.next_due)
   q.notified = has_more -- Tasks that became ready in this call are delivered, or counted as more.
+  if has_suspects and (took_suspect or reply[6][1]) then queue.notify(q) end -- Another worker can run the next one.
   local is_idle = c.left > 0 or is_capped
   if state.next_due < math.huge then
     q.is_watched = true
@@ -296,7 +312,7 @@ return function(KEYS, ARGV)
   end
   local next_silent, own_timeout
   if is_idle then next_silent, own_timeout = workers.next_silent(q, worker) end
-  if reply[7] then workers.beat(q, worker, timeout, own_timeout) end -- It owns tasks now.
+  if reply[8] then workers.beat(q, worker, timeout, own_timeout) end -- It owns tasks now.
   if next_silent and workers.alert(q, next_silent, timeout) then
     reply[4] = math.max(next_silent, state.sweep - q.now, may_reclaim and 0 or RECLAIM_PAUSE)
   end

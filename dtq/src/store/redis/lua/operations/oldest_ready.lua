@@ -15,11 +15,12 @@ local function first_between(stream, low, high)
 end
 
 -- Returns the first entry of a stream that is not running.
-local function first_ready(q, stream)
+local function first_ready(q, priority)
+  local stream = q.root .. 'p' .. priority
   local group = ready.group(stream)
   if not group then return first_between(stream, '-', '+') end
   if redis.call('XLEN', stream) == group.pending then return nil end
-  if limits.is_by_name(q) then
+  if limits.is_by_name(q) or tonumber(priority) == ready.SUSPECTS then
     -- Skipped tasks are in the gaps between the running ones.
     local low = '-'
     for _, running in ipairs(redis.call('XPENDING', stream, ready.GROUP, '-', '+', RUNNING)) do
@@ -35,7 +36,7 @@ end
 return function(KEYS)
   local q, oldest = queue.open(KEYS[1]), nil
   for priority in string.gmatch(redis.call('GET', q.root .. 'priorities') or '', '%d+') do
-    local first = first_ready(q, q.root .. 'p' .. priority)
+    local first = first_ready(q, priority)
     if first then
       oldest = math.min(oldest or math.huge, task.ready_since(task.open(priority .. '-' .. first[1], first[2])))
     end

@@ -7,6 +7,7 @@
 
 local limits = require('limits')
 local queue = require('queue')
+local ready = require('ready')
 
 -- Returns a limit from its text, and whether it differs from the former one.
 local function parse(text, before)
@@ -39,7 +40,7 @@ return function(KEYS, ARGV)
     changed = changed or is_other
   end
   if not changed then return end
-  if is_new then all.adopt = '10 -' end
+  if is_new then all.adopt = ready.SUSPECTS .. ' -' end
   for _, name in ipairs(names) do
     all.freed = all.freed or not limits.of(q, name) and redis.call('EXISTS', q.root .. 'waiting:' .. name) == 1 or nil
   end

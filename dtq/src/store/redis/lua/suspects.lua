@@ -1,0 +1,47 @@
+-- suspects.lua: reclaimed tasks that may have crashed their worker. A worker runs one of them at a time, so that a poison
+-- task cannot use up the attempts of the others.
+--
+-- Suspects are the entries of the stream `p11` (see ready.lua), and have the option `suspect`. Claims do not read this
+-- stream in order: they choose an entry, and add it to the pending list.
+
+local queue = require('queue')
+local ready = require('ready')
+local task = require('task')
+
+local suspects = {}
+
+local function stream(q) return q.root .. 'p' .. ready.SUSPECTS end
+
+-- Returns the priorities without the stream of suspects, and whether that stream exists.
+function suspects.split(priorities)
+  local others, count = string.gsub(priorities, '^' .. ready.SUSPECTS .. ' ?', '')
+  return others, count > 0
+end
+
+-- Returns whether a suspect is waiting.
+function suspects.any_waiting(q)
+  return redis.call('XLEN', stream(q)) > 0 and ready.count(q, tostring(ready.SUSPECTS)) > 0
+end
+
+-- Assigns the first waiting suspect for which `may_start` is true to a consumer. Returns its task and the fields of its
+-- entry, or nil. Examines up to BATCH waiting suspects.
+function suspects.take(q, consumer, may_start)
+  if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
+  local from, left, bytes = '-', queue.BATCH, ready.BYTES
+  while left > 0 and bytes > 0 do
+    local found = redis.call('XRANGE', stream(q), from, '+', 'COUNT', 1)[1]
+    if not found then return nil end
+    local id, fields = unpack(found)
+    local it = task.open(ready.SUSPECTS .. '-' .. id, fields)
+    if not ready.holder(q, it.entry) then
+      if may_start(it) then
+        redis.call('XCLAIM', stream(q), ready.GROUP, consumer, '0', id, 'FORCE', 'JUSTID')
+        return it, fields
+      end
+      left, bytes = left - 1, bytes - #it.payload
+    end
+    from = '(' .. id
+  end
+end
+
+return suspects

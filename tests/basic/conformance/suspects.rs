@@ -1,0 +1,153 @@
+//! Reclaimed tasks that may have crashed their worker. A claim delivers at most one of them.
+
+use std::time::Duration;
+
+use dtq::store::{CancelOutcome, Claim, Claimed, DeclaredLimits, Verdict};
+use dtq::types::{Delivery, GroupLimits, LimitChanges, Rate, Status, TaskId};
+use dtq_tests::{LEASE, TaskBuilder, World, failure, on_both_stores, task, want};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Lets all leases expire, and reclaims their tasks without accepting a suspect.
+async fn crash(w: &World) -> Claimed {
+    w.advance(LEASE + MINUTE);
+    w.claim_with(Claim { sweep: true, accepts_suspect: false, ..want(100) }).await
+}
+
+/// Enqueues tasks, and lets each lose two attempts.
+async fn suspects(w: &World, tasks: impl IntoIterator<Item = TaskBuilder>) -> Vec<TaskId> {
+    let ids = w.enqueue_new(tasks.into_iter().map(TaskBuilder::build).collect()).await;
+    assert_eq!(w.claim(100).await.len(), ids.len());
+
+    let second = crash(w).await;
+    assert_eq!(second.deliveries.len(), ids.len());
+    assert!(!second.has_suspects && second.deliveries.iter().all(|delivery| !delivery.suspect));
+
+    let third = crash(w).await;
+    assert!(third.deliveries.is_empty() && third.has_suspects && !third.more, "{third:?}");
+    ids
+}
+
+async fn the_next_suspect(w: &World) -> Delivery {
+    let mut deliveries = w.claim(100).await;
+    assert!(deliveries.len() == 1 && deliveries[0].suspect && deliveries[0].reclaimed, "{deliveries:?}");
+    deliveries.remove(0)
+}
+
+async fn declare_groups(w: &World, concurrency: Option<u32>, rate: Option<Rate>) {
+    let groups = Some(GroupLimits { concurrency, rate });
+    w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
+}
+
+async fn tasks_that_lost_two_attempts_start_one_by_one(w: &World) {
+    suspects(w, vec![task("a"); 3]).await;
+    assert_eq!(w.stats().await.queued, 3);
+    assert_eq!(w.tasks().status(Status::Queued).list(10).await.unwrap().len(), 3);
+
+    for left in (0..3).rev() {
+        let claimed = w.claim_with(want(100)).await;
+        assert_eq!((claimed.deliveries.len(), claimed.has_suspects), (1, left > 0));
+        assert_eq!(claimed.deliveries[0].lease.attempt, 3);
+        assert_eq!(w.status(&claimed.deliveries[0].lease.task_id).await, Status::Running);
+    }
+    assert_eq!(w.stats().await.running, 3);
+}
+
+async fn a_task_with_one_attempt_left_is_a_suspect_after_one_crash(w: &World) {
+    let last = w.running(task("a").max_attempts(2)).await.lease.task_id;
+    let other = w.running(task("a")).await.lease.task_id;
+    let claimed = crash(w).await;
+    assert_eq!((claimed.deliveries.len(), &claimed.deliveries[0].lease.task_id), (1, &other));
+    assert_eq!(the_next_suspect(w).await.lease.task_id, last);
+}
+
+async fn a_suspect_starts_first_and_blocks_no_other_task(w: &World) {
+    suspects(w, vec![task("a"); 2]).await;
+    let others = w.enqueue_many(2, || task("a").priority(9)).await;
+    assert!(w.claim(1).await[0].suspect);
+    let claimed = w.claim_with(Claim { accepts_suspect: false, ..want(100) }).await;
+    assert!(claimed.deliveries.iter().map(|delivery| &delivery.lease.task_id).eq(&others));
+    assert!(claimed.has_suspects && !claimed.more);
+}
+
+async fn a_suspect_that_fails_is_retried_like_any_task(w: &World) {
+    suspects(w, [task("a")]).await;
+    w.retry(&the_next_suspect(w).await, Duration::ZERO).await;
+    let retried = w.claim_with(Claim { accepts_suspect: false, ..want(1) }).await.deliveries.remove(0);
+    assert_eq!((retried.lease.attempt, retried.suspect), (4, false));
+}
+
+async fn a_waiting_suspect_can_be_paused_cancelled_and_requeued(w: &World) {
+    let id = suspects(w, [task("a").unique("k")]).await.remove(0);
+    w.pause("default").await;
+    assert!(w.claim(1).await.is_empty());
+    w.resume("default").await;
+    assert_eq!(w.cancel(&id).await, CancelOutcome::Cancelled);
+    let claimed = w.claim_with(want(1)).await;
+    assert!(claimed.deliveries.is_empty() && !claimed.has_suspects);
+
+    w.requeue(&id).await;
+    assert!(!w.claim_one().await.suspect);
+}
+
+async fn suspects_obey_the_limits_of_their_queue(w: &World) {
+    suspects(w, vec![task("a"); 2]).await;
+    w.set_limits(LimitChanges::new().concurrency(1)).await;
+    let first = the_next_suspect(w).await;
+    assert!(w.claim(100).await.is_empty());
+    w.succeed(&first).await;
+    the_next_suspect(w).await;
+}
+
+async fn a_suspect_that_may_not_start_blocks_no_other_suspect(w: &World) {
+    let ids = suspects(w, [task("unknown"), task("a"), task("a"), task("b")]).await;
+    w.declare_limit("a", Some(1)).await;
+    let claim = Claim { unknown: vec!["unknown".into()], ..want(100) };
+    let started = w.drain(claim.clone()).await;
+    assert!(started.iter().map(|delivery| &delivery.lease.task_id).eq([&ids[1], &ids[3]]));
+    w.succeed(&started[0]).await;
+    assert_eq!(w.drain(claim).await[0].lease.task_id, ids[2]);
+}
+
+async fn suspects_obey_the_concurrency_limit_of_their_group(w: &World) {
+    let ids = suspects(w, ["A", "A", "B"].map(|group| task("a").group(group))).await;
+    declare_groups(w, Some(1), None).await;
+    w.enqueue(task("a").group("A")).await;
+    let started = w.drain(want(100)).await;
+    assert!(started.iter().map(|delivery| &delivery.lease.task_id).eq([&ids[0], &ids[2]]));
+    w.succeed(&started[0]).await;
+    assert_eq!(the_next_suspect(w).await.lease.task_id, ids[1]);
+}
+
+async fn suspects_use_the_rate_of_their_group(w: &World) {
+    suspects(w, vec![task("a").group("A"); 2]).await;
+    declare_groups(w, None, Some(Rate::per_minute(1))).await;
+    w.enqueue(task("a").group("A")).await;
+    for is_suspect in [true, true, false] {
+        let started = w.drain(want(100)).await;
+        assert_eq!((started.len(), started[0].suspect), (1, is_suspect));
+        w.advance(MINUTE);
+    }
+}
+
+async fn suspects_wait_while_their_name_is_held(w: &World) {
+    suspects(w, vec![task("a"); 2]).await;
+    let refused = Verdict::RateLimited { delay: MINUTE, failure: failure("too many requests") };
+    w.settle_to(&the_next_suspect(w).await, refused, Status::Queued).await;
+    assert!(w.claim(100).await.is_empty());
+    w.advance(MINUTE);
+    assert_eq!(w.drain(want(100)).await.len(), 2);
+}
+
+on_both_stores! {
+    tasks_that_lost_two_attempts_start_one_by_one,
+    a_task_with_one_attempt_left_is_a_suspect_after_one_crash,
+    a_suspect_starts_first_and_blocks_no_other_task,
+    a_suspect_that_fails_is_retried_like_any_task,
+    a_waiting_suspect_can_be_paused_cancelled_and_requeued,
+    suspects_obey_the_limits_of_their_queue,
+    a_suspect_that_may_not_start_blocks_no_other_suspect,
+    suspects_obey_the_concurrency_limit_of_their_group,
+    suspects_use_the_rate_of_their_group,
+    suspects_wait_while_their_name_is_held,
+}
