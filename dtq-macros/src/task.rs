@@ -362,13 +362,14 @@ impl Task {
         });
         let (output, def, states) = (self.output(), self.definition(), params::states(params, private));
         let (stored, handler, enqueue) = (self.stored(), self.handler(), self.enqueue());
+        let by_key = self.by_key();
         quote! {
             #docs #calm #(#deprecated)*
             #[allow(private_interfaces, clippy::pub_underscore_fields)]
             #vis struct #ident { #(#fields),* }
             #calm
             #[allow(private_interfaces, dead_code)]
-            impl #ident { #enqueue }
+            impl #ident { #enqueue #by_key }
             #calm
             impl #private::Task for #ident {
                 #output
@@ -420,6 +421,18 @@ impl Task {
             }
             #many(__calls: impl ::core::iter::IntoIterator<Item = #item>) -> #private::CallMany<Self> {
                 #private::CallMany::new(__calls, |#pattern| Self { #(#names),* })
+            }
+        }
+    }
+
+    /// The function that finds a task by its idempotency key. Every task has it, because a call can set a key.
+    fn by_key(&self) -> TokenStream {
+        let Self { function: Function { vis, .. }, private, name, .. } = self;
+        let docs = format!("Finds the task `{name}` with this idempotency key: await the lookup for its handle.");
+        quote! {
+            #[doc = #docs]
+            #vis fn by_key(__key: impl ::core::convert::Into<::std::string::String>) -> #private::ByKey<Self> {
+                #private::ByKey::new(__key)
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use crate::client::{Call, CallMany};
+pub use crate::client::{ByKey, Call, CallMany};
 pub use crate::context::Context;
 pub use crate::context::shared_state::StateType;
 pub use crate::register;

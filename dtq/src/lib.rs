@@ -65,8 +65,8 @@ pub use subscriber::publisher as publish;
 
 pub use bytes::Bytes;
 pub use client::{
-    BulkReport, Call, CallMany, Calls, Client, ClientScope, DeadLetters, EnqueueError, ErrorGroups, Handle, Limits,
-    NewSchedule, Queue, Requeue, RequeueError, ResultError, ScheduleError, ScheduleInfo, Schedules, Tasks,
+    BulkReport, ByKey, Call, CallMany, Calls, Client, ClientScope, DeadLetters, EnqueueError, ErrorGroups, Handle,
+    Limits, NewSchedule, Queue, Requeue, RequeueError, ResultError, ScheduleError, ScheduleInfo, Schedules, Tasks,
 };
 pub use context::Context;
 pub use context::once::{Doing, Remembered};
@@ -98,8 +98,9 @@ pub use workflow::{Flow, FlowStep, StepError, Wait};
 /// `#[arg(default)]` when older stored tasks lack it, or `#[arg(alias = "old")]` when it was renamed. The function
 /// returns nothing, a plain type, `Result<T, E>` or `Outcome<T>`.
 ///
-/// The macro generates a type with the function's name and two associated functions. `enqueue(args..)` returns a
+/// The macro generates a type with the function's name and three associated functions. `enqueue(args..)` returns a
 /// [`Call`], which does nothing until it is awaited. `enqueue_many(tuples)` returns a [`CallMany`].
+/// `by_key(key)` returns a [`ByKey`], which finds a task by its idempotency key.
 ///
 /// ```
 /// use dtq::prelude::*;

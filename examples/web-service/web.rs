@@ -63,10 +63,9 @@ async fn upload(State(album): State<Album>, Query(owner): Query<Owner>, bytes: B
 }
 
 async fn show(State(album): State<Album>, Path(photo): Path<Uuid>) -> Reply {
-    let client = Client::current()?;
-    let task = client.queue("photos").find_by_key(&photo.to_string()).await?;
+    let task = make_thumbnails::by_key(photo.to_string()).await?;
     let (Some(task), true) = (task, fs::try_exists(album.folder(photo)).await?) else { return Ok(not_found()) };
-    let Some(record) = client.get(&task).await? else { return Ok(not_found()) };
+    let Some(record) = task.record().await? else { return Ok(not_found()) };
     let thumbnails = record.result.as_deref().map(serde_json::from_slice::<Value>).transpose()?;
     let progress = record.progress.as_ref().map(|progress| progress.done.fraction());
     let error = record.last_failure().filter(|_| record.status == Status::DeadLettered).map(|failure| &failure.message);
@@ -85,7 +84,9 @@ async fn thumbnail(State(album): State<Album>, Path((photo, size)): Path<(Uuid, 
 
 /// Deletes a photo and cancels its task.
 async fn delete(State(album): State<Album>, Path(photo): Path<Uuid>) -> Reply {
-    Client::current()?.queue("photos").cancel_by_key(&photo.to_string(), "the photo was deleted").await?;
+    if let Some(task) = make_thumbnails::by_key(photo.to_string()).await? {
+        task.cancel("the photo was deleted").await?;
+    }
     match fs::remove_dir_all(album.folder(photo)).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(not_found()),

@@ -173,9 +173,9 @@ impl World {
         self.store().cancel(request).await.expect("cancel")
     }
 
-    /// The task of an idempotency key of the default queue.
+    /// The first task with an idempotency key in the default queue.
     pub async fn find_by_key(&self, key: &str) -> Option<TaskId> {
-        self.store().find_by_key(&queue(DEFAULT), key).await.expect("find_by_key")
+        self.store().find_by_key(&queue(DEFAULT), key).await.expect("find_by_key").into_values().next()
     }
 
     /// Runs a manual action on tasks of one queue, as `tests`, with the reason `"by hand"`.

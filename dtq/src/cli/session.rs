@@ -65,17 +65,28 @@ impl Session {
         Ok(counts)
     }
 
-    /// Returns the given task ids and the id of the task with an idempotency key. A key without a task is an error.
+    /// Returns the given task ids and the id of the task with an idempotency key. A key that does not select exactly
+    /// one task is an error.
     pub(super) async fn ids(&self, ids: &[TaskId], keyed: &Keyed) -> Done<Vec<TaskId>> {
         let mut ids = ids.to_vec();
-        if let Some(key) = &keyed.key {
-            let queue = keyed.in_queue.clone().unwrap_or_default();
-            let found = self.client.queue(&queue).find_by_key(key).await?;
+        let Some(key) = &keyed.key else { return Ok(ids) };
+        let queue = keyed.in_queue.clone().unwrap_or_default();
+        let found = self.client.queue(&queue).find_by_key(key).await?;
+        if found.is_empty() {
             let remedy = if keyed.in_queue.is_none() { ": select its queue with --in-queue" } else { "" };
-            let unknown =
-                || Failure::work(format!("queue {queue:?} has no task with the idempotency key {key:?}{remedy}"));
-            ids.push(found.ok_or_else(unknown)?);
+            return Err(Failure::work(format!("queue {queue:?} has no task with the idempotency key {key:?}{remedy}")));
         }
+        if found.len() > 1 {
+            let mut tasks = Vec::new();
+            for id in &found {
+                tasks.extend(self.client.get(id).await?.map(|task| format!("{id} ({})", task.task)));
+            }
+            let tasks = tasks.join(", ");
+            return Err(Failure::usage(format!(
+                "several tasks have the idempotency key {key:?}: pass one id of {tasks}"
+            )));
+        }
+        ids.extend(found);
         Ok(ids)
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::validation::{TOO_DEEP, is_too_deep};
-use super::{Client, Queue};
+use super::{Client, Queue, key_arguments};
 use crate::store::{ActionOutcome, ActionRequest, RequeueFrom, StoreError, Target, TaskAction};
 use crate::types::{TaskId, Timestamp};
 
@@ -72,6 +72,19 @@ pub enum RequeueError {
     /// The new arguments cannot be decoded.
     #[error("the new arguments cannot be used: {TOO_DEEP}")]
     TooDeep,
+    /// The new arguments would give the task another idempotency key, unique key or group.
+    #[error(
+        "task {id} was not requeued: its `{option}` is built from the argument `{argument}`, so that argument cannot change; \
+         enqueue a new task with these arguments instead"
+    )]
+    ChangesKey {
+        /// The task.
+        id: TaskId,
+        /// The option of the task function: `idempotency_key`, `unique` or `group`.
+        option: &'static str,
+        /// The name of the argument that differs.
+        argument: String,
+    },
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -91,6 +104,9 @@ impl Requeue {
     /// Replaces the arguments with a JSON object by argument name, which is stored byte for byte. Only the worker
     /// checks whether the arguments fit the task function. The command `retry ID --arguments` of a program
     /// that has the task function checks them first.
+    ///
+    /// The task keeps its keys and its group, so the arguments in their templates must stay the same:
+    /// [`RequeueError::ChangesKey`].
     pub fn arguments(mut self, json: impl Into<Bytes>) -> Self {
         self.payload = Some(json.into());
         self
@@ -109,6 +125,11 @@ impl Requeue {
     pub async fn send(self, reason: impl Into<String>) -> Result<Vec<ActionOutcome>, RequeueError> {
         if let Some(payload) = &self.payload {
             self.client.check_arguments(payload)?;
+            for id in &self.ids {
+                if let Some(task) = self.client.get(id).await? {
+                    key_arguments::check_unchanged(&self.client, &task, payload).await?;
+                }
+            }
         }
         let action = TaskAction::Requeue { from: self.from, payload: self.payload };
         Ok(self.client.act_on_ids(&self.ids, &action, &reason.into()).await?)

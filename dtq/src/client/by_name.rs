@@ -39,6 +39,8 @@ pub(crate) enum Definition<'a> {
 /// The fields of a stored definition that a call needs. `task/definition_json.rs` writes them.
 #[derive(Deserialize)]
 pub(crate) struct Stored {
+    name: String,
+    aliases: Vec<String>,
     queue: String,
     priority: u8,
     max_attempts: u32,
@@ -126,7 +128,18 @@ impl<'a> Definition<'a> {
         let max_attempts = if is_workflow { u32::MAX } else { call.max_attempts.unwrap_or(policy.max_attempts) };
         let policy = Policy { max_attempts, ttl: call.ttl.or(policy.ttl), ..policy };
         let (queue, priority) = (call.queue.as_deref().unwrap_or(queue), call.priority.unwrap_or(priority));
-        Ok(NewTask { deferral: call.deferral, ..new_task(&call.task, queue, priority, policy, call.payload)? })
+        let task = new_task(&call.task, queue, priority, policy, call.payload)?;
+        Ok(NewTask { deferral: call.deferral, aliases: self.other_names(&call.task), ..task })
+    }
+
+    /// Returns the name and the aliases of the task, except the one that a call uses.
+    fn other_names(&self, used: &str) -> Vec<String> {
+        let names = match self {
+            Self::Own(Registration { def, .. }) => [&[def.name], def.aliases].concat(),
+            Self::Stored(stored) => [vec![stored.name.as_str()], texts(&stored.aliases)].concat(),
+            Self::Unknown => Vec::new(),
+        };
+        names.into_iter().filter(|name| *name != used).map(str::to_owned).collect()
     }
 
     /// Returns the options that give a task its keys, each with its template, in the order of [`Keys`].

@@ -87,10 +87,13 @@ impl Options {
     fn with_keys<T: Task>(&self, mut task: NewTask, args: &T) -> NewTask {
         task.unique = self.unique.clone().or_else(|| args.unique());
         task.group = self.group.clone().or_else(|| args.group());
-        match self.idempotency.clone().or_else(|| args.idempotency()) {
-            Some(key) => task.idempotent(key),
-            None => task,
+        if let Some(key) = self.idempotency.clone().or_else(|| args.idempotency()) {
+            task = task.idempotent(key);
         }
+        if task.has_keys() {
+            task.aliases = T::DEF.aliases.iter().map(|&alias| alias.to_owned()).collect();
+        }
+        task
     }
 
     /// Returns the time to live: the option `ttl` or the time left until the deadline, whichever is shorter.
@@ -175,7 +178,7 @@ macro_rules! option_methods {
             self
         }
 
-        /// Enqueues the task under an idempotency key of its queue. The key is any text, or an [`Idempotency`] that
+        /// Enqueues the task under an idempotency key of its queue and name. The key is any text, or an [`Idempotency`] that
         /// sets how long the key is remembered. While the key's task is not finished, the call fails with
         /// [`EnqueueError::InProgress`]. After that it returns a handle to that task. Replaces the task's own
         /// `idempotency_key`.

@@ -4,6 +4,7 @@
 mod actor;
 mod batching;
 mod bulk;
+mod by_key;
 #[cfg(feature = "cli")]
 pub(crate) mod by_name;
 mod call;
@@ -16,6 +17,7 @@ pub(crate) mod doctor;
 pub(crate) mod enqueue_counts;
 mod errors;
 mod handle;
+mod key_arguments;
 #[cfg(feature = "cli")]
 pub(crate) mod objects;
 #[cfg(feature = "cli")]
@@ -42,6 +44,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) use bulk::BulkPart;
 pub use bulk::{BulkReport, Requeue, RequeueError};
+pub use by_key::ByKey;
 pub(crate) use call::new_task;
 pub use call::{Call, CallMany};
 pub use current::ClientScope;

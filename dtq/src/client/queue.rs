@@ -1,7 +1,9 @@
 //! One queue: its tasks, dead letters, limits, keys, schedules and audit log.
 
+use std::collections::BTreeSet;
+
 use super::{Client, DeadLetters, ScheduleInfo, Tasks};
-use crate::store::{AuditQuery, CancelOutcome, LimitsRequest, PauseRequest, StoreError};
+use crate::store::{AuditQuery, LimitsRequest, PauseRequest, StoreError};
 use crate::types::{
     AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, Timestamp, check_task_name,
 };
@@ -118,19 +120,11 @@ impl Queue {
         self.client.store().audit(AuditQuery { queue: self.name()?.clone(), before, limit }).await
     }
 
-    /// Returns the task of an idempotency key, finished or not; `None` when the queue does not know the key, or no
-    /// longer remembers it.
-    pub async fn find_by_key(&self, key: &str) -> Result<Option<TaskId>, StoreError> {
-        self.client.store().find_by_key(self.name()?, key).await
-    }
-
-    /// Cancels the task of an idempotency key. The reason is kept in its record.
-    pub async fn cancel_by_key(&self, key: &str, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
-        match self.find_by_key(key).await? {
-            // Only the key of a finished task can move to another task. The store then reports that the task is
-            // finished.
-            Some(id) => self.client.cancel(&id, reason).await,
-            None => Ok(CancelOutcome::NotFound),
-        }
+    /// Returns the tasks with an idempotency key, finished or not, ordered by id. Each task name has its own keys, so
+    /// there can be several. A program that has the task function can use its [`by_key`](super::ByKey) instead.
+    pub async fn find_by_key(&self, key: &str) -> Result<Vec<TaskId>, StoreError> {
+        let by_name = self.client.store().find_by_key(self.name()?, key).await?;
+        // A task holds its key under each of its aliases, too.
+        Ok(Vec::from_iter(BTreeSet::from_iter(by_name.into_values())))
     }
 }

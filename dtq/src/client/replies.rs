@@ -21,13 +21,12 @@ struct Named {
 impl Names {
     /// Returns `None` when no task has a key, so that none can be refused for its key.
     pub(super) fn of(tasks: &[NewTask]) -> Option<Self> {
-        let has_key = |task: &NewTask| task.idempotency.is_some() || task.unique.is_some();
         let named = |task: &NewTask| Named {
             task: task.task.clone(),
             idempotency_key: task.idempotency.as_ref().map(|key| key.key.clone()).unwrap_or_default(),
             unique_key: task.unique.as_ref().map(|key| key.key.clone()).unwrap_or_default(),
         };
-        tasks.iter().any(has_key).then(|| Self(tasks.iter().map(named).collect()))
+        tasks.iter().any(NewTask::has_keys).then(|| Self(tasks.iter().map(named).collect()))
     }
 }
 

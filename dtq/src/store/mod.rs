@@ -111,13 +111,17 @@ pub trait Store: Send + Sync + 'static {
     /// Stores new tasks and assigns their ids, in one transition per queue and [`BATCH`]. Replies are in the order of
     /// `tasks`.
     ///
+    /// Keys belong to a queue and a task name. A task takes its keys under its name and under each of its aliases.
+    ///
     /// For each task:
     /// 1. If its idempotency key belongs to another task, no task is stored. While that task is unfinished, the call is
     ///    refused. Afterwards the reply contains its id. A key is free once its task is deleted or its retention is
     ///    over.
     /// 2. If another task holds its unique key, no task is stored and [`OnConflict`] decides the outcome. A key whose
     ///    task is deleted or finished is free, unless it is held for a period. In both cases the reply states whether
-    ///    the other task's payload differs, after `OnConflict` was applied.
+    ///    the other task's payload differs, after `OnConflict` was applied. If `OnConflict` changes the other task, the
+    ///    call is merged into it: the time to live of the call applies, the longer retention applies, and the call's
+    ///    idempotency key refers to that task for its retention from now.
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
     ///    pending, queued and retrying tasks. The limit does not apply to retries, requeues and tasks of schedules.
     /// 4. Otherwise the task is stored with its keys, as `queued`, or as `pending` if it is delayed. Event: `Queued`.
@@ -253,9 +257,9 @@ pub trait Store: Send + Sync + 'static {
     /// Sends a signal to a workflow, and resumes it. Returns false if the workflow is finished or unknown.
     async fn signal(&self, signal: Signal) -> Result<bool>;
 
-    /// Returns the task with this idempotency key, finished or not, or `None` if the key is unknown or its retention is
-    /// over.
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<Option<TaskId>>;
+    /// Returns the tasks with this idempotency key, finished or not, by the task names under which they hold it. A key
+    /// whose retention is over is left out.
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>>;
 
     /// Declares the schedules in a worker's code for one queue. Missing schedules are created. A different stored
     /// schedule is replaced if this worker's stamp is later, or if no worker declares the stored one any more. A paused

@@ -7,6 +7,9 @@ pub const MAX_KEY: usize = 512;
 
 /// An idempotency key. While the key's task is not finished, another call with the key is refused. After that, a call
 /// returns the finished task as long as the key is remembered.
+///
+/// Keys belong to a queue and a task name: `order-17` of the task `charge` and `order-17` of the task `refund` are
+/// different keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Idempotency {
     /// The key: any text of 1 to [`MAX_KEY`] bytes.
@@ -88,11 +91,11 @@ pub enum OnConflict {
     /// Nothing changes. The call returns the task that holds the key.
     #[default]
     Skip,
-    /// The task that holds the key gets the new arguments, and keeps its id, position, due time and options. The call
-    /// is refused when that task is running or finished.
+    /// The task that holds the key gets the arguments, group and time to live of the call. It keeps its id, position,
+    /// due time and other options. The call is refused when that task is running or finished.
     Replace,
-    /// The task that holds the key gets the new due time, and keeps the rest. The call is refused when that task is
-    /// running or finished.
+    /// The task that holds the key gets the due time and time to live of the call, and keeps the rest. The call is
+    /// refused when that task is running or finished.
     Reschedule,
     /// The call is refused.
     Error,

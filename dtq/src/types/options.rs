@@ -63,6 +63,8 @@ pub struct NewTask {
     pub queue: QueueName,
     /// The name of the task.
     pub task: String,
+    /// Other names of the task, such as its former names. Its keys apply to tasks with these names, too.
+    pub aliases: Vec<String>,
     /// The encoded arguments: a JSON object by argument name.
     pub payload: Bytes,
     /// The priority.
@@ -89,6 +91,7 @@ impl NewTask {
         Self {
             queue,
             task: task.into(),
+            aliases: Vec::new(),
             payload: payload.into(),
             priority: Priority::default(),
             deferral: Deferral::None,
@@ -99,6 +102,11 @@ impl NewTask {
             step: None,
             traceparent: None,
         }
+    }
+
+    /// Returns true if the task has an idempotency key or a unique key.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.idempotency.is_some() || self.unique.is_some()
     }
 
     /// Returns when the task becomes ready. A debounced task waits although its call has no delay.

@@ -2,15 +2,21 @@
 
 use std::time::Duration;
 
-use dtq::store::CancelOutcome;
+use dtq::store::{ActionOutcome, CancelOutcome};
 use dtq::types::{MAX_KEY, Status};
 use dtq::{Call, EnqueueError, Idempotency, OnConflict, ResultError, Unique, Until};
-use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, on_both_stores, want};
+use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, on_both_stores, task, want};
 
 #[dtq::task(idempotency_key = "order-{order}", retention = "1m")]
 async fn pays_once(#[state] probe: &Probe, order: u64, cents: u64) -> u64 {
     probe.note(order.to_string());
     cents
+}
+
+#[dtq::task(idempotency_key = "order-{order}", aliases = ["pays_back"])]
+async fn refunds_once(order: u64, reason: String) -> String {
+    let _ = order;
+    format!("refunded: {reason}")
 }
 
 #[dtq::task(unique(key = "user-{user}", on_conflict = "replace"))]
@@ -62,8 +68,7 @@ async fn a_task_with_a_key_is_kept_as_long_as_its_key(w: &World) {
 async fn a_failed_task_is_answered_as_failed(w: &World) {
     let b = Bench::new(w);
     let first = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
-    let found = b.client.queue(DEFAULT).cancel_by_key("order-17", "a mistake").await.unwrap();
-    assert_eq!(found, CancelOutcome::Cancelled);
+    assert_eq!(first.cancel("a mistake").await.unwrap(), CancelOutcome::Cancelled);
     let again = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
     assert!(again.is_duplicate());
     let error = again.result(PATIENCE).await.unwrap_err();
@@ -74,18 +79,54 @@ async fn a_failed_task_is_answered_as_failed(w: &World) {
 async fn tasks_are_found_and_cancelled_by_their_keys(w: &World) {
     let b = Bench::new(w);
     let held = pays_once::enqueue(17, 500).idempotency_key("my own").queue("other").on(&b.client).await.unwrap();
-    assert_eq!(b.client.queue("other").find_by_key("my own").await.unwrap().as_ref(), Some(held.id()));
+    assert_eq!(b.client.queue("other").find_by_key("my own").await.unwrap(), [held.id().clone()]);
     for (name, key) in [("other", "order-17"), (DEFAULT, "my own"), ("never-seen", "my own")] {
-        assert_eq!(b.client.queue(name).find_by_key(key).await.unwrap(), None);
-        let outcome = b.client.queue(name).cancel_by_key(key, "x").await.unwrap();
-        assert_eq!(outcome, CancelOutcome::NotFound);
+        assert_eq!(b.client.queue(name).find_by_key(key).await.unwrap(), []);
+        assert!(pays_once::by_key(key).queue(name).on(&b.client).await.unwrap().is_none());
     }
-    b.client.queue("other").cancel_by_key("my own", "a mistake").await.unwrap();
+    let found = pays_once::by_key("my own").queue("other").on(&b.client).await.unwrap().unwrap();
+    found.cancel("a mistake").await.unwrap();
     let record = held.record().await.unwrap().unwrap();
     assert_eq!((record.status, record.idempotency_key.as_deref()), (Status::Cancelled, Some("my own")));
     assert_eq!(record.last_failure().unwrap().message, "a mistake");
-    let outcome = b.client.queue("other").cancel_by_key("my own", "x").await.unwrap();
-    assert_eq!(outcome, CancelOutcome::AlreadyFinished(Status::Cancelled));
+    let finished = pays_once::by_key("my own").queue("other").on(&b.client).await.unwrap().unwrap();
+    assert_eq!(finished.id(), held.id());
+}
+
+async fn two_tasks_with_the_same_key_text_both_run(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let payment = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
+    payment.result(PATIENCE).await.unwrap();
+    assert!(refunds_once::by_key("order-17").on(&b.client).await.unwrap().is_none());
+
+    let refund = refunds_once::enqueue(17, "damaged".into()).on(&b.client).await.unwrap();
+    assert!(!refund.is_duplicate());
+    let found = refunds_once::by_key("order-17").on(&b.client).await.unwrap().unwrap();
+    assert_eq!(found.result(PATIENCE).await.unwrap(), "refunded: damaged");
+    let both = b.client.queue(DEFAULT).find_by_key("order-17").await.unwrap();
+    assert_eq!(both, [payment.id().clone(), refund.id().clone()]);
+    worker.stop().await;
+}
+
+async fn a_key_from_before_a_rename_is_found(w: &World) {
+    let b = Bench::new(w);
+    let old = w.enqueue(task("pays_back").key("order-17")).await;
+    assert_eq!(refunds_once::by_key("order-17").on(&b.client).await.unwrap().unwrap().id(), &old);
+    let error = refunds_once::enqueue(17, String::new()).on(&b.client).await.unwrap_err();
+    assert!(matches!(&error, EnqueueError::InProgress { id, .. } if *id == old), "{error:?}");
+}
+
+async fn a_requeue_cannot_change_the_arguments_of_a_key(w: &World) {
+    let b = Bench::new(w);
+    let payment = pays_once::enqueue(1, 500).on(&b.client).await.unwrap();
+    payment.cancel("a mistake").await.unwrap();
+    let requeue = |json: &'static str| b.client.requeue([payment.id().clone()]).arguments(json).send("corrected");
+
+    let error = requeue(r#"{"order": 2, "cents": 500}"#).await.unwrap_err().to_string();
+    assert!(error.contains("`order`") && error.contains("enqueue a new task"), "{error}");
+    assert_eq!(w.status(payment.id()).await, Status::Cancelled);
+    assert_eq!(requeue(r#"{"order": 1, "cents": 600}"#).await.unwrap(), [ActionOutcome::Done]);
 }
 
 async fn a_call_that_is_sent_again_names_its_first_task(w: &World) {
@@ -185,6 +226,9 @@ on_both_stores! {
     a_task_with_a_key_is_kept_as_long_as_its_key,
     a_failed_task_is_answered_as_failed,
     tasks_are_found_and_cancelled_by_their_keys,
+    two_tasks_with_the_same_key_text_both_run,
+    a_key_from_before_a_rename_is_found,
+    a_requeue_cannot_change_the_arguments_of_a_key,
     a_call_that_is_sent_again_names_its_first_task,
     many_calls_are_answered_one_by_one,
     the_newest_arguments_run,

@@ -138,7 +138,7 @@ impl<'w> Scene<'w> {
 
     /// The task of that producer, or an unknown id if there is none yet.
     pub(super) async fn produced(&self) -> TaskId {
-        let found = self.desk.client.queue(DEFAULT).find_by_key(KEY).await.unwrap();
+        let found = self.desk.client.queue(DEFAULT).find_by_key(KEY).await.unwrap().pop();
         found.unwrap_or_else(|| unknown_id(DEFAULT))
     }
 

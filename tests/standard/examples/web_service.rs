@@ -35,7 +35,7 @@ async fn an_uploaded_photo_gets_thumbnails_and_a_mail(w: &World) {
     let photo = reply["photo"].as_str().unwrap();
 
     let key = photo.rsplit('/').next().unwrap();
-    let made = desk.client.queue("photos").find_by_key(key).await.unwrap().unwrap();
+    let made = desk.client.queue("photos").find_by_key(key).await.unwrap().remove(0);
     let thumbnails: Vec<String> = desk.client.handle(made).result(PATIENCE).await.unwrap();
     let shown: Value = serde_json::from_slice(&http(address, &format!("GET {photo}"), b"").1).unwrap();
     assert_eq!((&shown["status"], &shown["thumbnails"]), (&"succeeded".into(), &thumbnails.clone().into()));

@@ -36,6 +36,7 @@ impl Model {
         task.attempt = 1;
         task.status = Status::Queued;
         task.expires = task.new.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
+        task.ttl_start = now;
         task.forgotten = Ticks::MAX;
         (task.result, task.cancel_requested, task.discarded) = (false, false, false);
         (task.place, task.settled_by, task.step) = (None, None, None);

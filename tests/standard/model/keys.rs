@@ -41,8 +41,19 @@ impl Model {
         let waits = status.is_some_and(|status| status != Status::Running) && self.task(held.task).flow.is_none();
         match on_conflict {
             OnConflict::Skip => {}
-            OnConflict::Replace if waits => self.task(held.task).payload = number,
-            OnConflict::Reschedule if waits => self.put_holder_off(held.task, due),
+            OnConflict::Replace if waits => {
+                let holder = self.task(held.task);
+                let would_expire = holder.status != Status::Queued && holder.due == holder.expires;
+                holder.payload = number;
+                self.merge(held.task, new);
+                if would_expire {
+                    self.put_holder_off(held.task, due);
+                }
+            }
+            OnConflict::Reschedule if waits => {
+                self.merge(held.task, new);
+                self.put_holder_off(held.task, due);
+            }
             _ => return Some(Reply::Unique(held.task)),
         }
         Some(Reply::Existing { task: held.task, other_arguments: self.has_other_arguments(held.task, number) })
@@ -51,6 +62,21 @@ impl Model {
     /// Whether the task with this number has other arguments; false when it has no record.
     fn has_other_arguments(&self, task: usize, number: usize) -> bool {
         self.tasks[task].as_ref().is_some_and(|task| task.payload != number)
+    }
+
+    /// Gives a task the time to live, the retention and the idempotency key of a call that is merged into it.
+    fn merge(&mut self, number: usize, call: &New) {
+        let now = self.now;
+        let task = self.task(number);
+        task.new.ttl = call.ttl.map(|ttl| ttl + now - task.ttl_start);
+        task.new.retention = task.new.retention.max(call.retention);
+        task.expires = call.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
+        task.due = task.due.min(task.expires);
+        if let Some(key) = call.key {
+            self.idempotency.retain(|held| (held.queue, held.key) != (call.queue, key));
+            let hold = Hold::Period(KEEP);
+            self.idempotency.push(Held { queue: call.queue, key, task: number, hold, ends: now + KEEP });
+        }
     }
 
     fn put_holder_off(&mut self, number: usize, due: Ticks) {
@@ -93,7 +119,7 @@ impl Model {
     /// A task ends.
     pub(super) fn free_at_end(&mut self, number: usize, status: Status) {
         let now = self.now;
-        for held in self.idempotency.iter_mut().filter(|it| it.task == number) {
+        for held in self.idempotency.iter_mut().filter(|held| held.task == number && held.hold == Hold::Finished) {
             held.ends = now + KEEP;
         }
         let stays = |it: &Held| matches!(it.hold, Hold::Period(_)) && status == Status::Succeeded;

@@ -20,6 +20,8 @@ pub(super) struct Task {
     attempts: Vec<(u32, Why)>,
     pub(super) due: Ticks,
     pub(super) expires: Ticks,
+    /// When its time to live began.
+    pub(super) ttl_start: Ticks,
     pub(super) forgotten: Ticks,
     /// The latest lease, and its end.
     pub(super) grant: Option<usize>,
@@ -139,6 +141,7 @@ impl Model {
             attempts: vec![],
             due: due.min(expires),
             expires,
+            ttl_start: now,
             forgotten: Ticks::MAX,
             grant: None,
             lease_end: 0,

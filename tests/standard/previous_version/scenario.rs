@@ -55,7 +55,7 @@ async fn list(w: &World, from: &str) -> Vec<TaskSummary> {
 }
 
 async fn id_of(w: &World, from: &str, key: &str) -> TaskId {
-    w.store().find_by_key(&queue(from), key).await.unwrap().unwrap()
+    w.store().find_by_key(&queue(from), key).await.unwrap().into_values().next().unwrap()
 }
 
 async fn begin_once(w: &World, held: &Delivery) -> OnceState {

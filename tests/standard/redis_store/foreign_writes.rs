@@ -51,7 +51,7 @@ async fn a_task_name_that_is_not_utf_8_harms_no_other_task() {
     let w = World::redis().await;
     w.enqueue_many(5, || task("a")).await;
     let mut add = redis::cmd("XADD");
-    add.arg(STREAM).arg("*").arg(b"caf\xe9").arg("{}").arg("options").arg(r#"{"max_attempts":1}"#);
+    add.arg(STREAM).arg("*").arg(b"caf\xe9").arg("{}");
     add.exec(&mut w.server().connection().unwrap()).unwrap();
     w.enqueue_many(5, || task("a")).await;
 
@@ -71,10 +71,9 @@ async fn a_task_name_that_is_not_utf_8_harms_no_other_task() {
         w.succeed(delivery).await;
     }
 
-    w.advance(LEASE * 2);
-    assert!(w.sweep(10).await.is_empty());
     let letters = w.dead_letters().await;
     assert_eq!(letters.len(), 1);
+    assert!(letters[0].failure.message.contains("invalid task name"), "{letters:?}");
     assert_eq!(w.record(&letters[0].id).await.task, "caf\u{fffd}");
 }
 

@@ -8,7 +8,7 @@ use dtq_tests::{LEASE, TaskBuilder, World, failure, task};
 
 use super::order::written;
 
-const IDEMPOTENCY: &str = "dtq:{default}:idempotency:k";
+const IDEMPOTENCY: &str = "dtq:{default}:idempotency:a/k";
 const UNIQUE: &str = "dtq:{default}:unique:a/u";
 
 fn keyed() -> TaskBuilder {

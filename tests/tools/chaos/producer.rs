@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use dtq::store::StoreError;
 use dtq::{CancelOutcome, Client, EnqueueError};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -130,12 +131,19 @@ impl Producer {
         self.enqueue(&[task]).await;
     }
 
+    async fn cancel(&self, task: &Planned) -> Result<CancelOutcome, StoreError> {
+        match self.client.queue(&task.queue).find_by_key(&task.key).await?.pop() {
+            Some(id) => self.client.cancel(&id, "planned").await,
+            None => Ok(CancelOutcome::NotFound),
+        }
+    }
+
     async fn call_off(&self, task: &Planned) {
         let Some(after) = task.cancel_after.filter(|_| !self.cancelled.contains(&task.key)) else { return };
         sleep(after).await;
         self.ledger.write(&Entry::Cancelling { at: now(), task: task.key.clone() });
         loop {
-            match self.client.queue(&task.queue).cancel_by_key(&task.key, "planned").await {
+            match self.cancel(task).await {
                 Ok(outcome) => {
                     let (task, answer) = (task.key.clone(), answer(outcome));
                     return self.ledger.write(&Entry::CancelAnswered { at: now(), task, answer });

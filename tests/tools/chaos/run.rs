@@ -139,7 +139,7 @@ async fn records(client: &Client, tasks: &[Planned]) -> anyhow::Result<Vec<Optio
         .map(|task| {
             let (client, queue, key) = (client.clone(), task.queue.clone(), task.key.clone());
             tokio::spawn(async move {
-                match client.queue(&queue).find_by_key(&key).await? {
+                match client.queue(&queue).find_by_key(&key).await?.pop() {
                     Some(id) => client.get(&id).await,
                     None => Ok(None),
                 }

@@ -1,5 +1,6 @@
 //! Reads tasks, counts and queues.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redis::Value;
@@ -31,16 +32,15 @@ pub(super) async fn get(store: &RedisStore, id: &TaskId) -> Result<Option<Record
     read(answer).map(Some).ok_or_else(|| store.router.corrupt(OPERATION, format!("the record of {id} cannot be read")))
 }
 
-pub(super) async fn find_by_key(store: &RedisStore, queue: &QueueName, key: &str) -> Result<Option<TaskId>> {
+pub(super) async fn find_by_key(store: &RedisStore, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
     const OPERATION: &str = "find_by_key";
     let mut call = LIBRARY.find_by_key.call(&store.keys.root(queue));
     call.arg(key);
+    let read = |words: Vec<String>| {
+        words.chunks_exact(2).map(|pair| Some((pair[0].clone(), task_format::task_id(queue, &pair[1])?))).collect()
+    };
     let answer = store.router.call(OPERATION, &LIBRARY.find_by_key, &call).await?;
-    if matches!(answer, Value::Nil) {
-        return Ok(None);
-    }
-    let id = reply::text(answer).and_then(|place| task_format::task_id(queue, &place));
-    id.map(Some).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
+    reply::texts(answer).and_then(read).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
 }
 
 pub(super) async fn stats(store: &RedisStore, queue: &QueueName) -> Result<QueueStats> {

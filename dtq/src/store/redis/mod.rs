@@ -252,7 +252,7 @@ impl Store for RedisStore {
         workflows::signal(self, &signal).await
     }
 
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<Option<TaskId>> {
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
         inspect::find_by_key(self, queue, key).await
     }
 

@@ -88,6 +88,9 @@ pub(super) struct Options {
     unique_until: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unique_period: Option<u64>,
+    /// Only for a task with a key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    aliases: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -187,6 +190,7 @@ impl Options {
 pub(super) fn options(task: &NewTask) -> String {
     let options = Options::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
     Options {
+        aliases: if task.has_keys() { task.aliases.clone() } else { Vec::new() },
         group: task.group.clone(),
         step: task.step.as_ref().map(Step::of),
         traceparent: task.traceparent.clone(),

@@ -5,10 +5,10 @@ use rusqlite::params;
 use super::errors::Outcome;
 use super::task_format::Keyed;
 use super::task_format::{Head, LocalId, OPEN, millis, place, status_code};
-use super::task_keys::{Kind, unique_name};
+use super::task_keys::Kind;
 use super::transaction::{Step, Txn};
 use crate::store::{Enqueued, Full, Refusal};
-use crate::types::{Deferral, EventKind, NewTask, OnConflict, Status, TaskId, Timestamp};
+use crate::types::{Deferral, EventKind, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
 
 const INSERT: &str =
     "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
@@ -23,7 +23,7 @@ pub(super) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> Outcome<Vec<Enqueued>
 /// Stores a task, unless another task has one of its keys or the queue is full.
 fn enqueue(step: &mut Step<'_>, task: &NewTask) -> Outcome<Enqueued> {
     step.sweep_expired()?;
-    if Keyed::of(task) != Keyed::No
+    if task.has_keys()
         && let Some(reply) = task_of_key(step, task)?
     {
         return Ok(reply);
@@ -41,7 +41,7 @@ fn enqueue(step: &mut Step<'_>, task: &NewTask) -> Outcome<Enqueued> {
 /// Returns the reply for a task if another task has one of its keys.
 pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option<Enqueued>> {
     if let Some(idempotency) = &task.idempotency
-        && let Some((holder, Some(head))) = step.holder(Kind::Idempotency, &idempotency.key)?
+        && let Some((holder, Some(head))) = step.holder_for(task, Kind::Idempotency, &idempotency.key)?
     {
         let (id, other_arguments) = (holder.task.in_queue(&task.queue), step.differs(holder.task, &task.payload)?);
         return Ok(Some(if head.status.is_terminal() {
@@ -51,7 +51,7 @@ pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option
         }));
     }
     let Some(unique) = &task.unique else { return Ok(None) };
-    let Some((holder, head)) = step.holder(Kind::Unique, &unique_name(&task.task, &unique.key))? else {
+    let Some((holder, head)) = step.holder_for(task, Kind::Unique, &unique.key)? else {
         return Ok(None);
     };
     let head = head.filter(|head| !head.status.is_terminal());
@@ -63,26 +63,56 @@ pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option
     let id = holder.task.in_queue(&task.queue);
     match (unique.on_conflict, waiting) {
         (OnConflict::Skip, _) => {}
-        (OnConflict::Replace, Some(head)) => step.replace_payload(&head, &task.payload)?,
-        (OnConflict::Reschedule, Some(head)) => reschedule(step, &head, due(task.deferral(), step.now))?,
-        (OnConflict::Debounce { max_wait, .. }, Some(head)) => {
-            step.replace_payload(&head, &task.payload)?;
-            let latest = head.enqueued_at.plus(max_wait);
-            let due = due(task.deferral(), step.now).map(|due| due.min(latest)).filter(|due| *due > step.now);
-            reschedule(step, &head, due)?;
+        (rule @ (OnConflict::Replace | OnConflict::Reschedule | OnConflict::Debounce { .. }), Some(head)) => {
+            merge(step, head, task, rule)?;
         }
         _ => return Ok(Some(Enqueued::Refused(Refusal::Unique(id)))),
     }
     Ok(Some(Enqueued::Existing { id, other_arguments: step.differs(holder.task, &task.payload)? }))
 }
 
-/// Changes the due time of a waiting task; `None` makes it ready now.
-fn reschedule(step: &mut Step<'_>, head: &Head, due: Option<Timestamp>) -> Outcome<()> {
-    match due {
-        // The task is already ready.
-        None if head.status == Status::Queued => Ok(()),
-        due => step.reschedule(head, due.unwrap_or(step.now)),
+/// Merges a call into the waiting task that holds its unique key.
+fn merge(step: &mut Step<'_>, mut head: Head, call: &NewTask, rule: OnConflict) -> Outcome<()> {
+    let is_queued = head.status == Status::Queued;
+    // A task that would expire before it is due has no due time to keep.
+    let would_expire = !is_queued && head.expires_at() == Some(Timestamp::from_millis(head.key));
+    let replaces = rule != OnConflict::Reschedule;
+    let reschedules = rule != OnConflict::Replace || would_expire;
+    let latest = match rule {
+        OnConflict::Debounce { max_wait, .. } => head.enqueued_at.plus(max_wait),
+        _ => Timestamp::MAX,
+    };
+    let due = due(call.deferral(), step.now).map(|due| due.min(latest)).filter(|due| *due > step.now);
+
+    // The group changes last, because a parked task is found by its group.
+    merge_lifetime(step, &mut head, &call.policy)?;
+    if reschedules && (due.is_some() || !is_queued) {
+        step.reschedule(&head, due.unwrap_or(step.now))?;
+    } else if !is_queued {
+        step.set_due(&head, Timestamp::from_millis(head.key))?;
+    } else if replaces && has_other_group(step, &head, call)? {
+        step.make_ready(&head, head.attempt, head.settled, step.now)?;
     }
+    if replaces {
+        let sql = "UPDATE tasks SET payload = ?2, grp = ?3 WHERE seq = ?1";
+        step.prepare(sql)?.execute(params![head.seq, &call.payload[..], call.group])?;
+    }
+    step.assign_merged_key(head.id(), call)
+}
+
+/// Gives a task the time to live of a call, from now on, and the longer of their retentions.
+fn merge_lifetime(step: &Step<'_>, head: &mut Head, call: &Policy) -> Outcome<()> {
+    let age = step.now.since(head.ttl_start());
+    head.policy.ttl = call.ttl.map(|ttl| ttl.saturating_add(age));
+    head.policy.retention = head.policy.retention.max(call.retention);
+    let sql = "UPDATE tasks SET ttl_ms = ?2, retention_ms = ?3 WHERE seq = ?1";
+    step.prepare(sql)?.execute(params![head.seq, head.policy.ttl.map(millis), millis(head.policy.retention)])?;
+    Ok(())
+}
+
+fn has_other_group(step: &Step<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+    let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND grp IS NOT ?2";
+    Ok(step.prepare(sql)?.exists(params![head.seq, call.group])?)
 }
 
 /// Stores a task and its keys.

@@ -339,7 +339,7 @@ impl Store for SqliteStore {
         self.write("signal", move |txn| workflows::signal(txn, &signal)).await
     }
 
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<Option<TaskId>> {
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
         let (queue, key) = (queue.clone(), key.to_owned());
         self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await
     }

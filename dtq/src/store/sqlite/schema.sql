@@ -86,12 +86,12 @@ CREATE TABLE keys (
     seq         INTEGER PRIMARY KEY,
     queue       INTEGER NOT NULL, -- queues.id
     kind        INTEGER NOT NULL, -- idempotency or unique; codes: task_keys.rs
-    key         TEXT    NOT NULL, -- of a unique key: '<task>/<key>'
+    key         TEXT    NOT NULL, -- '<task name>/<key>'
     held        INTEGER NOT NULL, -- 1: the task holds the key; at most one row of each key
     task        INTEGER NOT NULL, -- tasks.seq; negative: the task is deleted
     priority    INTEGER NOT NULL, -- the task's
     enqueued_at INTEGER NOT NULL, -- the task's
-    until       INTEGER NOT NULL, -- of a unique key: codes of `Until`
+    until       INTEGER NOT NULL, -- how long it is held; codes: task_keys.rs
     time_ms     INTEGER NOT NULL, -- retention of the key, or its period
     expires_at  INTEGER NOT NULL  -- when the key becomes free; the last possible instant if it does not expire
 ) STRICT;

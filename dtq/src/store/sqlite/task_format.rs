@@ -240,9 +240,14 @@ impl Head {
         self.started_at.max(self.requeued_at)
     }
 
-    /// Returns when the time to live ends. A manual requeue starts it again.
+    /// Returns the time from which the time to live counts. A manual requeue starts it again.
+    pub(super) fn ttl_start(&self) -> Timestamp {
+        self.enqueued_at.max(self.requeued_at)
+    }
+
+    /// Returns when the time to live ends.
     pub(super) fn expires_at(&self) -> Option<Timestamp> {
-        self.policy.ttl.map(|ttl| self.enqueued_at.max(self.requeued_at).plus(ttl))
+        self.policy.ttl.map(|ttl| self.ttl_start().plus(ttl))
     }
 
     /// Returns true if the time to live has ended. A reclaimed task does not expire.

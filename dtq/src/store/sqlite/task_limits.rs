@@ -187,7 +187,8 @@ impl TaskLimits {
         let (Some(groups), Some(group)) = (state.groups, &task.group) else { return Ok(true) };
         let running = self.running.get(&lane(&task.name, Some(group))).copied().unwrap_or(0);
         let sql = "SELECT 1 FROM turns WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND next_start > ?4";
-        let must_wait = conn.prepare_cached(sql)?.exists(params![self.queue, task.name, group, self.now.as_millis()])?;
+        let must_wait =
+            conn.prepare_cached(sql)?.exists(params![self.queue, task.name, group, self.now.as_millis()])?;
         Ok(is_below(groups.concurrency, running) && !must_wait)
     }
 

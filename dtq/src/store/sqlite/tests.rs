@@ -322,7 +322,7 @@ async fn a_task_that_is_set_back_holds_its_keys_again_unless_another_does() {
     reassign_keys(&store, &first).await;
     // The key does not lapse any more, and the unique key is taken.
     clock.advance(Duration::from_secs(7 * 24 * 3600));
-    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().as_ref(), Some(&first));
+    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().values().next(), Some(&first));
     let held = "SELECT count(*) FROM keys WHERE held = 1 AND expires_at = 9223372036854775807";
     let held = move |txn: &mut Txn<'_>| Ok(txn.conn.query_row(held, (), |row| row.get::<_, i64>(0))?);
     assert_eq!(store.write("test", held).await.unwrap(), 2);
@@ -332,5 +332,5 @@ async fn a_task_that_is_set_back_holds_its_keys_again_unless_another_does() {
     store.write("test", forget).await.unwrap();
     let second = add(&store, keyed()).await;
     reassign_keys(&store, &first).await;
-    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap(), Some(second));
+    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().values().next(), Some(&second));
 }

@@ -129,12 +129,6 @@ impl<'t> Step<'t> {
         Ok(())
     }
 
-    /// Replaces the payload of a waiting task.
-    pub(super) fn replace_payload(&mut self, head: &Head, payload: &[u8]) -> Outcome<()> {
-        self.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?.execute(params![head.seq, payload])?;
-        Ok(())
-    }
-
     /// Returns true if the task has a different payload.
     pub(super) fn differs(&self, id: LocalId, payload: &[u8]) -> Outcome<bool> {
         let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND payload <> ?2";
@@ -146,11 +140,17 @@ impl<'t> Step<'t> {
         if head.status == Status::Queued {
             self.delay(head, Status::Pending, due, head.settled)?;
         } else {
-            let key = due_or_expiry(head, due);
-            self.prepare("UPDATE tasks SET key = ?2 WHERE seq = ?1")?.execute([head.seq, key])?;
-            self.queue.wakes.due_at(key);
+            self.set_due(head, due)?;
         }
         self.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
+        Ok(())
+    }
+
+    /// Sets the due time of a delayed or retrying task.
+    pub(super) fn set_due(&mut self, head: &Head, due: Timestamp) -> Outcome<()> {
+        let key = due_or_expiry(head, due);
+        self.prepare("UPDATE tasks SET key = ?2 WHERE seq = ?1")?.execute([head.seq, key])?;
+        self.queue.wakes.due_at(key);
         Ok(())
     }
 

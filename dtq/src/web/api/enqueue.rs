@@ -161,7 +161,7 @@ async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, Ht
         results.push(match conflict {
             Some(earlier) => {
                 let field = if checked.has_token { "token" } else { "idempotency_key" };
-                Err(invalid(field, "it was used with another task or payload: use a new one").with("id", earlier))
+                Err(invalid(field, "it was used with another payload: use a new one").with("id", earlier))
             }
             None => checked.accepted(reply, &workers),
         });
@@ -201,7 +201,7 @@ impl Checked {
         Ok(Self { task, has_token, is_unknown: matches!(definition, Definition::Unknown) })
     }
 
-    /// Returns the earlier task that has this task's key, if its name or payload differs.
+    /// Returns the earlier task that has this task's key, if its payload differs.
     async fn key_conflict(
         &self,
         site: &Site,
@@ -217,12 +217,12 @@ impl Checked {
 
     /// Returns true if an earlier task has the same idempotency key, but is another call.
     fn reuses_key_of(&self, earlier: &Record) -> bool {
-        let NewTask { task, payload, idempotency, unique, .. } = &self.task;
+        let NewTask { payload, idempotency, unique, .. } = &self.task;
         let on_conflict = unique.as_ref().map(|unique| unique.on_conflict);
         let may_be_replaced = matches!(on_conflict, Some(OnConflict::Replace | OnConflict::Debounce { .. }));
         // Spaces and the order of the arguments do not matter.
         let value = |json: &[u8]| serde_json::from_slice::<Value>(json).ok();
-        let is_same_call = earlier.task == *task && (may_be_replaced || value(&earlier.payload) == value(payload));
+        let is_same_call = may_be_replaced || value(&earlier.payload) == value(payload);
         !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|it| &it.key)
     }
 

@@ -48,7 +48,7 @@ pub(super) async fn list(State(site): Shared, Extension(access): Extension<Acces
 async fn with_key(client: &Client, queue: Option<String>, key: &str) -> Result<Vec<TaskSummary>, HttpError> {
     let mut tasks = Vec::new();
     for queue in chosen(client, queue.as_ref()).await? {
-        if let Some(id) = client.queue(queue).find_by_key(key).await? {
+        for id in client.queue(queue).find_by_key(key).await? {
             tasks.extend(client.get(&id).await?.as_ref().map(TaskSummary::from));
         }
     }

@@ -51,14 +51,22 @@ const LONGEST_CLAIM: Duration = Duration::from_secs(30);
 
 impl HeldLeases {
     /// Adds a lease, and returns the cancellation token for its handler.
-    pub(crate) fn add(&self, lease: Lease, started: Option<(&'static str, Timestamp)>, isolation: Option<IsolationGuard>) -> CancellationToken {
+    pub(crate) fn add(
+        &self,
+        lease: Lease,
+        started: Option<(&'static str, Timestamp)>,
+        isolation: Option<IsolationGuard>,
+    ) -> CancellationToken {
         let token = CancellationToken::new();
         let mut state = lock(&self.state);
         let renewed = Some(Instant::now()).filter(|_| !state.cancelled.contains_key(&lease.task_id));
         if renewed.is_none() {
             self.urgent.notify_one();
         }
-        state.leases.insert(lease, HeldLease { started, renewed, token: token.clone(), cancelled: None, _isolation: isolation });
+        state.leases.insert(
+            lease,
+            HeldLease { started, renewed, token: token.clone(), cancelled: None, _isolation: isolation },
+        );
         if state.leases.len() == 1 {
             self.first_added.notify_one();
         }

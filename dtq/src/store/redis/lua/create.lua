@@ -16,32 +16,44 @@ local function due_time(q, how, from)
   return time and time > q.now and time or nil
 end
 
--- Changes the due time of a waiting task. If `time` is nil, the task becomes ready, or stays ready.
-local function reschedule(q, holder, time)
-  if holder.status ~= 'queued' then
-    time = time or q.now
+-- Gives a waiting task the time to live of a call, from now on, and the longer of their retentions.
+local function merge_lifetime(q, holder, options)
+  local own = holder.options
+  own.ttl = options.ttl and options.ttl + math.max(0, q.now - task.ttl_start(holder))
+  local retention = math.max(own.retention or task.RETENTION, options.retention or task.RETENTION)
+  own.retention = retention ~= task.RETENTION and retention or nil
+end
+
+-- Merges a call into a waiting task. `changes`: its new `payload` and `group` if `replaces` is set, and if `reschedules`
+-- is set, the `time` at which it is due, or nil for now.
+local function merge(q, holder, options, changes)
+  local is_queued = holder.status == 'queued'
+  local moves = is_queued and (changes.time or changes.replaces and holder.options.group ~= options.group)
+  if moves then
+    limits.withdraw(q, holder)
+    ready.remove(q, holder.entry)
+  end
+
+  merge_lifetime(q, holder, options)
+  if changes.replaces then
+    ready.note_size(q, changes.payload)
+    holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
+  end
+
+  if not is_queued then
+    local time = changes.reschedules and (changes.time or q.now) or holder.record.due
     holder.record.due = math.min(time, task.deadline(holder) or time)
     task.write(q, holder.id, holder.record, holder.payload)
     due.set(q, holder.id, holder.record.due)
-  elseif time then
-    limits.withdraw(q, holder)
-    ready.remove(q, holder.entry)
-    due.add(q, holder, 'pending', time)
+  elseif changes.time then
+    due.add(q, holder, 'pending', changes.time)
+  elseif moves then
+    task.make_ready(q, holder, task.priority(holder))
   else
-    return
+    task.update_lifetime(q, holder)
   end
-  queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
-end
-
--- Replaces the payload of a waiting task. The task keeps its place.
-local function replace(q, holder, payload)
-  ready.note_size(q, payload)
-  holder.payload = payload
-  if holder.status == 'queued' then
-    holder.new_payload = payload
-    task.update(q, holder)
-  else
-    task.write(q, holder.id, holder.record, payload)
+  if changes.reschedules and (changes.time or not is_queued) then
+    queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
   end
 end
 
@@ -52,30 +64,33 @@ local function existing(word, holder, payload, id)
 end
 
 -- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
-local function resolve(q, how, holder, id, payload)
-  local wish = how.on_conflict
-  if not wish then return existing('existing', holder or task.find(q, id), payload, id) end
+local function resolve(q, name, payload, options, how, holder, id)
+  local rule = how.on_conflict
+  if not rule then return existing('existing', holder or task.find(q, id), payload, id) end
   -- A workflow that has begun is like a running task.
   local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
-  if wish == 'error' or not is_waiting then return 'unique ' .. id end
-  if wish ~= 'reschedule' then replace(q, holder, payload) end
-  if wish == 'replace' then return 'existing ' .. id end
-  local time = due_time(q, how)
-  local latest = wish == 'debounce' and ready.time(holder.id) + how.max_wait
-  if latest and time and time > latest then time = latest > q.now and latest or nil end
-  reschedule(q, holder, time)
+  if rule == 'error' or not is_waiting then return 'unique ' .. id end
+
+  -- A task that would expire before it is due has no due time to keep.
+  local would_expire = holder.record.due and holder.record.due == task.deadline(holder)
+  local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
+  local time = changes.reschedules and due_time(q, how)
+  if time and rule == 'debounce' then time = math.min(time, ready.time(holder.id) + how.max_wait) end
+  changes.time = time and time > q.now and time or nil
+  merge(q, holder, options, changes)
+  keys.merge(q, id, name, options)
   return existing('existing', holder, payload, id)
 end
 
 -- Returns the reply if another task has a key of the new task; nil otherwise.
 local function conflict(q, name, payload, options, how)
   if options.idempotency_key then
-    local it = keys.find(q, options.idempotency_key)
+    local it = keys.owner(q, name, options)
     if it then return existing(it.ended and 'existing' or 'in_progress', it, payload, it.id) end
   end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
-    if id then return resolve(q, how, holder, id, payload) end
+    if id then return resolve(q, name, payload, options, how, holder, id) end
   end
 end
 

@@ -35,7 +35,7 @@ function dead.requeue(q, it, payload, step)
     local _, other = keys.holder(q, it.name, options)
     if other and other ~= it.id then return 'unique ' .. other end
   end
-  local owner = options.idempotency_key and keys.find(q, options.idempotency_key)
+  local owner = options.idempotency_key and keys.owner(q, it.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + it.attempt, q.now }
   options.was_step = options.was_step or options.step ~= nil or nil

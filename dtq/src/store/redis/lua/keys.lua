@@ -1,54 +1,91 @@
--- keys.lua: task keys. Each is a string that holds the id of its task.
+-- keys.lua: task keys. Each is a string that holds the id of its task. A task has its keys under its name and under each
+-- of its aliases, so that they stay valid while it is renamed.
 --
---   idempotency:<key>   without TTL until the task finishes, then for `key_retention` ms
---   unique:<name>/<key> until the task finishes, starts (`unique_until` is `started`), or for `unique_period` ms
+--   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
+--                              merged into the task has this TTL from the start.
+--   unique:<name>/<key>        until the task finishes, starts (`unique_until` is `started`), or for `unique_period` ms
+--   keyed                      set: the names that have had an idempotency key
 --
--- Options: idempotency_key, key_retention, unique_key, unique_until, unique_period. A task releases only keys that
--- hold its own id.
+-- Options: idempotency_key, key_retention, unique_key, unique_until, unique_period, aliases. A task releases only keys
+-- that hold its own id.
 
 local queue = require('queue')
 local task = require('task')
 
 local keys = {}
 
-local function idempotency(q, options)
-  return q.root .. 'idempotency:' .. options.idempotency_key
+local function names_of(name, options)
+  return { name, unpack(options.aliases or {}) }
 end
 
-local function unique(q, name, options)
-  return q.root .. 'unique:' .. name .. '/' .. options.unique_key
-end
+local function idempotency(q, name, key) return q.root .. 'idempotency:' .. name .. '/' .. key end
+local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' .. key end
 
--- Returns the task with an idempotency key; nil if the key is free.
-function keys.find(q, key)
-  local id = redis.call('GET', idempotency(q, { idempotency_key = key }))
+-- Returns the task with an idempotency key under one name; nil if the key is free.
+function keys.find(q, name, key)
+  local stored = idempotency(q, name, key)
+  local id = redis.call('GET', stored)
   local it = id and task.find(q, id)
-  return it and it.options.idempotency_key == key and it or nil
+  if it and (it.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return it end
 end
 
--- Returns the task that holds a unique key, or its id if only the period is left of it; nil if the key is free.
-function keys.holder(q, name, options)
-  local key = unique(q, name, options)
-  local id = redis.call('GET', key)
-  if not id then return nil end
-  local it = task.find_unfinished(q, id)
-  if it and it.name == name and it.options.unique_key == options.unique_key then return it, id end
-  if redis.call('PTTL', key) > 0 then return nil, id end
-end
-
--- `is_known`: another task has the idempotency key, and keeps it.
-function keys.take(q, id, name, options, is_known)
-  if options.idempotency_key and not is_known then redis.call('SET', idempotency(q, options), id) end
-  if options.unique_period then
-    redis.call('SET', unique(q, name, options), id, 'PX', options.unique_period)
-  elseif options.unique_key then
-    redis.call('SET', unique(q, name, options), id)
+-- Returns the task with the idempotency key of these options; nil if the key is free.
+function keys.owner(q, name, options)
+  for _, one in ipairs(names_of(name, options)) do
+    local it = keys.find(q, one, options.idempotency_key)
+    if it then return it end
   end
 end
 
+-- Returns the task that holds a unique key, and its id. Returns only the id if just the period is left of the task, and
+-- nil if the key is free.
+function keys.holder(q, name, options)
+  for _, one in ipairs(names_of(name, options)) do
+    local key = unique(q, one, options.unique_key)
+    local id = redis.call('GET', key)
+    local it = id and task.find_unfinished(q, id)
+    if it and it.options.unique_key == options.unique_key then return it, id end
+    if id and redis.call('PTTL', key) > 0 then return nil, id end
+  end
+end
+
+-- `...`: further arguments of SET.
+local function take_idempotency(q, id, name, options, ...)
+  if not options.idempotency_key then return end
+  local names = names_of(name, options)
+  for _, one in ipairs(names) do redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...) end
+  redis.call('SADD', q.root .. 'keyed', unpack(names))
+end
+
+-- Assigns the keys of these options to a task. `is_known`: another task has the idempotency key, and keeps it.
+function keys.take(q, id, name, options, is_known)
+  if not is_known then take_idempotency(q, id, name, options) end
+  if not options.unique_key then return end
+  local expiry = options.unique_period and { 'PX', options.unique_period } or {}
+  for _, one in ipairs(names_of(name, options)) do
+    redis.call('SET', unique(q, one, options.unique_key), id, unpack(expiry))
+  end
+end
+
+-- Assigns the idempotency key of a call to the task into which the call was merged.
+function keys.merge(q, id, name, options)
+  take_idempotency(q, id, name, options, 'PX', options.key_retention)
+end
+
 local function release_unique(q, it)
-  local key = unique(q, it.name, it.options)
-  if redis.call('GET', key) == it.id then redis.call('DEL', key) end
+  for _, name in ipairs(names_of(it.name, it.options)) do
+    local key = unique(q, name, it.options.unique_key)
+    if redis.call('GET', key) == it.id then redis.call('DEL', key) end
+  end
+end
+
+local function expire_idempotency(q, it, retention)
+  for _, name in ipairs(names_of(it.name, it.options)) do
+    local key = idempotency(q, name, it.options.idempotency_key)
+    if redis.call('GET', key) == it.id then
+      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, it.options.key_retention) end
+    end
+  end
 end
 
 -- Called when a task starts.
@@ -62,10 +99,7 @@ function keys.finish(q, it, status, retention)
   if not options.idempotency_key and not options.unique_key then return end
   queue.afterwards(q, function()
     if options.unique_key and not (options.unique_period and status == 'succeeded') then release_unique(q, it) end
-    if not options.idempotency_key then return end
-    local key = idempotency(q, options)
-    if redis.call('GET', key) ~= it.id then return end
-    if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, options.key_retention) end
+    if options.idempotency_key then expire_idempotency(q, it, retention) end
   end)
 end
 

@@ -21,11 +21,19 @@ local function is_step(list)
     and (#list == 3 or #list == 5 and is_count(list[4]) and is_count(list[5]))
 end
 
+local function is_texts(list)
+  if type(list) ~= 'table' or not list[1] then return false end
+  for _, value in ipairs(list) do
+    if not is_text(value) then return false end
+  end
+  return true
+end
+
 local CHECKS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
   requeued = is_requeued, group = is_text, traceparent = is_text, step = is_step,
-  idempotency_key = is_text, key_retention = is_millis,
+  idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_millis,
 }
 

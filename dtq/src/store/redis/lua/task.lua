@@ -8,6 +8,7 @@
 --                   status         `pending` or `retrying`: the record has the payload, and `name`, `options`, `due`
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
+--                   lifetime       `ttl` and `retention`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   permit         see limits.lua
 --                   suspended      what a workflow waits for until a message comes, see flow.lua
@@ -50,10 +51,15 @@ function task.priority(it)
   return reports.has(it, 'f') and math.min(own + 1, 9) or own
 end
 
+-- Returns the time from which the time to live of a task counts.
+function task.ttl_start(it)
+  local requeued = it.options.requeued
+  return requeued and requeued[3] or ready.time(it.id)
+end
+
 -- Returns the time after which a task must not start, or nil.
 function task.deadline(it)
-  local ttl, requeued = it.options.ttl, it.options.requeued
-  return ttl and ttl + (requeued and requeued[3] or ready.time(it.id))
+  return it.options.ttl and it.options.ttl + task.ttl_start(it)
 end
 
 -- Returns when the task at an entry became ready.
@@ -84,6 +90,12 @@ function task.update(q, it)
   it.has_record = true
 end
 
+-- Like `update`, after the options `ttl` and `retention` have changed. An entry cannot be changed.
+function task.update_lifetime(q, it)
+  it.record.lifetime = { ttl = it.options.ttl, retention = it.options.retention }
+  task.update(q, it)
+end
+
 -- Records when a running attempt began. Until the first renewal, the lease contains that time.
 function task.note_start(q, id, entry, text, started)
   local record, payload = {}, nil
@@ -103,17 +115,25 @@ function task.attach(it, text)
   if not text then return end
   it.record, it.new_payload = queue.decode(text)
   it.has_record, it.payload = true, it.new_payload or it.payload
+  local lifetime = it.record.lifetime
+  if lifetime then it.options.ttl, it.options.retention = lifetime.ttl, lifetime.retention end
 end
 
--- Returns the task at an entry, without its record.
+-- Returns whether a worker can decode a task name. Valid names are ASCII.
+function task.is_name(name)
+  return not string.find(name, '[\128-\255]')
+end
+
+-- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function task.open(entry, fields)
   local options = {}
   if fields[4] then options = parse_options(fields[4]) end
-  local is_readable = options ~= nil
+  local defect = not options and 'invalid options: ' .. fields[4]
+    or not task.is_name(fields[1]) and 'invalid task name: it is not ASCII'
   options = options or {}
   return {
     id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = fields[1], payload = fields[2],
-    options = options, record = {}, is_readable = is_readable,
+    options = options, record = {}, defect = defect,
   }
 end
 

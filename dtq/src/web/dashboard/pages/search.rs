@@ -1,36 +1,60 @@
 //! Search: leads to a task by its id or idempotency key, to a queue, or to a list of tasks.
 
-use axum::response::Redirect;
+use axum::response::{IntoResponse, Redirect, Response};
 
+use super::tasks::table;
 use crate::client::overview::read_each;
-use crate::types::MAX_KEY;
+use crate::types::{MAX_KEY, TaskId, TaskSummary};
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
 use crate::web::dashboard::filter::Filter;
+use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
 /// Serves the search of the header and the filter of the page Tasks. Phones show only the second.
-pub(in crate::web::dashboard) async fn find(visit: &Visit) -> Result<Redirect, HttpError> {
-    Ok(Redirect::to(&target(visit, visit.fields.text("q")).await?))
+pub(in crate::web::dashboard) async fn find(visit: &Visit) -> Result<Response, HttpError> {
+    let text = visit.fields.text("q");
+    let link = match link_by_name(visit, text) {
+        Some(link) => link,
+        None => match with_key(visit, text).await?.as_slice() {
+            [] => tasks_link(text),
+            [id] => task_link(id),
+            several => return Ok(visit.render(list(visit, several).await?).into_response()),
+        },
+    };
+    Ok(Redirect::to(&link).into_response())
 }
 
-async fn target(visit: &Visit, text: &str) -> Result<String, HttpError> {
-    let (overview, client) = (visit.overview(), &visit.client());
+/// Returns the link for a task id, a queue name or a task name.
+fn link_by_name(visit: &Visit, text: &str) -> Option<String> {
+    let overview = visit.overview();
     if let Ok(id) = text.parse() {
-        return Ok(task_link(&id));
+        return Some(task_link(&id));
     }
     if let Some(queue) = overview.queues.iter().find(|queue| queue.name.as_str() == text) {
-        return Ok(queue_link(&queue.name));
+        return Some(queue_link(&queue.name));
     }
-    if overview.workers.iter().flat_map(|worker| &worker.tasks).any(|name| name == text) {
-        return Ok(tasks_link(&format!("task:{text}")));
-    }
+    let is_task_name = overview.workers.iter().flat_map(|worker| &worker.tasks).any(|name| name == text);
+    is_task_name.then(|| tasks_link(&format!("task:{text}")))
+}
+
+/// Returns the tasks of all queues that have this text as their idempotency key.
+async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
     let is_filter = Filter::parse(text, visit.now()).is_ok_and(|filter| filter.tasks.text.is_none());
-    if !is_filter && text.len() <= MAX_KEY {
-        let found = read_each(&overview.queues, |queue| client.store().find_by_key(&queue.name, text)).await;
-        if let Some(id) = found.into_iter().find_map(Result::transpose).transpose()? {
-            return Ok(task_link(&id));
-        }
+    if is_filter || text.len() > MAX_KEY {
+        return Ok(Vec::new());
     }
-    Ok(tasks_link(text))
+    let client = visit.client();
+    let queues: Vec<_> = visit.overview().queues.iter().map(|queue| client.queue(&queue.name)).collect();
+    let found = read_each(&queues, |queue| queue.find_by_key(text)).await;
+    Ok(found.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+async fn list(visit: &Visit, ids: &[TaskId]) -> Result<Page, HttpError> {
+    let client = visit.client();
+    let mut tasks = Vec::new();
+    for id in ids {
+        tasks.extend(client.get(id).await?.as_ref().map(TaskSummary::from));
+    }
+    Ok(Page { is_live: false, ..Page::new("Tasks", "Tasks with this key", table(visit, &tasks, None)) })
 }

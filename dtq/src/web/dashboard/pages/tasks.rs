@@ -136,7 +136,7 @@ fn counts(visit: &Visit, filter: &Filter) -> Markup {
     }
 }
 
-fn table(visit: &Visit, tasks: &[TaskSummary], next: Option<String>) -> Markup {
+pub(super) fn table(visit: &Visit, tasks: &[TaskSummary], next: Option<String>) -> Markup {
     html! {
         @if !tasks.is_empty() {
             table.tasks {

@@ -52,7 +52,7 @@ local function start(q, c, entry, fields, waited)
   if it.options.id or it.options.unique_key then task.attach(it, task.text(q, it.id)) end
   local is_duplicate = it.options.id and it.record.entry ~= entry
   local is_late = not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
-  if it.is_readable and not is_duplicate and not is_late then
+  if not it.defect and not is_duplicate and not is_late then
     local is_unknown = c.unknown[it.name]
     -- A task that waited before its name had groups moves to its group.
     if waited and limits.is_in_lane(q, it, waited.lane) or not waited and not is_unknown and limits.may_start(q, it) then
@@ -60,6 +60,7 @@ local function start(q, c, entry, fields, waited)
       limits.start(q, it, waited)
       if c.free and c.free[it.name] then limits.find_free(q, c.free, it.name) end -- It may have taken the last permit.
       queue.event(q, 'started', it.id, it.attempt)
+      if it.record.lifetime then fields[4] = cjson.encode(it.options) end
       deliver(c, entry, fields, it.payload)
       return true
     end
@@ -71,8 +72,8 @@ local function start(q, c, entry, fields, waited)
   ready.remove(q, entry)
   if is_duplicate then
     queue.event(q, 'duplicate_absorbed', it.id, it.attempt)
-  elseif not it.is_readable then
-    task.add_failure(q, it, q.now, 'undecodable', 'invalid options: ' .. fields[4])
+  elseif it.defect then
+    task.add_failure(q, it, q.now, 'undecodable', it.defect)
     attempt.fail(q, it)
   else
     task.attach(it, task.text(q, it.id))
@@ -151,7 +152,7 @@ local function read_all(q, c, priorities)
       local entries = read(c, stream, wanted)
       for _, found in ipairs(entries) do
         local entry, fields = priority .. '-' .. found[1], found[2]
-        if is_plain and not fields[4] then
+        if is_plain and not fields[4] and task.is_name(fields[1]) then
           queue.event(q, 'started', entry, 1)
           deliver(c, entry, fields, fields[2])
         else
@@ -183,10 +184,8 @@ local function redeliver(q, c, priorities, ARGV)
           if c.left == 0 or c.bytes <= 0 then return false end
           redis.call('XCLAIM', stream, ready.GROUP, c.consumer, 0, pending[1], 'JUSTID')
           local it = task.load(q, entry, fields)
-          if reports.has(it, 'c') then
-            it.options.checkpoint = true
-            fields[4] = cjson.encode(it.options)
-          end
+          it.options.checkpoint = reports.has(it, 'c') or nil
+          if it.options.checkpoint or it.record.lifetime then fields[4] = cjson.encode(it.options) end
           deliver(c, entry, fields, it.payload)
         end
         from = '(' .. pending[1]

@@ -1,0 +1,91 @@
+//! Finds a task by its idempotency key.
+
+use std::fmt;
+use std::future::Future;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use super::{Client, Handle, current};
+use crate::store::StoreError;
+use crate::task::definition::{Task, TaskDef};
+
+/// A lookup in flight. It is not generic over the task, so that it is compiled once.
+type Lookup = Pin<Box<dyn Future<Output = Result<Option<Handle<()>>, StoreError>> + Send>>;
+
+/// The lookup of a task by its idempotency key, which the task's `by_key` function returns. Awaiting it returns a
+/// [`Handle`] to the task, finished or not, or `None` if no task has the key or the key is no longer remembered.
+///
+/// ```
+/// #[dtq::task(idempotency_key = "order-{order}")]
+/// async fn charge(order: u64) {}
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// if let Some(task) = charge::by_key("order-17").await? {
+///     task.cancel("the order was withdrawn").await?;
+/// }
+/// # Ok(()) }
+/// ```
+#[must_use = "a lookup does nothing until it is awaited"]
+pub struct ByKey<T: Task> {
+    query: Query,
+    lookup: Option<Lookup>,
+    task: PhantomData<fn() -> T>,
+}
+
+#[derive(Debug, Clone)]
+struct Query {
+    key: String,
+    queue: String,
+    client: Option<Client>,
+}
+
+impl<T: Task> ByKey<T> {
+    /// Creates a lookup in the task's own queue.
+    pub fn new(key: impl Into<String>) -> Self {
+        let query = Query { key: key.into(), queue: T::DEF.queue.to_owned(), client: None };
+        Self { query, lookup: None, task: PhantomData }
+    }
+
+    /// Looks in this queue instead of the task's own.
+    pub fn queue(mut self, name: impl Into<String>) -> Self {
+        self.query.queue = name.into();
+        self
+    }
+
+    /// Uses this client instead of the current one.
+    pub fn on(mut self, client: &Client) -> Self {
+        self.query.client = Some(client.clone());
+        self
+    }
+}
+
+impl Query {
+    fn start(self, def: &TaskDef) -> Lookup {
+        let mut names = std::iter::once(def.name).chain(def.aliases.iter().copied());
+        Box::pin(async move {
+            let client = self.client.map_or_else(|| current::get(false), Ok)?;
+            let mut found = client.store().find_by_key(client.queue(self.queue).name()?, &self.key).await?;
+            Ok(names.find_map(|name| found.remove(name)).map(|id| client.handle(id)))
+        })
+    }
+}
+
+impl<T: Task> Future for ByKey<T> {
+    type Output = Result<Option<Handle<T::Output>>, StoreError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start(&T::DEF));
+        let polled = lookup.as_mut().poll(cx);
+        if polled.is_pending() {
+            self.lookup = Some(lookup);
+        }
+        polled.map_ok(|found| found.map(Handle::of))
+    }
+}
+
+impl<T: Task> fmt::Debug for ByKey<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ByKey").field("task", &T::DEF.name).field("key", &self.query.key).finish_non_exhaustive()
+    }
+}
