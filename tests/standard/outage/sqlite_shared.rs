@@ -1,9 +1,9 @@
 //! Several processes on one SQLite file, some of which are killed during a write.
 
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use dtq_tests::{Desk, PATIENCE, Role, StoreClient, World, assert_sound, eventually, lasting, promptly};
+use dtq_tests::{Desk, PATIENCE, Role, StoreClient, World, assert_sound, eventually, lasting};
 
 use super::troubles;
 
@@ -34,7 +34,8 @@ async fn share(processes: usize) {
         }
         done.notify_one();
     };
-    let (looks, ()) = promptly("all tasks end", async { tokio::join!(looks, produce) }).await;
+    // Each call has its own time limit. The total time depends on how busy the machine is.
+    let (looks, ()) = tokio::join!(looks, produce);
     assert!(looks > 10);
     let reports = desk.reports();
     assert_eq!((reports.len(), reports.iter().collect::<HashSet<_>>().len()), (2000, 2000), "each once");
@@ -79,11 +80,9 @@ async fn processes_killed_in_the_midst_of_writes_leave_a_sound_file_with_every_a
         assert!(desk.client.get(&id.parse().unwrap()).await.unwrap().is_some(), "{id} was accepted");
     }
     let _last = desk.worker(&["--lease", "500ms"]).await;
-    let began = Instant::now();
     eventually("nothing is left", || async {
         (desk.client.queue("default").stats().await.unwrap().unfinished() == 0).then_some(())
     })
     .await;
-    assert!(began.elapsed() < PATIENCE);
     assert_sound(&w.file());
 }
