@@ -111,3 +111,44 @@ async fn a_workflow_whose_call_a_failover_lost_calls_its_step_again() {
     assert_eq!(runs_after_losing_the_writes_of("b", false).await, 2);
     assert_eq!(runs_after_losing_the_writes_of("b", true).await, 1);
 }
+
+/// Puts queue `a` into the state that a failover of `b` leaves if the new primary's clock is an hour behind, and if it
+/// has lost which transfers it passed on.
+fn fail_over_to_a_slow_clock(w: &World) {
+    let lost_transfer = format!("{}-0", w.now().plus(Duration::from_secs(3600)).as_millis());
+    w.server_of("b").command::<()>(&["DEL", "dtq:{b}:passed"]);
+    w.server_of("a").command::<()>(&["HSET", "dtq:{a}:peers", "b", &lost_transfer]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn steps_run_once_after_a_failover_to_a_slow_clock() {
+    let w = World::cluster().await;
+    let b = Bench::new(&w);
+    let worker = b.worker_with(config(&QUEUES)).await;
+    b.probe.open(9);
+    let before = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
+    before.result(PATIENCE).await.unwrap();
+
+    fail_over_to_a_slow_clock(&w);
+    let after = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
+    after.result(PATIENCE).await.unwrap();
+    worker.stop().await;
+    let stats = w.stats_of("a").await;
+    assert_eq!((stats.succeeded, stats.unfinished()), (2, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_that_fails_ends_its_step_and_blocks_no_other() {
+    let w = World::cluster().await;
+    let b = Bench::new(&w);
+    w.server_of("a").command::<()>(&["LPUSH", "dtq:{a}:idempotency:gated_anywhere/step", "of the wrong type"]);
+    let failing = calls_another_node::enqueue(true).on(&b.client).await.unwrap();
+    let other = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
+    let worker = b.worker_with(config(&QUEUES)).await;
+    b.probe.open(9);
+
+    other.result(PATIENCE).await.unwrap();
+    let error = failing.result(PATIENCE).await.unwrap_err().to_string();
+    assert!(error.contains("not enqueued") && error.contains("WRONGTYPE"), "{error}");
+    worker.stop().await;
+}

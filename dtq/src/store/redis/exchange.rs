@@ -122,8 +122,13 @@ impl Exchanges {
             call.arg(&part[..]);
         }
         let parts = reply::list(self.router.call(OPERATION, &LIBRARY.exchange, &call).await?);
-        parts
-            .and_then(|parts| parts.into_iter().map(reply::bytes).collect())
-            .ok_or_else(|| self.router.corrupt(OPERATION, "an unexpected reply"))
+        let parts: Option<Vec<_>> = parts.and_then(|parts| parts.into_iter().map(reply::bytes).collect());
+        let Some((errors, for_peer)) = parts.as_deref().and_then(<[_]>::split_first) else {
+            return Err(self.router.corrupt(OPERATION, "an unexpected reply"));
+        };
+        for error in String::from_utf8_lossy(errors).lines() {
+            tracing::error!(%queue, %peer, error, "workflow transfer failed and is skipped");
+        }
+        Ok(for_peer.to_vec())
     }
 }

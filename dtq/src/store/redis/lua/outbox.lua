@@ -3,10 +3,16 @@
 --
 --   outbox:<peer>   stream: the transfers for a peer, each as a line of JSON and a payload
 --   peers           hash, by peer: id of its last transfer that this queue has applied
+--   applied:<peer>  list: digests of the last REMEMBERED transfers of a peer that this queue has applied
+--   passed          hash, by peer: id of the last transfer that was passed on to it
 --   trims           hash, by peer: a time, and the last transfer that the peer had applied KEPT ms before it
 --
 -- Transfers are applied once and in order. If a failover loses their effect, it also resets `peers`, so that they are
 -- sent again. That is why a transfer stays in the outbox for KEPT ms after it was applied.
+--
+-- A failover can also lose transfers that the peer has applied. If the clock of the new primary is behind, later transfers
+-- then get lower ids than the peer expects. The queue notices that the peer is ahead of `passed`, and sends the transfer
+-- `rewind`, whose id is that of `passed`. The peer continues from there, and skips the transfers in `applied`.
 --
 -- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see flow.lua).
 --
@@ -21,7 +27,7 @@ local queue = require('queue')
 local ready = require('ready')
 local trim_before = require('trim_before')
 
-local outbox = { KEPT = 60000 }
+local outbox = { KEPT = 60000, REMEMBERED = 1024, REMEMBERED_FOR = 86400000 }
 
 -- Returns whether a queue is reached by transfers.
 function outbox.is_peer(q, name)
@@ -46,17 +52,44 @@ local function trim(q, peer, applied)
   redis.call('HSET', q.root .. 'trims', peer, (q.now + outbox.KEPT) .. ' ' .. applied)
 end
 
+-- Returns whether a stream id is greater than another one.
+local function is_after(id, other)
+  local time, number = string.match(id, '(%d+)-(%d+)')
+  local other_time, other_number = string.match(other, '(%d+)-(%d+)')
+  if time ~= other_time then return tonumber(time) > tonumber(other_time) end
+  return tonumber(number) > tonumber(other_number)
+end
+
 -- Adds the id and the text of the next transfers to `list`. `applied`: the last one that the peer has.
 function outbox.read(q, peer, applied, list)
+  local passed = redis.call('HGET', q.root .. 'passed', peer) or '0-0'
+  if is_after(applied, passed) then
+    list[#list + 1] = passed
+    list[#list + 1] = '["rewind"]'
+    return
+  end
+
   local key, after, bytes = q.root .. 'outbox:' .. peer, applied, 0
   trim(q, peer, applied)
   for _ = 1, queue.BATCH do
     local entry = bytes < ready.BYTES and redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
-    if not entry then return end
+    if not entry then break end
     after, bytes = entry[1], bytes + #entry[2][2]
     list[#list + 1] = after
     list[#list + 1] = entry[2][2]
   end
+  if is_after(after, passed) then redis.call('HSET', q.root .. 'passed', peer, after) end
+end
+
+-- Records that this queue has reached a transfer of a peer. Returns false if it has applied the transfer before.
+function outbox.receive(q, peer, id, text)
+  redis.call('HSET', q.root .. 'peers', peer, id)
+  local key, digest = q.root .. 'applied:' .. peer, redis.sha1hex(id .. text)
+  if redis.call('LPOS', key, digest) then return false end
+  redis.call('LPUSH', key, digest)
+  redis.call('LTRIM', key, 0, outbox.REMEMBERED - 1)
+  redis.call('PEXPIRE', key, outbox.REMEMBERED_FOR)
+  return true
 end
 
 return outbox

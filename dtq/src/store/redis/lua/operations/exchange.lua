@@ -1,14 +1,16 @@
 -- exchange.lua: applies the transfers of a peer, and returns those for it. See outbox.lua.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 peer, then the peer's reply to this operation, if there is one
--- Reply  1 last transfer of the peer that this queue has applied, 2 id after which the following transfers were read, then
---        id and text of each transfer for the peer. Empty if the peer's transfers are not the next ones: another process
---        was faster, or there was a failover.
+-- ARGV   1 bound of the event stream, 2 peer, then this queue's part of the peer's reply to this operation, if there is one
+-- Reply  1 the errors of transfers that failed, one on each line. Then the part for the peer: 2 last transfer of the peer
+--        that this queue has applied, 3 id after which the following transfers were read, then id and text of each
+--        transfer for the peer. That part is empty if the peer's transfers are not the next ones: another process was
+--        faster, or there was a failover.
 
 local flow = require('flow')
 local outbox = require('outbox')
 local queue = require('queue')
 local steps = require('steps')
+local task = require('task')
 
 -- Returns whether a workflow waits for this task or transfer. After a failover it may have called the step again.
 local function is_awaited(q, peer, step, id)
@@ -18,6 +20,8 @@ end
 
 -- A function for each kind of transfer. It gets the id and the payload of the transfer, then the rest of its JSON.
 local apply = {}
+
+function apply.rewind() end
 
 function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
   local step, place, ended = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
@@ -32,18 +36,44 @@ function apply.ended(q, peer, _, message, step, task_or_transfer)
   if is_awaited(q, peer, step, task_or_transfer) then flow.end_step(q, step, message) end
 end
 
+local function apply_text(q, peer, id, text)
+  local transfer, payload = queue.decode(text)
+  apply[transfer[1]](q, peer, id, payload, unpack(transfer, 2))
+end
+
+-- Ends the step of an `enqueue` transfer as failed, so that its workflow does not wait for it.
+local function fail_step(q, peer, id, text, reason)
+  local transfer = queue.decode(text)
+  local step = transfer[1] == 'enqueue' and task.decode(transfer[4]).step
+  if not step then return end
+  -- The step has no task, so the message names the workflow.
+  local message = flow.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
+  outbox.add(q, peer, { 'ended', step, id }, message)
+end
+
+-- Applies a transfer. Returns its error if it fails, for example because another program has overwritten a key. Such a
+-- transfer is not repeated, because it would block all later ones.
+local function try_apply(q, peer, id, text)
+  local is_applied, failure = pcall(apply_text, q, peer, id, text)
+  if is_applied then return nil end
+  local reason = type(failure) == 'table' and failure.err or tostring(failure)
+  pcall(fail_step, q, peer, id, text, reason)
+  return id .. ' ' .. string.match(text, '^[^\n]*') .. ': ' .. reason
+end
+
 return function(KEYS, ARGV)
   local q, peer, applied_there, read_after = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3], ARGV[4]
   local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
-  if ARGV[5] and read_after ~= applied then return {} end
+  if ARGV[5] and read_after ~= applied then return { '' } end
+
+  local errors = {}
   for i = 5, #ARGV, 2 do
-    local transfer, payload = queue.decode(ARGV[i + 1])
     applied = ARGV[i]
-    apply[transfer[1]](q, peer, applied, payload, unpack(transfer, 2))
-    redis.call('HSET', q.root .. 'peers', peer, applied)
+    if outbox.receive(q, peer, applied, ARGV[i + 1]) then errors[#errors + 1] = try_apply(q, peer, applied, ARGV[i + 1]) end
   end
   queue.close(q)
-  local reply = { applied, applied_there or '' }
+
+  local reply = { table.concat(errors, '\n'), applied, applied_there or '' }
   if applied_there then outbox.read(q, peer, applied_there, reply) end
   return reply
 end
