@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::store::messages::{Ending, Inbox, Settling};
 use dtq::types::{Incoming, WorkerId};
 use dtq::{Client, WorkerConfig};
-use dtq_tests::eventually;
+use dtq_tests::{PATIENCE, eventually};
 
 use super::bench::{reliable, with};
 use super::{Bench, KEY};
@@ -224,4 +224,23 @@ async fn reliable_list_is_drained_on_a_server_without_free_memory() {
     bench.handled_times("ack #1", 20).await;
     done(&bench).await;
     assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_keeps_its_values_while_the_worker_drains() {
+    let bench = Bench::new();
+    let worker = bench.worker_of(WorkerConfig::new().drain_timeout(10 * PATIENCE), reliable(IDLE)).await;
+    bench.push("wait");
+    bench.handled("wait #1").await;
+    let stopping = tokio::spawn(worker.stop());
+
+    // A read that began before the shutdown renews the heartbeat, too, but only once.
+    let heartbeat = || bench.server.command::<Vec<String>>(&["ZRANGE", "{orders}:consumers", "0", "-1", "WITHSCORES"]);
+    for _ in 0..3 {
+        let before = heartbeat();
+        eventually("another heartbeat", || async { (heartbeat() != before).then_some(()) }).await;
+    }
+    bench.probe.open(1);
+    assert!(stopping.await.unwrap().drained);
+    assert!(bench.server.keys().is_empty(), "{:?}", bench.server.keys());
 }
