@@ -182,8 +182,8 @@ impl Site {
         worker.map(|worker| &worker.registry).or(self.linked.as_ref())
     }
 
-    async fn definition(&self, task: &str) -> Result<Definition<'_>, HttpError> {
-        Ok(Definition::find(&self.client, self.registry(), task).await?)
+    async fn definition(&self, task: &str) -> Result<Definition<'_>, StoreError> {
+        Definition::find(&self.client, self.registry(), task).await
     }
 
     /// Checks arguments against what this program or the store knows about a task.

@@ -12,6 +12,12 @@ fn at_most(most: u32) -> LimitChanges {
     LimitChanges::new().concurrency(most)
 }
 
+async fn wait_in_another_process(w: &World) -> tokio::task::JoinHandle<()> {
+    let store = w.second_store().await;
+    let wait = Wait { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() };
+    tokio::spawn(async move { store.wait(wait).await.expect("wait") })
+}
+
 async fn it_holds_over_all_workers(w: &World) {
     w.set_limits(at_most(3)).await;
     w.enqueue_many(10, || task("a")).await;
@@ -57,13 +63,7 @@ async fn a_wait_ends_when_a_slot_is_free(w: &World, limit: LimitChanges) {
     let (began, timeout) = (Instant::now(), Duration::from_millis(200));
     w.store().wait(Wait { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
     assert!(began.elapsed() >= timeout, "woken for nothing after {:?}", began.elapsed());
-    let second = w.second_store().await;
-    let waiting = tokio::spawn(async move {
-        second
-            .wait(Wait { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() })
-            .await
-            .expect("wait");
-    });
+    let waiting = wait_in_another_process(w).await;
     w.succeed(&held).await;
     promptly("the waiting call ends", waiting).await.expect("the waiting task");
     assert_eq!(w.claim(5).await.len(), 1);
@@ -114,13 +114,7 @@ async fn who_waits_learns_of_a_higher_limit(w: &World) {
     w.set_limits(at_most(0)).await;
     w.enqueue(task("a")).await;
     assert!(w.claim(1).await.is_empty());
-    let second = w.second_store().await;
-    let waiting = tokio::spawn(async move {
-        second
-            .wait(Wait { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() })
-            .await
-            .expect("wait");
-    });
+    let waiting = wait_in_another_process(w).await;
     w.set_limits(at_most(1)).await;
     promptly("the waiting call ends", waiting).await.expect("the waiting task");
     w.claim_one().await;
@@ -131,13 +125,7 @@ async fn what_ran_before_the_limit_wakes_who_waits_when_it_ends(w: &World) {
     w.enqueue(task("b")).await;
     w.set_limits(at_most(1)).await;
     assert!(w.claim(1).await.is_empty());
-    let second = w.second_store().await;
-    let waiting = tokio::spawn(async move {
-        second
-            .wait(Wait { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() })
-            .await
-            .expect("wait");
-    });
+    let waiting = wait_in_another_process(w).await;
     w.succeed(&held).await;
     promptly("the waiting call ends", waiting).await.expect("the waiting task");
     w.claim_one().await;

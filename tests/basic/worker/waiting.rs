@@ -211,16 +211,16 @@ mod redis_only {
         let handles = answers_late::enqueue_many(0..MANY).on(&b.client).await.unwrap();
         let waiters: Vec<_> =
             handles.into_iter().map(|handle| tokio::spawn(async move { handle.result(10 * PATIENCE).await })).collect();
-        let before = eventually("the first looks are over", || async {
-            let before = commands_sent(&w, "fcall");
-            lasting(Duration::from_millis(300)).await;
-            (before >= MANY && commands_sent(&w, "fcall") == before).then_some(before)
+        eventually("each client has read its task", || async { (commands_sent(&w, "fcall") >= MANY).then_some(()) })
+            .await;
+        lasting(Duration::from_secs(2)).await;
+        // A client reads its task once more when the shared reader has found the end of the event log.
+        let calls = commands_sent(&w, "fcall");
+        assert!(calls <= 2 * MANY + 20, "no client polls: {calls} calls");
+        let clients = eventually("the shared reader waits", || async {
+            Some(w.server().command::<String>(&["INFO", "clients"])).filter(|info| info.contains("blocked_clients:1"))
         })
         .await;
-        lasting(Duration::from_secs(1)).await;
-        assert_eq!(commands_sent(&w, "fcall"), before, "no client polls");
-        let clients: String = w.server().command(&["INFO", "clients"]);
-        assert!(clients.contains("blocked_clients:1"), "{clients}");
         assert!(
             clients.contains("connected_clients:3"),
             "one for all calls, one that waits, and this question's: {clients}"

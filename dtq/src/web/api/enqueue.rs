@@ -108,17 +108,19 @@ pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): B
 
 /// Checks all tasks of a batch. Their definitions are read concurrently, once for each name.
 async fn check_batch(site: &Site, tasks: &[Box<RawValue>], token: &str) -> Result<Vec<Checked>, HttpError> {
-    let calls: Vec<_> = tasks.iter().map(|json| Fields::of_json(Some(json))?.read(call)).collect();
+    let at_task = |index: usize| move |error: HttpError| error.at(&index.to_string()).at("tasks");
+    let mut calls = Vec::with_capacity(tasks.len());
+    for (index, json) in tasks.iter().enumerate() {
+        calls.push(Fields::of_json(Some(json)).and_then(|fields| fields.read(call)).map_err(at_task(index))?);
+    }
 
-    let names: BTreeSet<_> = calls.iter().flatten().map(|(call, _)| call.task.clone()).collect();
-    let names = Vec::from_iter(names);
-    let found = read_each(&names, |name| Definition::find(&site.client, site.registry(), name)).await;
+    let names = Vec::from_iter(calls.iter().map(|(call, _)| call.task.clone()).collect::<BTreeSet<_>>());
+    let found = read_each(&names, |name| site.definition(name)).await;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let definitions: HashMap<_, _> = names.iter().zip(found).collect();
 
     let checked = calls.into_iter().enumerate().map(|(index, call)| {
-        call.and_then(|call| Checked::new(site, &definitions[&call.0.task], call, &format!("{token}/{index}")))
-            .map_err(|error| error.at(&index.to_string()).at("tasks"))
+        Checked::new(site, &definitions[&call.0.task], call, &format!("{token}/{index}")).map_err(at_task(index))
     });
     checked.collect()
 }
