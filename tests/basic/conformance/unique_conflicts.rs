@@ -105,7 +105,7 @@ async fn newest_arguments_are_kept_by_every_later_step(w: &World) {
     w.cancel(&id).await;
     assert_eq!(w.record(&id).await.payload.as_ref(), b"\"new\"");
     let id = w.enqueue(unique(OnConflict::Replace).ttl(MINUTE)).await;
-    w.enqueue_again(unique(OnConflict::Replace).payload("\"new\"")).await;
+    w.enqueue_again(unique(OnConflict::Replace).payload("\"new\"").ttl(MINUTE)).await;
     w.advance(MINUTE * 2);
     assert!(w.claim(1).await.is_empty());
     let record = w.record(&id).await;
@@ -174,9 +174,9 @@ async fn a_waiting_task_can_be_brought_forward(w: &World) {
     assert_eq!((w.snapshot(&id).await, w.events_of(&id).await), before);
 }
 
-async fn a_task_that_is_rescheduled_keeps_what_it_had(w: &World) {
-    let policy = unique(OnConflict::Error).payload("\"old\"").priority(8).max_attempts(3).ttl(MINUTE * 300);
-    let id = put_off(w, Status::Queued, policy.clone()).await;
+async fn a_task_that_is_rescheduled_keeps_all_but_its_time_to_live(w: &World) {
+    let policy = unique(OnConflict::Error).payload("\"old\"").priority(8).max_attempts(3);
+    let id = put_off(w, Status::Queued, policy.clone().ttl(MINUTE * 300)).await;
     let record = w.record(&id).await;
     assert_eq!((record.status, record.policy, record.priority.level()), (Status::Pending, policy.build().policy, 8));
     assert_eq!((record.payload.as_ref(), record.unique_key.as_deref()), (&b"\"old\""[..], Some("k")));
@@ -207,6 +207,6 @@ on_both_stores! {
     a_replaced_task_keeps_its_place,
     a_waiting_task_takes_the_new_due_time,
     a_waiting_task_can_be_brought_forward,
-    a_task_that_is_rescheduled_keeps_what_it_had,
+    a_task_that_is_rescheduled_keeps_all_but_its_time_to_live,
     conflicts_within_one_batch_meet_the_task_of_that_batch,
 }

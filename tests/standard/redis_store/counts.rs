@@ -10,8 +10,8 @@ use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, failure, queue, task, 
 
 /// The number of tasks of one step.
 const BATCH: usize = 128;
-/// Commands that clients send and the library never calls.
-const SENT: [&str; 2] = ["fcall", "sadd"];
+/// The command that clients send. All others count as calls of the library.
+const SENT: &str = "fcall";
 /// Commands of this test, and of each new connection.
 const OWN: [&str; 5] = ["info", "hello", "client|setinfo", "ping", "select"];
 
@@ -39,9 +39,10 @@ async fn counted<T>(w: &World, work: impl Future<Output = T>) -> (T, Counts) {
     let mut counts = Counts::default();
     for (name, calls) in calls(w.server()) {
         let more = calls - before.get(&name).unwrap_or(&0);
-        match SENT.contains(&name.as_str()) {
-            true => counts.sent += more,
-            false => counts.called += more,
+        if name == SENT {
+            counts.sent += more;
+        } else {
+            counts.called += more;
         }
         if more > 0 {
             counts.each.insert(name, more);
@@ -139,11 +140,12 @@ async fn tasks_without_a_worker() {
     assert!(counts.called <= 4, "{counts:?}");
 }
 
-/// Each key adds one read and one write when the task is created, and when it ends.
+/// Each key adds one read and one write when the task is created, and when it ends. An enqueue call also adds the names of
+/// tasks with idempotency keys to a set.
 #[tokio::test]
 async fn one_task_with_two_keys() {
     let counts = round(1, || forgotten().key("k").unique("u"), Verdict::Succeeded { result: None }).await;
-    assert_within(&counts, [9, 8, 11]);
+    assert_within(&counts, [10, 8, 11]);
 }
 
 #[tokio::test]

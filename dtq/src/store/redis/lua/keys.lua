@@ -52,9 +52,11 @@ end
 -- `...`: further arguments of SET.
 local function take_idempotency(q, id, name, options, ...)
   if not options.idempotency_key then return end
-  local names = names_of(name, options)
-  for _, one in ipairs(names) do redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...) end
-  redis.call('SADD', q.root .. 'keyed', unpack(names))
+  q.keyed = q.keyed or {} -- A call adds each name to the set once.
+  for _, one in ipairs(names_of(name, options)) do
+    redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
+    q.keyed[one] = q.keyed[one] or redis.call('SADD', q.root .. 'keyed', one)
+  end
 end
 
 -- Assigns the keys of these options to a task. `is_known`: another task has the idempotency key, and keeps it.

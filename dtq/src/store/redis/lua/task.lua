@@ -110,13 +110,13 @@ function task.cancellation(text)
   return text and queue.decode(text).cancel
 end
 
--- Adds the record to a task that was read from an entry.
+-- Adds the record to a task that was read from an entry, or of which only the id is known.
 function task.attach(it, text)
   if not text then return end
   it.record, it.new_payload = queue.decode(text)
   it.has_record, it.payload = true, it.new_payload or it.payload
   local lifetime = it.record.lifetime
-  if lifetime then it.options.ttl, it.options.retention = lifetime.ttl, lifetime.retention end
+  if lifetime and it.options then it.options.ttl, it.options.retention = lifetime.ttl, lifetime.retention end
 end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII.
