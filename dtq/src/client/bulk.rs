@@ -74,14 +74,14 @@ pub enum RequeueError {
     TooDeep,
     /// The new arguments would give the task another idempotency key, unique key or group.
     #[error(
-        "task {id} was not requeued: its `{option}` is built from the argument `{argument}`, so that argument cannot change; \
+        "task {id} was not requeued: its {part} is built from the argument `{argument}`, so that argument cannot change; \
          enqueue a new task with these arguments instead"
     )]
     ChangesKey {
         /// The task.
         id: TaskId,
-        /// The option of the task function: `idempotency_key`, `unique` or `group`.
-        option: &'static str,
+        /// What would change: `idempotency key`, `unique key` or `group`.
+        part: &'static str,
         /// The name of the argument that differs.
         argument: String,
     },

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Client, RequeueError};
+use crate::task::registration::Registration;
 use crate::task::{definition_json, linked};
 use crate::types::Record;
 
@@ -18,40 +19,56 @@ struct Templates {
 }
 
 impl Templates {
-    /// Returns the templates of a task function in this program, or else those that a worker has stored.
-    async fn find(client: &Client, name: &str) -> Result<Option<Self>, RequeueError> {
-        let own = linked::tasks().find(|task| task.def.name == name || task.def.aliases.contains(&name));
-        let json = match own {
-            Some(task) => Some(definition_json::object(&task.def).to_string()),
-            None => client.store().definitions(Some(name)).await?.remove(name),
-        };
-        Ok(json.and_then(|json| serde_json::from_str(&json).ok()))
-    }
-
-    /// Returns the first option that uses an argument which differs, and that argument.
-    fn first_change(&self, old: &Value, new: &Value) -> Option<(&'static str, String)> {
-        let options = [("idempotency_key", &self.idempotency_key), ("unique", &self.unique), ("group", &self.group)];
-        options.into_iter().find_map(|(option, template)| {
-            let mut arguments = template.as_deref()?.split(['{', '}']).skip(1).step_by(2);
-            Some((option, arguments.find(|argument| self.differs(argument, old, new))?.to_owned()))
-        })
-    }
-
-    fn differs(&self, argument: &str, old: &Value, new: &Value) -> bool {
-        match (old.get(argument), new.get(argument)) {
+    /// Returns the first argument in a template whose value differs.
+    fn changed_argument<'t>(&self, template: &'t str, old: &Value, new: &Value) -> Option<&'t str> {
+        let differs = |argument: &&str| match (old.get(argument), new.get(argument)) {
             // The argument may be stored under any of the aliases.
             (None, None) => self.argument_aliases.iter().any(|alias| old.get(alias) != new.get(alias)),
             (old, new) => old != new,
-        }
+        };
+        template.split(['{', '}']).skip(1).step_by(2).find(differs)
     }
 }
 
+/// Returns whether the idempotency key, the unique key and the group of a task certainly stay valid.
+fn still_valid(function: Option<&Registration>, task: &Record, payload: &[u8]) -> [bool; 3] {
+    let keys_of = |payload| function.and_then(|function| (function.keys)(payload).ok()).unwrap_or_default();
+    let (idempotency, unique, group) = keys_of(payload);
+    [
+        task.idempotency_key.is_none() || task.idempotency_key == idempotency.map(|new| new.key),
+        task.unique_key.is_none() || task.unique_key == unique.map(|new| new.key),
+        group.is_some() && group == keys_of(&task.payload).2,
+    ]
+}
+
 /// Returns an error if new arguments would give a task another key or group.
+///
+/// A program with the task function computes the keys. Any other program compares the arguments in the templates that a
+/// worker has stored. Without either, nothing is known about the keys, and the arguments are accepted.
 pub(super) async fn check_unchanged(client: &Client, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
-    let Some(templates) = Templates::find(client, &task.task).await? else { return Ok(()) };
-    let parse = |json: &[u8]| serde_json::from_slice::<Value>(json).unwrap_or_default();
-    match templates.first_change(&parse(&task.payload), &parse(payload)) {
-        Some((option, argument)) => Err(RequeueError::ChangesKey { id: task.id.clone(), option, argument }),
-        None => Ok(()),
+    let name = task.task.as_str();
+    let function = linked::tasks().find(|function| function.def.name == name || function.def.aliases.contains(&name));
+    let definition = match &function {
+        Some(function) => Some(definition_json::object(&function.def).to_string()),
+        None => client.store().definitions(Some(name)).await?.remove(name),
+    };
+    let Some(templates) = definition.and_then(|json| serde_json::from_str::<Templates>(&json).ok()) else {
+        return Ok(());
+    };
+
+    let old = serde_json::from_slice(&task.payload).unwrap_or_default();
+    let new = serde_json::from_slice(payload).unwrap_or_default();
+    let parts = [
+        ("idempotency key", &templates.idempotency_key),
+        ("unique key", &templates.unique),
+        ("group", &templates.group),
+    ];
+    for ((part, template), is_valid) in parts.into_iter().zip(still_valid(function.as_ref(), task, payload)) {
+        if let Some(template) = template.as_deref().filter(|_| !is_valid)
+            && let Some(argument) = templates.changed_argument(template, &old, &new)
+        {
+            return Err(RequeueError::ChangesKey { id: task.id.clone(), part, argument: argument.to_owned() });
+        }
     }
+    Ok(())
 }

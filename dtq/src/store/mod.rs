@@ -111,7 +111,7 @@ pub trait Store: Send + Sync + 'static {
     /// Stores new tasks and assigns their ids, in one transition per queue and [`BATCH`]. Replies are in the order of
     /// `tasks`.
     ///
-    /// Keys belong to a queue and a task name. A task takes its keys under its name and under each of its aliases.
+    /// Keys belong to a queue and a task name. A task holds its keys under its name and under each of its aliases.
     ///
     /// For each task:
     /// 1. If its idempotency key belongs to another task, no task is stored. While that task is unfinished, the call is

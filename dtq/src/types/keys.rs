@@ -91,11 +91,12 @@ pub enum OnConflict {
     /// Nothing changes. The call returns the task that holds the key.
     #[default]
     Skip,
-    /// The task that holds the key gets the arguments, group and time to live of the call. It keeps its id, position,
-    /// due time and other options. The call is refused when that task is running or finished.
+    /// The task that holds the key gets the arguments, group and time to live of the call, and the longer retention. It
+    /// keeps its id and due time, and its position unless the group changes. The call is refused when that task is
+    /// running or finished.
     Replace,
-    /// The task that holds the key gets the due time and time to live of the call, and keeps the rest. The call is
-    /// refused when that task is running or finished.
+    /// The task that holds the key gets the due time and time to live of the call, and the longer retention. It keeps
+    /// its arguments. The call is refused when that task is running or finished.
     Reschedule,
     /// The call is refused.
     Error,

@@ -181,6 +181,7 @@ impl RunningWorker {
             let when_finished = Mutex::new(when_finished);
             supervise("settle", || async { settle::run(&settling, &mut *when_finished.lock().await).await }).await;
             // Messages are settled by their own tokio tasks, and need heartbeats until then.
+            settling.tracker.close();
             settling.tracker.wait().await;
         });
         Ok(Self { worker, fetch, settle, renewal_ended, readiness, subscribed })

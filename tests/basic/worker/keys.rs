@@ -127,6 +127,12 @@ async fn a_requeue_cannot_change_the_arguments_of_a_key(w: &World) {
     assert!(error.contains("`order`") && error.contains("enqueue a new task"), "{error}");
     assert_eq!(w.status(payment.id()).await, Status::Cancelled);
     assert_eq!(requeue(r#"{"order": 1, "cents": 600}"#).await.unwrap(), [ActionOutcome::Done]);
+
+    // A repair that leaves the key as it is.
+    let undecodable = w.enqueue(task("pays_once").key("order-3").payload(r#"{"order": "3", "cents": 1}"#)).await;
+    w.cancel(&undecodable).await;
+    let repair = b.client.requeue([undecodable]).arguments(r#"{"order": 3, "cents": 1}"#);
+    assert_eq!(repair.send("corrected").await.unwrap(), [ActionOutcome::Done]);
 }
 
 async fn a_call_that_is_sent_again_names_its_first_task(w: &World) {

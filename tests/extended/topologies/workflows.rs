@@ -152,3 +152,23 @@ async fn a_transfer_that_fails_ends_its_step_and_blocks_no_other() {
     assert!(error.contains("not enqueued") && error.contains("WRONGTYPE"), "{error}");
     worker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_end_of_a_step_that_cannot_be_stored_is_repeated_after_a_repair() {
+    let w = World::cluster().await;
+    let b = Bench::new(&w);
+    let worker = b.worker_with(config(&QUEUES)).await;
+    let handle = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
+    b.probe.noted("step", 1).await;
+    b.reaches(&handle, Status::Pending).await;
+
+    let messages = handle.id().to_string().replace("b:", "dtq:{b}:messages:");
+    w.server_of("b").command::<()>(&["SET", &messages, "of the wrong type"]);
+    b.probe.open(1);
+    let is_set_aside = || async { w.server_of("b").command::<bool>(&["EXISTS", "dtq:{b}:failed:a"]).then_some(()) };
+    eventually("the transfer is set aside", is_set_aside).await;
+
+    w.server_of("b").command::<()>(&["DEL", &messages]);
+    assert_eq!(handle.result(PATIENCE).await.unwrap(), "step");
+    worker.stop().await;
+}

@@ -210,6 +210,23 @@ async fn reliable_list_repeats_a_delivery_whose_reply_was_lost() {
     done(&bench).await;
 }
 
+#[tokio::test]
+async fn reliable_list_repeats_a_delivery_whose_settlement_a_failover_lost() {
+    let bench = Bench::new();
+    let consumer = consumer(&bench);
+    bench.push("x");
+    let first = read_one(&*consumer).await;
+    let processing = processing(&bench).unwrap();
+    consumer.settle(&first, &Ending::Ack).await.unwrap();
+    // The state of a replica that has not received the settlement.
+    bench.server.command::<()>(&["LPUSH", &processing, "x"]);
+    bench.server.command::<()>(&["HSET", &processing.replace("processing", "deliveries"), "1", "x"]);
+
+    let repeated = read_one(&*consumer).await;
+    assert_eq!(consumer.settle(&repeated, &Ending::Ack).await.unwrap(), Settling::Done);
+    done(&bench).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reliable_list_is_drained_on_a_server_without_free_memory() {
     let bench = Bench::new();

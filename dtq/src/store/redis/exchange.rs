@@ -127,7 +127,7 @@ impl Exchanges {
             return Err(self.router.corrupt(OPERATION, "an unexpected reply"));
         };
         for error in String::from_utf8_lossy(errors).lines() {
-            tracing::error!(%queue, %peer, error, "workflow transfer failed and is skipped");
+            tracing::error!(%queue, %peer, error, "workflow transfer failed; later transfers continue");
         }
         Ok(for_peer.to_vec())
     }

@@ -66,6 +66,7 @@ enum Sent<'a> {
 /// first. A retry is safe, because it can only create a duplicate.
 async fn persist(subscribed: &Subscribed, message: &Incoming, sent: Sent<'_>) -> Option<Settling> {
     let mut outage = subscribed.outage("settle messages");
+    let mut may_be_applied = false;
     loop {
         let answer = match sent {
             Sent::Ending(ending) => subscribed.inbox.settle(message, ending).await,
@@ -74,11 +75,15 @@ async fn persist(subscribed: &Subscribed, message: &Incoming, sent: Sent<'_>) ->
         let pause = match answer {
             Ok(answer) => {
                 outage.over();
-                return Some(answer);
+                // The fence also rejects the repetition of an ending that was applied. Its copy must still be kept.
+                return Some(if may_be_applied { Settling::Done } else { answer });
             }
             // Also retry rejected calls. An operator can solve the problem, such as a dead letter destination
             // of the wrong type, and the message must not be lost.
-            Err(error) => outage.failed(&error),
+            Err(error) => {
+                may_be_applied |= error.may_be_applied();
+                outage.failed(&error)
+            }
         };
         subscribed.worker.leaving.run_until_cancelled(tokio::time::sleep(pause)).await?;
     }

@@ -50,7 +50,7 @@ impl Executor {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         // Added before the attempt has a slot, because the lease must be renewed while it waits for one.
         let started = def.map(|def| (def.name, delivery.claimed_at));
-        let isolation = delivery.reclaimed.then(|| self.worker.isolation.guard());
+        let isolation = self.worker.isolation.guard(&delivery);
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
         if delivery.suspect {
             tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,

@@ -4,7 +4,15 @@
 //! The worker cannot claim several suspects and run them one after the other, because a crash costs each claimed task
 //! an attempt.
 
+use std::time::{Duration, Instant};
+
 use tokio::sync::watch;
+
+use crate::types::Delivery;
+
+/// How long a task that was reclaimed only once keeps suspects waiting. One crash is weak evidence, and the task may run
+/// for hours, or wait for one of the suspects.
+const PROBATION: Duration = Duration::from_secs(60);
 
 /// Counts the reclaimed tasks that a worker holds, and its pending claim that accepts a suspect.
 #[derive(Debug, Default)]
@@ -16,13 +24,18 @@ pub(crate) struct Isolation {
 #[derive(Debug)]
 pub(crate) struct IsolationGuard {
     guards: watch::Sender<usize>,
+    expires_at: Option<Instant>,
 }
 
 impl Isolation {
-    /// Returns the guard of a reclaimed task.
-    pub(crate) fn guard(&self) -> IsolationGuard {
+    /// Returns the guard of a task, if it was reclaimed.
+    pub(crate) fn guard(&self, delivery: &Delivery) -> Option<IsolationGuard> {
+        if !delivery.reclaimed {
+            return None;
+        }
         self.guards.send_modify(|count| *count += 1);
-        IsolationGuard { guards: self.guards.clone() }
+        let expires_at = (!delivery.suspect).then(|| Instant::now() + PROBATION);
+        Some(IsolationGuard { guards: self.guards.clone(), expires_at })
     }
 
     /// Returns the guard of a claim that accepts a suspect, or `None` if there is another guard.
@@ -32,12 +45,19 @@ impl Isolation {
             *count += usize::from(is_free);
             is_free
         });
-        is_first.then(|| IsolationGuard { guards: self.guards.clone() })
+        is_first.then(|| IsolationGuard { guards: self.guards.clone(), expires_at: None })
     }
 
     /// Waits until there is no guard.
     pub(crate) async fn free(&self) {
         let _ = self.guards.subscribe().wait_for(|&count| count == 0).await;
+    }
+}
+
+impl IsolationGuard {
+    /// Returns true if the guard's task has run long enough to be trusted.
+    pub(crate) fn has_expired(&self, now: Instant) -> bool {
+        self.expires_at.is_some_and(|end| end <= now)
     }
 }
 

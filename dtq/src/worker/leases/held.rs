@@ -22,7 +22,7 @@ struct HeldLease {
     /// The reason, if cancellation of the task was requested.
     cancelled: Option<String>,
     /// Set for a reclaimed task.
-    _isolation: Option<IsolationGuard>,
+    isolation: Option<IsolationGuard>,
 }
 
 /// All held leases.
@@ -63,10 +63,7 @@ impl HeldLeases {
         if renewed.is_none() {
             self.urgent.notify_one();
         }
-        state.leases.insert(
-            lease,
-            HeldLease { started, renewed, token: token.clone(), cancelled: None, _isolation: isolation },
-        );
+        state.leases.insert(lease, HeldLease { started, renewed, token: token.clone(), cancelled: None, isolation });
         if state.leases.len() == 1 {
             self.first_added.notify_one();
         }
@@ -104,6 +101,7 @@ impl HeldLeases {
         let due = state.leases.iter_mut().filter(|(_, held)| due(held));
         due.map(|(lease, held)| {
             held.renewed = Some(now);
+            held.isolation.take_if(|guard| guard.has_expired(now));
             lease.clone()
         })
         .collect()

@@ -115,9 +115,10 @@ function flow.end_step(q, step, message)
   local _, id, number, _, parts = unpack(step)
   local state = q.root .. 'flow:' .. id
   if redis.call('EXISTS', state) == 0 then return end -- The record of the workflow is deleted.
+  -- The message is sent first, so that a transfer which fails here can be repeated.
+  flow.send(q, id, message, not parts or (redis.call('HGET', state, number) or 0) + 1 >= parts)
+  if parts then redis.call('HINCRBY', state, number, 1) end
   redis.call('HDEL', field(q, step))
-  local is_last = not parts or redis.call('HINCRBY', state, number, 1) >= parts
-  flow.send(q, id, message, is_last)
 end
 
 -- Tells a workflow in any queue that the task of its step has ended.

@@ -4,7 +4,8 @@
 --   outbox:<peer>   stream: the transfers for a peer, each as a line of JSON and a payload
 --   peers           hash, by peer: id of its last transfer that this queue has applied
 --   applied:<peer>  list: digests of the last REMEMBERED transfers of a peer that this queue has applied
---   passed          hash, by peer: id of the last transfer that was passed on to it
+--   failed:<peer>   list: id and text of the transfers of a peer that raised an error, and are repeated
+--   passed          hash, by peer: id of the last transfer that was sent to it
 --   trims           hash, by peer: a time, and the last transfer that the peer had applied KEPT ms before it
 --
 -- Transfers are applied once and in order. If a failover loses their effect, it also resets `peers`, so that they are

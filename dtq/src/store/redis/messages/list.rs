@@ -1,7 +1,7 @@
 //! Lists, with a processing list for unsettled values (`reliable_list`) or without one (`list`).
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use super::scripts::SCRIPTS;
 use super::steps;
 use super::steps::{Fence, Step};
 use super::{message_format, message_keys, millis, move_due};
+use crate::internal::lock;
 use crate::store::messages::{Ending, Inbox, Settling, Tidied};
 use crate::store::redis::connections::Connections;
 use crate::store::redis::reply;
@@ -40,8 +41,16 @@ struct ListState {
     /// The key of the delayed copies.
     delayed: String,
     reader: tokio::sync::Mutex<Reader>,
-    /// The id of the last delivery that this consumer has received. The server repeats later ones.
-    received: AtomicU64,
+    received: Mutex<Received>,
+}
+
+/// The deliveries of a reliable list that a consumer has received.
+#[derive(Default)]
+struct Received {
+    /// The highest id. New ids are higher, even if a failover has reset the server's counter.
+    last: u64,
+    /// The server repeats every unsettled delivery that is not among these.
+    unsettled: HashSet<u64>,
 }
 
 impl ListInbox {
@@ -56,7 +65,7 @@ impl ListInbox {
             consumers: message_keys::consumers(list),
             delayed: message_keys::delayed(list),
             reader: Default::default(),
-            received: AtomicU64::new(0),
+            received: Mutex::default(),
         };
         Self { connections, shared: Arc::new(shared) }
     }
@@ -104,14 +113,20 @@ impl ListInbox {
         let ListState { def, consumer, consumers, deliveries, received, .. } = &*self.shared;
         let script = &SCRIPTS.take;
         let mut call = script.call_on(&[def.source, processing, consumers, deliveries]);
-        call.arg(consumer).arg(max).arg(received.load(Ordering::Acquire));
+        {
+            let Received { last, unsettled } = &*lock(received);
+            let ids = unsettled.iter().map(u64::to_string).collect::<Vec<_>>().join(" ");
+            call.arg(consumer).arg(max).arg(last).arg(unsettled.len()).arg(ids);
+        }
         let answer = self.connections.eval(operation, script, &call).await?;
         let found: Vec<(u64, Value)> =
             redis::from_redis_value(answer).map_err(|_| self.connections.corrupt(operation, "an unexpected reply"))?;
 
+        let mut received = lock(received);
         let mut messages = Vec::with_capacity(found.len());
         for (delivery_id, value) in found {
-            received.fetch_max(delivery_id, Ordering::AcqRel);
+            received.last = received.last.max(delivery_id);
+            received.unsettled.insert(delivery_id);
             messages.push(Incoming { delivery_id, ..self.message(reply::bytes(value).unwrap_or_default()) });
         }
         Ok(messages)
@@ -219,10 +234,12 @@ impl Inbox for ListInbox {
     }
 
     async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling> {
-        match self.steps(message, ending).as_slice() {
-            [] => Ok(Settling::Done),
-            steps => steps::run(&self.connections, &self.fence(message), steps, &mut 0).await,
-        }
+        let settling = match self.steps(message, ending).as_slice() {
+            [] => Settling::Done,
+            steps => steps::run(&self.connections, &self.fence(message), steps, &mut 0).await?,
+        };
+        lock(&self.shared.received).unsettled.remove(&message.delivery_id);
+        Ok(settling)
     }
 
     async fn put_back(&self, message: &Incoming, counted: bool) -> Result<()> {

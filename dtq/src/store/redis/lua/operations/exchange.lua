@@ -41,24 +41,32 @@ local function apply_text(q, peer, id, text)
   apply[transfer[1]](q, peer, id, payload, unpack(transfer, 2))
 end
 
--- Ends the step of an `enqueue` transfer as failed, so that its workflow does not wait for it.
+-- Ends the step of an `enqueue` transfer as failed, so that its workflow can react. Returns false for other transfers.
 local function fail_step(q, peer, id, text, reason)
   local transfer = queue.decode(text)
   local step = transfer[1] == 'enqueue' and task.decode(transfer[4]).step
-  if not step then return end
+  if not step then return false end
   -- The step has no task, so the message names the workflow.
   local message = flow.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
   outbox.add(q, peer, { 'ended', step, id }, message)
+  return true
 end
 
--- Applies a transfer. Returns its error if it fails, for example because another program has overwritten a key. Such a
--- transfer is not repeated, because it would block all later ones.
+-- Applies a transfer. Returns its error if it fails, for example because another program has overwritten a key. It then
+-- ends its step, or is set aside, so that it blocks no later transfer.
 local function try_apply(q, peer, id, text)
   local is_applied, failure = pcall(apply_text, q, peer, id, text)
   if is_applied then return nil end
   local reason = type(failure) == 'table' and failure.err or tostring(failure)
-  pcall(fail_step, q, peer, id, text, reason)
+  local is_ok, has_ended = pcall(fail_step, q, peer, id, text, reason)
+  if not (is_ok and has_ended) then redis.call('RPUSH', q.root .. 'failed:' .. peer, id .. ' ' .. text) end
   return id .. ' ' .. string.match(text, '^[^\n]*') .. ': ' .. reason
+end
+
+-- Repeats the oldest transfer that was set aside. Its error was reported when it first failed.
+local function repeat_failed(q, peer)
+  local failed = redis.call('LPOP', q.root .. 'failed:' .. peer)
+  if failed then try_apply(q, peer, string.match(failed, '^(%S+) (.*)$')) end
 end
 
 return function(KEYS, ARGV)
@@ -66,6 +74,7 @@ return function(KEYS, ARGV)
   local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
   if ARGV[5] and read_after ~= applied then return { '' } end
 
+  repeat_failed(q, peer)
   local errors = {}
   for i = 5, #ARGV, 2 do
     applied = ARGV[i]

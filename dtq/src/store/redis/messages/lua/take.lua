@@ -1,7 +1,8 @@
 -- Renews a consumer's heartbeat, and delivers values of a reliable list to it.
 -- KEYS: list, processing list, consumers, deliveries.
--- ARGV: consumer, maximum number of values, id of the last delivery that the consumer has received.
--- Returns the id and the value of each delivery, oldest first.
+-- ARGV: consumer, maximum number of values, id of the last delivery that the consumer has received, number of its
+-- unsettled deliveries, their ids separated by spaces.
+-- Returns the id and the value of each delivery.
 --
 -- Values can be equal, so each delivery has an id, which fences its settlement. The hash `deliveries` maps the ids of
 -- unsettled deliveries to their values, and `last` to the latest id. The newest values on the processing list may have no
@@ -27,11 +28,14 @@ local function deliver(value)
   out[#out + 1] = { last, value }
 end
 
--- Repeats the deliveries whose reply was lost.
-for id = received + 1, last do
-  if #out == most then return out end
-  local value = redis.call('HGET', deliveries, string.format('%.0f', id))
-  if value then out[#out + 1] = { id, value } end
+-- Repeats the deliveries that the consumer does not know, because a reply was lost, or a failover lost their settlement.
+if unsettled > tonumber(ARGV[4]) then
+  local is_known = { last = true }
+  for id in string.gmatch(ARGV[5], '%d+') do is_known[id] = true end
+  for _, id in ipairs(redis.call('HKEYS', deliveries)) do
+    if #out == most then return out end
+    if not is_known[id] then out[#out + 1] = { tonumber(id), redis.call('HGET', deliveries, id) } end
+  end
 end
 
 for index = redis.call('LLEN', processing) - unsettled - 1, 0, -1 do

@@ -204,7 +204,7 @@ impl Inbox for StreamInbox {
         }
         // Entries whose time is over are renewed once more, so that they are not claimed before their delay ends.
         let over = parked.over(Instant::now());
-        let ids: Vec<Bytes> = unsettled.all().into_keys().collect();
+        let ids = unsettled.all();
         let (mut lost, script) = (Vec::new(), &SCRIPTS.renew);
         for ids in ids.chunks(BATCH) {
             let mut call = script.call_on(&[def.source]);
