@@ -119,6 +119,17 @@ impl World {
         }
     }
 
+    /// Sets the store's clock back.
+    pub fn set_back(&self, by: Duration) {
+        match &self.home {
+            Home::Sqlite { clock, .. } => {
+                let by = i64::try_from(by.as_millis()).expect("a duration that fits");
+                clock.set(Timestamp::from_millis(clock.now().as_millis() - by));
+            }
+            Home::Redis(servers) => servers.primaries().iter().for_each(|server| server.set_back(by)),
+        }
+    }
+
     /// The tolerance for instants and durations because real time passes. Zero on SQLite.
     pub fn slack(&self) -> Duration {
         match self.home {

@@ -51,6 +51,11 @@ impl ManualClock {
         let next = self.now().plus(by);
         self.0.store(next.as_millis(), Ordering::SeqCst);
     }
+
+    /// Sets the clock to any time, also an earlier one.
+    pub fn set(&self, time: Timestamp) {
+        self.0.store(time.as_millis(), Ordering::SeqCst);
+    }
 }
 
 impl Default for ManualClock {

@@ -30,8 +30,9 @@ static void shift(struct timespec *ts) {
     int64_t stopped_ms = offset_ms[1];
     if (stopped_ms) *ts = (struct timespec){stopped_ms / 1000, stopped_ms % 1000 * 1000000};
     int64_t ms = *offset_ms;
-    int64_t ns = ts->tv_nsec + (ms % 1000) * 1000000;
-    ts->tv_sec += ms / 1000 + ns / 1000000000;
+    // Borrows a second, so that the nanoseconds stay positive if the offset is negative.
+    int64_t ns = ts->tv_nsec + (ms % 1000 + 1000) * 1000000;
+    ts->tv_sec += ms / 1000 - 1 + ns / 1000000000;
     ts->tv_nsec = ns % 1000000000;
 }
 

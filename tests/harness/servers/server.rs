@@ -253,11 +253,27 @@ impl RedisServer {
             return self.clock().advance(by);
         }
         // Valkey reads the clock once every millisecond.
-        const TIME: &str = "local time = redis.call('TIME'); return time[1] * 1000 + math.floor(time[2] / 1000)";
-        let now = || self.command::<u128>(&["EVAL", TIME, "0"]);
-        let before = now();
+        let before = self.millis();
         self.clock().advance(by);
-        while now() < before + by.as_millis() {}
+        while self.millis() < before + by.as_millis() {}
+    }
+
+    /// Sets the clock back.
+    pub fn set_back(&self, by: Duration) {
+        self.clock().shift(-i64::try_from(by.as_millis()).expect("a duration that fits"));
+        if ServerVersion::current().is_valkey {
+            // Two changes of the time include a new reading of the clock.
+            for _ in 0..2 {
+                let before = self.millis();
+                while self.millis() == before {}
+            }
+        }
+    }
+
+    /// Returns the time that scripts see, in milliseconds since 1970.
+    fn millis(&self) -> u128 {
+        const TIME: &str = "local time = redis.call('TIME'); return time[1] * 1000 + math.floor(time[2] / 1000)";
+        self.command(&["EVAL", TIME, "0"])
     }
 
     /// Stops the clock at this time.
