@@ -1,7 +1,9 @@
 //! Finds the runs of a schedule that are due.
 
+use std::time::Duration;
+
 use super::Timetable;
-use crate::types::Timestamp;
+use crate::types::{Timestamp, Timing};
 
 /// The due runs of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +18,19 @@ pub(crate) struct Due {
 
 /// The most runs to count, which limits the cost after a long outage.
 const COUNTED: usize = 10_000;
+
+/// A cron schedule repeats no run if the clock is set back by at most this much.
+const SMALL_STEP: Duration = Duration::from_secs(5 * 60);
+
+/// Returns the first run after `after`. `last` is the latest run that enqueued a task. It is later than `after` if the
+/// clock was set back. The schedule then continues after `last` if that costs only one run, or if it is a cron schedule
+/// and the step was small. Otherwise it follows the clock, because it would be idle for as long as the step.
+pub(crate) fn first_run(timetable: &Timetable, after: Timestamp, last: Option<Timestamp>) -> Option<Timestamp> {
+    let first = timetable.next_after(after)?;
+    let Some(last) = last.filter(|last| first <= *last) else { return Some(first) };
+    let is_small_step = matches!(timetable.timing(), Timing::Cron { .. }) && last.since(after) <= SMALL_STEP;
+    if first == last || is_small_step { timetable.next_after(last) } else { Some(first) }
+}
 
 /// Returns the latest `most` runs from `from` (inclusive) to `now`.
 pub(crate) fn due(timetable: &Timetable, from: Timestamp, now: Timestamp, most: usize) -> Due {

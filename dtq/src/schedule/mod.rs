@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use crate::types::{Timestamp, Timing};
 
-pub(crate) use due::{Due, due};
+pub(crate) use due::{Due, due, first_run};
 
 use cron::Cron;
 use zone::Zone;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Mutex;
 
 use crate::internal::{failpoint, lock};
-use crate::schedule::{Due, Timetable, TimetableError, due};
+use crate::schedule::{Due, Timetable, TimetableError, due, first_run};
 use crate::store::{DueSchedule, RunOutcome, ScheduleRun, Store};
 use crate::types::{Missed, Overlap, ScheduleId, ScheduleSpec, Timestamp};
 
@@ -55,9 +55,15 @@ fn compute(one: &DueSchedule) -> Result<ScheduleRun, TimetableError> {
     let DueSchedule { schedule, now } = one;
     let timetable = Timetable::of(&schedule.spec.timing)?;
     let spec = &schedule.spec;
-    let Due { runs, count, next } = match schedule.next.or_else(|| timetable.next_after(schedule.since)) {
-        Some(first) => due(&timetable, first, *now, max_runs(spec)),
-        None => Due { runs: Vec::new(), count: 0, next: None },
+    let first = match schedule.next {
+        Some(next) if next <= *now => Some(next),
+        // The store returns a schedule before its next run if the clock was set back.
+        Some(_) => first_run(&timetable, *now, schedule.last),
+        None => first_run(&timetable, schedule.since.min(*now), schedule.last),
+    };
+    let Due { runs, count, next } = match first {
+        Some(first) if first <= *now => due(&timetable, first, *now, max_runs(spec)),
+        next => Due { runs: Vec::new(), count: 0, next },
     };
     let runs: Vec<_> = runs.into_iter().filter(|run| !is_skipped(spec, *run, *now)).collect();
     Ok(ScheduleRun {
@@ -159,6 +165,29 @@ mod tests {
         let by_default = |expression| hours_kept(expression, Policy::DEFAULT.retention);
         assert_eq!(["* * * * *", "0 1 * * *", "0 1 1 * *"].map(by_default), [1, 24, 7 * 24]);
         assert_eq!(hours_kept("0 1 * * *", std::time::Duration::ZERO), 0);
+    }
+
+    /// Returns the minute of the next run after the clock was set back to `minute`. The latest run was at 05:00.
+    fn next_after_step(timing: &Timing, minute: i64) -> i64 {
+        let mut tick = tick(Missed::All, Overlap::Allow, minute);
+        let last = Timestamp::from_millis(5 * HOUR);
+        tick.schedule.spec.timing = timing.clone();
+        tick.schedule.last = Some(last);
+        tick.schedule.next = Timetable::of(timing).unwrap().next_after(last);
+
+        let run = compute(&tick).unwrap();
+        assert_eq!((run.tasks.len(), run.missed), (0, 0));
+        run.next.unwrap().as_millis() / 60_000
+    }
+
+    #[test]
+    fn a_small_step_back_repeats_no_run_and_a_large_one_stops_no_schedule() {
+        let cron = |expression: &str| Timing::Cron { expression: expression.into(), zone: "UTC".into() };
+        let next_runs = |timing: Timing| [300, 299, 295, 294, 240, 120].map(|minute| next_after_step(&timing, minute));
+        assert_eq!(next_runs(cron("* * * * *")), [301, 301, 301, 295, 241, 121]);
+        assert_eq!(next_runs(cron("0 * * * *")), [360, 360, 360, 360, 360, 180]);
+        assert_eq!(next_runs(cron("0 5 * * *")), [29 * 60; 6]);
+        assert_eq!(next_runs(Timing::Every(std::time::Duration::from_secs(60))), [301, 301, 296, 295, 241, 121]);
     }
 
     #[test]
