@@ -48,6 +48,24 @@ async fn stream_with_min_idle_reclaims_entries_of_a_dead_consumer_and_acks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_with_min_idle_reclaims_entries_after_the_clock_was_set_back() {
+    let bench = Bench::new();
+    bench.append("ack");
+    bench.server.command::<()>(&["XGROUP", "CREATE", KEY, GROUP, "0"]);
+    held_by(&bench, "gone");
+    bench.server.set_back(IDLE * 100);
+    let worker = bench.worker(recovering()).await;
+    let is_idle = || async {
+        let idle: Vec<redis::Value> = bench.server.command(&["XPENDING", KEY, GROUP, "IDLE", "1", "-", "+", "1"]);
+        (!idle.is_empty()).then_some(())
+    };
+    eventually("the idle time counts again", is_idle).await;
+    bench.server.advance(IDLE);
+    bench.handled("ack #2").await;
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_with_min_idle_retry_of_a_reclaimed_entry_is_refused() {
     let bench = Bench::new();
     let worker = bench.worker(recovering()).await;

@@ -104,6 +104,23 @@ async fn reliable_list_takes_back_what_a_dead_worker_left_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_list_recovers_the_values_of_a_dead_worker_after_the_clock_was_set_back() {
+    let bench = Bench::new();
+    let (seconds, _): (i64, i64) = bench.server.command(&["TIME"]);
+    let seen = seconds * 1000;
+    bench.server.command::<()>(&["ZADD", "{orders}:consumers", &seen.to_string(), "dtq-gone"]);
+    bench.server.command::<()>(&["LPUSH", "{orders}:processing:dtq-gone", "ack"]);
+    bench.server.set_back(IDLE * 100);
+    let worker = bench.worker(reliable(IDLE)).await;
+    let is_restarted =
+        || async { (bench.server.command::<i64>(&["ZSCORE", "{orders}:consumers", "dtq-gone"]) < seen).then_some(()) };
+    eventually("the heartbeat counts from now", is_restarted).await;
+    bench.server.advance(IDLE * 2);
+    bench.handled("ack #2").await;
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reliable_list_ack_after_it_was_taken_back_is_refused() {
     let bench = Bench::new();
     let worker = bench.worker(reliable(IDLE)).await;

@@ -8,6 +8,11 @@ local now = redis.call('TIME')
 local time = now[1] * 1000 + math.floor(now[2] / 1000)
 local since = string.format('(%.0f', time - ARGV[2])
 local forgotten = 0
+-- After the clock was set back, heartbeats that are in the future count from now.
+local current = string.format('%.0f', time)
+for _, consumer in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '(' .. current, '+inf', 'LIMIT', 0, 1000)) do
+  redis.call('ZADD', KEYS[1], current, consumer)
+end
 for _, consumer in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', since, 'LIMIT', 0, 1000)) do
   if consumer ~= ARGV[1] then
     local values = redis.call('LRANGE', ARGV[3] .. consumer, -tonumber(ARGV[4]), -1)

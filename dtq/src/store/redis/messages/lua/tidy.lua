@@ -40,6 +40,11 @@ for _, one in ipairs(consumers) do
     forgotten = forgotten + 1
   end
 end
+-- After the clock was set back, entries that were delivered in the future have no idle time. It counts from now.
+for _, pending in ipairs(redis.call('XPENDING', key, group, '-', '+', 1000)) do
+  local id, consumer, idle = unpack(pending)
+  if idle <= 0 then redis.call('XCLAIM', key, group, consumer, 0, id, 'JUSTID') end
+end
 if ARGV[5] == 'trim' then
   local least
   for _, one in ipairs(redis.call('XINFO', 'GROUPS', key)) do
