@@ -4,6 +4,8 @@
 //!
 //! - Each call is one atomic transition in the store, or one per queue when a batch spans several queues.
 //! - Instants are on the store's clock. No decision compares them with the clock of a caller.
+//! - After the clock was set back, the next claim restarts the delays, leases, heartbeat timeouts and holds that began
+//!   in the future, and returns each active schedule as due.
 //! - The events of a transition are written in the same transition.
 //! - An unfinished task is never removed, trimmed or given an expiry time.
 //! - Every write except [`Store::enqueue`] and [`Store::add_to_series`] may be sent twice, because the reply to the

@@ -112,7 +112,7 @@ impl Rate {
 
     /// Returns the time between two starts in microseconds.
     #[cfg(feature = "sqlite")]
-    pub(crate) fn interval(self) -> i64 {
+    fn interval(self) -> i64 {
         (i64::from(self.seconds) * 1_000_000 / i64::from(self.starts)).max(1)
     }
 

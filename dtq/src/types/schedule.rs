@@ -217,7 +217,7 @@ pub struct Schedule {
     pub spec: ScheduleSpec,
     /// Where the schedule was declared.
     pub origin: Origin,
-    /// The revision, which increases with each change.
+    /// The revision, which increases with each change, and when the store's clock is set back.
     pub revision: u64,
     /// True while the schedule is paused. It enqueues no tasks until it is resumed.
     pub paused: bool,

@@ -1,12 +1,9 @@
 //! Groups of a task, which take turns and have limits of their own.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::clock::{Clock, ManualClock};
-use dtq::store::sqlite::{SqliteOptions, SqliteStore};
-use dtq::store::{Claim, DeclaredLimits, Store, Verdict};
+use dtq::store::{Claim, DeclaredLimits, Verdict};
 use dtq::types::{Delivery, ErrorKind, EventKind, Failure, GroupLimits, LimitChanges, Rate, Status, TaskId};
 use dtq_tests::{DEFAULT, LEASE, World, on_both_stores, queue, task, want, worker};
 use futures_util::future::join_all;
@@ -455,38 +452,6 @@ async fn a_group_continues_after_its_consumer_group_was_deleted(w: &World) {
     assert_eq!(w.stats().await.unfinished(), 0);
 }
 
-/// Opens the store with a clock that is a day behind the former one.
-async fn a_day_back(w: &World) -> Arc<dyn Store> {
-    if !w.slack().is_zero() {
-        std::fs::write(w.server().dir().join("clock-offset"), 300_000_i64.to_ne_bytes()).unwrap();
-        return w.store();
-    }
-    let clock = ManualClock::new();
-    clock.advance(5 * MINUTE);
-    let options = SqliteOptions { clock: Clock::Manual(clock), ..SqliteOptions::default() };
-    Arc::new(SqliteStore::open(w.file(), options).unwrap())
-}
-
-/// The second task starts within 5 min after the clock was set back.
-async fn starts_after_the_clock_went_back(w: &World, limits: DeclaredLimits) {
-    w.declare_limits("a", limits).await;
-    w.advance(DAY);
-    w.enqueue_many(2, || task("a").group("A")).await;
-    assert_eq!(w.claim_with(Claim { lease: DAY, ..want(1) }).await.deliveries.len(), 1);
-    let claimed = a_day_back(w).await.claim(want(10)).await.unwrap();
-    assert!(claimed.deliveries.len() == 1 || claimed.next_due.is_some_and(|due| due < 5 * MINUTE), "{claimed:?}");
-}
-
-async fn groups_continue_after_the_clock_went_back(w: &World) {
-    let groups = Some(GroupLimits { concurrency: None, rate: None });
-    starts_after_the_clock_went_back(w, DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
-}
-
-async fn rates_continue_after_the_clock_went_back(w: &World) {
-    let rate = Some(Rate::per_minute(1));
-    starts_after_the_clock_went_back(w, DeclaredLimits { rate, ..DeclaredLimits::default() }).await;
-}
-
 on_both_stores! {
     only_limited_tasks_are_listed,
     a_new_group_starts_although_many_are_at_their_limit,
@@ -494,8 +459,6 @@ on_both_stores! {
     limits_of_groups_apply_to_tasks_that_waited_before,
     a_reclaimed_task_waits_while_its_group_is_held,
     a_group_continues_after_its_consumer_group_was_deleted,
-    groups_continue_after_the_clock_went_back,
-    rates_continue_after_the_clock_went_back,
     two_tasks_with_groups_share_a_queue,
     a_held_group_delays_no_other_task,
     a_task_of_low_priority_delays_no_other_group,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::Timetable;
-use dtq::types::{Missed, Overlap, ScheduleId, Status};
+use dtq::types::{Missed, Overlap, Schedule, ScheduleId, Status};
 use dtq::{NewSchedule, ScheduleError, ScheduleInfo};
 use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
 use futures_util::future::join_all;
@@ -184,7 +184,49 @@ async fn a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks(w: 
     worker.stop().await;
 }
 
+async fn an_interval_continues_after_the_clock_was_ahead(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let timetable = Timetable::every(Duration::from_secs(1)).unwrap();
+    let id = add_schedule(&b, NewSchedule::new("chimes", timetable, &chimes::enqueue("bim".to_owned())).unwrap()).await;
+    comes_to(&b, &id, 60 * MINUTE).await;
+    let is_ahead = |schedule: &Schedule| schedule.last.is_some_and(|last| w.now().since(last) < 30 * MINUTE);
+    let ran_ahead = || async { Some(schedule_info(&b, &id).await.schedule).filter(is_ahead) };
+    eventually("a run starts while the clock is ahead", ran_ahead).await;
+
+    w.set_back(60 * MINUTE);
+    let is_near = |schedule: &Schedule| schedule.next.is_some_and(|next| next.since(w.now()) <= Duration::from_secs(1));
+    let corrected = || async { Some(schedule_info(&b, &id).await.schedule).filter(is_near) };
+    let corrected = eventually("the next run follows the clock", corrected).await;
+    w.advance(Duration::from_secs(1));
+    b.probe.noted("bim", usize::try_from(corrected.enqueued).unwrap() + 1).await;
+    worker.stop().await;
+}
+
+async fn a_cron_run_is_not_repeated_after_the_clock_was_set_back(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let timetable = Timetable::cron("30 2 29 2 *", "UTC").unwrap();
+    let id = add_schedule(&b, NewSchedule::new("chimes", timetable, &chimes::enqueue("bim".to_owned())).unwrap()).await;
+    comes_to(&b, &id, MINUTE).await;
+    b.probe.noted("bim", 1).await;
+    worker.stop().await;
+    let before = schedule_info(&b, &id).await.schedule;
+
+    w.set_back(60 * MINUTE);
+    let worker = b.worker().await;
+    // The claim that delivers this task, or an earlier one, returns the schedule.
+    chimes::enqueue("bam".to_owned()).on(&b.client).await.unwrap();
+    b.probe.noted("bam", 1).await;
+    worker.stop().await;
+    let after = schedule_info(&b, &id).await.schedule;
+    assert_ne!(after.revision, before.revision, "the store noticed the step");
+    assert_eq!((after.next, after.enqueued), (before.next, 1));
+}
+
 on_both_stores! {
+    an_interval_continues_after_the_clock_was_ahead,
+    a_cron_run_is_not_repeated_after_the_clock_was_set_back,
     each_run_creates_one_task_with_three_workers,
     with_missed_skip_missed_runs_create_no_task,
     one_task_replaces_the_missed_runs,

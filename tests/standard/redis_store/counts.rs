@@ -108,7 +108,7 @@ async fn a_batch_with_results() {
 #[tokio::test]
 async fn a_batch_of_retries() {
     let verdict = Verdict::Retry { delay: Duration::from_secs(60), failure: failure("not yet") };
-    assert_within(&round(BATCH, || task("counted"), verdict).await, [132, 7, 141]);
+    assert_within(&round(BATCH, || task("counted"), verdict).await, [132, 7, 143]);
 }
 
 #[tokio::test]

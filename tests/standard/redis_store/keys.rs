@@ -9,7 +9,7 @@ use dtq_tests::{LEASE, RETENTION, RedisServer, World, task, want, worker};
 
 /// Keys that remain when a queue is empty: see docs/redis-keys.md. Those of producers and workers expire, or are
 /// removed by the next claim.
-const FIXED: [&str; 8] = ["events", "counters", "priorities", "wake", "dead", "audit", "sweep", "tidy"];
+const FIXED: [&str; 9] = ["events", "counters", "priorities", "wake", "dead", "audit", "sweep", "tidy", "clock"];
 
 pub(super) fn is_fixed(key: &str) -> bool {
     let of_queue = key.strip_prefix("dtq:{default}:").unwrap_or_default();
@@ -17,7 +17,7 @@ pub(super) fn is_fixed(key: &str) -> bool {
     key.starts_with("dtq:{@fleet}:")
         || FIXED.contains(&of_queue)
         || is_stream
-        || matches!(of_queue, "owners" | "alerted")
+        || matches!(of_queue, "owners" | "timeouts" | "alerted")
         || of_queue.starts_with("sent:")
 }
 

@@ -20,7 +20,7 @@ pub(super) struct Function {
 }
 
 /// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 21] = [
+const MODULES: [(&str, &str); 22] = [
     ("parse_options", include_str!("lua/parse_options.lua")),
     ("trim_before", include_str!("lua/trim_before.lua")),
     ("queue", include_str!("lua/queue.lua")),
@@ -37,6 +37,7 @@ const MODULES: [(&str, &str); 21] = [
     ("attempt", include_str!("lua/attempt.lua")),
     ("reclaim", include_str!("lua/reclaim.lua")),
     ("schedules", include_str!("lua/schedules.lua")),
+    ("clock_steps", include_str!("lua/clock_steps.lua")),
     ("once", include_str!("lua/once.lua")),
     ("dead", include_str!("lua/dead.lua")),
     ("steps", include_str!("lua/steps.lua")),

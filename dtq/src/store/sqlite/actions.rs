@@ -102,7 +102,7 @@ pub(super) fn requeue(step: &mut Step<'_>, head: &Head, payload: Option<&[u8]>) 
     let key = place(head.ready_priority(), step.queue.next_turn());
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = ?5, discarded_at = NULL, cancel_reason = NULL, result = NULL,
-                   noted = noted & ~?6
+                   noted = noted & ~?6, wait_ms = NULL
                WHERE seq = ?1";
     let (now, reclaimed) = (step.now.as_millis(), StoredReports::RECLAIMED);
     step.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, reclaimed])?;

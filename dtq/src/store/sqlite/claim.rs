@@ -10,7 +10,7 @@ use super::notifications::first_due;
 use super::task_format::{Head, head, status_code};
 use super::transaction::{Step, Txn};
 use super::transitions::TaskEnd;
-use super::{reclaim, redelivery, schedule_runs, task_limits};
+use super::{clock_steps, reclaim, redelivery, schedule_runs, task_limits};
 use crate::store::{BATCH, Claim, Claimed};
 use crate::types::{EventKind, Status, Timestamp};
 
@@ -19,6 +19,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Claims tasks of one queue.
 pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
+    clock_steps::recover(txn)?;
     let Some(mut step) = txn.step(&claim.queue)? else {
         return Ok(Claimed::default());
     };

@@ -1,5 +1,7 @@
 //! `enqueue`: stores new tasks.
 
+use std::time::Duration;
+
 use rusqlite::params;
 
 use super::errors::Outcome;
@@ -64,12 +66,12 @@ pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option
     match (unique.on_conflict, waiting) {
         (OnConflict::Skip, _) => {}
         (OnConflict::Replace, Some(head)) => step.replace_payload(&head, &task.payload)?,
-        (OnConflict::Reschedule, Some(head)) => reschedule(step, &head, due(task.deferral(), step.now))?,
+        (OnConflict::Reschedule, Some(head)) => reschedule(step, &head, task, due(task.deferral(), step.now))?,
         (OnConflict::Debounce { max_wait, .. }, Some(head)) => {
             step.replace_payload(&head, &task.payload)?;
             let latest = head.enqueued_at.plus(max_wait);
             let due = due(task.deferral(), step.now).map(|due| due.min(latest)).filter(|due| *due > step.now);
-            reschedule(step, &head, due)?;
+            reschedule(step, &head, task, due)?;
         }
         _ => return Ok(Some(Enqueued::Refused(Refusal::Unique(id)))),
     }
@@ -77,11 +79,14 @@ pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option
 }
 
 /// Changes the due time of a waiting task; `None` makes it ready now.
-fn reschedule(step: &mut Step<'_>, head: &Head, due: Option<Timestamp>) -> Outcome<()> {
+fn reschedule(step: &mut Step<'_>, head: &Head, task: &NewTask, due: Option<Timestamp>) -> Outcome<()> {
     match due {
         // The task is already ready.
         None if head.status == Status::Queued => Ok(()),
-        due => step.reschedule(head, due.unwrap_or(step.now)),
+        due => {
+            step.reschedule(head, due.unwrap_or(step.now))?;
+            step.record_delay(head.seq, due.map_or(Some(Duration::ZERO), |_| delay(task.deferral())))
+        }
     }
 }
 
@@ -122,9 +127,19 @@ pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
     step.queue.moved(None, status);
     step.queue.event(EventKind::Queued, 1, id);
     if status == Status::Pending {
+        step.record_delay(seq, delay(task.deferral()))?;
         step.queue.wakes.due_at(key);
     }
     Ok(id.in_queue(&task.queue))
+}
+
+/// Returns the length of the delay, or `None` if the task waits for an instant.
+fn delay(deferral: Deferral) -> Option<Duration> {
+    match deferral {
+        Deferral::None => Some(Duration::ZERO),
+        Deferral::After(delay) => Some(delay),
+        Deferral::At(_) => None,
+    }
 }
 
 /// Returns the time at which the task becomes ready, or `None` for immediately.

@@ -8,6 +8,7 @@ mod audit;
 mod cancellations;
 mod claim;
 mod cleanup;
+mod clock_steps;
 mod connection;
 mod dead_letters;
 mod definitions;
@@ -39,7 +40,6 @@ mod schedules;
 mod schema;
 mod series;
 mod settle;
-mod store_time;
 mod task_format;
 mod task_keys;
 mod task_limits;
@@ -71,7 +71,6 @@ use errors::{Fault, Outcome, unusable};
 use opening::Opening;
 use other_processes::Watch;
 use reader::{Reader, Reading, View};
-use store_time::StoreTime;
 use transaction::Txn;
 use waiters::{Waiters, Watcher};
 use writer::{Call, Message, Writer};
@@ -99,7 +98,6 @@ struct Inner {
     /// The path, for error messages.
     name: Arc<str>,
     options: SqliteOptions,
-    time: Arc<StoreTime>,
     signals: Arc<Waiters>,
     writer: Sender<Message>,
     /// `None` for an in-memory database, which only the writer's connection can read.
@@ -138,7 +136,7 @@ impl SqliteStore {
 
     fn start(place: Location, name: Arc<str>, options: SqliteOptions) -> Result<Self> {
         let (limit, event_log) = (options.busy_timeout, options.event_log);
-        let time = Arc::new(StoreTime::new(options.clock.clone()));
+        let clock = options.clock.clone();
         let signals = Arc::new(Waiters::default());
         let shared = matches!(place, Location::File(_));
         let (at, with) = (place.clone(), options.clone());
@@ -147,15 +145,15 @@ impl SqliteStore {
         let reader = if shared {
             let with = options.clone();
             let open = Box::new(move |limit| connection::reader(&place, &with, limit));
-            let reader = Reader::spawn(Opening::begin(&name, limit, open)?, Arc::clone(&time));
+            let reader = Reader::spawn(Opening::begin(&name, limit, open)?, clock.clone());
             Some(reader.map_err(|error| no_thread(&name, &error))?)
         } else {
             None
         };
-        let (clock, watch) = (Arc::clone(&time), Watch { signals: Arc::clone(&signals), shared, seen: None });
+        let watch = Watch { signals: Arc::clone(&signals), shared, seen: None };
         let writer = Writer::spawn(writing, move |database| Writer::new(database, clock, watch, event_log));
         let writer = writer.map_err(|error| no_thread(&name, &error))?;
-        Ok(Self { inner: Arc::new(Inner { name, options, time, signals, writer, reader }) })
+        Ok(Self { inner: Arc::new(Inner { name, options, signals, writer, reader }) })
     }
 
     /// Sends `work` to the writer thread. It runs even if the returned receiver is dropped.

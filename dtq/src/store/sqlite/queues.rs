@@ -75,7 +75,7 @@ pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> Out
     let mut step = txn.step_or_new(&declaration.queue)?;
     let mut changed = false;
     for (name, DeclaredLimits { concurrency, rate, groups }) in &declaration.tasks {
-        changed |= match groups {
+        let groups_changed = match groups {
             Some(groups) => {
                 let is_new = change(&step, name, "groups", &groups.write())?;
                 if is_new {
@@ -85,6 +85,10 @@ pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> Out
             }
             None => step.end_group_limits(name)?,
         };
+        if groups_changed {
+            step.update_group_starts(name)?;
+        }
+        changed |= groups_changed;
         changed |= change(&step, name, "declared", concurrency)?;
         changed |= change(&step, name, "declared_rate", &rate.map(Rate::write))?;
     }
@@ -103,10 +107,8 @@ fn change(step: &Step<'_>, name: &str, column: &str, value: &impl ToSql) -> Outc
 
 fn conclude(step: &mut Step<'_>, audit: Option<(&str, &By)>) -> Outcome<()> {
     let id = step.queue.id;
-    let sql = "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting, declared_rate, rate, groups) IS NULL
-               AND held_until <= ?2 AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";
     let now = step.now.as_millis();
-    step.prepare(sql)?.execute([id, now])?;
+    step.delete_unused_limits()?;
     let sql = "UPDATE queues SET by_name =
                    EXISTS (SELECT 1 FROM limits WHERE queue = ?1
                            AND (coalesce(setting, declared, -1) >= 0 OR coalesce(rate, declared_rate, '-1') <> '-1'

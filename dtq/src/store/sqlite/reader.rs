@@ -1,13 +1,12 @@
 //! The thread that owns the read connection, so that reads do not wait for writes.
 
-use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 
 use rusqlite::Connection;
 
 use super::errors::{Fault, Outcome};
 use super::opening::Opening;
-use super::store_time::StoreTime;
+use crate::internal::clock::Clock;
 use crate::types::Timestamp;
 
 /// A consistent snapshot of the database for a read job.
@@ -22,16 +21,16 @@ pub(super) type Reading = Box<dyn FnOnce(Result<&Reader, &Fault>) + Send>;
 /// The state of the reader thread.
 pub(super) struct Reader {
     pub(super) conn: Connection,
-    pub(super) time: Arc<StoreTime>,
+    pub(super) clock: Clock,
 }
 
 impl Reader {
     /// Starts the thread. It ends when the last sender is dropped.
-    pub(super) fn spawn(opening: Opening, time: Arc<StoreTime>) -> std::io::Result<Sender<Reading>> {
+    pub(super) fn spawn(opening: Opening, clock: Clock) -> std::io::Result<Sender<Reading>> {
         let (sender, jobs) = channel::<Reading>();
         let serve = move || {
             let Some((database, first)) = opening.first_call(&jobs, |job, fault| job(Err(fault))) else { return };
-            let reader = Self { conn: database.conn, time };
+            let reader = Self { conn: database.conn, clock };
             std::iter::once(first).chain(jobs).for_each(|job| job(Ok(&reader)));
         };
         std::thread::Builder::new().name("dtq-sqlite-read".into()).spawn(serve)?;
@@ -41,7 +40,7 @@ impl Reader {
     /// Runs `work` on one snapshot of the database.
     pub(super) fn view<T>(&self, work: impl FnOnce(&View<'_>) -> Outcome<T>) -> Outcome<T> {
         let snapshot = self.conn.unchecked_transaction()?;
-        let value = work(&View { conn: &self.conn, now: self.time.now() })?;
+        let value = work(&View { conn: &self.conn, now: self.clock.now() })?;
         snapshot.commit()?;
         Ok(value)
     }

@@ -25,6 +25,10 @@ fn renew(txn: &mut Txn<'_>, worker: &WorkerId, lease: &Lease, duration: Duration
         return Ok(Renewed::Lost);
     };
     let until = step.now.as_millis().saturating_add(millis(duration));
-    step.prepare("UPDATE tasks SET key = ?2 WHERE seq = ?1")?.execute(params![head.seq, until])?;
+    step.prepare("UPDATE tasks SET key = ?2, wait_ms = ?3 WHERE seq = ?1")?.execute(params![
+        head.seq,
+        until,
+        millis(duration)
+    ])?;
     Ok(head.cancel_reason.map_or(Renewed::Held, Renewed::CancelRequested))
 }

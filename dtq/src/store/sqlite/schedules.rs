@@ -178,7 +178,7 @@ impl Step<'_> {
     }
 
     /// Updates the queue's next check of schedules. Wakes waiting calls if it is earlier than before.
-    fn update_next_check(&mut self) -> Outcome<()> {
+    pub(super) fn update_next_check(&mut self) -> Outcome<()> {
         let sql = "SELECT min(look_at) FROM schedules WHERE queue = ?1";
         let first: Option<i64> = self.prepare(sql)?.query_row([self.queue.id], |row| row.get(0))?;
         if first.is_some_and(|first| self.queue.schedules_at().is_none_or(|known| first < known)) {

@@ -39,3 +39,14 @@ CREATE TABLE definitions (
     name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
     json TEXT NOT NULL
 ) STRICT;
+
+-- One row: the time of a recent write. A claim that finds it in the future restarts the waits: see clock_steps.rs.
+CREATE TABLE clock (at INTEGER NOT NULL) STRICT;
+INSERT INTO clock VALUES (0);
+
+-- The lengths of waits, for the same purpose. `wait_ms` is the length of the wait that ends at `key`: the delay of a
+-- pending or retrying task (NULL if it waits for an instant), or the lease of a running one (NULL until it is renewed).
+ALTER TABLE tasks ADD COLUMN wait_ms INTEGER;
+ALTER TABLE workers ADD COLUMN timeout_ms INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE limits ADD COLUMN held_ms INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE turns ADD COLUMN held_ms INTEGER NOT NULL DEFAULT 0;

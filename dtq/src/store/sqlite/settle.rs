@@ -64,7 +64,7 @@ fn apply(step: &mut Step<'_>, head: &Head, settlement: &Settlement) -> Outcome<S
         Verdict::RateLimited { delay, failure } => {
             step.add_attempt(head, head.started_at, failure)?;
             step.note(head.seq, StoredReports::REFUSED)?;
-            step.hold(head, step.now.plus(*delay))?;
+            step.hold(head, *delay)?;
             step.reopen_first(head, head.attempt, settled)?;
             step.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
@@ -115,6 +115,7 @@ fn delay_task(
 ) -> Outcome<Status> {
     let due = Timestamp::from_millis(step.now.as_millis().saturating_add(millis(delay)));
     step.delay(head, status, due, settled)?;
+    step.record_delay(head.seq, Some(delay))?;
     step.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
     Ok(status)
 }

@@ -5,12 +5,13 @@
 //! task, or its name and its group: see `turns.rs`.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use super::deliveries::{Deliveries, agenda, tasks};
 use super::errors::Outcome;
-use super::task_format::{Body, Head, PARKED, head_and_body, place, status_code};
+use super::task_format::{Body, Head, PARKED, head_and_body, millis, place, status_code};
 use super::transaction::Step;
 use super::transitions::TaskEnd;
 use crate::store::BATCH;
@@ -308,11 +309,12 @@ impl Step<'_> {
         self.check_names(true)
     }
 
-    /// Lets no task with a name start until a time, or until that of an earlier call if it is later.
-    pub(super) fn hold_name(&mut self, name: &str, until: Timestamp) -> Outcome<()> {
-        let sql = "INSERT INTO limits (queue, name, held_until) VALUES (?1, ?2, ?3)
-                   ON CONFLICT (queue, name) DO UPDATE SET held_until = max(held_until, excluded.held_until)";
-        self.prepare(sql)?.execute(params![self.queue.id, name, until.as_millis()])?;
+    /// Lets no task with a name start for `delay`, or until the end of an earlier hold if that is later.
+    pub(super) fn hold_name(&mut self, name: &str, delay: Duration) -> Outcome<()> {
+        let sql = "INSERT INTO limits (queue, name, held_until, held_ms) VALUES (?1, ?2, ?3, ?4)
+                   ON CONFLICT (queue, name) DO UPDATE SET held_until = excluded.held_until, held_ms = excluded.held_ms
+                   WHERE excluded.held_until > held_until";
+        self.prepare(sql)?.execute(params![self.queue.id, name, self.now.plus(delay).as_millis(), millis(delay)])?;
         self.check_names(true)
     }
 
@@ -349,12 +351,20 @@ impl Step<'_> {
         }
     }
 
+    /// Deletes the rows of names without limits, holds and parked tasks. Recent starts keep a row, because they count
+    /// if the name gets a rate again.
+    pub(super) fn delete_unused_limits(&self) -> Outcome<()> {
+        let sql =
+            "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting, declared_rate, rate, groups) IS NULL
+                   AND held_until <= ?2 AND used_until <= ?2 * 1000
+                   AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";
+        self.prepare(sql)?.execute([self.queue.id, self.now.as_millis()])?;
+        Ok(())
+    }
+
     /// Ends the limits of a queue. Claims then no longer check task names.
     fn end_limits(&mut self) -> Outcome<()> {
-        self.prepare(
-            "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting, declared_rate, rate, groups) IS NULL",
-        )?
-        .execute([self.queue.id])?;
+        self.delete_unused_limits()?;
         self.check_names(false)
     }
 }

@@ -18,6 +18,18 @@ pub(super) struct Sweeps {
     pub(super) forgotten: HashMap<i64, Timestamp>,
     /// For tasks of workers that are gone.
     pub(super) silent: HashMap<i64, Timestamp>,
+    /// The time of the latest transaction.
+    latest: Timestamp,
+}
+
+impl Sweeps {
+    /// Makes all sweeps due if the clock was set back.
+    fn follow_clock(&mut self, now: Timestamp) {
+        if now < self.latest {
+            *self = Self::default();
+        }
+        self.latest = now;
+    }
 }
 
 /// A running transaction.
@@ -41,6 +53,7 @@ pub(super) struct Step<'t> {
 
 impl<'c> Txn<'c> {
     pub(super) fn new(conn: &'c Connection, now: Timestamp, event_log: u64, sweeps: &'c mut Sweeps) -> Self {
+        sweeps.follow_clock(now);
         Self { conn, now, event_log, sweeps, queues: Vec::new(), changes: Changes::default() }
     }
 

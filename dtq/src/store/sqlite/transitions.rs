@@ -1,5 +1,7 @@
 //! Transitions between statuses that several operations share.
 
+use std::time::Duration;
+
 use rusqlite::{CachedStatement, OptionalExtension, params};
 
 use super::errors::Outcome;
@@ -87,6 +89,12 @@ impl<'t> Step<'t> {
         self.reopen(head, status, due_or_expiry(head, due), head.attempt, settled, head.started_at)
     }
 
+    /// Stores the length of a task's delay, or `None` if the task waits for an instant. See `clock_steps.rs`.
+    pub(super) fn record_delay(&self, seq: i64, delay: Option<Duration>) -> Outcome<()> {
+        self.prepare("UPDATE tasks SET wait_ms = ?2 WHERE seq = ?1")?.execute(params![seq, delay.map(millis)])?;
+        Ok(())
+    }
+
     pub(super) fn reopen(
         &mut self,
         head: &Head,
@@ -98,7 +106,7 @@ impl<'t> Step<'t> {
     ) -> Outcome<()> {
         self.unpark(head)?;
         let sql = "UPDATE tasks SET status = ?2, key = ?3, attempt = ?4, settled = ?5, started_at = ?6,
-                       noted = noted & ~?7 WHERE seq = ?1";
+                       noted = noted & ~?7, wait_ms = NULL WHERE seq = ?1";
         let (status_code, reclaimed) = (status_code(status), StoredReports::RECLAIMED);
         let values = [head.seq, status_code, key, i64::from(attempt), settled, since.as_millis(), reclaimed];
         self.prepare(sql)?.execute(values)?;

@@ -1,14 +1,16 @@
 //! The turns of groups. In a queue with groups, a claim first parks all ready tasks. Then it starts the first task of the group
 //! that started one longest ago.
 
+use std::time::Duration;
+
 use rusqlite::{OptionalExtension, params};
 
 use super::errors::Outcome;
-use super::task_format::{Head, PARKED, TURN_MASK, status_code};
+use super::task_format::{Head, PARKED, TURN_MASK, millis, status_code};
 use super::task_limits::read_groups;
 use super::transaction::Step;
 use crate::store::BATCH;
-use crate::types::{GroupLimits, Rate, Status, Timestamp};
+use crate::types::{GroupLimits, Rate, Status};
 
 /// How many tasks a claim parks so that groups can take turns.
 const AHEAD: i64 = 8 * BATCH as i64;
@@ -76,29 +78,39 @@ impl Step<'_> {
     /// Lets groups start tasks again when their waiting time is over. Deletes groups without parked tasks whose earlier starts
     /// no longer count. Returns false if no task of the queue has groups.
     pub(super) fn update_turns(&self) -> Outcome<bool> {
-        if !self.queue.by_name {
-            return Ok(false);
-        }
-        let mut names = self.prepare("SELECT name, groups FROM limits WHERE queue = ?1 AND groups IS NOT NULL")?;
-        let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?));
-        let names: Vec<(String, String)> = names.query_map([self.queue.id], read)?.collect::<rusqlite::Result<_>>()?;
-        if names.is_empty() {
+        let sql = "SELECT 1 FROM limits WHERE queue = ?1 AND groups IS NOT NULL";
+        if !self.queue.by_name || !self.prepare(sql)?.exists([self.queue.id])? {
             return Ok(false);
         }
         let now = self.now.as_millis();
-        for (name, groups) in &names {
-            // No starts at this rate lead to a later time: the rate was slower before, or the clock was set back.
-            let interval =
-                read_groups(groups).and_then(|groups| groups.rate).map_or(0, |rate| rate.interval() / 1000 + 1);
-            let sql = "UPDATE turns SET next_start = 0, used_until = 0
-                       WHERE queue = ?1 AND name = ?2 AND next_start > ?3 AND parked > 0 AND held_until <= ?4";
-            self.prepare(sql)?.execute(params![self.queue.id, name, now.saturating_add(interval), now])?;
-        }
         let sql = "UPDATE turns SET next_start = 0 WHERE queue = ?1 AND next_start > 0 AND next_start <= ?2";
         self.prepare(sql)?.execute([self.queue.id, now])?;
         let sql = "DELETE FROM turns WHERE queue = ?1 AND parked = 0 AND used_until <= ?2";
         self.prepare(sql)?.execute([self.queue.id, now.saturating_mul(1000)])?;
         Ok(true)
+    }
+
+    /// Computes again when the groups of a name may start a task, because their rate changed or the clock was set back.
+    /// A group whose parked task may start already keeps its turn.
+    pub(super) fn update_group_starts(&self, name: &str) -> Outcome<()> {
+        let sql = "SELECT groups FROM limits WHERE queue = ?1 AND name = ?2";
+        let limits: Option<Option<String>> =
+            self.prepare(sql)?.query_row(params![self.queue.id, name], |row| row.get(0)).optional()?;
+        let rate = limits.flatten().as_deref().and_then(read_groups).and_then(|limits| limits.rate);
+
+        let sql = "SELECT grp, used_until, held_until FROM turns
+                   WHERE queue = ?1 AND name = ?2 AND (next_start > 0 OR parked = 0)";
+        let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
+        let groups: Vec<(String, i64, i64)> =
+            self.prepare(sql)?.query_map(params![self.queue.id, name], read)?.collect::<rusqlite::Result<_>>()?;
+
+        let mut update =
+            self.prepare(&format!("UPDATE turns SET next_start = iif(?4 > ?5, ?4, 0) WHERE {OF_GROUP}"))?;
+        for (group, used_until, held_until) in groups {
+            let by_rate = rate.map_or(0, |rate| rate.next_start(used_until, self.now).as_millis());
+            update.execute(params![self.queue.id, name, group, by_rate.max(held_until), self.now.as_millis()])?;
+        }
+        Ok(())
     }
 
     /// Moves a group that has started a task to the end of the turns. `rate`: of the group.
@@ -129,25 +141,35 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Lets no task of the same group start until a time, or no task of the same name if the task has no group. The later time
-    /// of several calls applies.
-    pub(super) fn hold(&mut self, head: &Head, until: Timestamp) -> Outcome<()> {
+    /// Lets no task of the same group start for `delay`, or no task of the same name if the task has no group. The latest end
+    /// of several holds applies.
+    pub(super) fn hold(&mut self, head: &Head, delay: Duration) -> Outcome<()> {
         let sql = "SELECT name, grp, (SELECT groups FROM limits WHERE queue = tasks.queue AND name = tasks.name)
                    FROM tasks WHERE seq = ?1";
         let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
         let (name, group, groups): (String, Option<String>, Option<String>) =
             self.prepare(sql)?.query_row([head.seq], read)?;
         let (Some(group), Some(GroupLimits { rate, .. })) = (group, groups.as_deref().and_then(read_groups)) else {
-            return self.hold_name(&name, until);
+            return self.hold_name(&name, delay);
         };
+        let until = self.now.plus(delay);
         // After that time, its tasks start at the even rate.
         let used_until = rate.map_or(until.as_millis().saturating_mul(1000), |rate| rate.used_until_for(until));
         let turn = self.queue.next_turn();
-        let sql = "INSERT INTO turns (queue, name, grp, parked, turn, used_until, next_start, held_until)
-                   VALUES (?1, ?2, ?3, 0, ?4, ?5, ?6, ?6)
+        let sql = "INSERT INTO turns (queue, name, grp, parked, turn, used_until, next_start, held_until, held_ms)
+                   VALUES (?1, ?2, ?3, 0, ?4, ?5, ?6, ?6, ?7)
                    ON CONFLICT (queue, name, grp) DO UPDATE SET used_until = max(used_until, excluded.used_until),
-                       next_start = max(next_start, excluded.next_start), held_until = max(held_until, excluded.held_until)";
-        self.prepare(sql)?.execute(params![self.queue.id, name, group, turn, used_until, until.as_millis()])?;
+                       next_start = max(next_start, excluded.next_start), held_until = max(held_until, excluded.held_until),
+                       held_ms = iif(excluded.held_until > held_until, excluded.held_ms, held_ms)";
+        self.prepare(sql)?.execute(params![
+            self.queue.id,
+            name,
+            group,
+            turn,
+            used_until,
+            until.as_millis(),
+            millis(delay)
+        ])?;
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use super::reader::View;
 use super::task_format::{PARKED, status_code};
 use super::task_limits::{TaskLimits, rate_at};
 use super::waiters::Woken;
+use crate::internal::clock::Clock;
 use crate::store::{Result, Wait};
 use crate::types::{QueueName, Status, Timestamp};
 
@@ -33,7 +34,7 @@ impl SqliteStore {
             if deadline.passed() {
                 return Ok(());
             }
-            let clock_poll = self.inner.time.is_manual().then_some(MANUAL_CLOCK_POLL);
+            let clock_poll = matches!(self.inner.options.clock, Clock::Manual(_)).then_some(MANUAL_CLOCK_POLL);
             let woken = deadline.wait_for(listener.notified(), sleep.into_iter().chain(clock_poll).min()).await;
             if woken == Some(Woken::Task) {
                 return Ok(());

@@ -78,14 +78,15 @@ pub(super) fn alive(conn: &Connection, now: Timestamp, worker: &WorkerId, heartb
         // Skips the write if the timeout would hardly change. Busy workers claim a thousand times a second.
         Some((seq, until)) if until >= silent_at.saturating_sub(millis(heartbeat_timeout / 16)) => Ok(seq),
         Some((seq, _)) => {
-            let sql = "UPDATE workers SET silent_at = ?2 WHERE seq = ?1";
-            conn.prepare_cached(sql)?.execute([seq, silent_at])?;
+            let sql = "UPDATE workers SET silent_at = ?2, timeout_ms = ?3 WHERE seq = ?1";
+            conn.prepare_cached(sql)?.execute([seq, silent_at, millis(heartbeat_timeout)])?;
             Ok(seq)
         }
         None => {
-            let sql = "INSERT INTO workers (id, queues, concurrency, running, seen_at, expires_at, silent_at)
-                       VALUES (?1, '', 0, 0, 0, 0, ?2)";
-            Ok(conn.prepare_cached(sql)?.insert(params![worker.as_str(), silent_at])?)
+            let sql =
+                "INSERT INTO workers (id, queues, concurrency, running, seen_at, expires_at, silent_at, timeout_ms)
+                       VALUES (?1, '', 0, 0, 0, 0, ?2, ?3)";
+            Ok(conn.prepare_cached(sql)?.insert(params![worker.as_str(), silent_at, millis(heartbeat_timeout)])?)
         }
     }
 }
@@ -99,10 +100,11 @@ pub(super) fn farewell(txn: &mut Txn<'_>, worker: &WorkerId) -> Outcome<()> {
     if lived { txn.worker_event(EventKind::WorkerStopped, worker.as_str()) } else { Ok(()) }
 }
 
-/// Returns the workers with a current heartbeat, sorted by start time.
+/// Returns the workers with a current heartbeat, sorted by start time. After the clock was set back, a heartbeat may be
+/// in the future. It counts only if it is less than its timeout ahead.
 pub(super) fn workers(view: &View<'_>) -> Outcome<Vec<WorkerInfo>> {
     let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging, version, longest
-               FROM workers WHERE started_at IS NOT NULL AND expires_at > ?1
+               FROM workers WHERE started_at IS NOT NULL AND expires_at > ?1 AND seen_at - ?1 < expires_at - seen_at
                ORDER BY started_at, id";
     let mut read = view.conn.prepare_cached(sql)?;
     let mut rows = read.query([view.now.as_millis()])?;

@@ -1,5 +1,7 @@
 //! Workflows: their history, and their steps.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rusqlite::{OptionalExtension, Row, params};
 use serde_json::value::RawValue;
@@ -228,6 +230,8 @@ impl Step<'_> {
             self.note(head.seq, StoredReports::SUSPENDED)?;
             let sql = "UPDATE flows SET waits = ?2 WHERE task = ?1";
             self.prepare(sql)?.execute(params![head.seq, suspension.waits_for])?;
+        } else {
+            self.record_delay(head.seq, Some(Duration::ZERO))?;
         }
         self.queue.event(EventKind::RetryScheduled, 1, head.id());
         Ok(Status::Pending)
@@ -249,7 +253,8 @@ impl Step<'_> {
     /// Makes a waiting workflow ready whose cancellation was requested, because it has to cancel its steps.
     pub(super) fn resume_to_cancel(&mut self, head: &Head) -> Outcome<()> {
         if matches!(head.status, Status::Pending | Status::Retrying) {
-            let (sql, now) = ("UPDATE tasks SET key = ?2, noted = noted & ~?3 WHERE seq = ?1", self.now.as_millis());
+            let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, noted = noted & ~?3 WHERE seq = ?1";
+            let now = self.now.as_millis();
             self.prepare(sql)?.execute([head.seq, now, StoredReports::SUSPENDED])?;
             self.queue.wakes.due_at(now);
         }
@@ -258,7 +263,8 @@ impl Step<'_> {
 
     /// Makes a suspended workflow ready. Changes no other task.
     fn resume(&mut self, seq: i64) -> Outcome<()> {
-        let sql = "UPDATE tasks SET key = ?2, noted = noted & ~?3 WHERE seq = ?1 AND status = ?4 AND noted & ?3 <> 0 RETURNING queue";
+        let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, noted = noted & ~?3
+                   WHERE seq = ?1 AND status = ?4 AND noted & ?3 <> 0 RETURNING queue";
         let (now, pending) = (self.now.as_millis(), status_code(Status::Pending));
         let resumed = self
             .prepare(sql)?

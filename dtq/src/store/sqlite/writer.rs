@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
+use super::clock_steps;
 use super::connection::Database;
 use super::errors::{Fault, Outcome};
 use super::locks;
 use super::opening::Opening;
 use super::other_processes::Watch;
-use super::store_time::StoreTime;
 use super::transaction::{Sweeps, Txn};
+use crate::internal::clock::Clock;
 use crate::internal::failpoint;
 use crate::store::StoreError;
 
@@ -95,7 +96,7 @@ where
 /// The state of the writer thread.
 pub(super) struct Writer {
     pub(super) database: Database,
-    pub(super) time: Arc<StoreTime>,
+    pub(super) clock: Clock,
     pub(super) watch: Watch,
     pub(super) event_log: u64,
     pub(super) sweeps: Sweeps,
@@ -111,8 +112,8 @@ enum Aborted {
 }
 
 impl Writer {
-    pub(super) fn new(database: Database, time: Arc<StoreTime>, watch: Watch, event_log: u64) -> Self {
-        Self { database, time, watch, event_log, sweeps: Sweeps::default(), yield_until: None }
+    pub(super) fn new(database: Database, clock: Clock, watch: Watch, event_log: u64) -> Self {
+        Self { database, clock, watch, event_log, sweeps: Sweeps::default(), yield_until: None }
     }
 
     /// Starts the thread. It ends when the last sender is dropped.
@@ -210,9 +211,14 @@ impl Writer {
         group: &mut Vec<Box<dyn Job>>,
         arrivals: Option<&Receiver<Message>>,
     ) -> Result<(), Aborted> {
-        let mut txn = Txn::new(&self.database.conn, self.time.now(), self.event_log, &mut self.sweeps);
+        let changes_before = self.database.conn.total_changes();
+        // The clock is read under the write lock, so the times of all processes are in the order of their commits.
+        let mut txn = Txn::new(&self.database.conn, self.clock.now(), self.event_log, &mut self.sweeps);
         run_group(&mut txn, group, arrivals).map_err(Aborted::Job)?;
         txn.flush().map_err(Aborted::Job)?;
+        if txn.conn.total_changes() != changes_before {
+            clock_steps::record_time(&txn).map_err(Aborted::Job)?;
+        }
         let changes = txn.into_changes();
         if failpoint::ENABLED {
             for job in &*group {

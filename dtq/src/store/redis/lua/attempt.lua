@@ -47,7 +47,7 @@ local function suspend(q, it, time, seen, known, waits_for)
     or redis.call('LLEN', q.root .. 'entries:' .. it.id) < tonumber(known)
   it.suspended, it.options.ttl = not is_awake and waits_for or nil, nil
   it.attempt = 1 -- It has made progress, so the next failure is the first.
-  due.add(q, it, 'pending', is_awake and q.now or time)
+  due.add(q, it, 'pending', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', it.id, it.attempt)
   return 'pending'
 end
@@ -80,20 +80,20 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
   end
   if outcome == 'rate_limited' then
     task.add_failure(q, it, started, kind, text)
-    limits.hold(q, it, q.now + delay)
+    limits.hold(q, it, delay)
     task.make_ready(q, it, ready.FRONT)
     queue.event(q, 'released', it.id, it.attempt)
     return 'queued'
   end
   if outcome == 'snooze' then
-    due.add(q, it, 'pending', q.now + delay)
+    due.add(q, it, 'pending', q.now + delay, delay)
     queue.event(q, 'retry_scheduled', it.id, it.attempt)
     return 'pending'
   end
 
   task.add_failure(q, it, started, kind, text)
   if outcome == 'retry' then
-    due.add(q, it, 'retrying', q.now + delay)
+    due.add(q, it, 'retrying', q.now + delay, delay)
     queue.count(q, 'retries', 1)
     queue.event(q, 'retry_scheduled', it.id, it.attempt)
     return 'retrying'

@@ -17,16 +17,17 @@ local function due_time(q, how, from)
 end
 
 -- Changes the due time of a waiting task. If `time` is nil, the task becomes ready, or stays ready.
-local function reschedule(q, holder, time)
+local function reschedule(q, holder, time, delay)
   if holder.status ~= 'queued' then
-    time = time or q.now
+    if not time then time, delay = q.now, 0 end
+    holder.record.delay = delay
     holder.record.due = math.min(time, task.deadline(holder) or time)
     task.write(q, holder.id, holder.record, holder.payload)
     due.set(q, holder.id, holder.record.due)
   elseif time then
     limits.withdraw(q, holder)
     ready.remove(q, holder.entry)
-    due.add(q, holder, 'pending', time)
+    due.add(q, holder, 'pending', time, delay)
   else
     return
   end
@@ -63,7 +64,7 @@ local function resolve(q, how, holder, id, payload)
   local time = due_time(q, how)
   local latest = wish == 'debounce' and ready.time(holder.id) + how.max_wait
   if latest and time and time > latest then time = latest > q.now and latest or nil end
-  reschedule(q, holder, time)
+  reschedule(q, holder, time, how.delay)
   return existing('existing', holder, payload, id)
 end
 
@@ -93,7 +94,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     -- now if the clock went back.
     time = due_time(q, how, math.min(ready.time(id), q.now + 1))
     local it = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
-    due.add(q, it, 'pending', time)
+    due.add(q, it, 'pending', time, how.delay)
   else
     id = ready.add(q, priority, name, payload, text ~= '' and text or nil)
   end

@@ -26,6 +26,7 @@ end
 function due.set(q, member, time)
   if not q.due then
     q.due = {}
+    queue.record_time(q)
     queue.afterwards(q, function()
       redis.call('ZADD', q.root .. 'due', unpack(q.due))
       q.due = nil -- A later step may set other times.
@@ -51,10 +52,10 @@ function due.remove(q, member)
 end
 
 -- Stores a delayed or retrying task. A task that expires before it is due is checked when it expires.
--- status: `pending` or `retrying`.
-function due.add(q, it, status, time)
+-- status: `pending` or `retrying`. delay: the length of the wait in ms, or nil if the task waits for an instant.
+function due.add(q, it, status, time, delay)
   time = math.min(time, task.deadline(it) or time)
-  task.write_delayed(q, it, status, time)
+  task.write_delayed(q, it, status, time, delay)
   due.set(q, it.id, time)
   queue.count(q, status, 1)
 end

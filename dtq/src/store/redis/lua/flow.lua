@@ -40,6 +40,7 @@ end
 -- Makes a waiting workflow ready.
 function flow.resume(q, it)
   it.record.suspended, it.record.due = nil, q.now
+  it.record.delay = 0
   update(q, it)
   due.set(q, it.id, q.now)
 end

@@ -17,6 +17,7 @@
 --                    A group that started a task goes to the end. A group without a free permit is removed at its
 --                    turn, and added again when one of its tasks ends.
 --   held:<name>      sorted set: groups for which a service refused a call, by the time until which none starts
+--   hold:<lane>      string: the length of the hold of a name or group, in ms; expires with the hold
 --   free             sorted set: names with waiting tasks and a free permit, by the time of the first of these tasks
 --
 -- A lane is the name of a task, or for a task with a group the name, a space and the group. In a queue with groups, each
@@ -423,40 +424,80 @@ function limits.touch(q, name)
   q.touched[name] = true
 end
 
--- Lets no task of the same group start until a time, or no task of the same name if the task has no group. The later time of
--- several calls applies.
-function limits.hold(q, it, time)
+-- Stores the length of a lane's hold, which `limits.restart_waits` needs.
+local function record_hold(q, lane, delay)
+  queue.record_time(q)
+  redis.call('SET', q.root .. 'hold:' .. lane, delay, 'PX', string.format('%.0f', math.min(delay + 1, MAX_TTL)))
+end
+
+-- Lets the set of the held groups of a name expire with its last hold.
+local function expire_held(q, name)
+  local last = redis.call('ZRANGE', held(q, name), -1, -1, 'WITHSCORES')[2]
+  if last then redis.call('PEXPIREAT', held(q, name), last) end
+end
+
+-- Lets no task of the same group start for `delay` ms, or no task of the same name if the task has no group. The latest end
+-- of several holds applies.
+function limits.hold(q, it, delay)
   local all, lane, group = limits.read(q), lane_of(q, it)
+  local time = q.now + delay
   limits.touch(q, it.name)
   if not group then
     all.held = all.held or {}
+    if time > (all.held[it.name] or 0) then record_hold(q, lane, delay) end
     all.held[it.name] = math.max(time, all.held[it.name] or 0)
     due.set(q, '~' .. it.name, all.held[it.name])
     return limits.write(q)
   end
   local key, rate = held(q, it.name), rules_of(q, it.name).group_rate
   if time <= tonumber(redis.call('ZSCORE', key, group) or 0) then return end
+  record_hold(q, lane, delay)
   -- After that, its tasks start at the even rate.
   if rate then write_used_until(q, lane, math.max(used_until(q, lane, rate), time + ahead(rate))) end
   redis.call('ZREMRANGEBYSCORE', key, '-inf', q.now)
   redis.call('ZADD', key, time, group)
-  redis.call('PEXPIREAT', key, redis.call('ZRANGE', key, -1, -1, 'WITHSCORES')[2])
+  expire_held(q, it.name)
   redis.call('ZADD', turns(q, it.name), 'XX', turn(q, it.name, group, q.now), group)
 end
 
--- Computes the turns of the groups of a name again.
-local function renew_turns(q, name)
-  for _, group in ipairs(redis.call('ZRANGE', turns(q, name), 0, -1)) do
-    redis.call('ZADD', turns(q, name), turn(q, name, group, in_order(q, q.now)), group)
+-- Computes the turns of the groups that wait for a time or a permit again, because their limits changed or the clock was
+-- set back. The other groups keep their turns.
+function limits.update_turns(q, name)
+  local key = turns(q, name)
+  local without_permit = redis.call('ZDIFF', 2, groups(q, name), key)
+  local later = redis.call('ZRANGE', key, q.now + 1, '+inf', 'BYSCORE')
+  for _, list in ipairs({ without_permit, later }) do
+    for _, group in ipairs(list) do redis.call('ZADD', key, turn(q, name, group, in_order(q, q.now)), group) end
   end
   limits.touch(q, name)
 end
 
--- Called when the clock was set back. Times at which tasks started may be later than now.
-function limits.clock_went_back(q)
+-- Returns the end of a lane's hold, which begins again if it began in the future.
+local function restarted_hold(q, lane, time)
+  local delay = redis.call('GET', q.root .. 'hold:' .. lane)
+  return delay and math.min(time, q.now + delay) or time
+end
+
+-- Restarts the holds after the clock was set back, and computes again when each name and group may start a task.
+function limits.restart_waits(q)
   local all = limits.read(q)
+  for name, time in pairs(all.held or {}) do
+    all.held[name] = restarted_hold(q, name, time)
+    due.set(q, '~' .. name, all.held[name])
+  end
+  limits.write(q)
+
+  for name in pairs(all.groups or {}) do
+    local holds = redis.call('ZRANGE', held(q, name), 0, -1, 'WITHSCORES')
+    for i = 1, #holds, 2 do
+      redis.call('ZADD', held(q, name), restarted_hold(q, name .. ' ' .. holds[i], tonumber(holds[i + 1])), holds[i])
+    end
+    expire_held(q, name)
+    limits.update_turns(q, name)
+  end
+
   for _, field in ipairs(limits.BY_NAME) do
-    for name in pairs(all[field] or {}) do renew_turns(q, name) end
+    for name in pairs(all[field] or {}) do limits.touch(q, name) end
   end
 end
 

@@ -10,9 +10,13 @@
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   audit      stream of manual actions
+--   clock      the time of a recent call that may have started a wait: see clock_steps.lua
 
 -- BATCH: how many tasks a call promotes, reclaims or skips at most.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000 }
+
+-- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
+local CLOCK_INTERVAL = 1000
 
 -- Reads `now`, the time of the store in ms, when it is first needed.
 local clock = {
@@ -42,6 +46,14 @@ function queue.open(root, max_events)
     steps = {}, -- functions that run after the events
     ended = {}, -- entries to acknowledge and delete: lists of ids by stream
   }, clock)
+end
+
+-- Records the time of a call that may start a wait. `q.clock`: the recorded time, if the call has read it.
+function queue.record_time(q)
+  q.clock = q.clock or tonumber(redis.call('GET', q.root .. 'clock') or 0)
+  if q.now < q.clock + CLOCK_INTERVAL then return end
+  q.clock = q.now
+  redis.call('SET', q.root .. 'clock', q.now)
 end
 
 -- Returns the name of the queue.

@@ -82,7 +82,7 @@ function reclaim.run(q, consumer, priorities, tidy_at, lost)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }
   for priority in string.gmatch(priorities, '%d+') do sweep_stream(q, priority, lease, silent, budget, lost) end
   local is_complete = budget.tasks > 0 and budget.bytes > 0
-  if is_complete and list[1] then redis.call('ZREM', q.root .. 'owners', unpack(list)) end
+  if is_complete and list[1] then workers.remove(q, list) end
   local pause = is_complete and reclaim.INTERVAL or 0
   redis.call('SET', q.root .. 'sweep', q.now + pause)
   local is_untidy = q.now >= tonumber(tidy_at or 0)

@@ -6,6 +6,7 @@
 --
 --   tasks         hash: a record for each unfinished task about which there is more to say
 --                   status         `pending` or `retrying`: the record has the payload, and `name`, `options`, `due`
+--                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
 --                   cancel         reason of a cancellation request
@@ -202,10 +203,10 @@ local function own_options(it)
 end
 
 -- Writes the record of a task that is delayed or waits for a retry.
-function task.write_delayed(q, it, status, time)
+function task.write_delayed(q, it, status, time, delay)
   local record = it.record
   task.write(q, it.id, {
-    status = status, name = it.name, options = own_options(it) or {}, due = time, from = it.from,
+    status = status, name = it.name, options = own_options(it) or {}, due = time, delay = delay, from = it.from,
     failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = it.suspended,
   }, it.payload)
 end

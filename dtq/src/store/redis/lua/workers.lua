@@ -1,7 +1,8 @@
 -- workers.lua: the heartbeats of workers. A call only knows the keys of one queue, so each queue has its own set.
 --
---   owners   sorted set: workers that own tasks, by the end of their heartbeat timeout
---   alerted  number of idle claims in the last ALERT_PERIOD ms that found a timeout near its end
+--   owners    sorted set: workers that own tasks, by the end of their heartbeat timeout
+--   timeouts  hash: the length of that timeout for each of them
+--   alerted   number of idle claims in the last ALERT_PERIOD ms that found a timeout near its end
 --
 -- The name of a worker in the consumer groups is `<worker>~<lease in ms>`.
 
@@ -21,7 +22,21 @@ end
 -- timeout has just begun.
 function workers.beat(q, worker, timeout, current)
   if current and current > q.now + timeout * 0.95 then return end
-  redis.call('ZADD', q.root .. 'owners', q.now + timeout, worker)
+  queue.record_time(q)
+  local is_new = redis.call('ZADD', q.root .. 'owners', q.now + timeout, worker) == 1
+  if is_new then redis.call('HSET', q.root .. 'timeouts', worker, timeout) end
+end
+
+-- Removes a list of workers that own no tasks any more.
+function workers.remove(q, list)
+  redis.call('ZREM', q.root .. 'owners', unpack(list))
+  redis.call('HDEL', q.root .. 'timeouts', unpack(list))
+end
+
+-- Restarts the heartbeat timeouts that began in the future.
+function workers.restart_timeouts(q)
+  local timeouts = redis.call('HGETALL', q.root .. 'timeouts')
+  for i = 1, #timeouts, 2 do redis.call('ZADD', q.root .. 'owners', 'XX', 'LT', q.now + timeouts[i + 1], timeouts[i]) end
 end
 
 -- Returns the workers whose timeout has ended, except for one: as a list and as a set.

@@ -19,6 +19,7 @@
 --             that a due time does not wake all of them. Expires when the worker is late.
 
 local attempt = require('attempt')
+local clock_steps = require('clock_steps')
 local due = require('due')
 local keys = require('keys')
 local limits = require('limits')
@@ -31,7 +32,7 @@ local task = require('task')
 local workers = require('workers')
 
 -- A worker that may not reclaim yet checks again after RECLAIM_PAUSE.
-local WATCH_GRACE, RECLAIM_PAUSE, MAX_SWEEP_PAUSE = 1000, 500, 1000
+local WATCH_GRACE, RECLAIM_PAUSE = 1000, 500
 
 -- How many tasks a claim reads so that groups can take turns.
 local AHEAD = 1024
@@ -199,24 +200,22 @@ local function running(q, priorities)
 end
 
 local function read_state(q)
-  local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'tidy', 'large', 'watch' }
+  local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'tidy', 'large', 'watch', 'clock', 'restarting' }
   for i, name in ipairs(names) do names[i] = q.root .. name end
-  local limits_text, next_due, priorities, backlog, sweep, tidy, large, watch =
+  local limits_text, next_due, priorities, backlog, sweep, tidy, large, watch, clock, restarting =
     unpack(redis.call('MGET', unpack(names)))
   sweep = tonumber(sweep or 0)
   q.limits = limits.decode(limits_text)
-  if sweep > q.now + MAX_SWEEP_PAUSE then
-    sweep = 0
-    limits.clock_went_back(q)
-  end
+  q.clock = tonumber(clock or 0)
   return {
     next_due = tonumber(next_due or math.huge), priorities = priorities or '',
-    backlog = backlog, sweep = sweep, tidy = tidy, large = large, watch = watch,
+    backlog = backlog, sweep = sweep, tidy = tidy, large = large, watch = watch, restarting = restarting,
   }
 end
 
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function prepare(q, c, state, is_sweep)
+  if clock_steps.recover(q, state.priorities, state.restarting) then state = read_state(q) end
   local is_due = state.next_due <= q.now
   if q.limits.adopt then limits.adopt(q) end
   if is_due then
@@ -282,7 +281,7 @@ return function(KEYS, ARGV)
     limits.wait_for_rate(q)
     has_more = false
   end
-  has_more = has_more or q.limits.adopt ~= nil
+  has_more = has_more or q.limits.adopt ~= nil or state.restarting ~= false
 
   limits.update(q)
   state.next_due = due.first(q, state.next_due)

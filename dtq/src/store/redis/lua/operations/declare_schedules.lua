@@ -36,6 +36,7 @@ return function(KEYS, ARGV)
   local stamp = tonumber(ARGV[1]) or q.now
   local reply = { stamp }
   for i = 2, #ARGV, 3 do reply[#reply + 1] = declare(q, stamp, ARGV[i], ARGV[i + 1] == '1', ARGV[i + 2]) end
+  queue.record_time(q)
   queue.close(q)
   return reply
 end

@@ -13,5 +13,6 @@ return function(KEYS, ARGV)
   if ARGV[2] then workers.beat(q, ARGV[2], ARGV[1]) end
   local peers = redis.call('HKEYS', q.root .. 'peers')
   local has_turn = peers[1] and redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000)
+  if has_turn then queue.record_time(q) end
   return { q.now, has_turn and peers or {} }
 end

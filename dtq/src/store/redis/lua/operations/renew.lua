@@ -3,12 +3,13 @@
 -- ARGV   1 name of the worker in the consumer groups, then for each attempt: entry, task id, when it began
 -- Reply  for each attempt: `held`, `lost`, or `cancel ` with the reason of a cancellation request
 
+local queue = require('queue')
 local ready = require('ready')
 local task = require('task')
 local workers = require('workers')
 
 return function(KEYS, ARGV)
-  local q, ids, streams, held, reply = { root = KEYS[1] }, {}, {}, {}, {}
+  local q, ids, streams, held, reply = queue.open(KEYS[1]), {}, {}, {}, {}
   local worker = workers.parse(ARGV[1])
   for i = 2, #ARGV, 3 do
     -- After a server lost its last writes, it may have delivered the entry again, to another worker.
@@ -20,6 +21,7 @@ return function(KEYS, ARGV)
     end
     ids[#ids + 1] = ARGV[i + 1]
   end
+  queue.record_time(q)
   -- XCLAIM restarts the lease of each pending entry, and returns their ids.
   for stream, wanted in pairs(streams) do
     wanted[#wanted + 1] = 'JUSTID'

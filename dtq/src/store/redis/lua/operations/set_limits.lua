@@ -19,6 +19,7 @@ end
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
   local all, names, changed, is_new = limits.read(q), {}, false, false
+  local changed_groups = {}
   for i = 4, #ARGV, 3 do
     local is_other
     local field, name, text = ARGV[i], ARGV[i + 1], ARGV[i + 2]
@@ -35,6 +36,7 @@ return function(KEYS, ARGV)
       is_new = is_new or field == 'groups' and is_other and text ~= '' and all[field][name][1] > 0
       is_new = is_new or limits.of(q, name) and not had_limit
       names[#names + 1] = name
+      if field == 'groups' and is_other then changed_groups[#changed_groups + 1] = name end
     end
     changed = changed or is_other
   end
@@ -45,6 +47,7 @@ return function(KEYS, ARGV)
   end
   limits.write(q)
   if all.adopt then limits.adopt(q) end
+  for _, name in ipairs(changed_groups) do limits.update_turns(q, name) end
   for _, name in ipairs(names) do
     if not limits.of(q, name) then redis.call('DEL', q.root .. 'permits:' .. name) end
     limits.touch(q, name)

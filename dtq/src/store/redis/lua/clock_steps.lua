@@ -1,0 +1,107 @@
+-- clock_steps.lua: restarts waits after the clock was set back.
+--
+-- The store keeps the length of each wait beside its end. A wait with more time left than its length began in the future,
+-- so it begins again now. This never shortens a wait, however often and in whichever direction the clock steps.
+--
+--   clock        see queue.lua. A claim that finds it in the future restarts the waits.
+--   restarting   cursor in `due` while claims restart the delays of tasks, a batch at a time
+
+local due = require('due')
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local schedules = require('schedules')
+local task = require('task')
+local workers = require('workers')
+
+local clock_steps = {}
+
+-- Keys that only space out periodic work. Without them, that work is due.
+local TIMERS = { 'sweep', 'tidy', 'watch', 'alerted', 'exchanged' }
+
+-- How many members one ZSCAN reads. It is small, because each may have a large payload.
+local SCAN_COUNT = 16
+
+-- Restarts the leases that began in the future. The server reports no idle time for them.
+local function restart_leases(q, priorities)
+  for priority in string.gmatch(priorities, '%d+') do
+    local stream = q.root .. 'p' .. priority
+    local from = '-'
+    repeat
+      local page = redis.pcall('XPENDING', stream, ready.GROUP, from, '+', queue.BATCH)
+      if page.err then break end
+      for _, pending in ipairs(page) do
+        local id, consumer, idle = unpack(pending)
+        if idle <= 0 then redis.call('XCLAIM', stream, ready.GROUP, consumer, 0, id, 'JUSTID') end
+        from = '(' .. id
+      end
+    until #page < queue.BATCH
+  end
+end
+
+-- Makes a worker compute the next run of each active schedule again. The new revision rejects a run that was computed
+-- before the step.
+local function restart_schedules(q)
+  for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do
+    local schedule = schedules.read(q, name)
+    schedule.revision = schedule.revision + 1
+    schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARED_FOR)
+    -- A suspended schedule gets its next run when a worker declares it again.
+    if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
+    schedules.write(q, name, schedule)
+    if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, '@' .. name) end
+  end
+end
+
+-- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
+local function restart_delay(q, id)
+  local text = task.text(q, id)
+  if not text then return 0 end
+  local record, payload = queue.decode(text)
+  if record.delay and record.due > q.now + record.delay then
+    record.due = q.now + record.delay
+    task.write(q, id, record, payload)
+    redis.call('ZADD', q.root .. 'due', record.due, id)
+  end
+  return #text
+end
+
+-- Restarts the delays of a batch of tasks. Returns the next cursor, which is `0` after the last batch.
+local function restart_delays(q, cursor)
+  local bytes = 0
+  for _ = 1, queue.BATCH / SCAN_COUNT do
+    local page = redis.call('ZSCAN', q.root .. 'due', cursor, 'COUNT', SCAN_COUNT)
+    cursor = page[1]
+    for i = 1, #page[2], 2 do bytes = bytes + restart_delay(q, page[2][i]) end
+    if cursor == '0' or bytes >= ready.BYTES then break end
+  end
+  return cursor
+end
+
+-- Restarts waits if the clock was set back, or continues to do so. `cursor`: the value of `restarting`. Returns whether
+-- anything changed.
+function clock_steps.recover(q, priorities, cursor)
+  if q.now < q.clock then
+    q.clock = q.now
+    redis.call('SET', q.root .. 'clock', q.now)
+    for _, name in ipairs(TIMERS) do redis.call('DEL', q.root .. name) end
+    workers.restart_timeouts(q)
+    restart_leases(q, priorities)
+    limits.restart_waits(q)
+    restart_schedules(q)
+    cursor = '0'
+  end
+  queue.record_time(q)
+  if not cursor then return false end
+
+  cursor = restart_delays(q, cursor)
+  if cursor == '0' then
+    redis.call('DEL', q.root .. 'restarting')
+  else
+    redis.call('SET', q.root .. 'restarting', cursor)
+  end
+  due.refresh(q)
+  return true
+end
+
+return clock_steps

@@ -1,0 +1,152 @@
+//! A changed or removed limit applies at once to the tasks that wait for it.
+
+use std::time::Duration;
+
+use dtq::store::{DeclaredLimits, Verdict};
+use dtq::types::{ErrorKind, Failure, GroupLimits, LimitChanges, Rate, Status};
+use dtq_tests::{World, on_both_stores, task, want};
+
+const HOURLY: Rate = Rate::per_hour(1);
+const BACKLOG: usize = 10;
+
+/// What a limit applies to.
+#[derive(Debug, Clone, Copy)]
+enum Scope {
+    Queue,
+    NameByHand,
+    DeclaredName,
+    Group,
+}
+
+impl Scope {
+    const ALL: [Self; 4] = [Self::Queue, Self::NameByHand, Self::DeclaredName, Self::Group];
+
+    async fn set(self, w: &World, concurrency: Option<u32>, rate: Option<Rate>) {
+        let changes = LimitChanges::new();
+        match self {
+            Self::Queue => {
+                let changes = match concurrency {
+                    Some(most) => changes.concurrency(most),
+                    None => changes.no_concurrency(),
+                };
+                let changes = match rate {
+                    Some(rate) => changes.rate(rate),
+                    None => changes.no_rate(),
+                };
+                w.set_limits(changes).await;
+            }
+            Self::NameByHand => {
+                let changes = match concurrency {
+                    Some(most) => changes.task("a", most),
+                    None => changes.task_as_declared("a"),
+                };
+                let changes = match rate {
+                    Some(rate) => changes.task_rate("a", rate),
+                    None => changes.task_rate_as_declared("a"),
+                };
+                w.set_limits(changes).await;
+            }
+            Self::DeclaredName => w.declare_limits("a", DeclaredLimits { concurrency, rate, groups: None }).await,
+            Self::Group => {
+                let groups = Some(GroupLimits { concurrency, rate });
+                w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
+            }
+        }
+    }
+}
+
+/// Returns the number of tasks that start now. They keep running.
+async fn started(w: &World) -> usize {
+    w.drain(want(100)).await.len()
+}
+
+/// Enqueues a backlog, of which the limits let one task start.
+async fn start_one(w: &World) {
+    w.enqueue_many(BACKLOG, || task("a").group("A")).await;
+    assert_eq!(started(w).await, 1);
+}
+
+/// Cancels the backlog, removes the limits, and waits until no earlier start counts.
+async fn reset(w: &World, scope: Scope) {
+    w.purge().await;
+    scope.set(w, None, None).await;
+    w.declare_limits("a", DeclaredLimits::default()).await;
+    w.advance(Duration::from_secs(7 * 24 * 3600));
+    for delivery in w.sweep(100).await {
+        w.succeed(&delivery).await;
+    }
+}
+
+async fn a_changed_rate_applies_at_once(w: &World) {
+    let changes =
+        [(None, BACKLOG - 1), (Some(Rate::per_hour(6)), 1), (Some(HOURLY.burst(3)), 2), (Some(Rate::per_day(1)), 0)];
+    for scope in Scope::ALL {
+        for (rate, expected) in changes {
+            scope.set(w, None, Some(HOURLY)).await;
+            start_one(w).await;
+            scope.set(w, None, rate).await;
+            assert_eq!(started(w).await, expected, "{scope:?} with {rate:?}");
+            reset(w, scope).await;
+        }
+    }
+}
+
+async fn a_changed_concurrency_limit_applies_at_once(w: &World) {
+    for scope in Scope::ALL {
+        for (concurrency, expected) in [(None, BACKLOG - 1), (Some(3), 2)] {
+            scope.set(w, Some(1), None).await;
+            start_one(w).await;
+            scope.set(w, concurrency, None).await;
+            assert_eq!(started(w).await, expected, "{scope:?} with {concurrency:?}");
+            reset(w, scope).await;
+        }
+    }
+}
+
+async fn earlier_starts_count_when_a_rate_is_removed_and_set_again(w: &World) {
+    for scope in Scope::ALL {
+        scope.set(w, None, Some(HOURLY)).await;
+        w.succeed(&w.running(task("a").group("A")).await).await;
+        scope.set(w, None, None).await;
+        assert_eq!(started(w).await, 0);
+        scope.set(w, None, Some(HOURLY)).await;
+        w.enqueue(task("a").group("A")).await;
+        assert_eq!(started(w).await, 0, "{scope:?}");
+        reset(w, scope).await;
+    }
+}
+
+async fn removing_the_groups_releases_their_backlog(w: &World) {
+    for (concurrency, rate) in [(Some(1), None), (None, Some(HOURLY))] {
+        Scope::Group.set(w, concurrency, rate).await;
+        start_one(w).await;
+        w.declare_limits("a", DeclaredLimits::default()).await;
+        assert_eq!(started(w).await, BACKLOG - 1, "{concurrency:?} and {rate:?}");
+        reset(w, Scope::Group).await;
+    }
+}
+
+async fn a_hold_outlasts_the_removal_of_a_rate(w: &World) {
+    for scope in Scope::ALL {
+        scope.set(w, None, Some(HOURLY)).await;
+        let delivery = w.running(task("a").group("A")).await;
+        let failure = Failure::new(ErrorKind::RateLimited, "429");
+        let delay = Duration::from_secs(600);
+        w.settle_to(&delivery, Verdict::RateLimited { delay, failure }, Status::Queued).await;
+        assert_eq!(started(w).await, 0);
+
+        scope.set(w, None, None).await;
+        assert_eq!(started(w).await, 0, "{scope:?}");
+        w.advance(delay);
+        assert_eq!(started(w).await, 1, "{scope:?}");
+        reset(w, scope).await;
+    }
+}
+
+on_both_stores! {
+    a_changed_rate_applies_at_once,
+    a_changed_concurrency_limit_applies_at_once,
+    earlier_starts_count_when_a_rate_is_removed_and_set_again,
+    removing_the_groups_releases_their_backlog,
+    a_hold_outlasts_the_removal_of_a_rate,
+}
