@@ -1,5 +1,7 @@
 //! `enqueue`: stores new tasks.
 
+use std::time::Duration;
+
 use rusqlite::params;
 
 use super::errors::Outcome;
@@ -88,6 +90,7 @@ fn merge(step: &mut Step<'_>, mut head: Head, call: &NewTask, rule: OnConflict) 
     merge_lifetime(step, &mut head, &call.policy)?;
     if reschedules && (due.is_some() || !is_queued) {
         step.reschedule(&head, due.unwrap_or(step.now))?;
+        step.record_delay(head.seq, due.map_or(Some(Duration::ZERO), |_| delay(call.deferral())))?;
     } else if !is_queued {
         step.set_due(&head, Timestamp::from_millis(head.key))?;
     } else if replaces && has_other_group(step, &head, call)? {
@@ -152,9 +155,19 @@ pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
     step.queue.moved(None, status);
     step.queue.event(EventKind::Queued, 1, id);
     if status == Status::Pending {
+        step.record_delay(seq, delay(task.deferral()))?;
         step.queue.wakes.due_at(key);
     }
     Ok(id.in_queue(&task.queue))
+}
+
+/// Returns the length of the delay, or `None` if the task waits for an instant.
+fn delay(deferral: Deferral) -> Option<Duration> {
+    match deferral {
+        Deferral::None => Some(Duration::ZERO),
+        Deferral::After(delay) => Some(delay),
+        Deferral::At(_) => None,
+    }
 }
 
 /// Returns the time at which the task becomes ready, or `None` for immediately.

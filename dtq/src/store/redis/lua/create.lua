@@ -25,7 +25,7 @@ local function merge_lifetime(q, holder, options)
 end
 
 -- Merges a call into a waiting task. `changes`: its new `payload` and `group` if `replaces` is set, and if `reschedules`
--- is set, the `time` at which it is due, or nil for now.
+-- is set, the `time` at which it is due, or nil for now, and the `delay` until then (see `due.add`).
 local function merge(q, holder, options, changes)
   local is_queued = holder.status == 'queued'
   local moves = is_queued and (changes.time or changes.replaces and holder.options.group ~= options.group)
@@ -42,11 +42,12 @@ local function merge(q, holder, options, changes)
 
   if not is_queued then
     local time = changes.reschedules and (changes.time or q.now) or holder.record.due
+    if changes.reschedules then holder.record.delay = not changes.time and 0 or changes.delay end
     holder.record.due = math.min(time, task.deadline(holder) or time)
     task.write(q, holder.id, holder.record, holder.payload)
     due.set(q, holder.id, holder.record.due)
   elseif changes.time then
-    due.add(q, holder, 'pending', changes.time)
+    due.add(q, holder, 'pending', changes.time, changes.delay)
   elseif moves then
     task.make_ready(q, holder, task.priority(holder))
   else
@@ -76,7 +77,7 @@ local function resolve(q, name, payload, options, how, holder, id)
   local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
   local time = changes.reschedules and due_time(q, how)
   if time and rule == 'debounce' then time = math.min(time, ready.time(holder.id) + how.max_wait) end
-  changes.time = time and time > q.now and time or nil
+  changes.time, changes.delay = time and time > q.now and time or nil, how.delay
   merge(q, holder, options, changes)
   keys.merge(q, id, name, options)
   return existing('existing', holder, payload, id)
@@ -108,7 +109,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     -- now if the clock went back.
     time = due_time(q, how, math.min(ready.time(id), q.now + 1))
     local it = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
-    due.add(q, it, 'pending', time)
+    due.add(q, it, 'pending', time, how.delay)
   else
     id = ready.add(q, priority, name, payload, text ~= '' and text or nil)
   end
