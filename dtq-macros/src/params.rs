@@ -83,7 +83,11 @@ fn param(input: &PatType, lent: &str, errors: &mut Errors) -> Option<Param> {
                 );
                 return None;
             }
-            Some(if state { Param::State((*reference.elem).clone()) } else { Param::Lent(ty.span()) })
+            Some(if state {
+                Param::State(types::without_parentheses(&reference.elem).clone())
+            } else {
+                Param::Lent(ty.span())
+            })
         }
         Some(reference) if lent == "Message" && types::is_called(&reference.elem, &["Context"]) => {
             errors.at(ty, "a subscriber has no task and so no `Context`: take `&Message`");

@@ -15,6 +15,11 @@ pub(crate) fn peel(ty: &Type) -> &Type {
     }
 }
 
+/// The type without the parentheses that `&(dyn Trait + Sync)` needs. Elsewhere they would cause a warning.
+pub(crate) fn without_parentheses(ty: &Type) -> &Type {
+    if let Type::Paren(paren) = ty { &paren.elem } else { ty }
+}
+
 /// True for a type whose path ends in one of these names.
 pub(crate) fn is_called(ty: &Type, names: &[&str]) -> bool {
     let Type::Path(path) = peel(ty) else { return false };

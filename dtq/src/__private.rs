@@ -86,7 +86,7 @@ pub trait SharedState: 'static {
 }
 
 #[diagnostic::do_not_recommend]
-impl<T: Send + Sync + 'static> SharedState for T {
+impl<T: ?Sized + Send + Sync + 'static> SharedState for T {
     const TYPE: StateType = StateType::of::<T>();
 
     #[allow(clippy::panic, reason = "checked at start; a panic here becomes a failed attempt that names the type")]

@@ -73,6 +73,7 @@ mod sixteen_arguments;
 mod stacked_attributes;
 mod state_and_context;
 mod state_kinds;
+mod state_objects;
 mod static_lifetimes;
 mod subscriber_forms;
 mod subscriber_options;

@@ -311,7 +311,7 @@ impl Context {
         self.flow.as_ref().unwrap_or_else(|| panic!("a workflow runs only on a worker or in a `TestApp`"))
     }
 
-    pub(crate) fn state<T: Send + Sync + 'static>(&self) -> Option<&T> {
+    pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {
         self.inner.states.get()
     }
 }

@@ -9,22 +9,18 @@ use std::sync::Arc;
 #[derive(Clone, Copy)]
 pub struct StateType {
     name: fn() -> &'static str,
-    id: fn() -> TypeId,
+    is_in: fn(&States) -> bool,
 }
 
 impl StateType {
     /// Creates the entry for `T`.
-    pub const fn of<T: Send + Sync + 'static>() -> Self {
-        Self { name: std::any::type_name::<T>, id: TypeId::of::<T> }
+    pub const fn of<T: ?Sized + Send + Sync + 'static>() -> Self {
+        Self { name: std::any::type_name::<T>, is_in: |states| states.get::<T>().is_some() }
     }
 
     /// Returns the type's name.
     pub fn name(&self) -> &'static str {
         (self.name)()
-    }
-
-    pub(crate) fn id(&self) -> TypeId {
-        (self.id)()
     }
 }
 
@@ -37,20 +33,28 @@ impl fmt::Debug for StateType {
 /// Shared state: one value of each type.
 #[derive(Default, Clone)]
 pub(crate) struct States {
+    /// An `Arc<T>` for each type `T`. Unlike `T` itself, it can be the target of a downcast even if `T` is not sized.
     values: HashMap<TypeId, Arc<dyn Any + Send + Sync>>,
 }
 
 impl States {
     pub(crate) fn put<T: Send + Sync + 'static>(&mut self, value: T) {
-        self.values.insert(TypeId::of::<T>(), Arc::new(value));
+        self.values.insert(TypeId::of::<T>(), Arc::new(Arc::new(value)));
     }
 
-    pub(crate) fn get<T: Send + Sync + 'static>(&self) -> Option<&T> {
-        self.values.get(&TypeId::of::<T>())?.downcast_ref()
+    /// Returns the value that was added as a `T`, an `Arc<T>` or a `Box<T>`, in this order.
+    pub(crate) fn get<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {
+        let in_arc = || self.exactly::<Arc<T>>().map(Arc::as_ref);
+        let in_box = || self.exactly::<Box<T>>().map(Box::as_ref);
+        self.exactly::<T>().or_else(in_arc).or_else(in_box)
     }
 
-    pub(crate) fn holds(&self, id: TypeId) -> bool {
-        self.values.contains_key(&id)
+    fn exactly<T: ?Sized + 'static>(&self) -> Option<&T> {
+        self.values.get(&TypeId::of::<T>())?.downcast_ref::<Arc<T>>().map(Arc::as_ref)
+    }
+
+    pub(crate) fn holds(&self, state: &StateType) -> bool {
+        (state.is_in)(self)
     }
 }
 

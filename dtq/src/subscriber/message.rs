@@ -218,7 +218,7 @@ impl Message {
         self.inner.begun.get_or_init(Instant::now);
     }
 
-    pub(crate) fn state<T: Send + Sync + 'static>(&self) -> Option<&T> {
+    pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {
         self.inner.states.get()
     }
 }

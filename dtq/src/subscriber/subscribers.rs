@@ -14,7 +14,7 @@ use crate::types::SubscriberDef;
 pub enum SubscriberError {
     /// The handler takes state that was not added.
     #[error(
-        "subscriber {subscriber:?} takes #[state] of type {state}, but none was given: call app.state(..) with one in set-up (an `Arc<T>` is not a `T`)"
+        "subscriber {subscriber:?} takes #[state] of type {state}, but none was given: call app.state(..) with one in set-up (for `&dyn Trait`, pass an `Arc<dyn Trait>`)"
     )]
     MissingState {
         /// The subscriber.
@@ -90,7 +90,7 @@ impl Subscribers {
     pub(crate) fn check(&self, states: &States) -> Result<(), SubscriberError> {
         for SubscriberRegistration { def, state, .. } in &self.all {
             let subscriber = def.name;
-            if let Some(missing) = state.iter().find(|state| !states.holds(state.id())) {
+            if let Some(missing) = state.iter().find(|state| !states.holds(state)) {
                 return Err(SubscriberError::MissingState { subscriber, state: missing.name() });
             }
             let template = def.ordered_by.and_then(|template| OrderKey::parse(template).err());

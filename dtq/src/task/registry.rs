@@ -42,7 +42,7 @@ pub enum RegistryError {
     },
     /// A task takes shared state that the program does not provide.
     #[error(
-        "task {task:?} takes #[state] of type {state}, but there is none: call app.state(..) in the set-up function (an `Arc<T>` is not a `T`)"
+        "task {task:?} takes #[state] of type {state}, but there is none: call app.state(..) in the set-up function (for `&dyn Trait`, pass an `Arc<dyn Trait>`)"
     )]
     MissingState {
         /// The task.
@@ -185,7 +185,7 @@ impl Registry {
     /// Checks that the program provides the shared state of every task.
     pub(crate) fn check_state(&self, states: &States) -> Result<(), RegistryError> {
         for registration in self.iter() {
-            if let Some(missing) = registration.state.iter().find(|state| !states.holds(state.id())) {
+            if let Some(missing) = registration.state.iter().find(|state| !states.holds(state)) {
                 return Err(RegistryError::MissingState { task: registration.def.name, state: missing.name() });
             }
         }

@@ -146,7 +146,7 @@ impl TestApp {
         if lock(&self.answered).contains_key(task.def.name) {
             return;
         }
-        if let Some(missing) = task.state.iter().find(|state| !states.holds(state.id())) {
+        if let Some(missing) = task.state.iter().find(|state| !states.holds(state)) {
             let (name, state) = (task.def.name, missing.name());
             panic!(
                 "{place}: task `{name}` takes #[state] of type {state}, but the test provides none: call t.state(..) before"

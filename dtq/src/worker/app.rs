@@ -32,6 +32,9 @@ impl App {
 
     /// Adds shared state for handlers that take `#[state]` of this type. A second value of the same type
     /// replaces the first.
+    ///
+    /// An `Arc<T>` or a `Box<T>` also serves handlers that take `&T`. For `#[state] mailer: &dyn Mailer`, call
+    /// `app.state::<Arc<dyn Mailer>>(Arc::new(smtp))`.
     pub fn state<T: Send + Sync + 'static>(&mut self, value: T) -> &mut Self {
         self.states.put(value);
         self

@@ -1,8 +1,8 @@
 trait Mailer {}
 
 #[dtq::task]
-async fn charge(#[state] mailer: &dyn Mailer, #[state] names: &[String], #[state] name: &str, #[state] any: &impl Send) {
-    let _ = (mailer, names, name, any);
+async fn charge(#[state] mailer: &dyn Mailer, #[state] any: &impl Send) {
+    let _ = (mailer, any);
 }
 
 fn main() {}
