@@ -66,17 +66,19 @@ impl Publisher {
     /// # Errors
     /// Returns the first error. All messages before the failed one were sent, and some after it may have been
     /// sent.
-    pub async fn publish_all(
+    pub fn publish_all(
         &self,
         messages: impl IntoIterator<Item = Outgoing>,
-    ) -> Result<Vec<Published>, StoreError> {
-        let (mut left, mut answers) = (messages.into_iter(), Vec::new());
-        loop {
-            let batch: Vec<_> = left.by_ref().take(BATCH).collect();
-            if batch.is_empty() {
-                return Ok(answers);
+    ) -> impl Future<Output = Result<Vec<Published>, StoreError>> + Send {
+        // Collected first, because a future that holds the iterator may not be `Send`.
+        let mut left = Vec::from_iter(messages).into_iter();
+        async move {
+            let mut answers = Vec::new();
+            while left.len() > 0 {
+                let batch = left.by_ref().take(BATCH).collect();
+                answers.extend(self.send(batch, false).await?);
             }
-            answers.extend(self.send(batch, false).await?);
+            Ok(answers)
         }
     }
 
@@ -85,11 +87,11 @@ impl Publisher {
     /// # Errors
     /// Returns an error if the server fails or rejects the transaction. None of the messages was sent, unless
     /// the reply was lost.
-    pub async fn transaction(
+    pub fn transaction(
         &self,
         messages: impl IntoIterator<Item = Outgoing>,
-    ) -> Result<Vec<Published>, StoreError> {
-        self.send(messages.into_iter().collect(), true).await
+    ) -> impl Future<Output = Result<Vec<Published>, StoreError>> + Send {
+        self.send(messages.into_iter().collect(), true)
     }
 
     async fn send(&self, messages: Vec<Outgoing>, atomic: bool) -> Result<Vec<Published>, StoreError> {

@@ -5,3 +5,4 @@ mod calls;
 mod keys;
 mod payload;
 mod requeue;
+mod send;
