@@ -52,7 +52,7 @@ const WAITS: usize = 64;
 /// axum::Router::new().nest_service("/dtq", dtq::web::router(client))
 /// # }
 /// ```
-pub fn router(client: Client) -> Router {
+pub fn router<S>(client: Client) -> Router<S> {
     Site::new(client).router()
 }
 
@@ -142,8 +142,9 @@ impl Site {
         self
     }
 
-    /// Returns the router. Serve it as it is, or add it to an application with [`Router::nest_service`].
-    pub fn router(self) -> Router {
+    /// Returns the router. Serve it as it is, or add it to an application with [`Router::nest_service`] or [`Router::nest`].
+    /// `S` is the state of that application, which the router does not use.
+    pub fn router<S>(self) -> Router<S> {
         let site = Arc::new(self);
         let metrics = Router::new()
             .route("/metrics", get(metrics::process::get))

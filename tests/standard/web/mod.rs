@@ -9,6 +9,7 @@ mod routes;
 use std::collections::BTreeSet;
 
 use axum::Router;
+use axum::extract::State;
 use dtq::prelude::*;
 use dtq::types::{LimitChanges, Status};
 use dtq::web::{Access, Role, Site};
@@ -23,7 +24,7 @@ async fn web_number(number: u64) -> Result<u64, TaskError> {
     if number == 0 { Err("zero is no number".into()) } else { Ok(number) }
 }
 
-/// Starts an application in which the header `role` stands for a login. Returns its address.
+/// Starts an application with its own state, in which the header `role` stands for a login. Returns its address.
 async fn application(client: &Client) -> String {
     let role = |request: &axum::http::request::Parts| match request.headers.get("role")?.to_str().ok()? {
         "read" => Some(Access::new("ann", Role::Read)),
@@ -34,6 +35,7 @@ async fn application(client: &Client) -> String {
     let site = Site::new(client.clone()).access(role).router();
     let open = dtq::web::router(client.clone());
     let app = Router::new().nest("/dtq", site).nest("/{tenant}/open", open);
+    let app = app.route("/own", axum::routing::get(async |State(name): State<&'static str>| name)).with_state("shop");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move { axum::serve(listener, app).await });
