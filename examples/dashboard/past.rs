@@ -107,6 +107,7 @@ fn claim() -> anyhow::Result<Claim> {
         sweep: false,
         holding: None,
         unknown: Vec::new(),
+        functions: None,
     })
 }
 

@@ -67,6 +67,7 @@ pub fn want(max: usize) -> Claim {
         sweep: false,
         holding: None,
         unknown: Vec::new(),
+        functions: None,
     }
 }
 

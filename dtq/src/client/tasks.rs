@@ -1,6 +1,9 @@
 //! The tasks of a queue: list, count and cancel.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use serde_json::Value;
 
 use super::{BulkPart, BulkReport, Queue};
 use crate::store::{StoreError, Target, TaskAction, TaskPage, TaskQuery};
@@ -151,6 +154,9 @@ impl Tasks {
     /// Cancels the selected tasks that are not finished and were enqueued before this call. It works in batches, and
     /// each batch is one entry of the audit log.
     ///
+    /// If queued tasks are selected, it also requests the cancellation of tasks with the option `batch` that are `running`,
+    /// because they may still wait for their batch. A batch that has started continues.
+    ///
     /// A task whose status changed before its batch is skipped. A task can be missed when it moves to a status that was
     /// already read, such as a running task that is retried. Call again until nothing is done.
     ///
@@ -180,7 +186,62 @@ impl Tasks {
         if statuses.is_empty() {
             return Ok((BulkReport::default(), None));
         }
-        self.act_part(statuses.clone(), &TaskAction::Cancel { statuses }, reason, part).await
+        let as_of = part.as_of;
+        let (mut report, next) =
+            self.act_part(statuses.clone(), &TaskAction::Cancel { statuses }, reason, part).await?;
+        if next.is_some() {
+            return Ok((report, next));
+        }
+
+        let action = TaskAction::Cancel { statuses: UNFINISHED.to_vec() };
+        for tasks in self.in_batches().await? {
+            let (batched, _) = tasks.act_part(vec![Status::Running], &action, reason, BulkPart::whole(as_of)).await?;
+            report.done += batched.done;
+            report.requested += batched.requested;
+            report.left_alone += batched.left_alone;
+        }
+        Ok((report, None))
+    }
+
+    /// Returns the number of tasks that [`Tasks::cancel`] would reach, if only unfinished ones are selected.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn count_to_cancel(&self) -> Result<usize, StoreError> {
+        let mut count = self.count().await?;
+        for tasks in self.in_batches().await? {
+            count += tasks.count().await?;
+        }
+        Ok(count)
+    }
+
+    /// Returns the running tasks that may wait for their batch, by name, if queued tasks are selected and running ones
+    /// are not.
+    async fn in_batches(&self) -> Result<Vec<Self>, StoreError> {
+        if !self.wants(Status::Queued) || self.wants(Status::Running) {
+            return Ok(Vec::new());
+        }
+        let running = Self { statuses: vec![Status::Running], ..self.clone() };
+        let mut names = BTreeSet::new();
+        let mut after = None;
+        loop {
+            let page = running.page(after, PAGE).await?;
+            names.extend(page.tasks.into_iter().map(|task| task.task));
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        // On a cluster, the definitions are on another node, whose outage must not prevent the purge of this queue.
+        let definitions = self.queue.client.store().definitions(None).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "the task definitions cannot be read; tasks that wait for their batch are not cancelled");
+            Default::default()
+        });
+        let is_batch = |text: &String| serde_json::from_str::<Value>(text).is_ok_and(|def| def["batch"] == true);
+        let batches = names.into_iter().filter(|name| definitions.get(name).is_some_and(is_batch));
+        Ok(batches.map(|name| running.clone().task(name)).collect())
     }
 
     async fn act_part(

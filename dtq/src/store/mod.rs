@@ -42,9 +42,9 @@ pub use errors::StoreError;
 pub use listing::{DeadLetterPage, DeadLetterQuery, LOOKED_AT, TaskPage, TaskQuery};
 pub use operations::{
     AuditQuery, CancelOutcome, CancelRequest, CancellationQuery, Cancellations, Claim, Claimed, DeclaredLimits,
-    Description, Enqueued, EventQuery, Full, Heartbeat, LimitsDeclaration, LimitsRequest, LostAttempt, OnceEnd,
-    OnceRequest, OnceState, PauseRequest, Refusal, Renewal, Renewed, Report, Settled, Settlement, Verdict, Wait,
-    Warning,
+    Description, Enqueued, EventQuery, Full, FunctionLimit, Heartbeat, LimitsDeclaration, LimitsRequest, LostAttempt,
+    OnceEnd, OnceRequest, OnceState, PauseRequest, Refusal, Renewal, Renewed, Report, Settled, Settlement, Verdict,
+    Wait, Warning,
 };
 pub use schedules::{
     DECLARED_FOR, DUE_SCHEDULE_HIDDEN, Declaration, DeclareOutcome, Declared, DueSchedule, MOST_SCHEDULES, RunOutcome,
@@ -55,8 +55,8 @@ pub use series::{Measurement, SeriesOf, SeriesQuery, StoredPoints};
 pub use workflows::{Advance, History, Message, Signal, Suspension};
 
 use crate::types::{
-    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version, WorkerId,
-    WorkerInfo,
+    AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
+    WorkerId, WorkerInfo,
 };
 #[cfg(doc)]
 use crate::types::{OnConflict, Until};
@@ -154,8 +154,8 @@ pub trait Store: Send + Sync + 'static {
     ///    live becomes `expired` instead. Pending and retrying tasks are checked for this when they are due.
     ///
     ///    The claim starts no more tasks than the queue's concurrency limit permits across all workers. It skips a task
-    ///    whose own limit is reached or whose name is in [`Claim::unknown`]. A skipped task stays `queued`, does not
-    ///    block other tasks, and keeps its place in the order.
+    ///    whose own limit is reached, whose name is in [`Claim::unknown`], or that exceeds [`Claim::functions`]. A
+    ///    skipped task stays `queued`, does not block other tasks, and keeps its place in the order.
     ///
     ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once. The
     ///    number of skipped and dropped tasks is bounded by [`BATCH`], too.
@@ -167,6 +167,14 @@ pub trait Store: Send + Sync + 'static {
     /// [`Store::run_schedule`]. A schedule in code that no worker has declared for [`DECLARED_FOR`] is suspended, and
     /// deleted after [`UNDECLARED_KEPT`].
     async fn claim(&self, claim: Claim) -> Result<Claimed>;
+
+    /// Returns for each claimed task whether its function may still start. A worker asks if the task had to wait after
+    /// its claim, such as for its batch. Changes nothing: the worker releases the tasks that may not start.
+    ///
+    /// A task may not start if its lease is not current, its cancellation was requested, or its time to live has ended.
+    /// The same applies if its queue is paused, its name or group is held, or its name or queue has a concurrency limit
+    /// of zero. Other limits and rates counted the task at its claim.
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>>;
 
     /// Settles attempts, in one transition per queue and [`BATCH`]. Replies are in the order of `settlements`.
     ///

@@ -1,5 +1,6 @@
 //! Requests and replies of the store operations.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -98,6 +99,17 @@ pub struct Claim {
     /// Names of tasks that the worker cannot run. The claim skips them: they stay `queued` at their place and do not
     /// block other tasks.
     pub unknown: Vec<String>,
+    /// Set if the worker has threads for fewer than `max` plain functions.
+    pub functions: Option<FunctionLimit>,
+}
+
+/// How many plain functions a [`Claim`] may deliver. It skips further ones, as it skips [`Claim::unknown`].
+#[derive(Debug, Clone)]
+pub struct FunctionLimit {
+    /// The names of the tasks that need a thread.
+    pub names: Arc<[String]>,
+    /// The number of threads that the worker has reserved for them.
+    pub threads: usize,
 }
 
 /// The reply to a [`Claim`].
@@ -113,6 +125,8 @@ pub struct Claimed {
     /// Time until the store may find that a worker which owns tasks of this queue is gone; `None` if no worker owns
     /// any, or if enough other idle workers claim again then.
     pub next_reclaim: Option<Duration>,
+    /// True if skipped tasks may be waiting for nothing but a thread: see [`Claim::functions`].
+    pub needs_threads: bool,
     /// True when the queue is paused.
     pub paused: bool,
     /// Schedules that are due.
@@ -282,7 +296,7 @@ pub struct Wait {
     pub queues: Vec<QueueName>,
     /// The maximum time to wait.
     pub timeout: Duration,
-    /// The [`Claim::unknown`] of the claims that follow.
+    /// The names of the tasks that the following claims skip.
     pub unknown: Vec<String>,
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn object(def: &TaskDef) -> Value {
         "group": def.group,
         "workflow": def.workflow,
         "blocking": def.blocking,
+        "batch": def.batch.is_some(),
         "arguments": def.arguments,
         "argument_aliases": def.argument_aliases,
         "schedule": timetable(def),

@@ -14,6 +14,7 @@ use super::attempt::settle;
 use super::config::WorkerConfig;
 use super::errors::WorkerError;
 use super::fetch::Fetcher;
+use super::fetch::capacity::Capacity;
 use super::health::readiness::{LoopMonitor, Readiness};
 use super::health::supervise::supervise;
 use super::leases::renewal;
@@ -161,10 +162,12 @@ impl RunningWorker {
         // Without this guard, the renewal thread would continue after a runtime shutdown, and renew the
         // leases of tasks that no longer run.
         let ends_renewal = worker.leaving.clone().drop_guard();
+        // Created before a message can take a slot.
+        let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency);
         let subscribed = loops::Running::launch(subscribers, broker, &worker, &monitor)?;
         let (finished, when_finished) = mpsc::unbounded_channel();
         let executor = Executor::new(worker.clone(), finished, Duration::MAX);
-        let fetchers = Fetcher::all(&executor, &monitor);
+        let fetchers = Fetcher::all(&executor, &monitor, capacity.shared(!subscribers.is_empty()));
         let fetch = tokio::spawn(async move {
             // The settler ends when the last executor is dropped, and a worker that only has subscribers has no claim loop.
             let executor = executor;

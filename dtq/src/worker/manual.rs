@@ -38,7 +38,7 @@ impl ManualWorker {
         let reporting = worker.clone();
         let reporter = tokio::spawn(async move { reports::run(&reporting, reporting.store()).await });
         // The caller settles explicitly, so a finished task keeps its capacity until then.
-        let capacity = Capacity::new(worker.config.concurrency, 0);
+        let capacity = Capacity::new(worker.slots.free.clone(), 0);
         // A batch takes the tasks that were claimed together.
         let executor = Executor::new(worker, sender, Duration::ZERO);
         Ok(Self { executor, finished, capacity, _reporter: AbortOnDropHandle::new(reporter) })

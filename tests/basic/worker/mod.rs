@@ -7,6 +7,7 @@ mod counts;
 mod due_times;
 mod duplicates;
 mod keys;
+mod late_starts;
 mod lease;
 mod life;
 mod log_panics;

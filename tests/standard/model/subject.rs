@@ -263,6 +263,7 @@ impl<'r> Store<'r> {
             sweep: wish.sweep,
             holding: None,
             unknown: Vec::new(),
+            functions: None,
         };
         let claimed = self.handle_of(wish.worker).claim(claim).await?;
         let handed = claimed.deliveries.iter().map(|it| Handed {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::types::Status;
-use dtq::{App, Client, Handle, Worker, WorkerConfig};
-use dtq_tests::{eventually, lasting};
+use dtq::types::{LimitChanges, Rate};
+use dtq::{App, Client, Worker, WorkerConfig};
+use dtq_tests::{World, eventually, lasting, on_both_stores};
 use tokio::sync::Semaphore;
 
 use super::bench::{Scripted, stream, with};
@@ -72,33 +72,31 @@ async fn stream_and_tasks_share_the_slots_of_their_worker() {
     assert!(worker.stop().await.drained);
 }
 
-/// Tasks that were claimed while a message uses the last slot are cancelled or released without a start.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stream_keeps_its_slot_and_waiting_tasks_do_not_start() {
+/// Otherwise tasks would start after a pause or their time to live, and a rate would count them too early.
+async fn a_task_is_not_claimed_while_a_message_uses_the_last_slot(w: &World) {
     let bench = Bench::new();
-    let client = Client::connect("sqlite::memory:").unwrap();
+    let client = Client::with_store(w.store());
     let mut app = App::new();
     app.only_registered().register::<settlement_ends_at_once>().state(bench.probe.clone());
     app.subscribe::<Scripted>();
-    let config = WorkerConfig::new().concurrency(1).subscribe_url(bench.server.url());
+    let mut config = WorkerConfig::new().concurrency(1).subscribe_url(bench.server.url());
+    config.poll = Duration::from_millis(20);
     let worker = Worker::new(client.clone(), app, config).unwrap().start().await.unwrap();
     bench.append("wait");
     bench.handled("wait #1").await;
-    let reaches = async |handle: &Handle<()>, status| {
-        let reached = || async { (handle.status().await.unwrap() == Some(status)).then_some(()) };
-        eventually(&format!("it is {status}"), reached).await;
-    };
-    let task = settlement_ends_at_once::enqueue().on(&client).await.unwrap();
-    reaches(&task, Status::Running).await;
-    task.cancel("not needed").await.unwrap();
-    reaches(&task, Status::Cancelled).await;
-    let task = settlement_ends_at_once::enqueue().on(&client).await.unwrap();
-    reaches(&task, Status::Running).await;
-    let stopped = tokio::spawn(worker.stop());
-    reaches(&task, Status::Queued).await;
+
+    w.set_limits(LimitChanges::new().rate(Rate::per_minute(1))).await;
+    settlement_ends_at_once::enqueue_many([(); 3]).on(&client).await.unwrap();
+    lasting(Duration::from_millis(200)).await;
+    assert_eq!(w.stats().await.queued, 3);
+    w.advance(Duration::from_secs(60));
     bench.probe.open(1);
-    assert!(stopped.await.unwrap().drained);
+    let stats = eventually("a task ends", || async { Some(w.stats().await).filter(|stats| stats.succeeded > 0) }).await;
+    assert_eq!((stats.succeeded, stats.queued), (1, 2));
+    assert!(worker.stop().await.drained);
 }
+
+on_both_stores!(a_task_is_not_claimed_while_a_message_uses_the_last_slot);
 
 /// A shutdown returns unfinished messages without counting the attempt, and reads none of them twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

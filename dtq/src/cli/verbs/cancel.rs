@@ -96,7 +96,7 @@ impl CancelOptions {
     pub(super) async fn cancel(&self, session: &mut Session, wanted: Vec<(QueueName, Tasks)>) -> Done {
         let (mut found, mut lines) = (Vec::new(), String::new());
         for (queue, tasks) in wanted {
-            let count = tasks.count().await?;
+            let count = tasks.count_to_cancel().await?;
             if count > 0 {
                 lines += &format!("\n  {count} of queue {queue:?} ({})", tasks.filter());
                 found.push((queue, tasks));

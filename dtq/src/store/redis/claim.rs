@@ -12,7 +12,7 @@ use super::reply;
 use super::schedules;
 use super::task_format;
 use super::task_format::Options;
-use crate::store::{BATCH, Claim, Claimed, LostAttempt, Result};
+use crate::store::{BATCH, Claim, Claimed, FunctionLimit, LostAttempt, Result};
 use crate::types::{Delivery, Lease, QueueName, Timestamp};
 
 const OPERATION: &str = "claim";
@@ -25,7 +25,8 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<Claimed> 
         .arg(task_format::millis(claim.heartbeat_timeout).max(1))
         .arg(claim.reclaim_until.map_or(0, task_format::instant))
         .arg(if claim.sweep { "sweep" } else { "" })
-        .arg(claim.unknown.join("\n"));
+        .arg(claim.unknown.join("\n"))
+        .arg(claim.functions.as_ref().map(function_limit).unwrap_or_default());
     if let Some(holding) = &claim.holding {
         call.arg("redeliver");
         for token in holding.iter().filter_map(Token::of) {
@@ -43,11 +44,17 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<Claimed> 
     Ok(claimed)
 }
 
+fn function_limit(limit: &FunctionLimit) -> String {
+    format!("{}\n{}", limit.threads, limit.names.join("\n"))
+}
+
 /// Parses the reply. Also returns whether the only ready tasks are such that the worker does not know.
 fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
     let mut values = reply::list(answer)?.into_iter();
     let now = Timestamp::from_millis(reply::int(&values.next()?)?);
     let state = reply::text(values.next()?)?;
+    let needs_threads = state.ends_with("+threads");
+    let state = state.trim_end_matches("+threads");
     let mut time = || Some(u64::try_from(reply::int(&values.next()?)?).ok().map(Duration::from_millis));
     let (next_due, next_reclaim) = (time()?, time()?);
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
@@ -69,6 +76,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
         more: state == "more",
         next_due,
         next_reclaim,
+        needs_threads,
         due_schedules,
         paused: state == "paused",
         lost,

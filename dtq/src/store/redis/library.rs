@@ -78,7 +78,7 @@ macro_rules! operations {
 }
 
 operations! {
-    enqueue claim settle renew report cancel requeue discard get find_by_key stats list list_finished
+    enqueue claim may_start settle renew report cancel requeue discard get find_by_key stats list list_finished
     begin_once end_once advance history steps signal pause set_limits limits beat heartbeat farewell workers
     declare_schedules change_schedule run_schedule schedules
     oldest_ready add_to_series series take_sampling_turn queue_heartbeat exchange

@@ -39,6 +39,7 @@ mod key_names;
 mod lease_token;
 mod library;
 mod listing;
+mod may_start;
 mod messages;
 mod once;
 mod probe;
@@ -81,8 +82,8 @@ use super::{
     Settlement, Signal, Store, StoreError, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
 };
 use crate::types::{
-    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version, WorkerId,
-    WorkerInfo,
+    AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
+    WorkerId, WorkerInfo,
 };
 
 /// Options of a [`RedisStore`].
@@ -206,6 +207,10 @@ impl Store for RedisStore {
 
     async fn claim(&self, claim: Claim) -> Result<Claimed> {
         claim::claim(self, &claim).await
+    }
+
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
+        may_start::may_start(self, &deliveries).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<Settled>> {

@@ -58,8 +58,8 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
     let waits = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
     let next_reclaim = (waits && step.queue.running() > 0).then_some(LOOK);
     // Every worker gets the next due time, because that puts no load on a server.
-    let Deliveries { deliveries, more, lost, .. } = claimed;
-    Ok(Claimed { deliveries, more, next_due, next_reclaim, paused: false, due_schedules, lost })
+    let Deliveries { deliveries, more, needs_threads, lost, .. } = claimed;
+    Ok(Claimed { deliveries, more, next_due, next_reclaim, needs_threads, paused: false, due_schedules, lost })
 }
 
 /// Promotes due tasks, earliest first.

@@ -6,7 +6,7 @@ use super::errors::Outcome;
 use super::task_format::{Body, Grant, Head, OPEN, delivery, head_and_body, millis, status_code};
 use super::transaction::Step;
 use super::transitions::TaskEnd;
-use super::workers;
+use super::{task_limits, workers};
 use crate::store::{BATCH, Claim, LostAttempt};
 use crate::types::{Delivery, EventKind, Status, Timestamp};
 
@@ -22,6 +22,9 @@ pub(super) struct Deliveries<'a> {
     pub(super) deliveries: Vec<Delivery>,
     pub(super) lost: Vec<LostAttempt>,
     pub(super) more: bool,
+    /// How many more plain functions the claim may deliver.
+    threads: usize,
+    pub(super) needs_threads: bool,
     /// When the next ready task may start that waits for a rate or is held.
     pub(super) next_start: Option<Timestamp>,
 }
@@ -39,12 +42,23 @@ impl<'a> Deliveries<'a> {
             deliveries: Vec::new(),
             lost: Vec::new(),
             more: false,
+            threads: claim.functions.as_ref().map_or(usize::MAX, |functions| functions.threads),
+            needs_threads: false,
             next_start: None,
         }
     }
 
     pub(super) fn free_slots(&self) -> usize {
         self.max - self.deliveries.len()
+    }
+
+    fn is_function(&self, name: &str) -> bool {
+        self.claim.functions.as_ref().is_some_and(|functions| functions.names.iter().any(|function| function == name))
+    }
+
+    /// Returns true if the tasks with this name are plain functions, and the worker has no thread left for them.
+    pub(super) fn lacks_thread(&self, name: &str) -> bool {
+        self.threads == 0 && self.is_function(name)
     }
 
     /// Reduces the number of free slots to what the concurrency limit and the rate of the queue permit. Returns true if that reduced it.
@@ -72,6 +86,8 @@ impl<'a> Deliveries<'a> {
                 } else if self.free_slots() == 0 || head.expired(step.now) {
                     self.more = true;
                     return Ok(());
+                } else if self.lacks_thread(&body.name) {
+                    return task_limits::take_ready(step, self);
                 } else {
                     self.grant(step, &head, body)?;
                 }
@@ -103,6 +119,9 @@ impl<'a> Deliveries<'a> {
         if head.status != Status::Running {
             step.queue.moved(Some(head.status), Status::Running);
             step.queue.event(EventKind::Started, head.attempt, head.id());
+        }
+        if self.is_function(&body.name) {
+            self.threads = self.threads.saturating_sub(1);
         }
         let id = head.id().in_queue(&self.claim.queue);
         let grant = Grant { worker: &self.claim.worker, number, at };

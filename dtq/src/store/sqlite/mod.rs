@@ -20,6 +20,7 @@ mod inspect;
 mod lease_token;
 mod listing;
 mod locks;
+mod may_start;
 mod notifications;
 mod once;
 mod opening;
@@ -85,8 +86,8 @@ use super::{
     Settlement, Signal, Store, StoreError, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
 };
 use crate::types::{
-    AuditEntry, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version, WorkerId,
-    WorkerInfo,
+    AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
+    WorkerId, WorkerInfo,
 };
 
 /// A store that keeps tasks in a SQLite database. Clones share the same store; its threads end with the last clone.
@@ -289,6 +290,10 @@ impl Store for SqliteStore {
 
     async fn claim(&self, claim: Claim) -> Result<Claimed> {
         self.write("claim", move |txn| claim::run(txn, &claim)).await
+    }
+
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
+        self.write_batches("may_start", deliveries, may_start::run).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<Settled>> {

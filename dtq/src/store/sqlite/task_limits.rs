@@ -190,6 +190,17 @@ impl TaskLimits {
         }
     }
 
+    /// Skips the names of plain functions if the worker has no thread left for them. Returns true if any of their
+    /// tasks is parked.
+    fn skip_functions(&mut self, claimed: &Deliveries<'_>) -> bool {
+        let mut has_parked = false;
+        for state in self.list.iter_mut().filter(|state| claimed.lacks_thread(&state.name)) {
+            state.unknown = true;
+            has_parked |= state.parked.is_some();
+        }
+        has_parked
+    }
+
     fn of(&mut self, name: &str) -> Option<&mut NameState> {
         self.list.iter_mut().find(|state| state.name == name)
     }
@@ -239,6 +250,7 @@ pub(super) fn take_ready(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> O
     }
     let unknown = &claimed.claim.unknown;
     let mut limits = TaskLimits::load(step.conn, step.now, step.queue.id, unknown)?;
+    claimed.needs_threads = limits.skip_functions(claimed);
     let mut budget = BATCH;
     while let Some((head, body)) = next(step, &limits)? {
         if claimed.free_slots() == 0 || budget == 0 {
@@ -249,7 +261,7 @@ pub(super) fn take_ready(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> O
         if head.expired(step.now) {
             budget -= 1;
             step.finish(&head, &TaskEnd::by_store(&head, Status::Expired, None))?;
-        } else if unknown.contains(&name) {
+        } else if unknown.contains(&name) || claimed.lacks_thread(&name) {
             budget -= 1;
             if limits.of(&name).is_none() {
                 limits.list.push(NameState { name: name.clone(), unknown: true, ..NameState::default() });
@@ -271,6 +283,7 @@ pub(super) fn take_ready(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> O
             }
         }
         limits.refresh(step.conn, &name)?;
+        claimed.needs_threads = limits.skip_functions(claimed);
     }
     claimed.next_start = limits.next_start();
     if claimed.next_start.is_some() {

@@ -66,6 +66,7 @@ fn claim(max: usize) -> Claim {
         sweep: true,
         holding: None,
         unknown: Vec::new(),
+        functions: None,
     }
 }
 

@@ -67,7 +67,7 @@ impl Subscribed {
             if let Some(turn) = turn {
                 turn.wait().await;
             }
-            slots.take(self.def().blocking, None).await
+            slots.take(self.def().blocking).await
         };
         let Some(Some(slot)) = self.worker.stopping.run_until_cancelled(slot).await else { return Ending::Release };
         if token.is_cancelled() {
@@ -88,7 +88,7 @@ impl Subscribed {
             None => Ending::Release,
         };
         if !returned.is_cancelled() {
-            slots.keep(slot, (), returned, self.def().name.to_owned(), message.id().unwrap_or_default().to_owned());
+            slots.keep(slot, returned, self.def().name.to_owned(), message.id().unwrap_or_default().to_owned());
         }
         ending
     }

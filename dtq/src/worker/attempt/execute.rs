@@ -11,6 +11,7 @@ use tracing::field::Empty;
 
 use super::batches::{Batches, Member};
 use super::settle::Finished;
+use super::slots::Slot;
 use super::{policy, run_handler};
 use crate::context::Context;
 use crate::internal::traces;
@@ -48,7 +49,6 @@ impl Executor {
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
     pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
-        // Added before the attempt has a slot, because the lease must be renewed while it waits for one.
         let token = self.worker.leases.add(delivery.lease.clone(), def.map(|def| (def.name, delivery.claimed_at)));
         if let Some(batch) = def.and_then(|def| def.batch) {
             return self.join_batch(batch, delivery, token, permits);
@@ -76,23 +76,13 @@ impl Executor {
 
     /// Adds a task to its batch. The first task of a batch starts it.
     fn join_batch(&self, batch: Batch, delivery: Delivery, token: CancellationToken, permits: Permits) {
-        let running = permits.running.semaphore().clone();
         drop(permits);
         let Some(begun) = self.batches.add(&batch, delivery, token) else { return };
         let this = self.clone();
         self.worker.tracker.spawn(Box::pin(async move {
             let leave = |member: Member| this.return_unrun(member.delivery);
             let members = this.batches.members(&batch, begun, &this.worker, leave).await;
-            let permit = tokio::select! {
-                biased;
-                () = this.worker.stopping.cancelled() => None,
-                permit = running.acquire_owned() => permit.ok(),
-                () = this.worker.slots.all_hang() => None,
-            };
-            match permit {
-                Some(permit) => this.run_batch(members, permit).await,
-                None => members.into_iter().for_each(|member| this.return_unrun(member.delivery)),
-            }
+            this.run_batch(members).await;
         }));
     }
 
@@ -102,18 +92,50 @@ impl Executor {
         self.finish(delivery, verdict, None);
     }
 
-    /// Runs one attempt of each task in a batch.
-    async fn run_batch(&self, members: Vec<Member>, permit: RunningPermit) {
-        let (members, dropped): (Vec<_>, Vec<_>) = members.into_iter().partition(|member| !member.token.is_cancelled());
-        dropped.into_iter().for_each(|member| self.return_unrun(member.delivery));
+    /// Asks the store which of these tasks may still start after they waited. None may if the worker stops first.
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Vec<bool> {
+        let mut outage = self.worker.outage("check tasks before their start");
+        let check = outage.until_answered(|| self.worker.store().may_start(deliveries.clone()));
+        match self.worker.stopping.run_until_cancelled(check).await {
+            Some(Ok(answers)) => answers,
+            Some(Err(error)) => {
+                // Released tasks would be claimed and rejected again without end.
+                tracing::error!(%error, tasks = deliveries.len(), "tasks could not be checked before their start; starting them");
+                vec![true; deliveries.len()]
+            }
+            None => vec![false; deliveries.len()],
+        }
+    }
+
+    /// Returns the tasks of a batch that may still start, and releases the others.
+    async fn startable(&self, members: Vec<Member>) -> Vec<Member> {
+        let deliveries = members.iter().map(|member| member.delivery.clone()).collect();
+        let mut answers = self.may_start(deliveries).await.into_iter();
+        let may_start = |member: &Member| answers.next() == Some(true) && !member.token.is_cancelled();
+        let (members, refused): (Vec<_>, Vec<_>) = members.into_iter().partition(may_start);
+        refused.into_iter().for_each(|member| self.return_unrun(member.delivery));
+        members
+    }
+
+    /// Waits for a slot, and runs one attempt of each task in a batch.
+    async fn run_batch(&self, members: Vec<Member>) {
+        let worker = &*self.worker;
+        let Some(registration) = members.first().and_then(|member| worker.registry.get(&member.delivery.task)) else {
+            return;
+        };
+        let Some(Some(slot)) = worker.stopping.run_until_cancelled(worker.slots.take(registration.def.blocking)).await
+        else {
+            return members.into_iter().for_each(|member| self.return_unrun(member.delivery));
+        };
+
+        let members = self.startable(members).await;
         let Some(mut first) = members.first().map(|member| member.delivery.clone()) else { return };
         // The longest time limit applies, so that a short one of one call does not end the others.
         let timeouts = members.iter().map(|member| member.delivery.policy.timeout);
         first.policy.timeout = timeouts.reduce(|one, other| Some(one?.max(other?))).flatten();
-        let Some(registration) = self.worker.registry.get(&first.task) else { return };
         let others = members[1..].iter().map(|member| member.delivery.payload.clone()).collect();
         // The others continue if one of them is cancelled.
-        let attempt = self.run(&first, others, registration, CancellationToken::new(), permit, None);
+        let attempt = self.run(&first, others, registration, CancellationToken::new(), slot);
         let ended = panics::caught(attempt).await.unwrap_or_else(Some);
         let mut each = match ended {
             Some(Ended::Each(each)) => each.into_iter().map(Some).collect(),
@@ -143,7 +165,11 @@ impl Executor {
             // Boxed to keep the future of other attempts small.
             return Box::pin(self.worker.unknown_tasks.verdict(self.worker.store(), delivery)).await;
         };
-        match self.run(delivery, Vec::new(), registration, token, permit, function).await {
+        // Only a redelivery after a lost reply can bring more plain functions than the claim has threads for.
+        let Some(slot) = self.worker.slots.occupy(permit, registration.def.blocking, function) else {
+            return Verdict::Release;
+        };
+        match self.run(delivery, Vec::new(), registration, token, slot).await {
             Some(ended) => self.decide(delivery, &registration.def.backoff, ended),
             // If the lease is lost, the store rejects this settlement.
             None => self.cancelled(delivery).unwrap_or(Verdict::Release),
@@ -158,16 +184,12 @@ impl Executor {
         others: Vec<Bytes>,
         registration: &Registration,
         token: CancellationToken,
-        permit: RunningPermit,
-        function: Option<FunctionPermit>,
+        slot: Slot<'_>,
     ) -> Option<Ended> {
         let worker = &*self.worker;
-        let slot = tokio::select! {
-            biased;
-            () = worker.stopping.cancelled() => None,
-            () = token.cancelled() => None,
-            slot = worker.slots.take(registration.def.blocking, function) => slot,
-        }?;
+        if worker.stopping.is_cancelled() || token.is_cancelled() {
+            return None;
+        }
         let mut checkpoint = None;
         if delivery.resumes {
             // Boxed to keep the future of an attempt without a checkpoint small. Nearly all attempts have
@@ -197,9 +219,9 @@ impl Executor {
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
         match returned.filter(|returned| !returned.is_cancelled()) {
             Some(returned) => {
-                worker.slots.keep(slot, permit, returned, delivery.task.clone(), lease.task_id.to_string());
+                worker.slots.keep(slot, returned, delivery.task.clone(), lease.task_id.to_string());
             }
-            None => drop((slot, permit)),
+            None => drop(slot),
         }
         // The store rejects reports of a settled attempt.
         ctx.reports_written().await;
@@ -207,7 +229,7 @@ impl Executor {
     }
 
     /// Reads the checkpoint of an earlier attempt. An attempt without it would start from the beginning and overwrite
-    /// the saved state. Returns `None` if the lease is lost or the drain timeout is over.
+    /// the saved state. Returns `None` if the lease is lost, or if the task may no longer start.
     async fn checkpoint(
         &self,
         delivery: &Delivery,
@@ -216,6 +238,10 @@ impl Executor {
         let mut outage = self.worker.outage("read a checkpoint");
         let read = outage.until_answered(|| self.worker.store().get(&delivery.lease.task_id));
         let read = self.worker.abort.run_until_cancelled(token.run_until_cancelled(read)).await??;
+        // The read lasts as long as an outage does.
+        if self.may_start(vec![delivery.clone()]).await != [true] {
+            return None;
+        }
         match read {
             Ok(record) => Some(Ok(record?.checkpoint)),
             Err(error) => {

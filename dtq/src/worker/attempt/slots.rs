@@ -7,13 +7,14 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::task::threads::Threads;
-use crate::worker::fetch::capacity::FunctionPermit;
+use crate::worker::fetch::capacity::{FunctionPermit, RunningPermit};
 use crate::worker::health::readiness::LoopMonitor;
 
 /// How long a function may continue after its attempt has ended, before the worker logs that it hangs.
@@ -22,7 +23,10 @@ const HANG_THRESHOLD: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Slots {
     count: usize,
-    free: Semaphore,
+    /// Permits for slots. A pending claim reserves those that its tasks may need.
+    pub(crate) free: Arc<Semaphore>,
+    /// The number of slots that run a handler.
+    busy: AtomicUsize,
     /// Permits for plain functions.
     pub(crate) functions: Arc<Semaphore>,
     /// The number of slots that hanging functions use.
@@ -34,21 +38,37 @@ pub(crate) struct Slots {
 /// A slot that runs a handler.
 #[derive(Debug)]
 pub(crate) struct Slot<'a> {
-    slot: SemaphorePermit<'a>,
+    permit: RunningPermit,
     _function: Option<FunctionPermit>,
+    _busy: Busy<'a>,
+}
+
+/// Counts a slot as busy until it is dropped.
+#[derive(Debug)]
+struct Busy<'a>(&'a AtomicUsize);
+
+impl Drop for Busy<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Slots {
     /// Creates `count` slots, `functions` of which may run plain functions at the same time.
     pub(crate) fn new(count: usize, functions: usize) -> io::Result<Arc<Self>> {
-        let (free, functions) = (Semaphore::new(count), Arc::new(Semaphore::new(functions)));
-        let (hanging, threads) = (watch::Sender::new(0), Threads::new(count)?);
-        Ok(Arc::new(Self { count, free, functions, hanging, threads }))
+        Ok(Arc::new(Self {
+            count,
+            free: Arc::new(Semaphore::new(count)),
+            busy: AtomicUsize::new(0),
+            functions: Arc::new(Semaphore::new(functions)),
+            hanging: watch::Sender::new(0),
+            threads: Threads::new(count)?,
+        }))
     }
 
     /// Returns the number of used slots.
     pub(crate) fn taken(&self) -> usize {
-        self.count - self.free.available_permits()
+        (self.busy.load(Ordering::Relaxed) + self.hanging()).min(self.count)
     }
 
     /// The number of slots that hanging functions use.
@@ -56,27 +76,33 @@ impl Slots {
         *self.hanging.borrow()
     }
 
-    /// Waits for a free slot and takes it. Returns `None` if hanging functions use all slots. A plain function needs a
-    /// permit, which the caller may have.
-    pub(crate) async fn take(&self, for_function: bool, permit: Option<FunctionPermit>) -> Option<Slot<'_>> {
-        let function = match permit {
-            None if for_function => Some(self.functions.clone().acquire_owned().await.ok()?),
-            permit => permit,
+    /// Waits for a free slot and takes it, for a message or a batch. Returns `None` if hanging functions use all slots.
+    pub(crate) async fn take(&self, for_function: bool) -> Option<Slot<'_>> {
+        let acquire = async {
+            let function = if for_function { Some(self.functions.clone().acquire_owned().await.ok()?) } else { None };
+            let permit = self.free.clone().acquire_owned().await.ok()?;
+            self.occupy(permit, for_function, function)
         };
-        Some(Slot { slot: self.free_slot().await?, _function: function })
-    }
-
-    async fn free_slot(&self) -> Option<SemaphorePermit<'_>> {
-        // Usually a slot is free. This does not overtake waiting tasks, because the semaphore gives a
-        // released permit to the first of them.
-        if let Ok(slot) = self.free.try_acquire() {
-            return Some(slot);
-        }
         tokio::select! {
             biased;
-            slot = self.free.acquire() => slot.ok(),
+            slot = acquire => slot,
             () = self.all_hang() => None,
         }
+    }
+
+    /// Occupies a reserved slot. Returns `None` if a plain function has no `function` permit, and none is free.
+    pub(crate) fn occupy(
+        &self,
+        permit: RunningPermit,
+        for_function: bool,
+        function: Option<FunctionPermit>,
+    ) -> Option<Slot<'_>> {
+        let function = match function {
+            None if for_function => Some(self.functions.clone().try_acquire_owned().ok()?),
+            function => function,
+        };
+        self.busy.fetch_add(1, Ordering::Relaxed);
+        Some(Slot { permit, _function: function, _busy: Busy(&self.busy) })
     }
 
     /// Waits until a slot is free, and returns the number of free slots. Takes none.
@@ -86,12 +112,12 @@ impl Slots {
     }
 
     /// Waits until hanging functions use all slots.
-    pub(crate) async fn all_hang(&self) {
+    async fn all_hang(&self) {
         let _ = self.hanging.subscribe().wait_for(|&hanging| hanging >= self.count).await;
     }
 
     /// Waits while hanging functions use all slots.
-    pub(crate) async fn usable(&self) {
+    async fn usable(&self) {
         if self.hanging() >= self.count {
             let _ = self.hanging.subscribe().wait_for(|&hanging| hanging < self.count).await;
         }
@@ -107,16 +133,14 @@ impl Slots {
         }
     }
 
-    /// Keeps the slot of a hanging function, and `permit`, until `returned` fires.
+    /// Keeps the slot of a hanging function until `returned` fires.
     pub(crate) fn keep(
         self: &Arc<Self>,
-        Slot { slot, .. }: Slot<'_>,
-        permit: impl Send + 'static,
+        Slot { permit, .. }: Slot<'_>,
         returned: CancellationToken,
         function: String,
         id: String,
     ) {
-        slot.forget();
         self.hanging.send_modify(|hanging| *hanging += 1);
         let this = self.clone();
         tokio::spawn(async move {
@@ -132,7 +156,6 @@ impl Slots {
                 tracing::info!(id, function, "the hanging function has returned; its slot is free");
             }
             this.hanging.send_modify(|hanging| *hanging -= 1);
-            this.free.add_permits(1);
             drop(permit);
         });
     }

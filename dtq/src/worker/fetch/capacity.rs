@@ -1,8 +1,11 @@
 //! The capacity of a worker: how many tasks it may claim.
 //!
-//! A task frees its first permit when its handler ends, so the round trip of its settlement costs no
+//! A claim reserves a slot for each task that it may return, so that no task waits after the store has applied its limits.
+//! A task frees its slot when its handler ends, so the round trip of its settlement costs no
 //! concurrency. The number of unsettled tasks is limited, too: if settlements fail, the worker stops
-//! claiming. A hanging function keeps its permit until it returns.
+//! claiming. A hanging function keeps its slot until it returns.
+//!
+//! To prevent deadlocks, permits are always awaited in this order: plain function, unsettled task, slot.
 
 use std::sync::Arc;
 
@@ -15,6 +18,8 @@ pub(crate) struct Capacity {
     unsettled: Arc<Semaphore>,
     /// For the loop that claims only plain functions.
     functions: Option<Arc<Semaphore>>,
+    /// True if subscribers use the same slots and threads.
+    is_shared: bool,
 }
 
 /// Permits for a number of tasks.
@@ -25,8 +30,7 @@ pub(crate) struct Permits {
     pub(crate) functions: Option<FunctionPermit>,
 }
 
-/// The permit of a task from its claim until its handler ends. The task may wait for a slot meanwhile, because
-/// messages use slots, too, and because few plain functions run at the same time.
+/// The slot of a task from its claim until its handler ends.
 pub(crate) type RunningPermit = OwnedSemaphorePermit;
 
 /// The permit of a task from its claim until it is settled.
@@ -36,10 +40,16 @@ pub(crate) type UnsettledPermit = OwnedSemaphorePermit;
 pub(crate) type FunctionPermit = OwnedSemaphorePermit;
 
 impl Capacity {
-    /// Creates the capacity for `running` tasks and `finished` ones that are not settled.
-    pub(crate) fn new(running: usize, finished: usize) -> Self {
-        let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
-        Self { running: permits(running), unsettled: permits(running.saturating_add(finished)), functions: None }
+    /// Creates the capacity for a task in each of the free `slots`, and for `finished` tasks that are not settled.
+    pub(crate) fn new(slots: Arc<Semaphore>, finished: usize) -> Self {
+        let unsettled = slots.available_permits().saturating_add(finished).min(Semaphore::MAX_PERMITS);
+        Self { running: slots, unsettled: Arc::new(Semaphore::new(unsettled)), functions: None, is_shared: false }
+    }
+
+    /// Sets whether subscribers use the same slots and threads. A claim then reserves only half of the free ones, so that
+    /// a store that does not reply cannot stop the subscribers.
+    pub(crate) fn shared(self, is_shared: bool) -> Self {
+        Self { is_shared, ..self }
     }
 
     /// Returns the capacity for tasks that are plain functions: each one also takes a permit of `functions`.
@@ -53,7 +63,12 @@ impl Capacity {
 
     /// Returns the number of tasks that the worker can claim now.
     pub(crate) fn free(&self) -> usize {
-        self.semaphores().map(|permits| permits.available_permits()).min().unwrap_or(0)
+        self.share(self.semaphores().map(|permits| permits.available_permits()).min().unwrap_or(0))
+    }
+
+    /// Returns how many of the free permits one claim may reserve.
+    pub(crate) fn share(&self, free: usize) -> usize {
+        if self.is_shared { free.div_ceil(2) } else { free }
     }
 
     /// Waits for `least` permits, and takes all free ones up to `most`. Cancel safe.
@@ -75,12 +90,12 @@ impl Capacity {
     }
 
     async fn wait_for(&self, count: u32) -> Option<Permits> {
-        let running = self.running.clone().acquire_many_owned(count).await.ok()?;
-        let unsettled = self.unsettled.clone().acquire_many_owned(count).await.ok()?;
         let functions = match &self.functions {
             Some(functions) => Some(functions.clone().acquire_many_owned(count).await.ok()?),
             None => None,
         };
+        let unsettled = self.unsettled.clone().acquire_many_owned(count).await.ok()?;
+        let running = self.running.clone().acquire_many_owned(count).await.ok()?;
         Some(Permits { running, unsettled, functions })
     }
 
@@ -105,15 +120,28 @@ impl Permits {
     fn merge(&mut self, more: Self) {
         self.running.merge(more.running);
         self.unsettled.merge(more.unsettled);
-        if let (Some(functions), Some(more)) = (&mut self.functions, more.functions) {
-            functions.merge(more);
+        self.add_threads(more.functions);
+    }
+
+    /// Returns the number of plain functions that these permits are for.
+    pub(crate) fn threads(&self) -> usize {
+        self.functions.as_ref().map_or(0, FunctionPermit::num_permits)
+    }
+
+    /// Adds permits for plain functions.
+    pub(crate) fn add_threads(&mut self, more: Option<FunctionPermit>) {
+        match (&mut self.functions, more) {
+            (Some(functions), Some(more)) => functions.merge(more),
+            (None, more) => self.functions = more,
+            (Some(_), None) => {}
         }
     }
 
     /// Splits off the permits of one task. Returns `None` if none are left.
-    pub(crate) fn split(&mut self) -> Option<Self> {
+    pub(crate) fn split(&mut self, needs_thread: bool) -> Option<Self> {
         let (running, unsettled) = (self.running.split(1)?, self.unsettled.split(1)?);
-        Some(Self { running, unsettled, functions: self.functions.as_mut().and_then(|functions| functions.split(1)) })
+        let functions = self.functions.as_mut().filter(|_| needs_thread).and_then(|functions| functions.split(1));
+        Some(Self { running, unsettled, functions })
     }
 }
 
@@ -132,12 +160,22 @@ mod tests {
 
     use super::*;
 
+    fn capacity(slots: usize, finished: usize) -> Capacity {
+        Capacity::new(Arc::new(Semaphore::new(slots)), finished)
+    }
+
+    #[test]
+    fn a_claim_leaves_half_of_the_free_slots_to_subscribers() {
+        let reserved = |slots| capacity(slots, 0).shared(true).take(100).unwrap().count();
+        assert_eq!([1, 2, 64].map(reserved), [1, 1, 32]);
+    }
+
     #[test]
     fn a_finished_task_frees_its_slot_and_the_number_of_unsettled_tasks_is_limited() {
-        let capacity = Capacity::new(2, 1);
+        let capacity = capacity(2, 1);
         let mut permits = capacity.take(5).unwrap();
         assert_eq!((permits.count(), capacity.free()), (2, 0));
-        let first = permits.split().unwrap().unsettled;
+        let first = permits.split(false).unwrap().unsettled;
         assert_eq!(capacity.free(), 1, "one task has ended, one runs");
         drop(permits.running);
         let second = permits.unsettled;
@@ -151,7 +189,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_loop_that_waits_gets_a_permit_although_another_takes_all_free_ones() {
-        let capacity = Capacity::new(2, 2);
+        let capacity = capacity(2, 2);
         let functions = capacity.for_functions(Arc::new(Semaphore::new(1)));
         let all = capacity.take(2).unwrap();
         let mut waiting = Box::pin(functions.some(1, 2));
@@ -163,13 +201,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_dropped_wait_takes_no_permits() {
-        let capacity = Capacity::new(3, 0);
+        let capacity = capacity(3, 0);
         let mut permits = capacity.some(1, 2).await.unwrap();
         assert_eq!(permits.count(), 2);
         assert!(capacity.some(2, 3).now_or_never().is_none());
         assert_eq!(capacity.free(), 1);
         let more = capacity.some(2, 3);
-        drop(permits.split());
+        drop(permits.split(false));
         assert_eq!(more.await.unwrap().count(), 2);
     }
 }

@@ -1,6 +1,7 @@
 //! The claim loop. It claims at most as many tasks as the worker has capacity for.
 
 pub(crate) mod capacity;
+mod functions;
 mod queue;
 pub(crate) mod schedule_runs;
 pub(crate) mod unknown_tasks;
@@ -17,9 +18,10 @@ use super::config::{QueueOrder, WorkerConfig};
 use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
 use crate::internal::failpoint;
-use crate::store::{BATCH, Claim, Claimed, DueSchedule, LostAttempt, Result, StoreError, Wait};
+use crate::store::{BATCH, Claim, Claimed, DueSchedule, FunctionLimit, LostAttempt, Result, StoreError, Wait};
 use crate::types::{Delivery, QueueName, Status, WorkerId};
 use capacity::{Capacity, Permits};
+use functions::{Functions, ThreadRequest, needs_thread};
 use queue::{Queue, SCHEDULE_INTERVAL};
 use schedule_runs::FailedRuns;
 
@@ -27,6 +29,7 @@ pub(crate) struct Fetcher {
     executor: Executor,
     monitor: LoopMonitor,
     capacity: Capacity,
+    functions: Functions,
     queues: Vec<Queue>,
     failed_runs: FailedRuns,
     /// True while the loop has capacity, but no ready tasks. It then claims by itself when a schedule is due.
@@ -41,13 +44,12 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Fetcher {
     /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others. The
-    /// first claims only as many tasks as can start, so that other workers can run the rest.
-    pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor) -> Vec<Self> {
+    /// first claims only when a thread is free, so that the store need not skip any task.
+    pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, capacity: Capacity) -> Vec<Self> {
         let WorkerState { config, registry, .. } = &*executor.worker;
         let queues = config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));
         let (functions, others): (Vec<_>, Vec<_>) =
             queues.partition(|queue| registry.has_only_functions(queue.name.as_str()));
-        let capacity = Capacity::new(config.concurrency, config.concurrency);
         let for_functions = capacity.for_functions(executor.worker.slots.functions.clone());
         let loops = [(functions, for_functions), (others, capacity)];
         let used = loops.into_iter().filter(|(queues, _)| !queues.is_empty());
@@ -55,6 +57,7 @@ impl Fetcher {
             executor: executor.clone(),
             monitor: monitor.for_another_loop(),
             capacity,
+            functions: Functions::new(registry, executor.worker.slots.functions.clone()),
             queues,
             failed_runs: FailedRuns::default(),
             idle: AtomicBool::new(false),
@@ -87,6 +90,7 @@ impl Fetcher {
         let (mut more, mut next_due) = (false, None);
         // True after a wait, which may have taken a notification, until the next round.
         let mut notified = false;
+        let mut thread = self.functions.request();
         loop {
             self.idle.store(false, Ordering::Relaxed);
             let redeliver = self.queues.iter().any(|queue| queue.redelivery_is_due(Instant::now()));
@@ -99,19 +103,23 @@ impl Fetcher {
                 biased;
                 () = stopping.cancelled() => break,
                 Some(round) = rounds.next() => round,
-                Some(permits) = self.permits(least), if rounds.len() < max_rounds => {
+                Some(mut permits) = self.capacity.some(least, BATCH), if rounds.len() < max_rounds => {
+                    self.functions.reserve(&mut permits, &mut thread, &self.capacity);
                     rounds.push(self.round(permits, redeliver, std::mem::take(&mut notified)));
                     continue;
                 }
             };
             max_rounds = if round.full { MAX_ROUNDS } else { 1 };
+            if round.needs_threads {
+                thread.start();
+            }
             more |= round.more;
             next_due = earliest([next_due, round.next_due]);
             let idle = rounds.is_empty() && !more;
             self.idle.store(idle, Ordering::Relaxed);
             let result = match round.failed {
                 Some(error) => Err(error),
-                None if idle => self.wait(next_due).await.map(|woken| notified = woken),
+                None if idle => self.wait(next_due, &mut thread).await.map(|woken| notified = woken),
                 None => Ok(()),
             };
             match result {
@@ -134,22 +142,25 @@ impl Fetcher {
         }
     }
 
-    /// Waits for capacity for `least` tasks, and for a slot without a hanging function.
-    async fn permits(&self, least: usize) -> Option<Permits> {
-        let permits = self.capacity.some(least, BATCH).await;
-        self.worker().slots.usable().await;
-        permits
-    }
-
-    /// Waits for a notification or a timeout. Returns false if the worker stops first.
-    async fn wait(&self, next_due: Option<Duration>) -> Result<bool> {
+    /// Waits for a notification, a timeout or the requested thread. Returns false if the worker stops first.
+    async fn wait(&self, next_due: Option<Duration>, thread: &mut ThreadRequest) -> Result<bool> {
         let worker = self.worker();
         let poll = worker.config.poll_interval();
         let timeout = next_due.unwrap_or(poll).min(poll);
         let queues = self.queues.iter().map(|queue| queue.name.clone()).collect();
-        let wait = Wait { queues, timeout, unknown: worker.unknown_tasks.names() };
+        let mut wait = Wait { queues, timeout, unknown: worker.unknown_tasks.names() };
+        if thread.is_started() {
+            wait.unknown.extend_from_slice(&self.functions.names);
+        }
+        let woken = async {
+            tokio::select! {
+                biased;
+                () = thread.granted() => Ok(()),
+                waited = worker.store().wait(wait) => waited,
+            }
+        };
         self.monitor.call_started(Instant::now() + timeout);
-        let waited = worker.stopping.run_until_cancelled(worker.store().wait(wait)).await.transpose()?;
+        let waited = worker.stopping.run_until_cancelled(woken).await.transpose()?;
         self.monitor.call_succeeded();
         Ok(waited.is_some())
     }
@@ -176,7 +187,7 @@ impl Fetcher {
     /// Claims zero tasks from a queue. This starts the runs of schedules that are due, and notifies another worker if
     /// tasks are ready.
     async fn check(&self, queue: &Queue) {
-        match self.claim(queue, 0, false).await {
+        match self.claim(queue, 0, None, false).await {
             Ok(claimed) => drop(self.start_runs(&claimed.due_schedules).await),
             // The claims of the main loop report outages.
             Err(error) => tracing::debug!(queue = %queue.name, %error, "schedules could not be checked; retrying"),
@@ -195,9 +206,10 @@ impl Fetcher {
         let mut round = Round::default();
         let mut queues = self.order().into_iter();
         while let Some(queue) = queues.next() {
-            match self.claim(queue, permits.count(), redeliver).await {
+            match self.claim(queue, permits.count(), self.functions.limit(&permits), redeliver).await {
                 Ok(claimed) => {
                     round.more |= claimed.more;
+                    round.needs_threads |= claimed.needs_threads;
                     round.full |= claimed.more && claimed.deliveries.len() == BATCH;
                     round.next_due = earliest([round.next_due, claimed.next_due, claimed.next_reclaim]);
                     self.start(claimed.deliveries, &mut permits);
@@ -221,14 +233,21 @@ impl Fetcher {
 
     fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits) {
         for delivery in deliveries {
+            let is_function = self.worker().registry.get(&delivery.task).is_some_and(|task| needs_thread(&task.def));
             // The store must not deliver more than requested. If it does, the lease of the rest expires, and
             // it is reclaimed.
-            let Some(one) = permits.split() else { break };
+            let Some(one) = permits.split(is_function) else { break };
             self.executor.start(delivery, one);
         }
     }
 
-    async fn claim(&self, queue: &Queue, max: usize, redeliver: bool) -> Result<Claimed> {
+    async fn claim(
+        &self,
+        queue: &Queue,
+        max: usize,
+        functions: Option<FunctionLimit>,
+        redeliver: bool,
+    ) -> Result<Claimed> {
         let worker = self.worker();
         self.monitor.call_started(Instant::now());
         queue.declare_limits(worker.store()).await?;
@@ -240,6 +259,7 @@ impl Fetcher {
             reclaim_until,
             holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
             unknown: worker.unknown_tasks.names(),
+            functions,
             ..claim_request(&worker.config, &worker.id, &queue.name, max)
         };
         let claimed = worker.store().claim(claim).await;
@@ -295,6 +315,7 @@ pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &Qu
         sweep: false,
         holding: None,
         unknown: Vec::new(),
+        functions: None,
     }
 }
 
@@ -305,6 +326,8 @@ struct Round {
     more: bool,
     /// A claim returned a whole batch, and more tasks are ready.
     full: bool,
+    /// A claim skipped plain functions, because no thread was free.
+    needs_threads: bool,
     /// The time until the next task is due.
     next_due: Option<Duration>,
     /// The error of the last claim that failed.

@@ -41,7 +41,7 @@ impl Purge {
         if !self.dry_run {
             return self.options.cancel(session, vec![(self.queue.clone(), tasks)]).await;
         }
-        let (queue, count) = (&self.queue, tasks.count().await?);
+        let (queue, count) = (&self.queue, tasks.count_to_cancel().await?);
         match self.options.json {
             true => session.out.json(&json!({ "queue": queue, "would_cancel": count })),
             false => session.out.line(&format!("{queue}: {count} would be cancelled")),

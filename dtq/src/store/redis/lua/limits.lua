@@ -512,6 +512,14 @@ function limits.may_start(q, it)
   return (not limit or not all.adopt and redis.call('SCARD', key) < limit) and not wait_of(q, it.name)
 end
 
+-- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
+function limits.is_stopped(q, it)
+  local all, _, group = limits.read(q), lane_of(q, it)
+  if all.paused or all.concurrency == 0 or limits.of(q, it.name) == 0 then return true end
+  if (all.held and all.held[it.name] or 0) > q.now then return true end
+  return group and tonumber(redis.call('ZSCORE', held(q, it.name), group) or 0) > q.now
+end
+
 -- Assigns permits to a running task.
 local function take_permits(q, it, lane, group)
   local rules = rules_of(q, it.name)

@@ -55,6 +55,11 @@ function task.deadline(it)
   return ttl and ttl + (requeued and requeued[3] or ready.time(it.id))
 end
 
+-- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
+function task.is_late(q, it)
+  return not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
+end
+
 -- Returns when the task at an entry became ready.
 function task.ready_since(it)
   return it.options.ready or ready.time(it.entry)

@@ -73,6 +73,7 @@ impl Simulated {
                 sweep: false,
                 holding: None,
                 unknown: Vec::new(),
+                functions: None,
             };
             let mut claimed = store.claim(claim).await?;
             self.fleet.observed().claims += 1;

@@ -3,11 +3,13 @@
 -- ARGV   1 bound of the event stream, 2 name of the worker in the consumer groups (see workers.lua), 3 number of
 --        tasks at most, 4 heartbeat timeout of the worker in ms, 5 time until which it may reclaim tasks, or 0,
 --        6 `sweep` to look for lost tasks now, or empty, 7 names of tasks that the worker does not know, one on each
---        line. If a reply to this worker may have been lost: 8 `redeliver`, then the entries of all tasks that it runs
+--        line, 8 empty, or the number of threads for plain functions and then their names, one on each line.
+--        If a reply to this worker may have been lost: 9 `redeliver`, then the entries of all tasks that it runs
 -- Reply  1 time of the store, 2 `more` if other tasks are ready, `others` if only tasks are that the worker does not
 --        know, `paused`, or empty, 3 ms until the next task or schedule is due, or -1, 4 ms until another worker may be
 --        found gone, or -1, 5 name and text of each schedule that is due, 6 lost attempts that ended (see reclaim.lua),
---        then for each task: its entry, name, payload, options (JSON, or empty)
+--        then for each task: its entry, name, payload, options (JSON, or empty).
+--        `+threads` follows in 2 if plain functions wait for a thread.
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
@@ -36,11 +38,38 @@ local WATCH_GRACE, RECLAIM_PAUSE, MAX_SWEEP_PAUSE = 1000, 500, 1000
 -- How many tasks a claim reads so that groups can take turns.
 local AHEAD = 1024
 
--- Adds a task to the reply. `c` is the state of a claim, see below.
+-- Sets how many more plain functions a claim may deliver. Without a thread, it skips them like unknown tasks. `c` is the
+-- state of a claim, see below.
+local function set_threads(c, count)
+  c.threads = count
+  if count ~= 0 then return end
+  for name in pairs(c.functions) do
+    c.unknown[name] = true
+    if c.free then c.free[name] = nil end
+  end
+end
+
+local function limit_functions(c, text)
+  c.functions = {}
+  for name in string.gmatch(text, '\n([^\n]+)') do c.functions[name] = true end
+  set_threads(c, tonumber(string.match(text, '^%d+') or '') or math.huge)
+end
+
+-- Returns whether a plain function could start if the worker had another thread.
+local function needs_threads(q, c)
+  if c.threads > 0 or not limits.is_by_name(q) then return false end
+  for _, name in ipairs(redis.call('ZRANGE', q.root .. 'free', 0, -1)) do
+    if c.functions[name] then return true end
+  end
+  return false
+end
+
+-- Adds a task to the reply.
 local function deliver(c, entry, fields, payload)
   local reply, at = c.reply, #c.reply
   reply[at + 1], reply[at + 2], reply[at + 3], reply[at + 4] = entry, fields[1], payload, fields[4] or ''
   c.left, c.bytes = c.left - 1, c.bytes - #payload
+  if c.functions[fields[1]] then set_threads(c, c.threads - 1) end
 end
 
 -- Starts a task that has options, or to which a limit may apply. May also finish or skip it. `waited`: what
@@ -49,8 +78,7 @@ local function start(q, c, entry, fields, waited)
   local it = task.open(entry, fields)
   if it.options.id or it.options.unique_key then task.attach(it, task.text(q, it.id)) end
   local is_duplicate = it.options.id and it.record.entry ~= entry
-  local is_late = not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
-  if it.is_readable and not is_duplicate and not is_late then
+  if it.is_readable and not is_duplicate and not task.is_late(q, it) then
     local is_unknown = c.unknown[it.name]
     -- A task that waited before its name had groups moves to its group.
     if waited and limits.is_in_lane(q, it, waited.lane) or not waited and not is_unknown and limits.may_start(q, it) then
@@ -131,7 +159,7 @@ end
 local function read_all(q, c, priorities)
   local is_by_name = limits.is_by_name(q)
   if q.limits.groups and (c.left == 0 or not read_ahead(q, c, priorities)) then return false end
-  local is_plain = not is_by_name and not q.limits.concurrency and not next(c.unknown)
+  local is_plain = not is_by_name and not q.limits.concurrency
   for priority in string.gmatch(q.limits.groups and '' or priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     if is_by_name then start_waiting(q, c, tonumber(priority)) end
@@ -141,7 +169,7 @@ local function read_all(q, c, priorities)
       local entries = read(c, stream, wanted)
       for _, found in ipairs(entries) do
         local entry, fields = priority .. '-' .. found[1], found[2]
-        if is_plain and not fields[4] then
+        if is_plain and not fields[4] and not c.unknown[fields[1]] then
           queue.event(q, 'started', entry, 1)
           deliver(c, entry, fields, fields[2])
         else
@@ -160,7 +188,7 @@ end
 -- Redelivers tasks that this worker owns but does not know of.
 local function redeliver(q, c, priorities, ARGV)
   local is_known = {}
-  for i = 9, #ARGV do is_known[ARGV[i]] = true end
+  for i = 10, #ARGV do is_known[ARGV[i]] = true end
   for priority in string.gmatch(priorities, '%d+') do
     local stream, from = q.root .. 'p' .. priority, '-'
     repeat
@@ -258,7 +286,8 @@ return function(KEYS, ARGV)
     skips = queue.BATCH, bytes = ready.BYTES, unknown = {},
   }
   for name in string.gmatch(ARGV[7], '[^\n]+') do c.unknown[name] = true end
-  local has_more = ARGV[8] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
+  limit_functions(c, ARGV[8])
+  local has_more = ARGV[9] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
   if q.limits.paused then
     reply[2] = 'paused'
     redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
@@ -313,6 +342,7 @@ return function(KEYS, ARGV)
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
+  if needs_threads(q, c) then reply[2] = reply[2] .. '+threads' end
   queue.close(q)
   return reply
 end
