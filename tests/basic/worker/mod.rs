@@ -1,6 +1,7 @@
 //! Workers within the test's process, on each kind of store.
 
 mod batches;
+mod blocking;
 mod budget;
 mod cancel;
 mod counts;

@@ -16,6 +16,7 @@ use crate::subscriber::{Message, MessageCall};
 use crate::task::outcome::Ended;
 use crate::task::panics;
 use crate::types::{ErrorKind, Incoming};
+use crate::worker::attempt::blocking::Handler;
 use crate::worker::attempt::run_handler;
 use crate::worker::health::outage::shown;
 
@@ -82,7 +83,8 @@ impl Subscribed {
         let span = tracing::error_span!(target: "dtq::attempt", "message", subscriber = self.def().name,
             source = message.source(), id = message.id(), attempt = message.attempt());
         let handler = || (self.registration.handler)(call).instrument(span);
-        let ended = run_handler(&self.worker, token, self.def().timeout, handler).await;
+        let identity = Handler { function: self.def().name, id: &message.id().unwrap_or_default() };
+        let ended = run_handler(&self.worker, identity, token, self.def().timeout, handler).await;
         let ending = match ended {
             Some(ended) => self.decide(message, ended),
             None => Ending::Release,

@@ -10,6 +10,7 @@ use tracing::Instrument;
 use tracing::field::Empty;
 
 use super::batches::{Batches, Member};
+use super::blocking::Handler;
 use super::settle::Finished;
 use super::slots::Slot;
 use super::{policy, run_handler};
@@ -214,7 +215,8 @@ impl Executor {
         tracing::debug!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, "started");
         let handler = || worker.registry.run(registration, call).instrument(span.clone());
         let began = Instant::now();
-        let ended = run_handler(worker, &token, delivery.policy.timeout, handler).await;
+        let identity = Handler { function: registration.def.name, id: &lease.task_id };
+        let ended = run_handler(worker, identity, &token, delivery.policy.timeout, handler).await;
         traces::attempt_ended(span, ended.as_ref().and_then(Ended::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
         match returned.filter(|returned| !returned.is_cancelled()) {

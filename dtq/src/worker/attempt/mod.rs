@@ -1,15 +1,19 @@
 //! Runs an attempt: calls the handler within its limits, decides the next status of the task, and settles it.
 
 pub(crate) mod batches;
+pub(crate) mod blocking;
 pub(crate) mod execute;
 pub(crate) mod policy;
 pub(crate) mod settle;
 pub(crate) mod slots;
 
-use std::time::Duration;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
 
+use self::blocking::Handler;
 use super::state::WorkerState;
 use crate::task::outcome::Ended;
 use crate::task::panics;
@@ -22,6 +26,7 @@ use crate::types::{ErrorKind, Failure};
 /// dropped: it did not stop within `cancel_grace`, or the drain timeout was over.
 pub(crate) async fn run_handler<F: Future<Output = Ended>>(
     worker: &WorkerState,
+    identity: Handler<'_>,
     token: &CancellationToken,
     timeout: Option<Duration>,
     handler: impl FnOnce() -> F,
@@ -36,9 +41,11 @@ pub(crate) async fn run_handler<F: Future<Output = Ended>>(
             None => std::future::pending().await,
         }
     };
+    let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let mut running = pin!(worker.client.scope(panics::caught_in(handler)));
     tokio::select! {
         biased;
-        ended = worker.client.scope(panics::caught_in(handler)) => Some(ended),
+        ended = poll_fn(|cx| identity.watch(deadline, || running.as_mut().poll(cx))) => Some(ended),
         () = timed_out => {
             // A plain function cannot be stopped, but it can check the token.
             token.cancel();

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use super::reports;
 use crate::store::{BATCH, CancellationQuery, Heartbeat, Renewal, Renewed, Result, Store, sampling};
 use crate::types::{Lease, QueueName, Timestamp};
+use crate::worker::attempt::blocking;
 use crate::worker::declared_schedules::DeclaredSchedules;
 use crate::worker::health::outage::Outage;
 use crate::worker::health::readiness::Readiness;
@@ -24,6 +25,7 @@ pub(crate) fn start(worker: Arc<WorkerState>, readiness: Readiness) -> std::io::
     on_own_thread("dtq-renew", || async move {
         // Logged by this thread, because handlers may block the main runtime.
         tokio::spawn(readiness.log_changes());
+        tokio::spawn(supervise("watch threads", blocking::watch_threads));
         supervise("renew", || run(&worker)).await;
         worker.pending_reports.close();
     })
