@@ -108,6 +108,7 @@ fn claim() -> anyhow::Result<Claim> {
         holding: None,
         unknown: Vec::new(),
         accepts_suspect: true,
+        functions: None,
     })
 }
 

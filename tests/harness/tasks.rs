@@ -68,6 +68,7 @@ pub fn want(max: usize) -> Claim {
         holding: None,
         unknown: Vec::new(),
         accepts_suspect: true,
+        functions: None,
     }
 }
 

@@ -56,7 +56,9 @@ async fn tasks_that_lost_two_attempts_start_one_by_one(w: &World) {
 async fn a_task_with_one_attempt_left_is_a_suspect_after_one_crash(w: &World) {
     let last = w.running(task("a").max_attempts(2)).await.lease.task_id;
     let other = w.running(task("a")).await.lease.task_id;
-    let claimed = crash(w).await;
+    w.advance(LEASE + MINUTE);
+    // The other task may have caused the crash, so the claim that reclaims it delivers no suspect.
+    let claimed = w.claim_with(Claim { sweep: true, ..want(100) }).await;
     assert_eq!((claimed.deliveries.len(), &claimed.deliveries[0].lease.task_id), (1, &other));
     assert_eq!(the_next_suspect(w).await.lease.task_id, last);
 }
@@ -130,6 +132,19 @@ async fn suspects_use_the_rate_of_their_group(w: &World) {
     }
 }
 
+async fn a_claim_says_when_the_rate_permits_the_next_suspect(w: &World) {
+    suspects(w, vec![task("a"); 4]).await;
+    let rate = Rate::per_minute(1);
+    for limits in [LimitChanges::new().rate(rate), LimitChanges::new().no_rate().task_rate("a", rate)] {
+        w.set_limits(limits).await;
+        the_next_suspect(w).await;
+        let claimed = w.claim_with(want(100)).await;
+        assert!(claimed.deliveries.is_empty());
+        w.assert_left(claimed.next_due, MINUTE);
+        w.advance(MINUTE);
+    }
+}
+
 async fn suspects_wait_while_their_name_is_held(w: &World) {
     suspects(w, vec![task("a"); 2]).await;
     let refused = Verdict::RateLimited { delay: MINUTE, failure: failure("too many requests") };
@@ -149,5 +164,6 @@ on_both_stores! {
     a_suspect_that_may_not_start_blocks_no_other_suspect,
     suspects_obey_the_concurrency_limit_of_their_group,
     suspects_use_the_rate_of_their_group,
+    a_claim_says_when_the_rate_permits_the_next_suspect,
     suspects_wait_while_their_name_is_held,
 }

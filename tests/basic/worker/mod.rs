@@ -1,12 +1,14 @@
 //! Workers within the test's process, on each kind of store.
 
 mod batches;
+mod blocking;
 mod budget;
 mod cancel;
 mod counts;
 mod due_times;
 mod duplicates;
 mod keys;
+mod late_starts;
 mod lease;
 mod life;
 mod log_panics;

@@ -21,7 +21,7 @@ impl Model {
         self.promote(wish.queue);
         let mut lost = self.end_hopeless(wish.queue);
         lost.retain(|&number| !self.set_aside_if_suspect(number));
-        let suspect = self.choose_suspect(wish, &actual);
+        let suspect = self.choose_suspect(wish, &actual).filter(|_| lost.is_empty());
         let mut handed = Vec::from_iter(suspect.map(|task| self.grant(task, wish, true)));
         let actual = actual.get(handed.len()..).unwrap_or_default();
 

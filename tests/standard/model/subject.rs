@@ -264,6 +264,7 @@ impl<'r> Store<'r> {
             holding: None,
             unknown: Vec::new(),
             accepts_suspect: wish.accepts_suspect(),
+            functions: None,
         };
         let claimed = self.handle_of(wish.worker).claim(claim).await?;
         let handed = claimed.deliveries.iter().map(|it| Handed {

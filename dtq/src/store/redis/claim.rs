@@ -12,7 +12,7 @@ use super::reply;
 use super::schedules;
 use super::task_format;
 use super::task_format::Options;
-use crate::store::{BATCH, Claim, Claimed, LostAttempt, Result};
+use crate::store::{BATCH, Claim, Claimed, FunctionLimit, LostAttempt, Result};
 use crate::types::{Delivery, Lease, QueueName, Timestamp};
 
 const OPERATION: &str = "claim";
@@ -26,6 +26,7 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<Claimed> 
         .arg(claim.reclaim_until.map_or(0, task_format::instant))
         .arg(if claim.sweep { "sweep" } else { "" })
         .arg(claim.unknown.join("\n"))
+        .arg(claim.functions.as_ref().map(function_limit).unwrap_or_default())
         .arg(if claim.accepts_suspect { "suspect" } else { "" });
     if let Some(holding) = &claim.holding {
         call.arg("redeliver");
@@ -44,6 +45,10 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<Claimed> 
     Ok(claimed)
 }
 
+fn function_limit(limit: &FunctionLimit) -> String {
+    format!("{}\n{}", limit.threads, limit.names.join("\n"))
+}
+
 /// Parses the reply. Also returns whether the only ready tasks are such that the worker does not know.
 fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
     let mut values = reply::list(answer)?.into_iter();
@@ -54,7 +59,9 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
     let lost = lost(&claim.queue, reply::list(values.next()?)?)?;
-    let has_suspects = reply::int(&values.next()?)? == 1;
+    let waiting = reply::texts(values.next()?)?;
+    let has_suspects = waiting.iter().any(|word| word == "suspects");
+    let needs_threads = waiting.iter().any(|word| word == "functions");
     let mut deliveries = Vec::with_capacity(values.len() / 4);
     while let Some(entry) = values.next() {
         let entry = reply::text(entry)?;
@@ -72,6 +79,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
         has_suspects,
         next_due,
         next_reclaim,
+        needs_threads,
         due_schedules,
         paused: state == "paused",
         lost,

@@ -46,9 +46,9 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
     if capped && claimed.free_slots() == 0 {
         // A limit of the queue is reached. The end of a running task notifies a worker, so the caller need not claim
         // again before the rate permits the next start.
-        let next =
-            step.queue.rate.filter(|_| claimed.more).map(|rate| rate.next_start(step.queue.used_until, step.now));
-        claimed.next_start = claimed.next_start.into_iter().chain(next.filter(|next| *next > step.now)).min();
+        let rate = step.queue.rate.filter(|_| claimed.more || has_suspects);
+        let next = rate.map(|rate| rate.next_start(step.queue.used_until, step.now));
+        claimed.note_start(next.filter(|next| *next > step.now));
         claimed.more = more;
     }
     if claim.max == 0 && claimed.more {
@@ -60,8 +60,18 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
     let waits = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
     let next_reclaim = (waits && step.queue.running() > 0).then_some(LOOK);
     // Every worker gets the next due time, because that puts no load on a server.
-    let Deliveries { deliveries, more, lost, .. } = claimed;
-    Ok(Claimed { deliveries, more, has_suspects, next_due, next_reclaim, paused: false, due_schedules, lost })
+    let Deliveries { deliveries, more, needs_threads, lost, .. } = claimed;
+    Ok(Claimed {
+        deliveries,
+        more,
+        has_suspects,
+        next_due,
+        next_reclaim,
+        needs_threads,
+        paused: false,
+        due_schedules,
+        lost,
+    })
 }
 
 /// Promotes due tasks, earliest first.

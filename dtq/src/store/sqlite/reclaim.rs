@@ -77,6 +77,7 @@ fn reclaim(step: &mut Step<'_>, claimed: &mut Deliveries<'_>, lost: Vec<(Head, B
                 suspects::add(step, &head, attempt)?;
             } else {
                 step.reopen_first(&head, attempt, OPEN)?;
+                claimed.has_reclaimed = true;
             }
             step.note(head.seq, StoredReports::RECLAIMED)?;
         }

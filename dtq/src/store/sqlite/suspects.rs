@@ -33,12 +33,12 @@ pub(super) fn run(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> Outcome<
     if !any_waiting(step)? {
         return Ok(false);
     }
-    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 {
+    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || claimed.has_reclaimed {
         return Ok(true);
     }
 
     let mut limits = TaskLimits::load(step.conn, step.now, step.queue.id, &claimed.claim.unknown)?;
-    let Some((head, body)) = first_permitted(step, &limits, &claimed.claim.unknown)? else { return Ok(true) };
+    let Some((head, body)) = first_permitted(step, &limits, claimed)? else { return Ok(true) };
     limits.count_start(step, &body.name, body.group.as_deref())?;
     claimed.grant(step, &head, body)?;
 
@@ -54,14 +54,22 @@ fn any_waiting(step: &Step<'_>) -> Outcome<bool> {
     Ok(step.prepare(concat!("SELECT 1", waiting!()))?.exists(parameters(step, 1))?)
 }
 
-/// Returns the first suspect that the worker knows and the limits permit. Examines up to [`BATCH`] of them.
-fn first_permitted(step: &Step<'_>, limits: &TaskLimits, unknown: &[String]) -> Outcome<Option<(Head, Body)>> {
+/// Returns the first suspect that the worker can run and the limits permit. Examines up to [`BATCH`] of them.
+fn first_permitted(
+    step: &Step<'_>,
+    limits: &TaskLimits,
+    claimed: &mut Deliveries<'_>,
+) -> Outcome<Option<(Head, Body)>> {
     let mut select = step.prepare(concat!("SELECT ", head_and_body!(), waiting!()))?;
     let mut rows = select.query(parameters(step, BATCH))?;
     while let Some(row) = rows.next()? {
         let body = Body::read(row)?;
-        if !unknown.contains(&body.name) && limits.may_start_out_of_turn(step.conn, &body)? {
-            return Ok(Some((Head::read(row)?, body)));
+        if claimed.claim.unknown.contains(&body.name) || claimed.lacks_thread(&body.name) {
+            continue;
+        }
+        match limits.start_time_out_of_turn(step.conn, &body)? {
+            Some(time) if time <= step.now => return Ok(Some((Head::read(row)?, body))),
+            later => claimed.note_start(later),
         }
     }
     Ok(None)

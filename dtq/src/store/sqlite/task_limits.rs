@@ -177,20 +177,20 @@ impl TaskLimits {
         self.list.iter().filter(|state| state.may_start(self.now)).filter_map(|state| state.parked).min()
     }
 
-    /// Returns true if a task that does not wait in its lane may start now, by the limits of its name and its group.
-    pub(super) fn may_start_out_of_turn(&self, conn: &Connection, task: &Body) -> Outcome<bool> {
+    /// Returns when a task that does not wait in its lane may start, by the limits of its name and its group. Returns
+    /// `None` if a concurrency limit is reached.
+    pub(super) fn start_time_out_of_turn(&self, conn: &Connection, task: &Body) -> Outcome<Option<Timestamp>> {
         let is_below = |limit: Option<u32>, running: u64| limit.is_none_or(|limit| running < u64::from(limit));
-        let Some(state) = self.list.iter().find(|state| state.name == task.name) else { return Ok(true) };
-        if !is_below(state.limit, state.running) || state.waits_until(self.now) > self.now {
-            return Ok(false);
-        }
+        let Some(state) = self.list.iter().find(|state| state.name == task.name) else { return Ok(Some(self.now)) };
+        let by_name = is_below(state.limit, state.running).then(|| state.waits_until(self.now));
+        let (Some(groups), Some(group)) = (state.groups, &task.group) else { return Ok(by_name) };
 
-        let (Some(groups), Some(group)) = (state.groups, &task.group) else { return Ok(true) };
         let running = self.running.get(&lane(&task.name, Some(group))).copied().unwrap_or(0);
-        let sql = "SELECT 1 FROM turns WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND next_start > ?4";
-        let must_wait =
-            conn.prepare_cached(sql)?.exists(params![self.queue, task.name, group, self.now.as_millis()])?;
-        Ok(is_below(groups.concurrency, running) && !must_wait)
+        let sql = "SELECT next_start FROM turns WHERE queue = ?1 AND name = ?2 AND grp = ?3";
+        let row = params![self.queue, task.name, group];
+        let by_group = conn.prepare_cached(sql)?.query_row(row, |row| row.get(0)).optional()?.unwrap_or(0);
+        let time = by_name.map(|by_name| by_name.max(Timestamp::from_millis(by_group)));
+        Ok(time.filter(|_| is_below(groups.concurrency, running)))
     }
 
     /// Counts the start of a task towards its rates. `group`: its group.
@@ -205,6 +205,17 @@ impl TaskLimits {
             (Some(groups), Some(group)) => step.end_turn(name, group, groups.rate),
             _ => Ok(()),
         }
+    }
+
+    /// Skips the names of plain functions if the worker has no thread left for them. Returns true if any of their
+    /// tasks is parked.
+    fn skip_functions(&mut self, claimed: &Deliveries<'_>) -> bool {
+        let mut has_parked = false;
+        for state in self.list.iter_mut().filter(|state| claimed.lacks_thread(&state.name)) {
+            state.unknown = true;
+            has_parked |= state.parked.is_some();
+        }
+        has_parked
     }
 
     fn of(&mut self, name: &str) -> Option<&mut NameState> {
@@ -256,6 +267,7 @@ pub(super) fn take_ready(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> O
     }
     let unknown = &claimed.claim.unknown;
     let mut limits = TaskLimits::load(step.conn, step.now, step.queue.id, unknown)?;
+    claimed.needs_threads = limits.skip_functions(claimed);
     let mut budget = BATCH;
     while let Some((head, body)) = next(step, &limits)? {
         if claimed.free_slots() == 0 || budget == 0 {
@@ -266,7 +278,7 @@ pub(super) fn take_ready(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> O
         if head.expired(step.now) {
             budget -= 1;
             step.finish(&head, &TaskEnd::by_store(&head, Status::Expired, None))?;
-        } else if unknown.contains(&name) {
+        } else if unknown.contains(&name) || claimed.lacks_thread(&name) {
             budget -= 1;
             if limits.of(&name).is_none() {
                 limits.list.push(NameState { name: name.clone(), unknown: true, ..NameState::default() });
@@ -288,9 +300,11 @@ pub(super) fn take_ready(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> O
             }
         }
         limits.refresh(step.conn, &name)?;
+        claimed.needs_threads = limits.skip_functions(claimed);
     }
-    claimed.next_start = limits.next_start();
-    if claimed.next_start.is_some() {
+    let next_start = limits.next_start();
+    claimed.note_start(next_start);
+    if next_start.is_some() {
         // Waiting calls learn of the time.
         step.queue.wakes.all();
     }

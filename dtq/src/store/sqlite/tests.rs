@@ -67,6 +67,7 @@ fn claim(max: usize) -> Claim {
         holding: None,
         unknown: Vec::new(),
         accepts_suspect: true,
+        functions: None,
     }
 }
 

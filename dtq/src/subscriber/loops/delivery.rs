@@ -16,6 +16,7 @@ use crate::subscriber::{Message, MessageCall};
 use crate::task::outcome::Ended;
 use crate::task::panics;
 use crate::types::{ErrorKind, Incoming};
+use crate::worker::attempt::blocking::Handler;
 use crate::worker::attempt::run_handler;
 use crate::worker::health::outage::shown;
 
@@ -67,7 +68,7 @@ impl Subscribed {
             if let Some(turn) = turn {
                 turn.wait().await;
             }
-            slots.take(self.def().blocking, None).await
+            slots.take(self.def().blocking).await
         };
         let Some(Some(slot)) = self.worker.stopping.run_until_cancelled(slot).await else { return Ending::Release };
         if token.is_cancelled() {
@@ -82,13 +83,14 @@ impl Subscribed {
         let span = tracing::error_span!(target: "dtq::attempt", "message", subscriber = self.def().name,
             source = message.source(), id = message.id(), attempt = message.attempt());
         let handler = || (self.registration.handler)(call).instrument(span);
-        let ended = run_handler(&self.worker, token, self.def().timeout, handler).await;
+        let identity = Handler { function: self.def().name, id: &message.id().unwrap_or_default() };
+        let ended = run_handler(&self.worker, identity, token, self.def().timeout, handler).await;
         let ending = match ended {
             Some(ended) => self.decide(message, ended),
             None => Ending::Release,
         };
         if !returned.is_cancelled() {
-            slots.keep(slot, (), returned, self.def().name.to_owned(), message.id().unwrap_or_default().to_owned());
+            slots.keep(slot, returned, self.def().name.to_owned(), message.id().unwrap_or_default().to_owned());
         }
         ending
     }

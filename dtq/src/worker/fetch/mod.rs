@@ -1,6 +1,7 @@
 //! The claim loop. It claims at most as many tasks as the worker has capacity for.
 
 pub(crate) mod capacity;
+mod functions;
 pub(crate) mod isolation;
 mod queue;
 pub(crate) mod schedule_runs;
@@ -18,9 +19,10 @@ use super::config::{QueueOrder, WorkerConfig};
 use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
 use crate::internal::failpoint;
-use crate::store::{BATCH, Claim, Claimed, DueSchedule, LostAttempt, Result, StoreError, Wait};
+use crate::store::{BATCH, Claim, Claimed, DueSchedule, FunctionLimit, LostAttempt, Result, StoreError, Wait};
 use crate::types::{Delivery, QueueName, Status, WorkerId};
 use capacity::{Capacity, Permits};
+use functions::{Functions, ThreadRequest, needs_thread};
 use queue::{Queue, SCHEDULE_INTERVAL};
 use schedule_runs::FailedRuns;
 
@@ -28,6 +30,7 @@ pub(crate) struct Fetcher {
     executor: Executor,
     monitor: LoopMonitor,
     capacity: Capacity,
+    functions: Functions,
     queues: Vec<Queue>,
     failed_runs: FailedRuns,
     /// True while the loop has capacity, but no ready tasks. It then claims by itself when a schedule is due.
@@ -42,13 +45,12 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Fetcher {
     /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others. The
-    /// first claims only as many tasks as can start, so that other workers can run the rest.
-    pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor) -> Vec<Self> {
+    /// first claims only when a thread is free, so that the store need not skip any task.
+    pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, capacity: Capacity) -> Vec<Self> {
         let WorkerState { config, registry, .. } = &*executor.worker;
         let queues = config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));
         let (functions, others): (Vec<_>, Vec<_>) =
             queues.partition(|queue| registry.has_only_functions(queue.name.as_str()));
-        let capacity = Capacity::new(config.concurrency, config.concurrency);
         let for_functions = capacity.for_functions(executor.worker.slots.functions.clone());
         let loops = [(functions, for_functions), (others, capacity)];
         let used = loops.into_iter().filter(|(queues, _)| !queues.is_empty());
@@ -56,6 +58,7 @@ impl Fetcher {
             executor: executor.clone(),
             monitor: monitor.for_another_loop(),
             capacity,
+            functions: Functions::new(registry, executor.worker.slots.functions.clone()),
             queues,
             failed_runs: FailedRuns::default(),
             idle: AtomicBool::new(false),
@@ -88,6 +91,7 @@ impl Fetcher {
         let mut found = Found::default();
         // True after a wait, which may have taken a notification, until the next round.
         let mut notified = false;
+        let mut thread = self.functions.request();
         loop {
             self.idle.store(false, Ordering::Relaxed);
             let redeliver = self.queues.iter().any(|queue| queue.redelivery_is_due(Instant::now()));
@@ -100,18 +104,22 @@ impl Fetcher {
                 biased;
                 () = stopping.cancelled() => break,
                 Some(round) = rounds.next() => round,
-                Some(permits) = self.permits(least), if rounds.len() < max_rounds => {
+                Some(mut permits) = self.capacity.some(least, BATCH), if rounds.len() < max_rounds => {
+                    self.functions.reserve(&mut permits, &mut thread, &self.capacity);
                     rounds.push(self.round(permits, redeliver, std::mem::take(&mut notified)));
                     continue;
                 }
             };
             max_rounds = if round.full { MAX_ROUNDS } else { 1 };
+            if round.needs_threads {
+                thread.start();
+            }
             found.add(&round.found);
             let idle = rounds.is_empty() && !found.more;
             self.idle.store(idle, Ordering::Relaxed);
             let result = match round.failed {
                 Some(error) => Err(error),
-                None if idle => self.wait(&found).await.map(|woken| notified = woken),
+                None if idle => self.wait(&found, &mut thread).await.map(|woken| notified = woken),
                 None => Ok(()),
             };
             match result {
@@ -134,28 +142,26 @@ impl Fetcher {
         }
     }
 
-    /// Waits for capacity for `least` tasks, and for a slot without a hanging function.
-    async fn permits(&self, least: usize) -> Option<Permits> {
-        let permits = self.capacity.some(least, BATCH).await;
-        self.worker().slots.usable().await;
-        permits
-    }
-
-    /// Waits for a notification or a timeout, or until the worker can claim a suspect. Returns false if the worker stops
-    /// first.
-    async fn wait(&self, found: &Found) -> Result<bool> {
+    /// Waits for a notification, a timeout or the requested thread, or until the worker can claim a suspect. Returns false
+    /// if the worker stops first.
+    async fn wait(&self, found: &Found, thread: &mut ThreadRequest) -> Result<bool> {
         let worker = self.worker();
         let poll = worker.config.poll_interval();
         let timeout = found.next_due.unwrap_or(poll).min(poll);
         let queues = self.queues.iter().map(|queue| queue.name.clone()).collect();
-        let wait = Wait { queues, timeout, unknown: worker.unknown_tasks.names() };
-        self.monitor.call_started(Instant::now() + timeout);
+        let mut wait = Wait { queues, timeout, unknown: worker.unknown_tasks.names() };
+        if thread.is_started() {
+            wait.unknown.extend_from_slice(&self.functions.names);
+        }
         let woken = async {
             tokio::select! {
-                result = worker.store().wait(wait) => result,
+                biased;
+                () = thread.granted() => Ok(()),
                 () = worker.isolation.free(), if found.suspects => Ok(()),
+                waited = worker.store().wait(wait) => waited,
             }
         };
+        self.monitor.call_started(Instant::now() + timeout);
         let waited = worker.stopping.run_until_cancelled(woken).await.transpose()?;
         self.monitor.call_succeeded();
         Ok(waited.is_some())
@@ -183,7 +189,7 @@ impl Fetcher {
     /// Claims zero tasks from a queue. This starts the runs of schedules that are due, and notifies another worker if
     /// tasks are ready.
     async fn check(&self, queue: &Queue) {
-        match self.claim(queue, 0, false, false).await {
+        match self.claim(queue, Wanted::default()).await {
             Ok(claimed) => drop(self.start_runs(&claimed.due_schedules).await),
             // The claims of the main loop report outages.
             Err(error) => tracing::debug!(queue = %queue.name, %error, "schedules could not be checked; retrying"),
@@ -203,14 +209,18 @@ impl Fetcher {
         let mut queues = self.order().into_iter();
         while let Some(queue) = queues.next() {
             // A redelivery may return a suspect, too. The guard lasts until the claimed tasks have guards of their own.
-            let wants_suspect = queue.has_suspects() && !(redeliver && queue.redelivery_is_due(Instant::now()));
+            let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
+            let wants_suspect = queue.has_suspects() && !redeliver;
             let isolation = wants_suspect.then(|| self.worker().isolation.try_exclusive()).flatten();
-            match self.claim(queue, permits.count(), redeliver, isolation.is_some()).await {
+            let functions = self.functions.limit(&permits);
+            let wanted = Wanted { max: permits.count(), functions, accepts_suspect: isolation.is_some(), redeliver };
+            match self.claim(queue, wanted).await {
                 Ok(claimed) => {
                     // If the claim accepted a suspect and got none, the suspects wait for a limit.
                     let is_limited = isolation.is_some() && !claimed.deliveries.iter().any(|delivery| delivery.suspect);
                     round.found.suspects |= claimed.has_suspects && !is_limited;
                     round.found.more |= claimed.more;
+                    round.needs_threads |= claimed.needs_threads;
                     round.full |= claimed.more && claimed.deliveries.len() == BATCH;
                     round.found.next_due = earliest([round.found.next_due, claimed.next_due, claimed.next_reclaim]);
                     self.start(claimed.deliveries, &mut permits);
@@ -234,19 +244,20 @@ impl Fetcher {
 
     fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits) {
         for delivery in deliveries {
+            let is_function = self.worker().registry.get(&delivery.task).is_some_and(|task| needs_thread(&task.def));
             // The store must not deliver more than requested. If it does, the lease of the rest expires, and
             // it is reclaimed.
-            let Some(one) = permits.split() else { break };
+            let Some(one) = permits.split(is_function) else { break };
             self.executor.start(delivery, one);
         }
     }
 
-    async fn claim(&self, queue: &Queue, max: usize, redeliver: bool, accepts_suspect: bool) -> Result<Claimed> {
+    async fn claim(&self, queue: &Queue, wanted: Wanted) -> Result<Claimed> {
+        let Wanted { max, functions, accepts_suspect, redeliver } = wanted;
         let worker = self.worker();
         self.monitor.call_started(Instant::now());
         queue.declare_limits(worker.store()).await?;
         failpoint::reach("claim", "before");
-        let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
         // A worker without capacity could not run what it reclaims, and the owner may still come back.
         let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| max > 0);
         let claim = Claim {
@@ -254,6 +265,7 @@ impl Fetcher {
             holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
             unknown: worker.unknown_tasks.names(),
             accepts_suspect,
+            functions,
             ..claim_request(&worker.config, &worker.id, &queue.name, max)
         };
         let claimed = worker.store().claim(claim).await;
@@ -310,7 +322,18 @@ pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &Qu
         holding: None,
         unknown: Vec::new(),
         accepts_suspect: false,
+        functions: None,
     }
+}
+
+/// The tasks that one claim asks for; none by default. [`Claim`] describes the fields.
+#[derive(Default)]
+struct Wanted {
+    max: usize,
+    functions: Option<FunctionLimit>,
+    accepts_suspect: bool,
+    /// Also requests the tasks whose delivery was lost.
+    redeliver: bool,
 }
 
 /// The result of a claim round.
@@ -319,6 +342,8 @@ struct Round {
     found: Found,
     /// A claim returned a whole batch, and more tasks are ready.
     full: bool,
+    /// A claim skipped plain functions, because no thread was free.
+    needs_threads: bool,
     /// The error of the last claim that failed.
     failed: Option<StoreError>,
 }

@@ -104,6 +104,7 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     it.attempt, it.is_reclaimed = it.attempt + 1, true
     local is_suspect = it.options.reclaimed or it.attempt == max_attempts
     task.make_ready(q, it, is_suspect and ready.SUSPECTS or ready.FRONT)
+    q.has_reclaimed = q.has_reclaimed or not is_suspect -- This claim then starts no suspect.
     return 'queued'
   end
   return attempt.fail(q, it)

@@ -553,14 +553,21 @@ function limits.may_start(q, it)
   return (not limit or not all.adopt and redis.call('SCARD', key) < limit) and not wait_of(q, it.name)
 end
 
--- Returns whether a task that does not wait in its lane may start now, also by the limits of its group.
-function limits.may_start_out_of_turn(q, it)
-  if not limits.may_start(q, it) then return false end
-  local lane, group = lane_of(q, it)
-  if not group then return true end
-  local limit = rules_of(q, it.name).group_limit
-  if limit and (limits.read(q).adopt or redis.call('SCARD', permits(q, lane)) >= limit) then return false end
-  return tonumber(turn(q, it.name, group, q.now)) <= q.now
+-- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
+function limits.is_stopped(q, it)
+  local all, _, group = limits.read(q), lane_of(q, it)
+  if all.paused or all.concurrency == 0 or limits.of(q, it.name) == 0 then return true end
+  if (all.held and all.held[it.name] or 0) > q.now then return true end
+  return group and tonumber(redis.call('ZSCORE', held(q, it.name), group) or 0) > q.now
+end
+
+-- Returns when a task that does not wait in its lane may start, by the limits of its name and its group; nil if it needs a
+-- permit first.
+function limits.start_time_out_of_turn(q, it)
+  local rules, lane, group = rules_of(q, it.name), lane_of(q, it)
+  local function is_full(key, limit) return limit and (limits.read(q).adopt or redis.call('SCARD', key) >= limit) end
+  if is_full(permits(q, it.name), rules.limit) or group and is_full(permits(q, lane), rules.group_limit) then return nil end
+  return math.max(wait_of(q, it.name) or q.now, group and math.ceil(turn(q, it.name, group, q.now)) or q.now)
 end
 
 -- Called after such a task has started. The next task of its group may have to wait longer.

@@ -74,6 +74,7 @@ impl Simulated {
                 holding: None,
                 unknown: Vec::new(),
                 accepts_suspect: false,
+                functions: None,
             };
             let mut claimed = store.claim(claim).await?;
             self.fleet.observed().claims += 1;

@@ -3,12 +3,14 @@
 -- ARGV   1 bound of the event stream, 2 name of the worker in the consumer groups (see workers.lua), 3 number of
 --        tasks at most, 4 heartbeat timeout of the worker in ms, 5 time until which it may reclaim tasks, or 0,
 --        6 `sweep` to look for lost tasks now, or empty, 7 names of tasks that the worker does not know, one on each
---        line, 8 `suspect` if the worker accepts one (see suspects.lua), or empty. If a reply to this worker may have been
---        lost: 9 `redeliver`, then the entries of all tasks that it runs
+--        line, 8 empty, or the number of threads for plain functions and then their names, one on each line, 9 `suspect`
+--        if the worker accepts one (see suspects.lua), or empty. If a reply to this worker may have been lost:
+--        10 `redeliver`, then the entries of all tasks that it runs
 -- Reply  1 time of the store, 2 `more` if other tasks are ready, `others` if only tasks are that the worker does not
 --        know, `paused`, or empty, 3 ms until the next task or schedule is due, or -1, 4 ms until another worker may be
 --        found gone, or -1, 5 name and text of each schedule that is due, 6 lost attempts that ended (see reclaim.lua),
---        7 whether suspects are waiting (0 or 1), then for each task: its entry, name, payload, options (JSON, or empty)
+--        7 a list with `suspects` if suspects are waiting, and `functions` if plain functions wait for a thread, then for
+--        each task: its entry, name, payload, options (JSON, or empty)
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
@@ -39,11 +41,38 @@ local WATCH_GRACE, RECLAIM_PAUSE = 1000, 500
 -- How many tasks a claim reads so that groups can take turns.
 local AHEAD = 1024
 
--- Adds a task to the reply. `c` is the state of a claim, see below.
+-- Sets how many more plain functions a claim may deliver. Without a thread, it skips them like unknown tasks. `c` is the
+-- state of a claim, see below.
+local function set_threads(c, count)
+  c.threads = count
+  if count ~= 0 then return end
+  for name in pairs(c.functions) do
+    c.unknown[name] = true
+    if c.free then c.free[name] = nil end
+  end
+end
+
+local function limit_functions(c, text)
+  c.functions = {}
+  for name in string.gmatch(text, '\n([^\n]+)') do c.functions[name] = true end
+  set_threads(c, tonumber(string.match(text, '^%d+') or '') or math.huge)
+end
+
+-- Returns whether a plain function could start if the worker had another thread.
+local function needs_threads(q, c)
+  if c.threads > 0 or not limits.is_by_name(q) then return false end
+  for _, name in ipairs(redis.call('ZRANGE', q.root .. 'free', 0, -1)) do
+    if c.functions[name] then return true end
+  end
+  return false
+end
+
+-- Adds a task to the reply.
 local function deliver(c, entry, fields, payload)
   local reply, at = c.reply, #c.reply
   reply[at + 1], reply[at + 2], reply[at + 3], reply[at + 4] = entry, fields[1], payload, fields[4] or ''
   c.left, c.bytes = c.left - 1, c.bytes - #payload
+  if c.functions[fields[1]] then set_threads(c, c.threads - 1) end
 end
 
 -- Starts a task that has options, or to which a limit may apply. May also finish or skip it. `waited`: what
@@ -52,8 +81,7 @@ local function start(q, c, entry, fields, waited)
   local it = task.open(entry, fields)
   if it.options.id or it.options.unique_key then task.attach(it, task.text(q, it.id)) end
   local is_duplicate = it.options.id and it.record.entry ~= entry
-  local is_late = not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
-  if not it.defect and not is_duplicate and not is_late then
+  if not it.defect and not is_duplicate and not task.is_late(q, it) then
     local is_unknown = c.unknown[it.name]
     -- A task that waited before its name had groups moves to its group.
     if waited and limits.is_in_lane(q, it, waited.lane) or not waited and not is_unknown and limits.may_start(q, it) then
@@ -99,12 +127,32 @@ local function start_waiting(q, c, least)
   end
 end
 
--- Starts the first suspect that the worker knows and the limits permit. Returns whether there was one.
+-- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims
+-- again then.
 local function start_suspect(q, c)
-  local function may_start(it) return not c.unknown[it.name] and limits.may_start_out_of_turn(q, it) end
-  local it, fields = suspects.take(q, c.consumer, may_start)
-  if it and start(q, c, it.entry, fields) then limits.started_out_of_turn(q, it) end
-  return it ~= nil
+  local earliest = math.huge
+  local it, fields = suspects.take(q, c.consumer, function(it)
+    local time = not c.unknown[it.name] and limits.start_time_out_of_turn(q, it) or math.huge
+    earliest = math.min(earliest, time)
+    return time <= q.now
+  end)
+  if it then
+    if start(q, c, it.entry, fields) then limits.started_out_of_turn(q, it) end
+  elseif earliest < math.huge then
+    due.set(q, '~', earliest)
+  end
+end
+
+-- Delivers a suspect if the worker accepts one. Returns whether suspects are waiting afterwards.
+local function read_suspects(q, c, accepts_suspect)
+  if not suspects.any_waiting(q) then return false end
+  local before = c.left
+  if accepts_suspect and c.left > 0 and not q.has_reclaimed then start_suspect(q, c) end
+  local has_more = suspects.any_waiting(q)
+  -- Another worker can run the next suspect.
+  c.passes_suspects = has_more and (c.left < before or c.reply[6][1] ~= nil)
+  if has_more then table.insert(c.reply[7], 'suspects') end
+  return has_more
 end
 
 -- Reads tasks that were never delivered. If the consumer group was deleted, a new one starts with all entries.
@@ -143,7 +191,7 @@ end
 local function read_all(q, c, priorities)
   local is_by_name = limits.is_by_name(q)
   if q.limits.groups and (c.left == 0 or not read_ahead(q, c, priorities)) then return false end
-  local is_plain = not is_by_name and not q.limits.concurrency and not next(c.unknown)
+  local is_plain = not is_by_name and not q.limits.concurrency
   for priority in string.gmatch(q.limits.groups and '' or priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     if is_by_name then start_waiting(q, c, tonumber(priority)) end
@@ -153,7 +201,7 @@ local function read_all(q, c, priorities)
       local entries = read(c, stream, wanted)
       for _, found in ipairs(entries) do
         local entry, fields = priority .. '-' .. found[1], found[2]
-        if is_plain and not fields[4] and task.is_name(fields[1]) then
+        if is_plain and not fields[4] and not c.unknown[fields[1]] and task.is_name(fields[1]) then
           queue.event(q, 'started', entry, 1)
           deliver(c, entry, fields, fields[2])
         else
@@ -172,7 +220,7 @@ end
 -- Redelivers tasks that this worker owns but does not know of.
 local function redeliver(q, c, priorities, ARGV)
   local is_known = {}
-  for i = 10, #ARGV do is_known[ARGV[i]] = true end
+  for i = 11, #ARGV do is_known[ARGV[i]] = true end
   for priority in string.gmatch(priorities, '%d+') do
     local stream, from = q.root .. 'p' .. priority, '-'
     repeat
@@ -260,13 +308,14 @@ end
 return function(KEYS, ARGV)
   local q, consumer, timeout = queue.open(KEYS[1], ARGV[1]), ARGV[2], tonumber(ARGV[4])
   local worker, state = workers.parse(consumer), read_state(q)
-  local reply = { q.now, '', -1, -1, {}, {}, 0 }
+  local reply = { q.now, '', -1, -1, {}, {}, {} }
   local c = {
     consumer = consumer, reply = reply, schedules = reply[5], is_large = state.large, left = tonumber(ARGV[3]),
     skips = queue.BATCH, bytes = ready.BYTES, unknown = {},
   }
   for name in string.gmatch(ARGV[7], '[^\n]+') do c.unknown[name] = true end
-  local has_more = ARGV[9] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
+  limit_functions(c, ARGV[8])
+  local has_more = ARGV[10] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
   if q.limits.paused then
     reply[2] = 'paused'
     redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
@@ -283,15 +332,12 @@ return function(KEYS, ARGV)
   c.left = math.min(c.left, most)
   local before = c.left
   local priorities, has_suspects = suspects.split(state.priorities)
-  has_suspects = has_suspects and suspects.any_waiting(q)
-  local took_suspect = has_suspects and ARGV[8] == 'suspect' and c.left > 0 and start_suspect(q, c)
-  if took_suspect then has_suspects = suspects.any_waiting(q) end
-  if has_suspects then reply[7] = 1 end
+  has_suspects = has_suspects and read_suspects(q, c, ARGV[9] == 'suspect')
   has_more = not read_all(q, c, priorities) and has_ready(q, c, priorities) or has_more
   -- The end of a running task lets another one start, and notifies a worker; or a time does.
   local is_full = is_capped and c.left == 0
   limits.count_claimed(q, before - c.left)
-  if is_full and (has_more or limits.is_by_name(q) and limits.has_free(q)) then
+  if is_full and (has_more or has_suspects or limits.is_by_name(q) and limits.has_free(q)) then
     limits.wait_for_rate(q)
     has_more = false
   end
@@ -299,8 +345,8 @@ return function(KEYS, ARGV)
 
   limits.update(q)
   state.next_due = due.first(q, state.next_due)
-  q.notified = has_more -- Tasks that became ready in this call are delivered, or counted as more.
-  if has_suspects and (took_suspect or reply[6][1]) then queue.notify(q) end -- Another worker can run the next one.
+  -- Tasks that became ready in this call are delivered, or counted as more.
+  q.notified = has_more or c.passes_suspects
   local is_idle = c.left > 0 or is_capped
   if state.next_due < math.huge then
     q.is_watched = true
@@ -327,6 +373,7 @@ return function(KEYS, ARGV)
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
+  if needs_threads(q, c) then table.insert(reply[7], 'functions') end
   queue.close(q)
   return reply
 end
