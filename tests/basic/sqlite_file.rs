@@ -98,28 +98,6 @@ async fn a_database_of_another_program_is_refused_and_left_alone() {
 }
 
 #[tokio::test]
-async fn a_file_of_version_10_is_upgraded_with_its_tasks() {
-    let dir = temp_dir();
-    let path = dir.path().join("dtq.db");
-    let file = Connection::open(&path).unwrap();
-    file.execute_batch(include_str!("../../dtq/src/store/sqlite/schema.sql")).unwrap();
-    let tables = "SELECT count(*) FROM sqlite_schema WHERE type = 'table'";
-    assert_eq!(file.query_row(tables, (), |row| row.get(0)), Ok(20), "version 10 never changes");
-    // A ready task, a dead letter and a discarded one.
-    file.execute_batch(
-        "PRAGMA application_id = 0x64747100; PRAGMA user_version = 10;
-         INSERT INTO queues (name, turn, last_dead, queued) VALUES ('default', 9, 0, 1);
-         INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at, enqueued_at,
-                            max_attempts, retention_ms, dead_letter, name, payload)
-         SELECT 1, column1, 5 << 42, 1, 2, 1, 5, 1, 1, 1, 5, 0, 1, 'old', x'7b7d' FROM (VALUES (3), (8), (11))",
-    )
-    .unwrap();
-    let store = SqliteStore::open(&path, SqliteOptions::default()).unwrap();
-    assert_eq!(store.stats(&want(1).queue).await.unwrap().dead_letters, 1);
-    assert_eq!(store.claim(want(1)).await.unwrap().deliveries[0].task, "old");
-}
-
-#[tokio::test]
 async fn a_file_of_another_version_is_refused() {
     let w = World::sqlite().await;
     w.enqueue(task("a")).await;

@@ -8,34 +8,27 @@ use super::errors::{Fault, Outcome};
 const APPLICATION: i64 = 0x6474_7100;
 
 /// The version of the tables, stored as the file's `user_version`. Increment it with each change of the tables.
-const VERSION: i64 = 11;
+const VERSION: i64 = 12;
 
-/// The version that `schema.sql` creates. `schema_11.sql` upgrades it.
-const PREVIOUS: i64 = 10;
-
-/// Creates the tables in a new file, or upgrades a file of the previous version.
+/// Creates the tables in a new file.
 pub(super) fn create(conn: &mut Connection) -> Outcome<()> {
     let tx = conn.transaction_with_behavior(TransactionBehavior::Immediate)?;
     if check(&tx)? {
         return Ok(());
     }
-    if number(&tx, "application_id")? != APPLICATION {
-        tx.execute_batch(include_str!("schema.sql"))?;
-    }
-    tx.execute_batch(include_str!("schema_11.sql"))?;
+    tx.execute_batch(include_str!("schema.sql"))?;
     tx.pragma_update(None, "application_id", APPLICATION)?;
     tx.pragma_update(None, "user_version", VERSION)?;
     Ok(tx.commit()?)
 }
 
-/// Returns true if the file has the tables, and false if it is new or can be upgraded. Returns an error if it belongs
+/// Returns true if the file has the tables, and false if it is new. Returns an error if it belongs
 /// to another program or another version of dtq.
 pub(super) fn check(conn: &Connection) -> Outcome<bool> {
     let (application, version) = (number(conn, "application_id")?, number(conn, "user_version")?);
     let tables: i64 = conn.query_row("SELECT count(*) FROM sqlite_schema", (), |row| row.get(0))?;
     match (application, version) {
         (0, _) if tables == 0 => Ok(false),
-        (APPLICATION, PREVIOUS) => Ok(false),
         (APPLICATION, VERSION) => Ok(true),
         (APPLICATION, _) => Err(Fault::Data(format!(
             "the file has version {version}, this dtq needs version {VERSION}; use the dtq that wrote it, or choose \

@@ -1,5 +1,4 @@
 -- The embedded store. All instants are milliseconds since the Unix epoch, by the store's clock.
--- This is version 10, and existing files have it: do not change it. schema_11.sql continues it.
 --
 -- Columns that change during the life of a task keep their stored width: codes begin at 2, numbers start where SQLite
 -- needs six bytes, and instants are never NULL. A claim or a settle then overwrites the row in place and splits no
@@ -28,7 +27,8 @@ CREATE TABLE queues (
     rate          TEXT,                       -- how often tasks may start: starts, seconds and burst; NULL: no limit
     used_until    INTEGER NOT NULL DEFAULT 0, -- until when the starts so far use up the rate, in microseconds
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
-    schedules_at  INTEGER                     -- the earliest look_at of its schedules
+    schedules_at  INTEGER,                    -- the earliest look_at of its schedules
+    dead_letters  INTEGER NOT NULL DEFAULT 0  -- the current number, without discarded ones
 ) STRICT;
 
 -- The id of a task is its queue, priority, enqueued_at and seq.
@@ -59,6 +59,10 @@ CREATE TABLE tasks (
     keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has rows in `keys`; codes: task_format.rs
     grp           TEXT,             -- its group
     noted         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
+    traceparent   TEXT,             -- the trace of the caller that enqueued it
+    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a pending or
+                                    -- retrying task (NULL if it waits for an instant), or the lease of a running one
+                                    -- (NULL until it is renewed)
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
@@ -182,6 +186,7 @@ CREATE TABLE limits (
     used_until    INTEGER NOT NULL DEFAULT 0, -- as in `queues`
     groups        TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
     held_until    INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
+    held_ms       INTEGER NOT NULL DEFAULT 0, -- the length of that hold
     PRIMARY KEY (queue, name)
 ) STRICT, WITHOUT ROWID;
 
@@ -205,6 +210,7 @@ CREATE TABLE turns (
     used_until INTEGER NOT NULL DEFAULT 0, -- as in `queues`, and at least until the end of held_until
     next_start INTEGER NOT NULL DEFAULT 0, -- when the next task may start; 0: now
     held_until INTEGER NOT NULL DEFAULT 0, -- until when none starts, because a service refused a call
+    held_ms    INTEGER NOT NULL DEFAULT 0, -- the length of that hold
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX turns_order ON turns (queue, name, next_start, turn) WHERE parked > 0;
@@ -270,7 +276,43 @@ CREATE TABLE workers (
     expires_at  INTEGER NOT NULL, -- when that heartbeat expires
     silent_at   INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
     tasks       TEXT    NOT NULL DEFAULT '', -- the names of the tasks that it knows, separated by commas
-    hanging     INTEGER NOT NULL DEFAULT 0   -- slots held by functions that still run after their attempt ended
+    hanging     INTEGER NOT NULL DEFAULT 0,  -- slots held by functions that still run after their attempt ended
+    version     TEXT    NOT NULL DEFAULT '', -- of its program
+    longest     TEXT    NOT NULL DEFAULT '[]', -- its longest running tasks, as JSON
+    timeout_ms  INTEGER NOT NULL DEFAULT 0   -- its heartbeat timeout
 ) STRICT;
 -- Numbers keep their stored width from here on.
 INSERT INTO sqlite_sequence (name, seq) VALUES ('workers', 2147483648);
+
+-- The latest starts of versions.
+CREATE TABLE versions (
+    seq   INTEGER PRIMARY KEY,
+    name  TEXT    NOT NULL,
+    since INTEGER NOT NULL
+) STRICT;
+
+-- The points of time series.
+CREATE TABLE series (
+    queue      TEXT    NOT NULL, -- the name
+    span       TEXT    NOT NULL,
+    task       TEXT    NOT NULL, -- the name; empty for the whole queue
+    at         INTEGER NOT NULL, -- the start of the step
+    expires_at INTEGER NOT NULL, -- when the step leaves its span
+    numbers    TEXT    NOT NULL, -- format: point_text.rs
+    PRIMARY KEY (queue, span, task, at)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX series_agenda ON series (expires_at);
+
+-- One row: the start of the latest minute in which a process sampled the queues.
+CREATE TABLE sampled (at INTEGER NOT NULL) STRICT;
+INSERT INTO sampled VALUES (-1);
+
+-- The definitions of tasks that workers have stored, for programs that enqueue tasks by name.
+CREATE TABLE definitions (
+    name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
+    json TEXT NOT NULL
+) STRICT;
+
+-- One row: the time of a recent write. A claim that finds it in the future restarts the waits: see clock_steps.rs.
+CREATE TABLE clock (at INTEGER NOT NULL) STRICT;
+INSERT INTO clock VALUES (0);
