@@ -9,7 +9,6 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use dtq::prelude::*;
 use dtq::types::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-PRAGMA user_version = 11;
+PRAGMA user_version = 12;
 PRAGMA application_id = 1685352704;
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
@@ -23,8 +23,9 @@ CREATE TABLE queues (
     rate          TEXT,                       -- how often tasks may start: starts, seconds and burst; NULL: no limit
     used_until    INTEGER NOT NULL DEFAULT 0, -- until when the starts so far use up the rate, in microseconds
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
-    schedules_at  INTEGER                     -- the earliest look_at of its schedules
-, dead_letters INTEGER NOT NULL DEFAULT 0) STRICT;
+    schedules_at  INTEGER,                    -- the earliest look_at of its schedules
+    dead_letters  INTEGER NOT NULL DEFAULT 0  -- the current number, without discarded ones
+) STRICT;
 CREATE TABLE tasks (
     seq           INTEGER PRIMARY KEY AUTOINCREMENT, -- never reused
     queue         INTEGER NOT NULL, -- queues.id
@@ -52,12 +53,16 @@ CREATE TABLE tasks (
     keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has rows in `keys`; codes: task_format.rs
     grp           TEXT,             -- its group
     noted         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
+    traceparent   TEXT,             -- the trace of the caller that enqueued it
+    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a pending or
+                                    -- retrying task (NULL if it waits for an instant), or the lease of a running one
+                                    -- (NULL until it is renewed)
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
     requeued_at   INTEGER NOT NULL DEFAULT 0, -- time of the latest requeue, from which the time to live counts
     discarded_at  INTEGER                     -- of a discarded dead letter
-, traceparent TEXT) STRICT;
+) STRICT;
 CREATE INDEX tasks_agenda ON tasks (queue, status, key);
 CREATE TABLE attempts (
     task       INTEGER NOT NULL, -- tasks.seq
@@ -73,12 +78,12 @@ CREATE TABLE keys (
     seq         INTEGER PRIMARY KEY,
     queue       INTEGER NOT NULL, -- queues.id
     kind        INTEGER NOT NULL, -- idempotency or unique; codes: task_keys.rs
-    key         TEXT    NOT NULL, -- of a unique key: '<task>/<key>'
+    key         TEXT    NOT NULL, -- '<task name>/<key>'
     held        INTEGER NOT NULL, -- 1: the task holds the key; at most one row of each key
     task        INTEGER NOT NULL, -- tasks.seq; negative: the task is deleted
     priority    INTEGER NOT NULL, -- the task's
     enqueued_at INTEGER NOT NULL, -- the task's
-    until       INTEGER NOT NULL, -- of a unique key: codes of `Until`
+    until       INTEGER NOT NULL, -- how long it is held; codes: task_keys.rs
     time_ms     INTEGER NOT NULL, -- retention of the key, or its period
     expires_at  INTEGER NOT NULL  -- when the key becomes free; the last possible instant if it does not expire
 ) STRICT;
@@ -151,6 +156,7 @@ CREATE TABLE limits (
     used_until    INTEGER NOT NULL DEFAULT 0, -- as in `queues`
     groups        TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
     held_until    INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
+    held_ms       INTEGER NOT NULL DEFAULT 0, -- the length of that hold
     PRIMARY KEY (queue, name)
 ) STRICT, WITHOUT ROWID;
 CREATE TABLE parked (
@@ -169,6 +175,7 @@ CREATE TABLE turns (
     used_until INTEGER NOT NULL DEFAULT 0, -- as in `queues`, and at least until the end of held_until
     next_start INTEGER NOT NULL DEFAULT 0, -- when the next task may start; 0: now
     held_until INTEGER NOT NULL DEFAULT 0, -- until when none starts, because a service refused a call
+    held_ms    INTEGER NOT NULL DEFAULT 0, -- the length of that hold
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX turns_order ON turns (queue, name, next_start, turn) WHERE parked > 0;
@@ -224,8 +231,11 @@ CREATE TABLE workers (
     expires_at  INTEGER NOT NULL, -- when that heartbeat expires
     silent_at   INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
     tasks       TEXT    NOT NULL DEFAULT '', -- the names of the tasks that it knows, separated by commas
-    hanging     INTEGER NOT NULL DEFAULT 0   -- slots held by functions that still run after their attempt ended
-, version TEXT NOT NULL DEFAULT '', longest TEXT NOT NULL DEFAULT '[]') STRICT;
+    hanging     INTEGER NOT NULL DEFAULT 0,  -- slots held by functions that still run after their attempt ended
+    version     TEXT    NOT NULL DEFAULT '', -- of its program
+    longest     TEXT    NOT NULL DEFAULT '[]', -- its longest running tasks, as JSON
+    timeout_ms  INTEGER NOT NULL DEFAULT 0   -- its heartbeat timeout
+) STRICT;
 CREATE TABLE versions (
     seq   INTEGER PRIMARY KEY,
     name  TEXT    NOT NULL,
@@ -246,23 +256,24 @@ CREATE TABLE definitions (
     name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
     json TEXT NOT NULL
 ) STRICT;
+CREATE TABLE clock (at INTEGER NOT NULL) STRICT;
 INSERT INTO queues VALUES (1, 'groups', 2147483654, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, NULL, '', '', NULL, NULL, NULL, 0, 1, NULL, 0);
 INSERT INTO queues VALUES (2, 'default', 2147483659, 4002592120000, 2, 1, 2, 1, 1, 1, 1, 0, 0, 1, 4000000300000, 'tests', 'pause', NULL, NULL, NULL, 0, 0, 4000000300000, 1);
 INSERT INTO queues VALUES (3, 'flows', 2147483651, 0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, NULL, '', '', NULL, NULL, NULL, 0, 0, NULL, 0);
-INSERT INTO tasks VALUES (1, 2, 6, 4000003720000, 2147483658, 3, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'plain', X'7B226E223A317D', X'22646F6E6522', 2147483649, 0, NULL, 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (2, 2, 5, 4000000180000, 2147483658, 4, 1, 7, 4000000120000, 4000000060000, 4000000060000, 9, 3600000, 7200000, 1, NULL, NULL, 'retried', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 7, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (3, 2, 8, 4002592120000, 2147483658, 6, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'dead', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (4, 2, 7, 4000003720000, 2147483658, 6, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 0, NULL, NULL, 'failed', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (5, 2, 4, 4000000240000, 2147483658, 2, 1, 5, 4000000120000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'lost', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (6, 2, 4, 4000000720000, 2147483658, 2, 1, 5, 4000000120000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, 'withdrawn', 'cancelled', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (7, 2, 3, 21992380039179, 2147483658, 8, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'released', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (8, 2, 2, 4000000360000, 2147483656, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'delayed', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (9, 2, 2, 4000000180000, 2147483657, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, 180000, NULL, 'expired', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (10, 3, 2, 99999999999999, 2147483650, 9, 1, 5, 4000000180000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'workflow', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 24, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (11, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'ann', 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (12, 1, 3, 92361124216834, 2147483650, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483648, 0, 'ann', 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (13, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'bob', 0, 0, 0, 0, NULL, NULL);
-INSERT INTO tasks VALUES (14, 3, 3, 21992380039171, 2147483651, 2, 1, 5, 4000000180000, 4000000180000, 4000000180000, 5, NULL, 3600000, 1, NULL, NULL, 'step', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 32, 0, 0, 0, NULL, NULL);
+INSERT INTO tasks VALUES (1, 2, 6, 4000003720000, 2147483658, 3, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'plain', X'7B226E223A317D', X'22646F6E6522', 2147483649, 0, NULL, 0, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (2, 2, 5, 4000000180000, 2147483658, 4, 1, 7, 4000000120000, 4000000060000, 4000000060000, 9, 3600000, 7200000, 1, NULL, NULL, 'retried', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 7, NULL, 60000, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (3, 2, 8, 4002592120000, 2147483658, 6, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'dead', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (4, 2, 7, 4000003720000, 2147483658, 6, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 0, NULL, NULL, 'failed', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 0, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (5, 2, 4, 4000000240000, 2147483658, 2, 1, 5, 4000000120000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'lost', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 0, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (6, 2, 4, 4000000720000, 2147483658, 2, 1, 5, 4000000120000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, 'withdrawn', 'cancelled', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, NULL, 600000, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (7, 2, 3, 21992380039179, 2147483658, 8, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'released', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (8, 2, 2, 4000000360000, 2147483656, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'delayed', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 0, NULL, 300000, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (9, 2, 2, 4000000180000, 2147483657, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, 180000, NULL, 'expired', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 0, NULL, 120000, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (10, 3, 2, 99999999999999, 2147483650, 9, 1, 5, 4000000180000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'workflow', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 24, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (11, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'ann', 0, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (12, 1, 3, 92361124216834, 2147483650, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483648, 0, 'ann', 0, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (13, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'bob', 0, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (14, 3, 3, 21992380039171, 2147483651, 2, 1, 5, 4000000180000, 4000000180000, 4000000180000, 5, NULL, 3600000, 1, NULL, NULL, 'step', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 32, NULL, NULL, 0, 0, 0, NULL);
 INSERT INTO sqlite_sequence VALUES ('workers', 2147483649);
 INSERT INTO sqlite_sequence VALUES ('audit', 3);
 INSERT INTO sqlite_sequence VALUES ('tasks', 14);
@@ -270,10 +281,10 @@ INSERT INTO sqlite_sequence VALUES ('cancellations', 1);
 INSERT INTO attempts VALUES (2, 1, 1, 4000000120000, 4000000120000, 'error', 'not yet');
 INSERT INTO attempts VALUES (3, 1, 1, 4000000120000, 4000000120000, 'error', 'no way');
 INSERT INTO attempts VALUES (4, 1, 1, 4000000120000, 4000000120000, 'error', 'no way');
-INSERT INTO keys VALUES (1, 2, 2, 'dead', 1, 3, 5, 4000000060000, 0, 86400000, 4000086520000);
-INSERT INTO keys VALUES (2, 2, 2, 'cancelled', 1, 6, 5, 4000000060000, 0, 86400000, 9223372036854775807);
+INSERT INTO keys VALUES (1, 2, 2, 'dead/dead', 1, 3, 5, 4000000060000, 0, 86400000, 4000086520000);
+INSERT INTO keys VALUES (2, 2, 2, 'cancelled/cancelled', 1, 6, 5, 4000000060000, 0, 86400000, 9223372036854775807);
 INSERT INTO keys VALUES (3, 2, 3, 'released/one', 1, 7, 5, 4000000060000, 3, 0, 9223372036854775807);
-INSERT INTO keys VALUES (4, 3, 2, 'workflow', 1, 10, 5, 4000000060000, 0, 86400000, 9223372036854775807);
+INSERT INTO keys VALUES (4, 3, 2, 'workflow/workflow', 1, 10, 5, 4000000060000, 0, 86400000, 9223372036854775807);
 INSERT INTO notes VALUES (2, 500000, 'half', 1, 4000000120000, X'37', 2147483658, 1);
 INSERT INTO log VALUES (2, 1, 4000000120000, 1, 'a line');
 INSERT INTO flows VALUES (10, 0, 'step');
@@ -281,10 +292,10 @@ INSERT INTO entries VALUES (10, 0, X'7B7D');
 INSERT INTO steps VALUES (14, 10, 0, NULL);
 INSERT INTO cancellations VALUES (1, 6);
 INSERT INTO once VALUES (1, 2, 'mail', '2.2147483658.1', X'31', 4000003720000);
-INSERT INTO limits VALUES (1, 'call', 3, NULL, NULL, NULL, 0, '1 5 1 1', 0);
+INSERT INTO limits VALUES (1, 'call', 3, NULL, NULL, NULL, 0, '1 5 1 1', 0, 0);
 INSERT INTO parked VALUES (1, 'call ann', 21992380039170, 12);
-INSERT INTO turns VALUES (1, 'call', 'ann', 1, 2147483653, 4000000240200000, 4000000240200, 0);
-INSERT INTO turns VALUES (1, 'call', 'bob', 0, 2147483654, 4000000240200000, 4000000240200, 0);
+INSERT INTO turns VALUES (1, 'call', 'ann', 1, 2147483653, 4000000240200000, 4000000240200, 0, 0);
+INSERT INTO turns VALUES (1, 'call', 'bob', 0, 2147483654, 4000000240200000, 4000000240200, 0, 0);
 INSERT INTO schedules VALUES (1, 2, 'nightly', '{"task":"report","every_ms":300000,"missed":"once","overlap":"allow","priority":5,"max_attempts":5,"retention_ms":3600000,"dead_letter":true}', X'7B7D', 0, 4000000000001, 0, NULL, 0, 0, 4000000000000, 4000000300000, 4000000300000, NULL, NULL, 0, 0);
 INSERT INTO events VALUES (1, 4000000000000, NULL, X'577731');
 INSERT INTO events VALUES (10, 4000000060000, 2, X'510501000000602A9552A303010000000000510701000000602A9552A303020000000000510501000000602A9552A303030000000000510501000000602A9552A303040000000000510501000000602A9552A303050000000000510501000000602A9552A303060000000000510501000000602A9552A303070000000000510501000000602A9552A303080000000000510501000000602A9552A303090000000000');
@@ -303,7 +314,7 @@ INSERT INTO events VALUES (31, 4000000240000, 1, X'420501000000602A9552A3030B000
 INSERT INTO audit VALUES (1, 2, 4000000000000, 'add_schedule', 'default:nightly', 0, 'ann', 'tidying up');
 INSERT INTO audit VALUES (2, 2, 4000000300000, 'pause', 'default', 0, 'tests', 'pause');
 INSERT INTO audit VALUES (3, 2, 4000000300000, 'cancel', 'default:5-4000000060000-6', 1, 'tests', 'withdrawn');
-INSERT INTO workers VALUES (2147483649, 'w1', 'default', 1, 0, 4000000000000, 4000000000000, 4000003600000, 4864000120000, '', 0, '', '[]');
+INSERT INTO workers VALUES (2147483649, 'w1', 'default', 1, 0, 4000000000000, 4000000000000, 4000003600000, 4864000120000, '', 0, '', '[]', 864000000000);
 INSERT INTO series VALUES ('default', '1d', '', 3999999600000, 4000086000000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO series VALUES ('default', '1h', '', 4000000080000, 4000003680000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO series VALUES ('default', '7d', '', 3999996000000, 4000600800000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
@@ -312,3 +323,4 @@ INSERT INTO series VALUES ('default', '8h', '', 3999999900000, 4000028700000, '[
 INSERT INTO series VALUES ('default', '8h', 'plain', 3999999900000, 4000028700000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO sampled VALUES (-1);
 INSERT INTO definitions VALUES ('plain', '{}');
+INSERT INTO clock VALUES (4000000300000);

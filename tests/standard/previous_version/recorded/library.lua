@@ -1,6 +1,72 @@
 #!lua name=dtq_previous
 local modules = {}
 local function require(name) return modules[name] end
+modules['parse_options'] = (function(...)
+-- parse_options.lua: parses the options of a stream entry, which another program may have written. A value of the wrong
+-- type would raise an error in the middle of a call, and harm the other tasks in it. task.lua describes the options.
+
+local function is_text(value) return type(value) == 'string' end
+
+local function is_flag(value) return type(value) == 'boolean' end
+
+-- cjson encodes up to 14 digits exactly.
+local function is_millis(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 1e14 end
+
+local function is_count(value) return is_millis(value) and value < 2 ^ 32 end
+
+local function is_id(value) return is_text(value) and string.find(value, '^%d%-%d%d%d+%-%d+$') end
+
+local function is_requeued(list)
+  return type(list) == 'table' and #list == 3 and is_count(list[1]) and is_count(list[2]) and is_millis(list[3])
+end
+
+local function is_step(list)
+  return type(list) == 'table' and is_text(list[1]) and is_id(list[2]) and is_count(list[3])
+    and (#list == 3 or #list == 5 and is_count(list[4]) and is_count(list[5]))
+end
+
+local function is_texts(list)
+  if type(list) ~= 'table' or not list[1] then return false end
+  for _, value in ipairs(list) do
+    if not is_text(value) then return false end
+  end
+  return true
+end
+
+local CHECKS = {
+  id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
+  max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
+  requeued = is_requeued, group = is_text, traceparent = is_text, step = is_step,
+  idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
+  unique_key = is_text, unique_until = is_text, unique_period = is_millis,
+}
+
+-- Returns the options as a table, or nil if they are invalid. Unknown options are kept, because a later version may
+-- have written them.
+return function(text)
+  local is_json, options = pcall(cjson.decode, text)
+  if not is_json or type(options) ~= 'table' or options[1] ~= nil then return nil end
+  for name, value in pairs(options) do
+    if CHECKS[name] and not CHECKS[name](value) then return nil end
+  end
+  return options
+end
+end)()
+modules['trim_before'] = (function(...)
+-- trim_before.lua: deletes the entries of a stream that are older than an id, and returns their number.
+--
+-- Before Redis 6.2.7, an exact `XTRIM MINID` also deletes newer entries if the ids within a node of the stream are more
+-- than 2^31 ms (25 days) apart: https://github.com/redis/redis/issues/9410. So MINID deletes only whole nodes here, and
+-- MAXLEN deletes the rest.
+
+return function(stream, id)
+  local before = '(' .. id
+  if not redis.call('XRANGE', stream, '-', before, 'COUNT', 1)[1] then return 0 end
+  local deleted = redis.call('XTRIM', stream, 'MINID', '~', id, 'LIMIT', 0)
+  local kept = redis.call('XLEN', stream) - #redis.call('XRANGE', stream, '-', before)
+  return deleted + redis.call('XTRIM', stream, 'MAXLEN', kept)
+end
+end)()
 modules['queue'] = (function(...)
 -- queue.lua: the state that a call reads from its queue, and the writes at the end of the call.
 --
@@ -14,9 +80,13 @@ modules['queue'] = (function(...)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   audit      stream of manual actions
+--   clock      the time of a recent call that may have started a wait: see clock_steps.lua
 
 -- BATCH: how many tasks a call promotes, reclaims or skips at most.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000 }
+
+-- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
+local CLOCK_INTERVAL = 1000
 
 -- Reads `now`, the time of the store in ms, when it is first needed.
 local clock = {
@@ -46,6 +116,19 @@ function queue.open(root, max_events)
     steps = {}, -- functions that run after the events
     ended = {}, -- entries to acknowledge and delete: lists of ids by stream
   }, clock)
+end
+
+-- Records the time of a call that may start a wait. `q.clock`: the recorded time, if the call has read it.
+function queue.record_time(q)
+  q.clock = q.clock or tonumber(redis.call('GET', q.root .. 'clock') or 0)
+  if q.now < q.clock + CLOCK_INTERVAL then return end
+  q.clock = q.now
+  redis.call('SET', q.root .. 'clock', q.now)
+end
+
+-- Returns the name of the queue.
+function queue.name(q)
+  return string.match(q.root, '{(.*)}')
 end
 
 -- Adds an event of a task.
@@ -121,6 +204,7 @@ modules['ready'] = (function(...)
 --
 --   p9 .. p0     a stream for each priority, with one consumer group. Its pending list is the set of running tasks.
 --   p10          reclaimed tasks, which start before all others
+--   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
 --   large        exists while a payload in these streams may be larger than LARGE bytes. Then entries are read one by
 --                one.
@@ -131,7 +215,7 @@ modules['ready'] = (function(...)
 local queue = require('queue')
 
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
-local ready = { GROUP = queue.GROUP, FRONT = 10, LARGE = 8192, BYTES = 524288 }
+local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, LARGE = 8192, BYTES = 524288 }
 
 -- Returns the stream of an entry, and the id in it.
 function ready.locate(q, entry)
@@ -144,10 +228,10 @@ function ready.time(entry)
   return tonumber(string.match(entry, '^%d+%-(%d+)'))
 end
 
--- Finds the streams that exist. A queue has at most 11.
+-- Finds the streams that exist. A queue has at most 12.
 function ready.refresh(q)
   local found = {}
-  for priority = ready.FRONT, 0, -1 do
+  for priority = ready.SUSPECTS, 0, -1 do
     if redis.call('EXISTS', q.root .. 'p' .. priority) == 1 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
@@ -316,8 +400,10 @@ modules['task'] = (function(...)
 --
 --   tasks         hash: a record for each unfinished task about which there is more to say
 --                   status         `pending` or `retrying`: the record has the payload, and `name`, `options`, `due`
+--                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
+--                   lifetime       `ttl` and `retention`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   permit         see limits.lua
 --                   suspended      what a workflow waits for until a message comes, see flow.lua
@@ -333,6 +419,7 @@ modules['task'] = (function(...)
 --
 -- Options are a JSON object, too. An entry has them if any differs from the default:
 --   id, attempt, reclaimed, checkpoint     of later entries than the first
+--   suspect                                see suspects.lua
 --   ready                                  when a released task had become ready
 --   max_attempts, timeout, retention, dead_letter, ttl
 --   requeued                               `[times, attempts before, time]`
@@ -341,6 +428,7 @@ modules['task'] = (function(...)
 --   step, was_step                         see flow.lua; `was_step`: it was a step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 
+local parse_options = require('parse_options')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
@@ -358,10 +446,20 @@ function task.priority(it)
   return reports.has(it, 'f') and math.min(own + 1, 9) or own
 end
 
+-- Returns the time from which the time to live of a task counts.
+function task.ttl_start(it)
+  local requeued = it.options.requeued
+  return requeued and requeued[3] or ready.time(it.id)
+end
+
 -- Returns the time after which a task must not start, or nil.
 function task.deadline(it)
-  local ttl, requeued = it.options.ttl, it.options.requeued
-  return ttl and ttl + (requeued and requeued[3] or ready.time(it.id))
+  return it.options.ttl and it.options.ttl + task.ttl_start(it)
+end
+
+-- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
+function task.is_late(q, it)
+  return not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
 end
 
 -- Returns when the task at an entry became ready.
@@ -392,6 +490,12 @@ function task.update(q, it)
   it.has_record = true
 end
 
+-- Like `update`, after the options `ttl` and `retention` have changed. An entry cannot be changed.
+function task.update_lifetime(q, it)
+  it.record.lifetime = { ttl = it.options.ttl, retention = it.options.retention }
+  task.update(q, it)
+end
+
 -- Records when a running attempt began. Until the first renewal, the lease contains that time.
 function task.note_start(q, id, entry, text, started)
   local record, payload = {}, nil
@@ -406,21 +510,30 @@ function task.cancellation(text)
   return text and queue.decode(text).cancel
 end
 
--- Adds the record to a task that was read from an entry.
+-- Adds the record to a task that was read from an entry, or of which only the id is known.
 function task.attach(it, text)
   if not text then return end
   it.record, it.new_payload = queue.decode(text)
   it.has_record, it.payload = true, it.new_payload or it.payload
+  local lifetime = it.record.lifetime
+  if lifetime and it.options then it.options.ttl, it.options.retention = lifetime.ttl, lifetime.retention end
 end
 
--- Returns the task at an entry, without its record.
+-- Returns whether a worker can decode a task name. Valid names are ASCII.
+function task.is_name(name)
+  return not string.find(name, '[\128-\255]')
+end
+
+-- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function task.open(entry, fields)
-  local is_readable, options = true, {}
-  if fields[4] then is_readable, options = pcall(cjson.decode, fields[4]) end
-  if not is_readable or type(options) ~= 'table' then is_readable, options = false, {} end
+  local options = {}
+  if fields[4] then options = parse_options(fields[4]) end
+  local defect = not options and 'invalid options: ' .. fields[4]
+    or not task.is_name(fields[1]) and 'invalid task name: it is not ASCII'
+  options = options or {}
   return {
     id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = fields[1], payload = fields[2],
-    options = options, record = {}, is_readable = is_readable,
+    options = options, record = {}, defect = defect,
   }
 end
 
@@ -495,7 +608,7 @@ function task.add_failure(q, it, started, kind, message)
 end
 
 -- Options that belong to one entry of a task, and to no later one.
-local OF_ENTRY = { id = true, attempt = true, reclaimed = true, checkpoint = true, ready = true }
+local OF_ENTRY = { id = true, attempt = true, reclaimed = true, suspect = true, checkpoint = true, ready = true }
 
 -- Returns the options of a task without an entry; nil if all have their default values.
 local function own_options(it)
@@ -510,10 +623,10 @@ local function own_options(it)
 end
 
 -- Writes the record of a task that is delayed or waits for a retry.
-function task.write_delayed(q, it, status, time)
+function task.write_delayed(q, it, status, time, delay)
   local record = it.record
   task.write(q, it.id, {
-    status = status, name = it.name, options = own_options(it) or {}, due = time, from = it.from,
+    status = status, name = it.name, options = own_options(it) or {}, due = time, delay = delay, from = it.from,
     failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = it.suspended,
   }, it.payload)
 end
@@ -523,6 +636,7 @@ end
 function task.make_ready(q, it, priority, time)
   local options, record = own_options(it) or {}, it.record
   options.id, options.ready, options.reclaimed = it.id, time, it.is_reclaimed
+  options.suspect = priority == ready.SUSPECTS or nil
   options.checkpoint = reports.has(it, 'c') or nil
   local entry = ready.add(q, priority, it.name, it.payload, cjson.encode(options))
   task.write(q, it.id, {
@@ -580,14 +694,67 @@ end
 
 return task
 end)()
+modules['suspects'] = (function(...)
+-- suspects.lua: reclaimed tasks that may have crashed their worker. A worker runs one of them at a time, so that a poison
+-- task cannot use up the attempts of the others.
+--
+-- Suspects are the entries of the stream `p11` (see ready.lua), and have the option `suspect`. Claims do not read this
+-- stream in order: they choose an entry, and add it to the pending list.
+
+local queue = require('queue')
+local ready = require('ready')
+local task = require('task')
+
+local suspects = {}
+
+local function stream(q) return q.root .. 'p' .. ready.SUSPECTS end
+
+-- Returns the priorities without the stream of suspects, and whether that stream exists.
+function suspects.split(priorities)
+  local others, count = string.gsub(priorities, '^' .. ready.SUSPECTS .. ' ?', '')
+  return others, count > 0
+end
+
+-- Returns whether a suspect is waiting.
+function suspects.any_waiting(q)
+  return redis.call('XLEN', stream(q)) > 0 and ready.count(q, tostring(ready.SUSPECTS)) > 0
+end
+
+-- Assigns the first waiting suspect for which `may_start` is true to a consumer. Returns its task and the fields of its
+-- entry, or nil. Examines up to BATCH waiting suspects.
+function suspects.take(q, consumer, may_start)
+  if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
+  local from, left, bytes = '-', queue.BATCH, ready.BYTES
+  while left > 0 and bytes > 0 do
+    local found = redis.call('XRANGE', stream(q), from, '+', 'COUNT', 1)[1]
+    if not found then return nil end
+    local id, fields = unpack(found)
+    local it = task.open(ready.SUSPECTS .. '-' .. id, fields)
+    if not ready.holder(q, it.entry) then
+      if may_start(it) then
+        redis.call('XCLAIM', stream(q), ready.GROUP, consumer, '0', id, 'FORCE', 'JUSTID')
+        return it, fields
+      end
+      left, bytes = left - 1, bytes - #it.payload
+    end
+    from = '(' .. id
+  end
+end
+
+return suspects
+end)()
 modules['workers'] = (function(...)
 -- workers.lua: the heartbeats of workers. A call only knows the keys of one queue, so each queue has its own set.
 --
---   owners   sorted set: workers that own tasks, by the end of their heartbeat timeout
+--   owners    sorted set: workers that own tasks, by the end of their heartbeat timeout
+--   timeouts  hash: the length of that timeout for each of them
+--   alerted   number of idle claims in the last ALERT_PERIOD ms that found a timeout near its end
 --
 -- The name of a worker in the consumer groups is `<worker>~<lease in ms>`.
 
 local queue = require('queue')
+
+local ALERT_PERIOD, MOST_ALERTED = 500, 100
 
 local workers = {}
 
@@ -601,7 +768,21 @@ end
 -- timeout has just begun.
 function workers.beat(q, worker, timeout, current)
   if current and current > q.now + timeout * 0.95 then return end
-  redis.call('ZADD', q.root .. 'owners', q.now + timeout, worker)
+  queue.record_time(q)
+  local is_new = redis.call('ZADD', q.root .. 'owners', q.now + timeout, worker) == 1
+  if is_new then redis.call('HSET', q.root .. 'timeouts', worker, timeout) end
+end
+
+-- Removes a list of workers that own no tasks any more.
+function workers.remove(q, list)
+  redis.call('ZREM', q.root .. 'owners', unpack(list))
+  redis.call('HDEL', q.root .. 'timeouts', unpack(list))
+end
+
+-- Restarts the heartbeat timeouts that began in the future.
+function workers.restart_timeouts(q)
+  local timeouts = redis.call('HGETALL', q.root .. 'timeouts')
+  for i = 1, #timeouts, 2 do redis.call('ZADD', q.root .. 'owners', 'XX', 'LT', q.now + timeouts[i + 1], timeouts[i]) end
 end
 
 -- Returns the workers whose timeout has ended, except for one: as a list and as a set.
@@ -623,6 +804,15 @@ function workers.next_silent(q, worker)
   local other = first[1] == worker and 4 or 2
   local own = first[1] == worker and first[2] or first[3] == worker and first[4]
   return first[other] and math.max(0, first[other] - q.now), tonumber(own or nil)
+end
+
+-- Returns whether an idle worker claims again when a timeout ends in `left` ms. In a large fleet one is always about to end,
+-- because a worker stays in `owners` after its last task. Only some of the idle workers claim then.
+function workers.alert(q, left, timeout)
+  if left > timeout / 2 then return true end
+  local alerted = redis.call('INCR', q.root .. 'alerted')
+  if alerted == 1 then redis.call('PEXPIRE', q.root .. 'alerted', ALERT_PERIOD) end
+  return alerted <= MOST_ALERTED
 end
 
 return workers
@@ -656,6 +846,7 @@ end
 function due.set(q, member, time)
   if not q.due then
     q.due = {}
+    queue.record_time(q)
     queue.afterwards(q, function()
       redis.call('ZADD', q.root .. 'due', unpack(q.due))
       q.due = nil -- A later step may set other times.
@@ -681,10 +872,10 @@ function due.remove(q, member)
 end
 
 -- Stores a delayed or retrying task. A task that expires before it is due is checked when it expires.
--- status: `pending` or `retrying`.
-function due.add(q, it, status, time)
+-- status: `pending` or `retrying`. delay: the length of the wait in ms, or nil if the task waits for an instant.
+function due.add(q, it, status, time, delay)
   time = math.min(time, task.deadline(it) or time)
-  task.write_delayed(q, it, status, time)
+  task.write_delayed(q, it, status, time, delay)
   due.set(q, it.id, time)
   queue.count(q, status, 1)
 end
@@ -721,57 +912,96 @@ end
 return due
 end)()
 modules['keys'] = (function(...)
--- keys.lua: task keys. Each is a string that holds the id of its task.
+-- keys.lua: task keys. Each is a string that holds the id of its task. A task has its keys under its name and under each
+-- of its aliases, so that they stay valid while it is renamed.
 --
---   idempotency:<key>   without TTL until the task finishes, then for `key_retention` ms
---   unique:<name>/<key> until the task finishes, starts (`unique_until` is `started`), or for `unique_period` ms
+--   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
+--                              merged into the task has this TTL from the start.
+--   unique:<name>/<key>        until the task finishes, starts (`unique_until` is `started`), or for `unique_period` ms
+--   keyed                      set: the names that have had an idempotency key
 --
--- Options: idempotency_key, key_retention, unique_key, unique_until, unique_period. A task releases only keys that
--- hold its own id.
+-- Options: idempotency_key, key_retention, unique_key, unique_until, unique_period, aliases. A task releases only keys
+-- that hold its own id.
 
 local queue = require('queue')
 local task = require('task')
 
 local keys = {}
 
-local function idempotency(q, options)
-  return q.root .. 'idempotency:' .. options.idempotency_key
+local function names_of(name, options)
+  return { name, unpack(options.aliases or {}) }
 end
 
-local function unique(q, name, options)
-  return q.root .. 'unique:' .. name .. '/' .. options.unique_key
-end
+local function idempotency(q, name, key) return q.root .. 'idempotency:' .. name .. '/' .. key end
+local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' .. key end
 
--- Returns the task with an idempotency key; nil if the key is free.
-function keys.find(q, key)
-  local id = redis.call('GET', idempotency(q, { idempotency_key = key }))
+-- Returns the task with an idempotency key under one name; nil if the key is free.
+function keys.find(q, name, key)
+  local stored = idempotency(q, name, key)
+  local id = redis.call('GET', stored)
   local it = id and task.find(q, id)
-  return it and it.options.idempotency_key == key and it or nil
+  if it and (it.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return it end
 end
 
--- Returns the task that holds a unique key, or its id if only the period is left of it; nil if the key is free.
-function keys.holder(q, name, options)
-  local key = unique(q, name, options)
-  local id = redis.call('GET', key)
-  if not id then return nil end
-  local it = task.find_unfinished(q, id)
-  if it and it.name == name and it.options.unique_key == options.unique_key then return it, id end
-  if redis.call('PTTL', key) > 0 then return nil, id end
-end
-
--- `is_known`: another task has the idempotency key, and keeps it.
-function keys.take(q, id, name, options, is_known)
-  if options.idempotency_key and not is_known then redis.call('SET', idempotency(q, options), id) end
-  if options.unique_period then
-    redis.call('SET', unique(q, name, options), id, 'PX', options.unique_period)
-  elseif options.unique_key then
-    redis.call('SET', unique(q, name, options), id)
+-- Returns the task with the idempotency key of these options; nil if the key is free.
+function keys.owner(q, name, options)
+  for _, one in ipairs(names_of(name, options)) do
+    local it = keys.find(q, one, options.idempotency_key)
+    if it then return it end
   end
 end
 
+-- Returns the task that holds a unique key, and its id. Returns only the id if just the period is left of the task, and
+-- nil if the key is free.
+function keys.holder(q, name, options)
+  for _, one in ipairs(names_of(name, options)) do
+    local key = unique(q, one, options.unique_key)
+    local id = redis.call('GET', key)
+    local it = id and task.find_unfinished(q, id)
+    if it and it.options.unique_key == options.unique_key then return it, id end
+    if id and redis.call('PTTL', key) > 0 then return nil, id end
+  end
+end
+
+-- `...`: further arguments of SET.
+local function take_idempotency(q, id, name, options, ...)
+  if not options.idempotency_key then return end
+  q.keyed = q.keyed or {} -- A call adds each name to the set once.
+  for _, one in ipairs(names_of(name, options)) do
+    redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
+    q.keyed[one] = q.keyed[one] or redis.call('SADD', q.root .. 'keyed', one)
+  end
+end
+
+-- Assigns the keys of these options to a task. `is_known`: another task has the idempotency key, and keeps it.
+function keys.take(q, id, name, options, is_known)
+  if not is_known then take_idempotency(q, id, name, options) end
+  if not options.unique_key then return end
+  local expiry = options.unique_period and { 'PX', options.unique_period } or {}
+  for _, one in ipairs(names_of(name, options)) do
+    redis.call('SET', unique(q, one, options.unique_key), id, unpack(expiry))
+  end
+end
+
+-- Assigns the idempotency key of a call to the task into which the call was merged.
+function keys.merge(q, id, name, options)
+  take_idempotency(q, id, name, options, 'PX', options.key_retention)
+end
+
 local function release_unique(q, it)
-  local key = unique(q, it.name, it.options)
-  if redis.call('GET', key) == it.id then redis.call('DEL', key) end
+  for _, name in ipairs(names_of(it.name, it.options)) do
+    local key = unique(q, name, it.options.unique_key)
+    if redis.call('GET', key) == it.id then redis.call('DEL', key) end
+  end
+end
+
+local function expire_idempotency(q, it, retention)
+  for _, name in ipairs(names_of(it.name, it.options)) do
+    local key = idempotency(q, name, it.options.idempotency_key)
+    if redis.call('GET', key) == it.id then
+      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, it.options.key_retention) end
+    end
+  end
 end
 
 -- Called when a task starts.
@@ -785,10 +1015,7 @@ function keys.finish(q, it, status, retention)
   if not options.idempotency_key and not options.unique_key then return end
   queue.afterwards(q, function()
     if options.unique_key and not (options.unique_period and status == 'succeeded') then release_unique(q, it) end
-    if not options.idempotency_key then return end
-    local key = idempotency(q, options)
-    if redis.call('GET', key) ~= it.id then return end
-    if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, options.key_retention) end
+    if options.idempotency_key then expire_idempotency(q, it, retention) end
   end)
 end
 
@@ -814,6 +1041,7 @@ modules['limits'] = (function(...)
 --                    A group that started a task goes to the end. A group without a free permit is removed at its
 --                    turn, and added again when one of its tasks ends.
 --   held:<name>      sorted set: groups for which a service refused a call, by the time until which none starts
+--   hold:<lane>      string: the length of the hold of a name or group, in ms; expires with the hold
 --   free             sorted set: names with waiting tasks and a free permit, by the time of the first of these tasks
 --
 -- A lane is the name of a task, or for a task with a group the name, a space and the group. In a queue with groups, each
@@ -999,11 +1227,24 @@ end
 -- A group that started a task comes after all tasks that became ready in the same ms.
 local AFTER = 0.5
 
+-- The distance between two turns in the same ms.
+local STEP = 1 / 4096
+
 -- Adds a small amount to a time. It grows with each use in this call, so that equal times keep their order. It stays below
 -- AFTER for the first 2,047 uses.
 local function in_order(q, time)
   q.order = (q.order or 0) + 1
-  return time + q.order / 4096
+  return time + q.order * STEP
+end
+
+-- Returns the time that puts a group behind all that started a task before, also in another call of the same ms.
+local function last_turn(q, name)
+  q.last_turns = q.last_turns or {}
+  local first = q.now + AFTER
+  local last = q.last_turns[name]
+    or redis.call('ZRANGE', turns(q, name), first + AFTER / 2, first, 'BYSCORE', 'REV', 'LIMIT', 0, 1, 'WITHSCORES')[2]
+  q.last_turns[name] = (last or first) + STEP
+  return q.last_turns[name]
 end
 
 -- Returns the place of a group in the turns: `time`, or later if its rate or a refused call requires it.
@@ -1207,40 +1448,80 @@ function limits.touch(q, name)
   q.touched[name] = true
 end
 
--- Lets no task of the same group start until a time, or no task of the same name if the task has no group. The later time of
--- several calls applies.
-function limits.hold(q, it, time)
+-- Stores the length of a lane's hold, which `limits.restart_waits` needs.
+local function record_hold(q, lane, delay)
+  queue.record_time(q)
+  redis.call('SET', q.root .. 'hold:' .. lane, delay, 'PX', string.format('%.0f', math.min(delay + 1, MAX_TTL)))
+end
+
+-- Lets the set of the held groups of a name expire with its last hold.
+local function expire_held(q, name)
+  local last = redis.call('ZRANGE', held(q, name), -1, -1, 'WITHSCORES')[2]
+  if last then redis.call('PEXPIREAT', held(q, name), last) end
+end
+
+-- Lets no task of the same group start for `delay` ms, or no task of the same name if the task has no group. The latest end
+-- of several holds applies.
+function limits.hold(q, it, delay)
   local all, lane, group = limits.read(q), lane_of(q, it)
+  local time = q.now + delay
   limits.touch(q, it.name)
   if not group then
     all.held = all.held or {}
+    if time > (all.held[it.name] or 0) then record_hold(q, lane, delay) end
     all.held[it.name] = math.max(time, all.held[it.name] or 0)
     due.set(q, '~' .. it.name, all.held[it.name])
     return limits.write(q)
   end
   local key, rate = held(q, it.name), rules_of(q, it.name).group_rate
   if time <= tonumber(redis.call('ZSCORE', key, group) or 0) then return end
+  record_hold(q, lane, delay)
   -- After that, its tasks start at the even rate.
   if rate then write_used_until(q, lane, math.max(used_until(q, lane, rate), time + ahead(rate))) end
   redis.call('ZREMRANGEBYSCORE', key, '-inf', q.now)
   redis.call('ZADD', key, time, group)
-  redis.call('PEXPIREAT', key, redis.call('ZRANGE', key, -1, -1, 'WITHSCORES')[2])
+  expire_held(q, it.name)
   redis.call('ZADD', turns(q, it.name), 'XX', turn(q, it.name, group, q.now), group)
 end
 
--- Computes the turns of the groups of a name again.
-local function renew_turns(q, name)
-  for _, group in ipairs(redis.call('ZRANGE', turns(q, name), 0, -1)) do
-    redis.call('ZADD', turns(q, name), turn(q, name, group, in_order(q, q.now)), group)
+-- Computes the turns of the groups that wait for a time or a permit again, because their limits changed or the clock was
+-- set back. The other groups keep their turns.
+function limits.update_turns(q, name)
+  local key = turns(q, name)
+  local without_permit = redis.call('ZDIFF', 2, groups(q, name), key)
+  local later = redis.call('ZRANGE', key, q.now + 1, '+inf', 'BYSCORE')
+  for _, list in ipairs({ without_permit, later }) do
+    for _, group in ipairs(list) do redis.call('ZADD', key, turn(q, name, group, in_order(q, q.now)), group) end
   end
   limits.touch(q, name)
 end
 
--- Called when the clock was set back. Times at which tasks started may be later than now.
-function limits.clock_went_back(q)
+-- Returns the end of a lane's hold, which begins again if it began in the future.
+local function restarted_hold(q, lane, time)
+  local delay = redis.call('GET', q.root .. 'hold:' .. lane)
+  return delay and math.min(time, q.now + delay) or time
+end
+
+-- Restarts the holds after the clock was set back, and computes again when each name and group may start a task.
+function limits.restart_waits(q)
   local all = limits.read(q)
+  for name, time in pairs(all.held or {}) do
+    all.held[name] = restarted_hold(q, name, time)
+    due.set(q, '~' .. name, all.held[name])
+  end
+  limits.write(q)
+
+  for name in pairs(all.groups or {}) do
+    local holds = redis.call('ZRANGE', held(q, name), 0, -1, 'WITHSCORES')
+    for i = 1, #holds, 2 do
+      redis.call('ZADD', held(q, name), restarted_hold(q, name .. ' ' .. holds[i], tonumber(holds[i + 1])), holds[i])
+    end
+    expire_held(q, name)
+    limits.update_turns(q, name)
+  end
+
   for _, field in ipairs(limits.BY_NAME) do
-    for name in pairs(all[field] or {}) do renew_turns(q, name) end
+    for name in pairs(all[field] or {}) do limits.touch(q, name) end
   end
 end
 
@@ -1296,6 +1577,30 @@ function limits.may_start(q, it)
   return (not limit or not all.adopt and redis.call('SCARD', key) < limit) and not wait_of(q, it.name)
 end
 
+-- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
+function limits.is_stopped(q, it)
+  local all, _, group = limits.read(q), lane_of(q, it)
+  if all.paused or all.concurrency == 0 or limits.of(q, it.name) == 0 then return true end
+  if (all.held and all.held[it.name] or 0) > q.now then return true end
+  return group and tonumber(redis.call('ZSCORE', held(q, it.name), group) or 0) > q.now
+end
+
+-- Returns when a task that does not wait in its lane may start, by the limits of its name and its group; nil if it needs a
+-- permit first.
+function limits.start_time_out_of_turn(q, it)
+  local rules, lane, group = rules_of(q, it.name), lane_of(q, it)
+  local function is_full(key, limit) return limit and (limits.read(q).adopt or redis.call('SCARD', key) >= limit) end
+  if is_full(permits(q, it.name), rules.limit) or group and is_full(permits(q, lane), rules.group_limit) then return nil end
+  return math.max(wait_of(q, it.name) or q.now, group and math.ceil(turn(q, it.name, group, q.now)) or q.now)
+end
+
+-- Called after such a task has started. The next task of its group may have to wait longer.
+function limits.started_out_of_turn(q, it)
+  local _, group = lane_of(q, it)
+  if group then redis.call('ZADD', turns(q, it.name), 'XX', turn(q, it.name, group, q.now), group) end
+  limits.touch(q, it.name)
+end
+
 -- Assigns permits to a running task.
 local function take_permits(q, it, lane, group)
   local rules = rules_of(q, it.name)
@@ -1314,7 +1619,7 @@ function limits.stop_waiting(q, lane, member, has_started)
   local changes = changes_of(q, lane)
   changes.growth = changes.growth - 1
   if has_started and changes.group then
-    changes.started = in_order(q, q.now + AFTER)
+    changes.started = last_turn(q, changes.name)
     end_turn(q, changes.name, changes.started)
   end
   return true
@@ -1472,32 +1777,45 @@ local function due_time(q, how, from)
   return time and time > q.now and time or nil
 end
 
--- Changes the due time of a waiting task. If `time` is nil, the task becomes ready, or stays ready.
-local function reschedule(q, holder, time)
-  if holder.status ~= 'queued' then
-    time = time or q.now
+-- Gives a waiting task the time to live of a call, from now on, and the longer of their retentions.
+local function merge_lifetime(q, holder, options)
+  local own = holder.options
+  own.ttl = options.ttl and options.ttl + math.max(0, q.now - task.ttl_start(holder))
+  local retention = math.max(own.retention or task.RETENTION, options.retention or task.RETENTION)
+  own.retention = retention ~= task.RETENTION and retention or nil
+end
+
+-- Merges a call into a waiting task. `changes`: its new `payload` and `group` if `replaces` is set, and if `reschedules`
+-- is set, the `time` at which it is due, or nil for now, and the `delay` until then (see `due.add`).
+local function merge(q, holder, options, changes)
+  local is_queued = holder.status == 'queued'
+  local moves = is_queued and (changes.time or changes.replaces and holder.options.group ~= options.group)
+  if moves then
+    limits.withdraw(q, holder)
+    ready.remove(q, holder.entry)
+  end
+
+  merge_lifetime(q, holder, options)
+  if changes.replaces then
+    ready.note_size(q, changes.payload)
+    holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
+  end
+
+  if not is_queued then
+    local time = changes.reschedules and (changes.time or q.now) or holder.record.due
+    if changes.reschedules then holder.record.delay = not changes.time and 0 or changes.delay end
     holder.record.due = math.min(time, task.deadline(holder) or time)
     task.write(q, holder.id, holder.record, holder.payload)
     due.set(q, holder.id, holder.record.due)
-  elseif time then
-    limits.withdraw(q, holder)
-    ready.remove(q, holder.entry)
-    due.add(q, holder, 'pending', time)
+  elseif changes.time then
+    due.add(q, holder, 'pending', changes.time, changes.delay)
+  elseif moves then
+    task.make_ready(q, holder, task.priority(holder))
   else
-    return
+    task.update_lifetime(q, holder)
   end
-  queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
-end
-
--- Replaces the payload of a waiting task. The task keeps its place.
-local function replace(q, holder, payload)
-  ready.note_size(q, payload)
-  holder.payload = payload
-  if holder.status == 'queued' then
-    holder.new_payload = payload
-    task.update(q, holder)
-  else
-    task.write(q, holder.id, holder.record, payload)
+  if changes.reschedules and (changes.time or not is_queued) then
+    queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
   end
 end
 
@@ -1508,30 +1826,33 @@ local function existing(word, holder, payload, id)
 end
 
 -- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
-local function resolve(q, how, holder, id, payload)
-  local wish = how.on_conflict
-  if not wish then return existing('existing', holder or task.find(q, id), payload, id) end
+local function resolve(q, name, payload, options, how, holder, id)
+  local rule = how.on_conflict
+  if not rule then return existing('existing', holder or task.find(q, id), payload, id) end
   -- A workflow that has begun is like a running task.
   local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
-  if wish == 'error' or not is_waiting then return 'unique ' .. id end
-  if wish ~= 'reschedule' then replace(q, holder, payload) end
-  if wish == 'replace' then return 'existing ' .. id end
-  local time = due_time(q, how)
-  local latest = wish == 'debounce' and ready.time(holder.id) + how.max_wait
-  if latest and time and time > latest then time = latest > q.now and latest or nil end
-  reschedule(q, holder, time)
+  if rule == 'error' or not is_waiting then return 'unique ' .. id end
+
+  -- A task that would expire before it is due has no due time to keep.
+  local would_expire = holder.record.due and holder.record.due == task.deadline(holder)
+  local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
+  local time = changes.reschedules and due_time(q, how)
+  if time and rule == 'debounce' then time = math.min(time, ready.time(holder.id) + how.max_wait) end
+  changes.time, changes.delay = time and time > q.now and time or nil, how.delay
+  merge(q, holder, options, changes)
+  keys.merge(q, id, name, options)
   return existing('existing', holder, payload, id)
 end
 
 -- Returns the reply if another task has a key of the new task; nil otherwise.
 local function conflict(q, name, payload, options, how)
   if options.idempotency_key then
-    local it = keys.find(q, options.idempotency_key)
+    local it = keys.owner(q, name, options)
     if it then return existing(it.ended and 'existing' or 'in_progress', it, payload, it.id) end
   end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
-    if id then return resolve(q, how, holder, id, payload) end
+    if id then return resolve(q, name, payload, options, how, holder, id) end
   end
 end
 
@@ -1549,7 +1870,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     -- now if the clock went back.
     time = due_time(q, how, math.min(ready.time(id), q.now + 1))
     local it = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
-    due.add(q, it, 'pending', time)
+    due.add(q, it, 'pending', time, how.delay)
   else
     id = ready.add(q, priority, name, payload, text ~= '' and text or nil)
   end
@@ -1560,6 +1881,104 @@ end
 
 return create
 end)()
+modules['outbox'] = (function(...)
+-- outbox.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
+-- stores a *transfer* for the other queue, its *peer*. exchange.rs passes it on, and exchange.lua applies it.
+--
+--   outbox:<peer>   stream: the transfers for a peer, each as a line of JSON and a payload
+--   peers           hash, by peer: id of its last transfer that this queue has applied
+--   applied:<peer>  list: digests of the last REMEMBERED transfers of a peer that this queue has applied
+--   failed:<peer>   list: id and text of the transfers of a peer that raised an error, and are repeated
+--   passed          hash, by peer: id of the last transfer that was sent to it
+--   trims           hash, by peer: a time, and the last transfer that the peer had applied KEPT ms before it
+--
+-- Transfers are applied once and in order. If a failover loses their effect, it also resets `peers`, so that they are
+-- sent again. That is why a transfer stays in the outbox for KEPT ms after it was applied.
+--
+-- A failover can also lose transfers that the peer has applied. If the clock of the new primary is behind, later transfers
+-- then get lower ids than the peer expects. The queue notices that the peer is ahead of `passed`, and sends the transfer
+-- `rewind`, whose id is that of `passed`. The peer continues from there, and skips the transfers in `applied`.
+--
+-- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see flow.lua).
+--
+--   JSON                                     payload             then
+--   enqueue, priority, name, options, how    arguments           `<peer> - <id of this transfer>`
+--   enqueued, step, id of the first          `<peer> <task id>`  `<peer> <task id> <id of the first>`
+--   ended, step, task id                     message             deleted
+--
+-- If a key prevents the enqueue, there is no second transfer, and the third has the id of the first.
+
+local queue = require('queue')
+local ready = require('ready')
+local trim_before = require('trim_before')
+
+local outbox = { KEPT = 60000, REMEMBERED = 1024, REMEMBERED_FOR = 86400000 }
+
+-- Returns whether a queue is reached by transfers.
+function outbox.is_peer(q, name)
+  return redis.call('HEXISTS', q.root .. 'peers', name) == 1
+end
+
+-- Stores a transfer and returns its id. Adds the peer to the set `q.peers`.
+function outbox.add(q, peer, transfer, payload)
+  q.peers = q.peers or {}
+  if not q.peers[peer] then redis.call('HSETNX', q.root .. 'peers', peer, '0-0') end
+  q.peers[peer] = true
+  return redis.call('XADD', q.root .. 'outbox:' .. peer, '*', '', cjson.encode(transfer) .. '\n' .. payload)
+end
+
+-- Deletes the transfers that a peer applied long enough ago.
+local function trim(q, peer, applied)
+  local at, time, number = string.match(redis.call('HGET', q.root .. 'trims', peer) or '0 0-0', '(%d+) (%d+)-(%d+)')
+  if q.now < tonumber(at) then return end
+  local key, last = q.root .. 'outbox:' .. peer, time .. '-' .. number
+  local has_lost_some = redis.call('XRANGE', key, '(' .. applied, last, 'COUNT', 1)[1]
+  if not has_lost_some then trim_before(key, time .. '-' .. (number + 1)) end
+  redis.call('HSET', q.root .. 'trims', peer, (q.now + outbox.KEPT) .. ' ' .. applied)
+end
+
+-- Returns whether a stream id is greater than another one.
+local function is_after(id, other)
+  local time, number = string.match(id, '(%d+)-(%d+)')
+  local other_time, other_number = string.match(other, '(%d+)-(%d+)')
+  if time ~= other_time then return tonumber(time) > tonumber(other_time) end
+  return tonumber(number) > tonumber(other_number)
+end
+
+-- Adds the id and the text of the next transfers to `list`. `applied`: the last one that the peer has.
+function outbox.read(q, peer, applied, list)
+  local passed = redis.call('HGET', q.root .. 'passed', peer) or '0-0'
+  if is_after(applied, passed) then
+    list[#list + 1] = passed
+    list[#list + 1] = '["rewind"]'
+    return
+  end
+
+  local key, after, bytes = q.root .. 'outbox:' .. peer, applied, 0
+  trim(q, peer, applied)
+  for _ = 1, queue.BATCH do
+    local entry = bytes < ready.BYTES and redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
+    if not entry then break end
+    after, bytes = entry[1], bytes + #entry[2][2]
+    list[#list + 1] = after
+    list[#list + 1] = entry[2][2]
+  end
+  if is_after(after, passed) then redis.call('HSET', q.root .. 'passed', peer, after) end
+end
+
+-- Records that this queue has reached a transfer of a peer. Returns false if it has applied the transfer before.
+function outbox.receive(q, peer, id, text)
+  redis.call('HSET', q.root .. 'peers', peer, id)
+  local key, digest = q.root .. 'applied:' .. peer, redis.sha1hex(id .. text)
+  if redis.call('LPOS', key, digest) then return false end
+  redis.call('LPUSH', key, digest)
+  redis.call('LTRIM', key, 0, outbox.REMEMBERED - 1)
+  redis.call('PEXPIRE', key, outbox.REMEMBERED_FOR)
+  return true
+end
+
+return outbox
+end)()
 modules['flow'] = (function(...)
 -- flow.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits, it is
 -- *suspended*: a `pending` task that a message resumes, or its due time if there is one.
@@ -1568,13 +1987,15 @@ modules['flow'] = (function(...)
 --                   it; `<number>`, how many tasks of a call of many have ended
 --   entries:<id>    list: what the workflow has done, such as calls, written by its worker
 --   messages:<id>   list: messages to the workflow, each after its time in ms
---   steps:<id>      hash: queue and id of each unfinished step, by the number of its call, or `<number>/<position>`
+--   steps:<id>      hash: queue and id of each unfinished step, by the number of its call, or `<number>/<position>`.
+--                   If a transfer enqueues it (see outbox.lua), the id is `-` at first, and that of the transfer follows.
 --
 -- The record of the workflow has the letter `f` (see reports.lua). These keys expire if and only if the workflow is
 -- finished. A step has the option `step`: queue and id of the workflow, number of the call; for one of many tasks also its
 -- position and their number.
 
 local due = require('due')
+local outbox = require('outbox')
 local queue = require('queue')
 local reports = require('reports')
 local task = require('task')
@@ -1601,6 +2022,7 @@ end
 -- Makes a waiting workflow ready.
 function flow.resume(q, it)
   it.record.suspended, it.record.due = nil, q.now
+  it.record.delay = 0
   update(q, it)
   due.set(q, it.id, q.now)
 end
@@ -1637,28 +2059,60 @@ function flow.queue(q, name)
   return q.others[root]
 end
 
--- Tells a workflow how one of its steps ended. `task_id`: with its queue. `value`: JSON, the result or the error message.
--- `is_other`: this is another task, which has a key of the step.
-function flow.end_step(q, step, task_id, status, value, is_other)
-  local name, id, number, part, parts = unpack(step)
-  local to = flow.queue(q, name)
-  local state = to.root .. 'flow:' .. id
-  if redis.call('EXISTS', state) == 0 then return end -- The record of the workflow is deleted.
-  redis.call('HDEL', to.root .. 'steps:' .. id, part and number .. '/' .. part or number)
-  local is_last = not parts or redis.call('HINCRBY', state, number, 1) >= parts
-  local kind, place = 'ended', number .. ',' .. (part or 'null')
-  if status ~= 'succeeded' then
-    kind = is_other and 'refused' or 'failed'
-    place = place .. ',"' .. task_id .. '","' .. status .. '"'
-  end
-  flow.send(to, id, '{"' .. kind .. '":[' .. place .. ',' .. value .. ']}', is_last)
+-- Returns the key and the field of an unfinished step.
+local function field(q, step)
+  return q.root .. 'steps:' .. step[2], step[4] and step[3] .. '/' .. step[4] or step[3]
 end
 
--- Tells a workflow that its step ended as a task did.
-function flow.end_step_as(q, step, name, it, status, result, is_other)
+-- Returns where the task of an unfinished step is, or false. `q` is the queue of the workflow.
+function flow.place(q, step)
+  return redis.call('HGET', field(q, step))
+end
+
+-- Stores where the task of an unfinished step is.
+function flow.set_place(q, step, place)
+  local key, name = field(q, step)
+  redis.call('HSET', key, name, place)
+end
+
+-- Returns the message that tells a workflow how its step ended. `task_id`: with its queue. `value`: JSON, the result or the
+-- error message. `is_other`: this is another task, which has a key of the step.
+function flow.end_message(step, task_id, status, value, is_other)
+  local kind, which = 'ended', step[3] .. ',' .. (step[4] or 'null')
+  if status ~= 'succeeded' then
+    kind = is_other and 'refused' or 'failed'
+    which = which .. ',"' .. task_id .. '","' .. status .. '"'
+  end
+  return '{"' .. kind .. '":[' .. which .. ',' .. value .. ']}'
+end
+
+-- Returns the message for a step that ended as a task of this queue did.
+function flow.end_as(q, step, it, status, result, is_other)
   local failures = it.record.failures
   if status ~= 'succeeded' then result = cjson.encode(failures and failures[#failures][5] or '') end
-  flow.end_step(q, step, name .. ':' .. it.id, status, result or 'null', is_other)
+  return flow.end_message(step, queue.name(q) .. ':' .. it.id, status, result or 'null', is_other)
+end
+
+-- Ends a step of a workflow in this queue with a message.
+function flow.end_step(q, step, message)
+  local _, id, number, _, parts = unpack(step)
+  local state = q.root .. 'flow:' .. id
+  if redis.call('EXISTS', state) == 0 then return end -- The record of the workflow is deleted.
+  -- The message is sent first, so that a transfer which fails here can be repeated.
+  flow.send(q, id, message, not parts or (redis.call('HGET', state, number) or 0) + 1 >= parts)
+  if parts then redis.call('HINCRBY', state, number, 1) end
+  redis.call('HDEL', field(q, step))
+end
+
+-- Tells a workflow in any queue that the task of its step has ended.
+function flow.task_ended(q, it, status, result)
+  local step = it.options.step
+  local name, message = step[1], flow.end_as(q, step, it, status, result)
+  if name ~= queue.name(q) and outbox.is_peer(q, name) then
+    outbox.add(q, name, { 'ended', step, it.id }, message)
+  else
+    flow.end_step(flow.queue(q, name), step, message)
+  end
 end
 
 return flow
@@ -1684,7 +2138,7 @@ function attempt.finish(q, it, status, result)
   keys.finish(q, it, status, retention)
   queue.count(q, status, 1)
   queue.event(q, status, it.id, it.attempt)
-  if it.options.step then flow.end_step_as(q, it.options.step, string.match(q.root, '{(.*)}'), it, status, result) end
+  if it.options.step then flow.task_ended(q, it, status, result) end
 end
 
 -- Finishes a task whose time to live has ended.
@@ -1706,12 +2160,14 @@ function attempt.fail(q, it)
 end
 
 -- Suspends a workflow until a time, unless a message came that it has not read. `seen`: the number of messages that could
--- resume it, as the attempt has read it.
-local function suspend(q, it, time, seen, waits_for)
+-- resume it, as the attempt has read it. `known`: the number of its entries. If a failover has lost some, the workflow
+-- would wait for steps that do not exist.
+local function suspend(q, it, time, seen, known, waits_for)
   local is_awake = it.record.cancel or redis.call('HGET', q.root .. 'flow:' .. it.id, 'wakes') ~= seen
+    or redis.call('LLEN', q.root .. 'entries:' .. it.id) < tonumber(known)
   it.suspended, it.options.ttl = not is_awake and waits_for or nil, nil
   it.attempt = 1 -- It has made progress, so the next failure is the first.
-  due.add(q, it, 'pending', is_awake and q.now or time)
+  due.add(q, it, 'pending', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', it.id, it.attempt)
   return 'pending'
 end
@@ -1721,7 +2177,7 @@ end
 -- started    when the attempt began
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
---            suspend `<seen> <waits_for>`
+--            suspend `<seen> <known> <waits_for>`
 function attempt.close(q, it, outcome, started, delay, kind, text)
   local entry, reason = it.entry, it.record.cancel
   it.from = outcome ~= 'lost' and entry or nil -- The settlement of this entry leads to the next state of the task.
@@ -1731,7 +2187,7 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     attempt.finish(q, it, 'succeeded', text)
     return 'succeeded'
   end
-  if outcome == 'suspend' then return suspend(q, it, delay, string.match(text, '^(%d+) (.*)$')) end
+  if outcome == 'suspend' then return suspend(q, it, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   -- A workflow cancels its steps before it ends as cancelled.
   if reason and not flow.has_called(q, it) or outcome == 'cancelled' then
     attempt.cancel(q, it, reason or text, started)
@@ -1744,28 +2200,31 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
   end
   if outcome == 'rate_limited' then
     task.add_failure(q, it, started, kind, text)
-    limits.hold(q, it, q.now + delay)
+    limits.hold(q, it, delay)
     task.make_ready(q, it, ready.FRONT)
     queue.event(q, 'released', it.id, it.attempt)
     return 'queued'
   end
   if outcome == 'snooze' then
-    due.add(q, it, 'pending', q.now + delay)
+    due.add(q, it, 'pending', q.now + delay, delay)
     queue.event(q, 'retry_scheduled', it.id, it.attempt)
     return 'pending'
   end
 
   task.add_failure(q, it, started, kind, text)
   if outcome == 'retry' then
-    due.add(q, it, 'retrying', q.now + delay)
+    due.add(q, it, 'retrying', q.now + delay, delay)
     queue.count(q, 'retries', 1)
     queue.event(q, 'retry_scheduled', it.id, it.attempt)
     return 'retrying'
   end
-  if outcome == 'lost' and it.attempt < (it.options.max_attempts or attempt.MAX_ATTEMPTS) then
+  local max_attempts = it.options.max_attempts or attempt.MAX_ATTEMPTS
+  if outcome == 'lost' and it.attempt < max_attempts then
     queue.event(q, 'reclaimed', it.id, it.attempt)
     it.attempt, it.is_reclaimed = it.attempt + 1, true
-    task.make_ready(q, it, ready.FRONT)
+    local is_suspect = it.options.reclaimed or it.attempt == max_attempts
+    task.make_ready(q, it, is_suspect and ready.SUSPECTS or ready.FRONT)
+    q.has_reclaimed = q.has_reclaimed or not is_suspect -- This claim then starts no suspect.
     return 'queued'
   end
   return attempt.fail(q, it)
@@ -1784,6 +2243,7 @@ local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local task = require('task')
+local trim_before = require('trim_before')
 local workers = require('workers')
 
 local DELETED = 'payload missing: the entry of the task was deleted from its stream'
@@ -1834,7 +2294,7 @@ end
 -- Removes old dead letters, and the names of workers that own nothing and are gone for long. Their names are never used
 -- again.
 local function tidy(q, priorities, consumer)
-  redis.call('XTRIM', q.root .. 'dead', 'MINID', q.now - task.DEAD_LETTER_RETENTION)
+  trim_before(q.root .. 'dead', (q.now - task.DEAD_LETTER_RETENTION) .. '-0')
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
@@ -1857,7 +2317,7 @@ function reclaim.run(q, consumer, priorities, tidy_at, lost)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }
   for priority in string.gmatch(priorities, '%d+') do sweep_stream(q, priority, lease, silent, budget, lost) end
   local is_complete = budget.tasks > 0 and budget.bytes > 0
-  if is_complete and list[1] then redis.call('ZREM', q.root .. 'owners', unpack(list)) end
+  if is_complete and list[1] then workers.remove(q, list) end
   local pause = is_complete and reclaim.INTERVAL or 0
   redis.call('SET', q.root .. 'sweep', q.now + pause)
   local is_untidy = q.now >= tonumber(tidy_at or 0)
@@ -1955,6 +2415,115 @@ end
 
 return schedules
 end)()
+modules['clock_steps'] = (function(...)
+-- clock_steps.lua: restarts waits after the clock was set back.
+--
+-- The store keeps the length of each wait beside its end. A wait with more time left than its length began in the future,
+-- so it begins again now. This never shortens a wait, however often and in whichever direction the clock steps.
+--
+--   clock        see queue.lua. A claim that finds it in the future restarts the waits.
+--   restarting   cursor in `due` while claims restart the delays of tasks, a batch at a time
+
+local due = require('due')
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local schedules = require('schedules')
+local task = require('task')
+local workers = require('workers')
+
+local clock_steps = {}
+
+-- Keys that only space out periodic work. Without them, that work is due.
+local TIMERS = { 'sweep', 'tidy', 'watch', 'alerted', 'exchanged' }
+
+-- How many members one ZSCAN reads. It is small, because each may have a large payload.
+local SCAN_COUNT = 16
+
+-- Restarts the leases that began in the future. The server reports no idle time for them.
+local function restart_leases(q, priorities)
+  for priority in string.gmatch(priorities, '%d+') do
+    local stream = q.root .. 'p' .. priority
+    local from = '-'
+    repeat
+      local page = redis.pcall('XPENDING', stream, ready.GROUP, from, '+', queue.BATCH)
+      if page.err then break end
+      for _, pending in ipairs(page) do
+        local id, consumer, idle = unpack(pending)
+        if idle <= 0 then redis.call('XCLAIM', stream, ready.GROUP, consumer, 0, id, 'JUSTID') end
+        from = '(' .. id
+      end
+    until #page < queue.BATCH
+  end
+end
+
+-- Makes a worker compute the next run of each active schedule again. The new revision rejects a run that was computed
+-- before the step.
+local function restart_schedules(q)
+  for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do
+    local schedule = schedules.read(q, name)
+    schedule.revision = schedule.revision + 1
+    schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARED_FOR)
+    -- A suspended schedule gets its next run when a worker declares it again.
+    if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
+    schedules.write(q, name, schedule)
+    if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, '@' .. name) end
+  end
+end
+
+-- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
+local function restart_delay(q, id)
+  local text = task.text(q, id)
+  if not text then return 0 end
+  local record, payload = queue.decode(text)
+  if record.delay and record.due > q.now + record.delay then
+    record.due = q.now + record.delay
+    task.write(q, id, record, payload)
+    redis.call('ZADD', q.root .. 'due', record.due, id)
+  end
+  return #text
+end
+
+-- Restarts the delays of a batch of tasks. Returns the next cursor, which is `0` after the last batch.
+local function restart_delays(q, cursor)
+  local bytes = 0
+  for _ = 1, queue.BATCH / SCAN_COUNT do
+    local page = redis.call('ZSCAN', q.root .. 'due', cursor, 'COUNT', SCAN_COUNT)
+    cursor = page[1]
+    for i = 1, #page[2], 2 do bytes = bytes + restart_delay(q, page[2][i]) end
+    if cursor == '0' or bytes >= ready.BYTES then break end
+  end
+  return cursor
+end
+
+-- Restarts waits if the clock was set back, or continues to do so. `cursor`: the value of `restarting`. Returns whether
+-- anything changed.
+function clock_steps.recover(q, priorities, cursor)
+  if q.now < q.clock then
+    q.clock = q.now
+    redis.call('SET', q.root .. 'clock', q.now)
+    for _, name in ipairs(TIMERS) do redis.call('DEL', q.root .. name) end
+    workers.restart_timeouts(q)
+    restart_leases(q, priorities)
+    limits.restart_waits(q)
+    restart_schedules(q)
+    cursor = '0'
+  end
+  queue.record_time(q)
+  if not cursor then return false end
+
+  cursor = restart_delays(q, cursor)
+  if cursor == '0' then
+    redis.call('DEL', q.root .. 'restarting')
+  else
+    redis.call('SET', q.root .. 'restarting', cursor)
+  end
+  due.refresh(q)
+  return true
+end
+
+return clock_steps
+end)()
 modules['once'] = (function(...)
 -- once.lua: work that is done at most once per key.
 --
@@ -2026,7 +2595,7 @@ function dead.requeue(q, it, payload, step)
     local _, other = keys.holder(q, it.name, options)
     if other and other ~= it.id then return 'unique ' .. other end
   end
-  local owner = options.idempotency_key and keys.find(q, options.idempotency_key)
+  local owner = options.idempotency_key and keys.owner(q, it.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + it.attempt, q.now }
   options.was_step = options.was_step or options.step ~= nil or nil
@@ -2070,6 +2639,72 @@ function dead.each(q, ARGV, first, action, statuses, may_be_discarded, act)
 end
 
 return dead
+end)()
+modules['steps'] = (function(...)
+-- steps.lua: enqueues the tasks that a workflow calls.
+
+local create = require('create')
+local dead = require('dead')
+local flow = require('flow')
+local queue = require('queue')
+local task = require('task')
+
+local steps = {}
+
+-- Why the end of another task is not the end of a step, by the last word of the reply.
+local WHY = { other = 'has its key and other arguments', steps = 'has steps that have not ended' }
+
+-- Returns the end of a step that another task does. `why`: why its end would not count, or nil.
+local function end_by_other(q, step, id, why)
+  local it, task_id = task.find(q, id), queue.name(q) .. ':' .. id
+  local has_ended = it and it.ended
+  if has_ended and not why then return flow.end_as(q, step, it, it.status, it.result, true) end
+  local message = 'not enqueued, because task ' .. task_id .. ' ' .. (has_ended and why or 'has not ended')
+  return flow.end_message(step, task_id, 'failed', cjson.encode(message), true)
+end
+
+-- Returns whether a task has ended without success.
+local function has_failed(it) return it and it.ended and it.status ~= 'succeeded' end
+
+-- Runs a failed task again as a step, unless it runs already. Returns the reply of an enqueue (see enqueue.lua), and whether
+-- it runs again.
+local function run_again(q, it, payload, step)
+  local answer = has_failed(it) and dead.requeue(q, it, payload, step)
+  if answer == 'done' then return it.id, true end
+  return answer == 'steps' and 'steps ' .. it.id or answer or 'existing ' .. it.id
+end
+
+-- Returns whether an unfinished task is this step. It is if a failover lost the call, but not the task.
+local function is_same(it, step, payload)
+  local own = it and not it.ended and it.options.step
+  return own and it.payload == payload and cjson.encode(own) == cjson.encode(step)
+end
+
+-- Enqueues a task in the queue `name`. For the other arguments see enqueue.lua. Returns its option `step`, which is nil if
+-- the workflow does not wait for it; then `<queue> <id>`, or nil and the message of its end if no task was enqueued.
+function steps.enqueue(q, name, priority, task_name, payload, text, how)
+  local options, repeats = task.decode(text), task.decode(how).repeats
+  local step, to = options.step, repeats and flow.queue(q, repeats[1])
+  local answer, is_new
+  local failed = repeats and task.find(to, repeats[2])
+  -- A task with corrected arguments may have another key. A workflow keeps its history.
+  if failed and (failed.payload == payload or flow.has_called(to, failed)) then
+    answer, is_new = run_again(to, failed, payload, step)
+  else
+    to = flow.queue(q, name)
+    answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
+    local other = not is_new and step and task.find(to, string.match(answer, '%S+$'))
+    if is_same(other, step, payload) then return step, name .. ' ' .. other.id end
+    if has_failed(other) then answer, is_new = run_again(to, other, payload, step) end
+  end
+  if is_new then queue.notify(to) end
+  if not step then return end
+  if is_new then return step, queue.name(to) .. ' ' .. answer end
+  local word, other = string.match(answer, '^(%S+) (%S+)$')
+  return step, nil, end_by_other(to, step, other, WHY[string.match(word, '[^_]+$')])
+end
+
+return steps
 end)()
 modules['series'] = (function(...)
 -- series.lua: the time series of a queue.
@@ -2126,7 +2761,8 @@ modules['operations/enqueue'] = (function(...)
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
 --          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most
---          repeats       queue and id of the failed task that runs again instead, for a step (see advance.lua)
+--          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
+--          transfer      for a step: its queue may be on another node (see outbox.lua)
 -- Reply  whether the queue is new (0 or 1), then for each task its id, or:
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
@@ -2159,6 +2795,7 @@ return function(KEYS, ARGV)
   local sent, limits_text, backlog, priorities = unpack(redis.call('MGET', unpack(names)))
   local reply = { priorities and '0' or '1' }
   if sent and string.match(sent, '^%d+') == number then
+    redis.call('PEXPIRE', names[1], REMEMBERED) -- WAIT covers the first call only if this one writes, too.
     for answer in string.gmatch(sent, '\n([^\n]+)') do reply[#reply + 1] = answer end
     return reply
   end
@@ -2188,11 +2825,14 @@ modules['operations/claim'] = (function(...)
 -- ARGV   1 bound of the event stream, 2 name of the worker in the consumer groups (see workers.lua), 3 number of
 --        tasks at most, 4 heartbeat timeout of the worker in ms, 5 time until which it may reclaim tasks, or 0,
 --        6 `sweep` to look for lost tasks now, or empty, 7 names of tasks that the worker does not know, one on each
---        line. If a reply to this worker may have been lost: 8 `redeliver`, then the entries of all tasks that it runs
+--        line, 8 empty, or the number of threads for plain functions and then their names, one on each line, 9 `suspect`
+--        if the worker accepts one (see suspects.lua), or empty. If a reply to this worker may have been lost:
+--        10 `redeliver`, then the entries of all tasks that it runs
 -- Reply  1 time of the store, 2 `more` if other tasks are ready, `others` if only tasks are that the worker does not
 --        know, `paused`, or empty, 3 ms until the next task or schedule is due, or -1, 4 ms until another worker may be
 --        found gone, or -1, 5 name and text of each schedule that is due, 6 lost attempts that ended (see reclaim.lua),
---        then for each task: its entry, name, payload, options (JSON, or empty)
+--        7 a list with `suspects` if suspects are waiting, and `functions` if plain functions wait for a thread, then for
+--        each task: its entry, name, payload, options (JSON, or empty)
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
@@ -2204,6 +2844,7 @@ modules['operations/claim'] = (function(...)
 --             that a due time does not wake all of them. Expires when the worker is late.
 
 local attempt = require('attempt')
+local clock_steps = require('clock_steps')
 local due = require('due')
 local keys = require('keys')
 local limits = require('limits')
@@ -2212,20 +2853,48 @@ local ready = require('ready')
 local reclaim = require('reclaim')
 local reports = require('reports')
 local schedules = require('schedules')
+local suspects = require('suspects')
 local task = require('task')
 local workers = require('workers')
 
 -- A worker that may not reclaim yet checks again after RECLAIM_PAUSE.
-local WATCH_GRACE, RECLAIM_PAUSE, MAX_SWEEP_PAUSE = 1000, 500, 1000
+local WATCH_GRACE, RECLAIM_PAUSE = 1000, 500
 
 -- How many tasks a claim reads so that groups can take turns.
 local AHEAD = 1024
 
--- Adds a task to the reply. `c` is the state of a claim, see below.
+-- Sets how many more plain functions a claim may deliver. Without a thread, it skips them like unknown tasks. `c` is the
+-- state of a claim, see below.
+local function set_threads(c, count)
+  c.threads = count
+  if count ~= 0 then return end
+  for name in pairs(c.functions) do
+    c.unknown[name] = true
+    if c.free then c.free[name] = nil end
+  end
+end
+
+local function limit_functions(c, text)
+  c.functions = {}
+  for name in string.gmatch(text, '\n([^\n]+)') do c.functions[name] = true end
+  set_threads(c, tonumber(string.match(text, '^%d+') or '') or math.huge)
+end
+
+-- Returns whether a plain function could start if the worker had another thread.
+local function needs_threads(q, c)
+  if c.threads > 0 or not limits.is_by_name(q) then return false end
+  for _, name in ipairs(redis.call('ZRANGE', q.root .. 'free', 0, -1)) do
+    if c.functions[name] then return true end
+  end
+  return false
+end
+
+-- Adds a task to the reply.
 local function deliver(c, entry, fields, payload)
   local reply, at = c.reply, #c.reply
   reply[at + 1], reply[at + 2], reply[at + 3], reply[at + 4] = entry, fields[1], payload, fields[4] or ''
   c.left, c.bytes = c.left - 1, c.bytes - #payload
+  if c.functions[fields[1]] then set_threads(c, c.threads - 1) end
 end
 
 -- Starts a task that has options, or to which a limit may apply. May also finish or skip it. `waited`: what
@@ -2234,8 +2903,7 @@ local function start(q, c, entry, fields, waited)
   local it = task.open(entry, fields)
   if it.options.id or it.options.unique_key then task.attach(it, task.text(q, it.id)) end
   local is_duplicate = it.options.id and it.record.entry ~= entry
-  local is_late = not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
-  if it.is_readable and not is_duplicate and not is_late then
+  if not it.defect and not is_duplicate and not task.is_late(q, it) then
     local is_unknown = c.unknown[it.name]
     -- A task that waited before its name had groups moves to its group.
     if waited and limits.is_in_lane(q, it, waited.lane) or not waited and not is_unknown and limits.may_start(q, it) then
@@ -2243,6 +2911,7 @@ local function start(q, c, entry, fields, waited)
       limits.start(q, it, waited)
       if c.free and c.free[it.name] then limits.find_free(q, c.free, it.name) end -- It may have taken the last permit.
       queue.event(q, 'started', it.id, it.attempt)
+      if it.record.lifetime then fields[4] = cjson.encode(it.options) end
       deliver(c, entry, fields, it.payload)
       return true
     end
@@ -2254,8 +2923,8 @@ local function start(q, c, entry, fields, waited)
   ready.remove(q, entry)
   if is_duplicate then
     queue.event(q, 'duplicate_absorbed', it.id, it.attempt)
-  elseif not it.is_readable then
-    task.add_failure(q, it, q.now, 'undecodable', 'options that are not JSON: ' .. fields[4])
+  elseif it.defect then
+    task.add_failure(q, it, q.now, 'undecodable', it.defect)
     attempt.fail(q, it)
   else
     task.attach(it, task.text(q, it.id))
@@ -2278,6 +2947,34 @@ local function start_waiting(q, c, least)
       limits.find_free(q, c.free, found.name)
     end
   end
+end
+
+-- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims
+-- again then.
+local function start_suspect(q, c)
+  local earliest = math.huge
+  local it, fields = suspects.take(q, c.consumer, function(it)
+    local time = not c.unknown[it.name] and limits.start_time_out_of_turn(q, it) or math.huge
+    earliest = math.min(earliest, time)
+    return time <= q.now
+  end)
+  if it then
+    if start(q, c, it.entry, fields) then limits.started_out_of_turn(q, it) end
+  elseif earliest < math.huge then
+    due.set(q, '~', earliest)
+  end
+end
+
+-- Delivers a suspect if the worker accepts one. Returns whether suspects are waiting afterwards.
+local function read_suspects(q, c, accepts_suspect)
+  if not suspects.any_waiting(q) then return false end
+  local before = c.left
+  if accepts_suspect and c.left > 0 and not q.has_reclaimed then start_suspect(q, c) end
+  local has_more = suspects.any_waiting(q)
+  -- Another worker can run the next suspect.
+  c.passes_suspects = has_more and (c.left < before or c.reply[6][1] ~= nil)
+  if has_more then table.insert(c.reply[7], 'suspects') end
+  return has_more
 end
 
 -- Reads tasks that were never delivered. If the consumer group was deleted, a new one starts with all entries.
@@ -2316,7 +3013,7 @@ end
 local function read_all(q, c, priorities)
   local is_by_name = limits.is_by_name(q)
   if q.limits.groups and (c.left == 0 or not read_ahead(q, c, priorities)) then return false end
-  local is_plain = not is_by_name and not q.limits.concurrency and not next(c.unknown)
+  local is_plain = not is_by_name and not q.limits.concurrency
   for priority in string.gmatch(q.limits.groups and '' or priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     if is_by_name then start_waiting(q, c, tonumber(priority)) end
@@ -2326,7 +3023,7 @@ local function read_all(q, c, priorities)
       local entries = read(c, stream, wanted)
       for _, found in ipairs(entries) do
         local entry, fields = priority .. '-' .. found[1], found[2]
-        if is_plain and not fields[4] then
+        if is_plain and not fields[4] and not c.unknown[fields[1]] and task.is_name(fields[1]) then
           queue.event(q, 'started', entry, 1)
           deliver(c, entry, fields, fields[2])
         else
@@ -2345,7 +3042,7 @@ end
 -- Redelivers tasks that this worker owns but does not know of.
 local function redeliver(q, c, priorities, ARGV)
   local is_known = {}
-  for i = 9, #ARGV do is_known[ARGV[i]] = true end
+  for i = 11, #ARGV do is_known[ARGV[i]] = true end
   for priority in string.gmatch(priorities, '%d+') do
     local stream, from = q.root .. 'p' .. priority, '-'
     repeat
@@ -2358,10 +3055,8 @@ local function redeliver(q, c, priorities, ARGV)
           if c.left == 0 or c.bytes <= 0 then return false end
           redis.call('XCLAIM', stream, ready.GROUP, c.consumer, 0, pending[1], 'JUSTID')
           local it = task.load(q, entry, fields)
-          if reports.has(it, 'c') then
-            it.options.checkpoint = true
-            fields[4] = cjson.encode(it.options)
-          end
+          it.options.checkpoint = reports.has(it, 'c') or nil
+          if it.options.checkpoint or it.record.lifetime then fields[4] = cjson.encode(it.options) end
           deliver(c, entry, fields, it.payload)
         end
         from = '(' .. pending[1]
@@ -2384,24 +3079,22 @@ local function running(q, priorities)
 end
 
 local function read_state(q)
-  local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'tidy', 'large', 'watch' }
+  local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'tidy', 'large', 'watch', 'clock', 'restarting' }
   for i, name in ipairs(names) do names[i] = q.root .. name end
-  local limits_text, next_due, priorities, backlog, sweep, tidy, large, watch =
+  local limits_text, next_due, priorities, backlog, sweep, tidy, large, watch, clock, restarting =
     unpack(redis.call('MGET', unpack(names)))
   sweep = tonumber(sweep or 0)
   q.limits = limits.decode(limits_text)
-  if sweep > q.now + MAX_SWEEP_PAUSE then
-    sweep = 0
-    limits.clock_went_back(q)
-  end
+  q.clock = tonumber(clock or 0)
   return {
     next_due = tonumber(next_due or math.huge), priorities = priorities or '',
-    backlog = backlog, sweep = sweep, tidy = tidy, large = large, watch = watch,
+    backlog = backlog, sweep = sweep, tidy = tidy, large = large, watch = watch, restarting = restarting,
   }
 end
 
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function prepare(q, c, state, is_sweep)
+  if clock_steps.recover(q, state.priorities, state.restarting) then state = read_state(q) end
   local is_due = state.next_due <= q.now
   if q.limits.adopt then limits.adopt(q) end
   if is_due then
@@ -2437,17 +3130,18 @@ end
 return function(KEYS, ARGV)
   local q, consumer, timeout = queue.open(KEYS[1], ARGV[1]), ARGV[2], tonumber(ARGV[4])
   local worker, state = workers.parse(consumer), read_state(q)
-  local reply = { q.now, '', -1, -1, {}, {} }
+  local reply = { q.now, '', -1, -1, {}, {}, {} }
   local c = {
     consumer = consumer, reply = reply, schedules = reply[5], is_large = state.large, left = tonumber(ARGV[3]),
     skips = queue.BATCH, bytes = ready.BYTES, unknown = {},
   }
   for name in string.gmatch(ARGV[7], '[^\n]+') do c.unknown[name] = true end
-  local has_more = ARGV[8] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
+  limit_functions(c, ARGV[8])
+  local has_more = ARGV[10] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
   if q.limits.paused then
     reply[2] = 'paused'
     redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
-    if reply[7] then workers.beat(q, worker, timeout) end
+    if reply[8] then workers.beat(q, worker, timeout) end
     return reply
   end
 
@@ -2459,19 +3153,22 @@ return function(KEYS, ARGV)
   local is_capped = most < c.left
   c.left = math.min(c.left, most)
   local before = c.left
-  has_more = not read_all(q, c, state.priorities) and has_ready(q, c, state.priorities) or has_more
+  local priorities, has_suspects = suspects.split(state.priorities)
+  has_suspects = has_suspects and read_suspects(q, c, ARGV[9] == 'suspect')
+  has_more = not read_all(q, c, priorities) and has_ready(q, c, priorities) or has_more
   -- The end of a running task lets another one start, and notifies a worker; or a time does.
   local is_full = is_capped and c.left == 0
   limits.count_claimed(q, before - c.left)
-  if is_full and (has_more or limits.is_by_name(q) and limits.has_free(q)) then
+  if is_full and (has_more or has_suspects or limits.is_by_name(q) and limits.has_free(q)) then
     limits.wait_for_rate(q)
     has_more = false
   end
-  has_more = has_more or q.limits.adopt ~= nil
+  has_more = has_more or q.limits.adopt ~= nil or state.restarting ~= false
 
   limits.update(q)
   state.next_due = due.first(q, state.next_due)
-  q.notified = has_more -- Tasks that became ready in this call are delivered, or counted as more.
+  -- Tasks that became ready in this call are delivered, or counted as more.
+  q.notified = has_more or c.passes_suspects
   local is_idle = c.left > 0 or is_capped
   if state.next_due < math.huge then
     q.is_watched = true
@@ -2481,8 +3178,10 @@ return function(KEYS, ARGV)
   end
   local next_silent, own_timeout
   if is_idle then next_silent, own_timeout = workers.next_silent(q, worker) end
-  if reply[7] then workers.beat(q, worker, timeout, own_timeout) end -- It owns tasks now.
-  if next_silent then reply[4] = math.max(next_silent, state.sweep - q.now, may_reclaim and 0 or RECLAIM_PAUSE) end
+  if reply[8] then workers.beat(q, worker, timeout, own_timeout) end -- It owns tasks now.
+  if next_silent and workers.alert(q, next_silent, timeout) then
+    reply[4] = math.max(next_silent, state.sweep - q.now, may_reclaim and 0 or RECLAIM_PAUSE)
+  end
   if has_more then
     reply[2] = 'more'
     if not state.backlog then redis.call('SET', q.root .. 'backlog', 1) end
@@ -2496,7 +3195,36 @@ return function(KEYS, ARGV)
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
+  if needs_threads(q, c) then table.insert(reply[7], 'functions') end
   queue.close(q)
+  return reply
+end
+end)()
+modules['operations/may_start'] = (function(...)
+-- may_start.lua: checks whether tasks that waited after their claim may still start. Writes nothing.
+-- KEYS   1 root
+-- ARGV   for each attempt: entry, task id
+-- Reply  for each attempt: `yes` or `no`
+
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local task = require('task')
+
+return function(KEYS, ARGV)
+  local q, entries, ids, reply = queue.open(KEYS[1]), {}, {}, {}
+  for i = 1, #ARGV, 2 do
+    entries[#entries + 1] = ARGV[i]
+    ids[#ids + 1] = ARGV[i + 1]
+  end
+  local found, records = ready.read_many(q, entries), task.records(q, ids)
+  for n, entry in ipairs(entries) do
+    -- A lease is current as long as its entry exists, see settle.lua.
+    local it = found[n] and task.open(entry, found[n])
+    if it then task.attach(it, records[n]) end
+    local is_refused = not it or it.record.cancel or task.is_late(q, it) or limits.is_stopped(q, it)
+    reply[n] = is_refused and 'no' or 'yes'
+  end
   return reply
 end
 end)()
@@ -2507,7 +3235,8 @@ modules['operations/settle'] = (function(...)
 --        attempt.lua), when it began, delay in ms or empty, kind of failure or empty, text: the failure, the reason,
 --        or `=` and the result, or empty
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
---        the status of its task, or `stale` if nothing changed
+--        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
+--        transfers (see outbox.lua).
 --
 -- Each attempt has an entry of its own, so a lease is current as long as the entry exists. No two attempts are of one
 -- task. After a server lost its last writes, it may have delivered an entry again, to another worker. Then the first
@@ -2570,6 +3299,10 @@ return function(KEYS, ARGV)
       reply[#reply + 1] = status
     end
   end
+  for peer in pairs(q.peers or {}) do
+    reply[#reply + 1] = 0
+    reply[#reply + 1] = peer
+  end
   queue.close(q)
   return reply
 end
@@ -2580,12 +3313,13 @@ modules['operations/renew'] = (function(...)
 -- ARGV   1 name of the worker in the consumer groups, then for each attempt: entry, task id, when it began
 -- Reply  for each attempt: `held`, `lost`, or `cancel ` with the reason of a cancellation request
 
+local queue = require('queue')
 local ready = require('ready')
 local task = require('task')
 local workers = require('workers')
 
 return function(KEYS, ARGV)
-  local q, ids, streams, held, reply = { root = KEYS[1] }, {}, {}, {}, {}
+  local q, ids, streams, held, reply = queue.open(KEYS[1]), {}, {}, {}, {}
   local worker = workers.parse(ARGV[1])
   for i = 2, #ARGV, 3 do
     -- After a server lost its last writes, it may have delivered the entry again, to another worker.
@@ -2597,6 +3331,7 @@ return function(KEYS, ARGV)
     end
     ids[#ids + 1] = ARGV[i + 1]
   end
+  queue.record_time(q)
   -- XCLAIM restarts the lease of each pending entry, and returns their ids.
   for stream, wanted in pairs(streams) do
     wanted[#wanted + 1] = 'JUSTID'
@@ -2809,17 +3544,24 @@ return function(KEYS, ARGV)
 end
 end)()
 modules['operations/find_by_key'] = (function(...)
--- find_by_key.lua: returns the task of an idempotency key.
+-- find_by_key.lua: returns the tasks with an idempotency key.
 -- KEYS   1 root
 -- ARGV   1 key
--- Reply  task id, or nil
+-- Reply  for each task name under which a task has the key: the name, and the id of the task
 
 local keys = require('keys')
 local queue = require('queue')
 
 return function(KEYS, ARGV)
-  local it = keys.find(queue.open(KEYS[1]), ARGV[1])
-  return it and it.id
+  local q, reply = queue.open(KEYS[1]), {}
+  for _, name in ipairs(redis.call('SMEMBERS', q.root .. 'keyed')) do
+    local it = keys.find(q, name, ARGV[1])
+    if it then
+      reply[#reply + 1] = name
+      reply[#reply + 1] = it.id
+    end
+  end
+  return reply
 end
 end)()
 modules['operations/stats'] = (function(...)
@@ -2914,8 +3656,8 @@ end
 
 local function list_streams(q, c, cursor)
   local priority, from = string.match(cursor, '^(%d+)%-(.+)$')
-  local first, last, step = ready.FRONT, 0, -1
-  if c.is_newest then first, last, step = 0, ready.FRONT, 1 end
+  local first, last, step = ready.SUSPECTS, 0, -1
+  if c.is_newest then first, last, step = 0, ready.SUSPECTS, 1 end
   local existing = redis.call('GET', q.root .. 'priorities')
   for p = tonumber(priority) or first, last, step do
     local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. p .. ' ', 1, true)
@@ -3070,72 +3812,39 @@ modules['operations/advance'] = (function(...)
 -- ARGV   1 bound of the event stream, 2 entry, 3 task id, 4 number of entries that the history has already, 5 number of
 --        new ones, then these, then for each task: queue, priority, name, payload, options and how it is enqueued (see
 --        enqueue.lua)
--- Reply  1 if the attempt holds its lease, else 0, and then nothing changes
+-- Reply  1 if the attempt holds its lease and the known entries exist, else 0, and then nothing changes
 
-local create = require('create')
-local dead = require('dead')
 local flow = require('flow')
+local outbox = require('outbox')
 local queue = require('queue')
 local ready = require('ready')
+local steps = require('steps')
 local task = require('task')
 
--- Why the end of another task is not the end of a step, by the last word of the reply.
-local WHY = { other = 'has its key and other arguments', steps = 'has steps that have not ended' }
-
--- Ends a step that another task does. `why`: why its end would not count, or nil.
-local function end_as(q, step, to, name, id, why)
-  local it = task.find(to, id)
-  local has_ended = it and it.ended
-  if has_ended and not why then return flow.end_step_as(q, step, name, it, it.status, it.result, true) end
-  local message = 'not enqueued, because task ' .. name .. ':' .. id .. ' ' .. (has_ended and why or 'has not ended')
-  flow.end_step(q, step, name .. ':' .. id, 'failed', cjson.encode(message), true)
-end
-
--- Returns whether a task has ended without success.
-local function has_failed(it) return it and it.ended and it.status ~= 'succeeded' end
-
--- Runs a failed task again as a step, unless it runs already. Returns the reply of an enqueue (see enqueue.lua), and whether
--- it runs again.
-local function run_again(q, it, payload, step)
-  local answer = has_failed(it) and dead.requeue(q, it, payload, step)
-  if answer == 'done' then return it.id, true end
-  return answer == 'steps' and 'steps ' .. it.id or answer or 'existing ' .. it.id
-end
-
-local function enqueue(q, id, name, priority, task_name, payload, text, how)
-  local options, repeats = task.decode(text), task.decode(how).repeats
-  local step, to = options.step, repeats and flow.queue(q, repeats[1])
-  local answer, is_new
-  local failed = repeats and task.find(to, repeats[2])
-  -- A task with corrected arguments may have another key. A workflow keeps its history.
-  if failed and (failed.payload == payload or flow.has_called(to, failed)) then
-    name = repeats[1]
-    answer, is_new = run_again(to, failed, payload, step)
+local function enqueue(q, name, priority, task_name, payload, text, how)
+  local step, place, ended
+  if task.decode(how).transfer then
+    local transfer = outbox.add(q, name, { 'enqueue', priority, task_name, text, how }, payload)
+    step, place = task.decode(text).step, name .. ' - ' .. transfer
   else
-    to = flow.queue(q, name)
-    answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
-    local other = not is_new and step and task.find(to, string.match(answer, '%S+$'))
-    if has_failed(other) then answer, is_new = run_again(to, other, payload, step) end
+    step, place, ended = steps.enqueue(q, name, priority, task_name, payload, text, how)
   end
-  if is_new then queue.notify(to) end
-  if not step then return end
-  if not is_new then
-    local word, other = string.match(answer, '^(%S+) (%S+)$')
-    return end_as(q, step, to, name, other, WHY[string.match(word, '[^_]+$')])
-  end
-  redis.call('HSET', q.root .. 'steps:' .. id, step[4] and step[3] .. '/' .. step[4] or step[3], name .. ' ' .. answer)
+  if ended then return flow.end_step(q, step, ended) end
+  if step then flow.set_place(q, step, place) end
 end
 
 return function(KEYS, ARGV)
   local q, entry, id, known, count = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
   if not ready.holder(q, entry) then return 0 end
   local entries = q.root .. 'entries:' .. id
-  if redis.call('LLEN', entries) > known then return 1 end -- This is a repeated call.
+  local stored = redis.call('LLEN', entries)
+  if stored < known then return 0 end -- A failover has lost an earlier call.
+  if stored > known then return 1 end -- This is a repeated call.
   local it = { id = id, entry = entry, record = {} }
   task.attach(it, task.text(q, id))
   flow.begin(q, it)
   redis.call('RPUSH', entries, unpack(ARGV, 6, 5 + count))
-  for i = 6 + count, #ARGV, 6 do enqueue(q, id, unpack(ARGV, i, i + 5)) end
+  for i = 6 + count, #ARGV, 6 do enqueue(q, unpack(ARGV, i, i + 5)) end
   queue.close(q)
   return 1
 end
@@ -3202,7 +3911,8 @@ local REMEMBERED = 600000
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local sent = q.root .. 'sent:' .. ARGV[3]
-  if redis.call('EXISTS', sent) == 1 then return 1 end -- This is a repeated call.
+  -- A repeated call writes, too, so that WAIT covers the first one.
+  if redis.call('PEXPIRE', sent, REMEMBERED) == 1 then return 1 end
   local it = task.find_unfinished(q, ARGV[2])
   if not it then return 0 end
   redis.call('SET', sent, 1, 'PX', REMEMBERED)
@@ -3245,6 +3955,7 @@ modules['operations/set_limits'] = (function(...)
 
 local limits = require('limits')
 local queue = require('queue')
+local ready = require('ready')
 
 -- Returns a limit from its text, and whether it differs from the former one.
 local function parse(text, before)
@@ -3257,6 +3968,7 @@ end
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
   local all, names, changed, is_new = limits.read(q), {}, false, false
+  local changed_groups = {}
   for i = 4, #ARGV, 3 do
     local is_other
     local field, name, text = ARGV[i], ARGV[i + 1], ARGV[i + 2]
@@ -3273,16 +3985,18 @@ return function(KEYS, ARGV)
       is_new = is_new or field == 'groups' and is_other and text ~= '' and all[field][name][1] > 0
       is_new = is_new or limits.of(q, name) and not had_limit
       names[#names + 1] = name
+      if field == 'groups' and is_other then changed_groups[#changed_groups + 1] = name end
     end
     changed = changed or is_other
   end
   if not changed then return end
-  if is_new then all.adopt = '10 -' end
+  if is_new then all.adopt = ready.SUSPECTS .. ' -' end
   for _, name in ipairs(names) do
     all.freed = all.freed or not limits.of(q, name) and redis.call('EXISTS', q.root .. 'waiting:' .. name) == 1 or nil
   end
   limits.write(q)
   if all.adopt then limits.adopt(q) end
+  for _, name in ipairs(changed_groups) do limits.update_turns(q, name) end
   for _, name in ipairs(names) do
     if not limits.of(q, name) then redis.call('DEL', q.root .. 'permits:' .. name) end
     limits.touch(q, name)
@@ -3419,8 +4133,9 @@ return function(KEYS)
   local alive = redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf', 'WITHSCORES')
   for i = 1, #alive, 2 do
     local text = redis.call('HGET', q.root .. 'workers', alive[i])
-    if text then
-      local started, counts, description = string.match(text, '^(%d+) (%d+) (.*)$')
+    local started, counts, description = string.match(text or '', '^(%d+) (%d+) (.*)$')
+    -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
+    if started and alive[i + 1] - counts < q.now + counts then
       reply[#reply + 1] = alive[i]
       reply[#reply + 1] = started .. ' ' .. alive[i + 1] - counts .. ' ' .. description
     end
@@ -3467,6 +4182,7 @@ return function(KEYS, ARGV)
   local stamp = tonumber(ARGV[1]) or q.now
   local reply = { stamp }
   for i = 2, #ARGV, 3 do reply[#reply + 1] = declare(q, stamp, ARGV[i], ARGV[i + 1] == '1', ARGV[i + 2]) end
+  queue.record_time(q)
   queue.close(q)
   return reply
 end
@@ -3616,11 +4332,12 @@ local function first_between(stream, low, high)
 end
 
 -- Returns the first entry of a stream that is not running.
-local function first_ready(q, stream)
+local function first_ready(q, priority)
+  local stream = q.root .. 'p' .. priority
   local group = ready.group(stream)
   if not group then return first_between(stream, '-', '+') end
   if redis.call('XLEN', stream) == group.pending then return nil end
-  if limits.is_by_name(q) then
+  if limits.is_by_name(q) or tonumber(priority) == ready.SUSPECTS then
     -- Skipped tasks are in the gaps between the running ones.
     local low = '-'
     for _, running in ipairs(redis.call('XPENDING', stream, ready.GROUP, '-', '+', RUNNING)) do
@@ -3636,7 +4353,7 @@ end
 return function(KEYS)
   local q, oldest = queue.open(KEYS[1]), nil
   for priority in string.gmatch(redis.call('GET', q.root .. 'priorities') or '', '%d+') do
-    local first = first_ready(q, q.root .. 'p' .. priority)
+    local first = first_ready(q, priority)
     if first then
       oldest = math.min(oldest or math.huge, task.ready_since(task.open(priority .. '-' .. first[1], first[2])))
     end
@@ -3723,8 +4440,119 @@ return function(KEYS)
   return q.now
 end
 end)()
+modules['operations/queue_heartbeat'] = (function(...)
+-- queue_heartbeat.lua: on a cluster, sends the heartbeat of a worker to one of its queues.
+-- KEYS   1 root
+-- ARGV   1 heartbeat timeout in ms, 2 the worker, if it owns tasks of the queue
+-- Reply  time of the node, then the peers with which this worker exchanges transfers now (see outbox.lua)
+--
+--   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
+
+local queue = require('queue')
+local workers = require('workers')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1])
+  if ARGV[2] then workers.beat(q, ARGV[2], ARGV[1]) end
+  local peers = redis.call('HKEYS', q.root .. 'peers')
+  local has_turn = peers[1] and redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000)
+  if has_turn then queue.record_time(q) end
+  return { q.now, has_turn and peers or {} }
+end
+end)()
+modules['operations/exchange'] = (function(...)
+-- exchange.lua: applies the transfers of a peer, and returns those for it. See outbox.lua.
+-- KEYS   1 root
+-- ARGV   1 bound of the event stream, 2 peer, then this queue's part of the peer's reply to this operation, if there is one
+-- Reply  1 the errors of transfers that failed, one on each line. Then the part for the peer: 2 last transfer of the peer
+--        that this queue has applied, 3 id after which the following transfers were read, then id and text of each
+--        transfer for the peer. That part is empty if the peer's transfers are not the next ones: another process was
+--        faster, or there was a failover.
+
+local flow = require('flow')
+local outbox = require('outbox')
+local queue = require('queue')
+local steps = require('steps')
+local task = require('task')
+
+-- Returns whether a workflow waits for this task or transfer. After a failover it may have called the step again.
+local function is_awaited(q, peer, step, id)
+  local name, task_id, transfer = string.match(flow.place(q, step) or '', '^(%S+) (%S+) (%S+)$')
+  return name == peer and (id == task_id or id == transfer)
+end
+
+-- A function for each kind of transfer. It gets the id and the payload of the transfer, then the rest of its JSON.
+local apply = {}
+
+function apply.rewind() end
+
+function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
+  local step, place, ended = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
+  if step then outbox.add(q, peer, { ended and 'ended' or 'enqueued', step, id }, ended or place) end
+end
+
+function apply.enqueued(q, peer, _, place, step, transfer)
+  if is_awaited(q, peer, step, transfer) then flow.set_place(q, step, place .. ' ' .. transfer) end
+end
+
+function apply.ended(q, peer, _, message, step, task_or_transfer)
+  if is_awaited(q, peer, step, task_or_transfer) then flow.end_step(q, step, message) end
+end
+
+local function apply_text(q, peer, id, text)
+  local transfer, payload = queue.decode(text)
+  apply[transfer[1]](q, peer, id, payload, unpack(transfer, 2))
+end
+
+-- Ends the step of an `enqueue` transfer as failed, so that its workflow can react. Returns false for other transfers.
+local function fail_step(q, peer, id, text, reason)
+  local transfer = queue.decode(text)
+  local step = transfer[1] == 'enqueue' and task.decode(transfer[4]).step
+  if not step then return false end
+  -- The step has no task, so the message names the workflow.
+  local message = flow.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
+  outbox.add(q, peer, { 'ended', step, id }, message)
+  return true
+end
+
+-- Applies a transfer. Returns its error if it fails, for example because another program has overwritten a key. It then
+-- ends its step, or is set aside, so that it blocks no later transfer.
+local function try_apply(q, peer, id, text)
+  local is_applied, failure = pcall(apply_text, q, peer, id, text)
+  if is_applied then return nil end
+  local reason = type(failure) == 'table' and failure.err or tostring(failure)
+  local is_ok, has_ended = pcall(fail_step, q, peer, id, text, reason)
+  if not (is_ok and has_ended) then redis.call('RPUSH', q.root .. 'failed:' .. peer, id .. ' ' .. text) end
+  return id .. ' ' .. string.match(text, '^[^\n]*') .. ': ' .. reason
+end
+
+-- Repeats the oldest transfer that was set aside. Its error was reported when it first failed.
+local function repeat_failed(q, peer)
+  local failed = redis.call('LPOP', q.root .. 'failed:' .. peer)
+  if failed then try_apply(q, peer, string.match(failed, '^(%S+) (.*)$')) end
+end
+
+return function(KEYS, ARGV)
+  local q, peer, applied_there, read_after = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3], ARGV[4]
+  local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
+  if ARGV[5] and read_after ~= applied then return { '' } end
+
+  repeat_failed(q, peer)
+  local errors = {}
+  for i = 5, #ARGV, 2 do
+    applied = ARGV[i]
+    if outbox.receive(q, peer, applied, ARGV[i + 1]) then errors[#errors + 1] = try_apply(q, peer, applied, ARGV[i + 1]) end
+  end
+  queue.close(q)
+
+  local reply = { table.concat(errors, '\n'), applied, applied_there or '' }
+  if applied_there then outbox.read(q, peer, applied_there, reply) end
+  return reply
+end
+end)()
 redis.register_function{ function_name = 'dtq_previous_enqueue', callback = modules['operations/enqueue'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_claim', callback = modules['operations/claim'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_may_start', callback = modules['operations/may_start'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_settle', callback = modules['operations/settle'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_renew', callback = modules['operations/renew'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_report', callback = modules['operations/report'], flags = { 'allow-oom' } }
@@ -3757,3 +4585,5 @@ redis.register_function{ function_name = 'dtq_previous_oldest_ready', callback =
 redis.register_function{ function_name = 'dtq_previous_add_to_series', callback = modules['operations/add_to_series'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_series', callback = modules['operations/series'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_take_sampling_turn', callback = modules['operations/take_sampling_turn'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_queue_heartbeat', callback = modules['operations/queue_heartbeat'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_exchange', callback = modules['operations/exchange'], flags = { 'allow-oom' } }
