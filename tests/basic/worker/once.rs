@@ -255,6 +255,8 @@ mod redis_only {
             eventually("a login is refused", || std::future::ready((rejected(&mut send) > before).then_some(()))).await;
         }
         send(&["ACL", "SETUSER", "dtq", "resetpass", ">pw"]);
+        // A call may still join a login that began before the password was restored.
+        eventually("the client logs in", || async { handle.status().await.ok() }).await;
         assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
         assert_eq!(b.probe.count("is at it"), 1);
         worker.stop().await;

@@ -210,8 +210,7 @@ impl Fetcher {
         while let Some(queue) = queues.next() {
             // A redelivery may return a suspect, too. The guard lasts until the claimed tasks have guards of their own.
             let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
-            let wants_suspect = queue.has_suspects() && !redeliver;
-            let isolation = wants_suspect.then(|| self.worker().isolation.try_exclusive()).flatten();
+            let isolation = if redeliver { None } else { self.worker().isolation.try_exclusive() };
             let functions = self.functions.limit(&permits);
             let wanted = Wanted { max: permits.count(), functions, accepts_suspect: isolation.is_some(), redeliver };
             match self.claim(queue, wanted).await {
@@ -224,6 +223,7 @@ impl Fetcher {
                     round.full |= claimed.more && claimed.deliveries.len() == BATCH;
                     round.found.next_due = earliest([round.found.next_due, claimed.next_due, claimed.next_reclaim]);
                     self.start(claimed.deliveries, &mut permits);
+                    drop(isolation);
                     // A run of a schedule creates a ready task, which this worker may claim next.
                     round.found.more |= self.start_runs(&claimed.due_schedules).await;
                 }

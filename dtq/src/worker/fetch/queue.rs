@@ -42,8 +42,6 @@ struct State {
     /// The time of the next declaration of limits; `None` before the first one.
     declare_at: Option<Instant>,
     has_schedules: bool,
-    /// True if suspects were waiting at the last claim.
-    has_suspects: bool,
     /// When the worker last checked for due schedules.
     schedules_checked: Instant,
     redelivery: Option<Redelivery>,
@@ -76,7 +74,6 @@ impl Queue {
             paused: false,
             declare_at: None,
             has_schedules,
-            has_suspects: false,
             schedules_checked: Instant::now(),
             redelivery: None,
         };
@@ -107,7 +104,6 @@ impl Queue {
     pub(crate) fn claimed(&self, claimed: &Claimed) {
         let mut state = lock(&self.state);
         state.has_schedules |= !claimed.due_schedules.is_empty();
-        state.has_suspects = claimed.has_suspects;
         state.schedules_checked = Instant::now();
         if std::mem::replace(&mut state.paused, claimed.paused) != claimed.paused {
             match claimed.paused {
@@ -115,11 +111,6 @@ impl Queue {
                 false => tracing::info!(queue = %self.name, "queue resumed"),
             }
         }
-    }
-
-    /// Returns true if suspects were waiting at the last claim.
-    pub(crate) fn has_suspects(&self) -> bool {
-        lock(&self.state).has_suspects
     }
 
     /// Returns the time until the next check for due schedules, or zero if it is overdue.
