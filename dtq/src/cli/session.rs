@@ -1,5 +1,7 @@
 //! The session that every command works with.
 
+use std::collections::BTreeMap;
+
 use super::failure::{Done, Failure};
 use super::output::{Output, note};
 use crate::client::Client;
@@ -65,29 +67,26 @@ impl Session {
         Ok(counts)
     }
 
-    /// Returns the given task ids and the id of the task with an idempotency key. A key that does not select exactly
-    /// one task is an error.
-    pub(super) async fn ids(&self, ids: &[TaskId], keyed: &Keyed) -> Done<Vec<TaskId>> {
-        let mut ids = ids.to_vec();
-        let Some(key) = &keyed.key else { return Ok(ids) };
-        let queue = keyed.in_queue.clone().unwrap_or_default();
-        let found = self.client.queue(&queue).find_by_key(key).await?;
-        if found.is_empty() {
-            let remedy = if keyed.in_queue.is_none() { ": select its queue with --in-queue" } else { "" };
-            return Err(Failure::work(format!("queue {queue:?} has no task with the idempotency key {key:?}{remedy}")));
+    /// Returns the task with an idempotency key, among the tasks of these queues and with this name. Without queues, it
+    /// searches all of them. A key that does not select exactly one task is an error.
+    pub(super) async fn id_by_key(&self, key: &str, queues: &[QueueName], task: Option<&str>) -> Done<TaskId> {
+        let mut names_by_id = BTreeMap::new();
+        for queue in self.queues(queues).await? {
+            let found = self.client.store().find_by_key(&queue, key).await?;
+            let selected = found.into_iter().filter(|(name, _)| task.is_none_or(|task| task == name));
+            names_by_id.extend(selected.map(|(name, id)| (id, name)));
         }
-        if found.len() > 1 {
-            let mut tasks = Vec::new();
-            for id in &found {
-                tasks.extend(self.client.get(id).await?.map(|task| format!("{id} ({})", task.task)));
-            }
+
+        if names_by_id.len() > 1 {
+            let tasks: Vec<_> = names_by_id.iter().map(|(id, name)| format!("{id} ({name})")).collect();
             let tasks = tasks.join(", ");
-            return Err(Failure::usage(format!(
-                "several tasks have the idempotency key {key:?}: pass one id of {tasks}"
-            )));
+            return Err(Failure::usage(format!("several tasks have the key {key:?}: {tasks}; add --task or --queue")));
         }
-        ids.extend(found);
-        Ok(ids)
+        names_by_id.into_keys().next().ok_or_else(|| {
+            Failure::work(format!(
+                "no matching task has the idempotency key {key:?}: it was never used, or has expired"
+            ))
+        })
     }
 
     /// Returns a client whose name in the audit log is `DTQ_ACTOR` or the user who is logged in.
@@ -99,18 +98,6 @@ impl Session {
             None => self.client.clone(),
         }
     }
-}
-
-/// Options that select a task by its idempotency key.
-#[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct Keyed {
-    /// Select the task with this idempotency key
-    #[arg(long, value_name = "KEY")]
-    pub(super) key: Option<String>,
-
-    /// The queue of the key [default: default]
-    #[arg(long, value_name = "QUEUE", requires = "key")]
-    in_queue: Option<QueueName>,
 }
 
 /// Returns the error for an unknown name, with a suggestion.

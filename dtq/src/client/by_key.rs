@@ -47,7 +47,7 @@ impl<T: Task> ByKey<T> {
         Self { query, lookup: None, task: PhantomData }
     }
 
-    /// Looks in this queue instead of the task's own.
+    /// Searches this queue instead of the task's own.
     pub fn queue(mut self, name: impl Into<String>) -> Self {
         self.query.queue = name.into();
         self

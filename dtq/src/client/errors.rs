@@ -96,7 +96,9 @@ pub enum EnqueueError {
         accepted: Arc<[TaskId]>,
     },
     /// The task with this idempotency key is not finished.
-    #[error("task {task:?}: the idempotency key {key:?} is in use: its task {id} is not finished")]
+    #[error(
+        "task {task:?}: the idempotency key {key:?} is in use: its task {id} is not finished; wait for that task, or use another key"
+    )]
     InProgress {
         /// The task that was to be enqueued.
         task: String,

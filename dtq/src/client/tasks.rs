@@ -154,7 +154,7 @@ impl Tasks {
     /// Cancels the selected tasks that are not finished and were enqueued before this call. It works in batches, and
     /// each batch is one entry of the audit log.
     ///
-    /// If queued tasks are selected, it also requests the cancellation of tasks with the option `batch` that are `running`,
+    /// If queued tasks are selected, it also requests the cancellation of `running` tasks that have the `batch` option,
     /// because they may still wait for their batch. A batch that has started continues.
     ///
     /// A task whose status changed before its batch is skipped. A task can be missed when it moves to a status that was

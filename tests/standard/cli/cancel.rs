@@ -54,12 +54,30 @@ async fn a_task_is_found_by_its_idempotency_key(w: &World) {
     let again = desk.dtq(&enqueue);
     assert_eq!((again.code, again.out.as_str()), (Some(1), ""), "{again:?}");
     assert!(again.err.contains(&id) && again.err.contains("\"order-17\" is in use"), "{again:?}");
-    let key = ["--key", "order-17", "--in-queue", "high"];
+    let key = ["--key", "order-17"];
     assert_eq!(desk.json(&[&["get"], &key[..]].concat())[0]["id"], id.as_str());
     assert_eq!(desk.answer(&[&["cancel", "--yes"], &key[..]].concat()), format!("{id}: cancelled\n"));
-    let ended = desk.dtq(&["get", "--key", "order-18", "--in-queue", "high"]);
+    let ended = desk.dtq(&["get", "--key", "order-18", "--queue", "high"]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
-    assert_eq!(ended.err, "dtq: queue \"high\" has no task with the idempotency key \"order-18\"\n");
+    assert!(ended.err.contains("no matching task has the idempotency key \"order-18\""), "{ended:?}");
+}
+
+async fn a_key_cancels_only_the_task_that_the_other_options_select(w: &World) {
+    let desk = Desk::new(w);
+    let charge = w.enqueue(task("charge").key("k")).await;
+    let refund = w.enqueue(task("refund").key("k")).await;
+    let urgent = w.enqueue(task("refund").key("k").queue("high")).await;
+    let cancel = |options: &[&str]| desk.dtq(&[&["cancel", "--yes", "--key", "k"], options].concat());
+
+    let ambiguous = cancel(&["--task", "refund"]);
+    assert!(ambiguous.err.contains(&refund.to_string()) && ambiguous.err.contains("--queue"), "{ambiguous:?}");
+    for options in [&["--task", "charge", "--queue", "high"][..], &["--task", "charge", "--status", "running"], &[]] {
+        assert_ne!(cancel(options).code, Some(0), "{options:?}");
+    }
+    assert_eq!(w.stats().await.queued, 2);
+
+    assert_eq!(cancel(&["--queue", "high"]).out, format!("{urgent}: cancelled\n"));
+    assert_eq!(desk.json(&["get", "--key", "k", "--task", "charge"])[0]["id"], charge.to_string());
 }
 
 async fn one_may_be_quiet(w: &World) {
@@ -99,4 +117,5 @@ on_both_stores!(
     unknown_programs_are_named,
     one_may_be_quiet,
     a_task_is_found_by_its_idempotency_key,
+    a_key_cancels_only_the_task_that_the_other_options_select,
 );

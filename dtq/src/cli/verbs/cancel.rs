@@ -7,14 +7,13 @@ use crate::cli::confirm::Consent;
 use crate::cli::failure::{Done, Failure, exit};
 use crate::cli::filter::TaskArgs;
 use crate::cli::output::note;
-use crate::cli::session::{Keyed, Session};
+use crate::cli::session::Session;
 use crate::client::{BulkReport, Tasks, objects};
 use crate::store::CancelOutcome;
 use crate::types::{QueueName, Status, TaskId};
 
-/// The options that cannot be combined with ids.
-const FILTERS: [&str; 7] =
-    ["queue", "status", "task", "enqueued_from", "enqueued_before", "finished_from", "finished_before"];
+/// The filters that cannot be combined with a key. No filter can be combined with ids.
+const NOT_WITH_KEY: [&str; 5] = ["status", "enqueued_from", "enqueued_before", "finished_from", "finished_before"];
 
 /// The tasks to cancel.
 #[derive(Debug, Clone, Args)]
@@ -22,11 +21,12 @@ const FILTERS: [&str; 7] =
 pub(in crate::cli) struct Cancel {
     /// Task ids, such as default:5-1796025140123-7; or use --key, or --queue for all unfinished tasks of a queue that
     /// match
-    #[arg(conflicts_with_all = FILTERS, value_name = "ID")]
+    #[arg(conflicts_with_all = NOT_WITH_KEY, conflicts_with_all = ["key", "queue", "task"], value_name = "ID")]
     ids: Vec<TaskId>,
 
-    #[command(flatten)]
-    keyed: Keyed,
+    /// Select the task with this idempotency key; --queue and --task narrow the search
+    #[arg(long, value_name = "KEY", conflicts_with_all = NOT_WITH_KEY)]
+    key: Option<String>,
 
     #[command(flatten)]
     filter: TaskArgs,
@@ -56,7 +56,10 @@ pub(super) struct CancelOptions {
 
 impl Cancel {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let ids = session.ids(&self.ids, &self.keyed).await?;
+        let ids = match &self.key {
+            Some(key) => vec![session.id_by_key(key, &self.filter.queue, self.filter.task.as_deref()).await?],
+            None => self.ids.clone(),
+        };
         if ids.is_empty() {
             return self.all(session).await;
         }

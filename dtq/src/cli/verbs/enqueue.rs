@@ -112,7 +112,8 @@ impl Enqueue {
             }
             if handle.is_duplicate() && !self.json {
                 let other = if handle.has_other_arguments() { ", with other arguments" } else { "" };
-                note(&format!("no new task was created: this one exists already{other}"));
+                let status = handle.status().await?.map(|status| format!(" and is {status}")).unwrap_or_default();
+                note(&format!("no new task was created: this one has the same key{status}{other}"));
             }
         }
         Ok(())

@@ -6,10 +6,12 @@ use clap::{ArgGroup, Args};
 
 use crate::cli::failure::{Done, Failure as Ended, exit};
 use crate::cli::output::{Cell, Output, Paint, ago, instant, note, span};
-use crate::cli::session::{Keyed, Session};
+use crate::cli::session::Session;
 use crate::client::objects;
 use crate::internal::times::duration;
-use crate::types::{Attempt, ErrorKind, Failure, Progress, Record, Requeued, Status, TaskId, Timestamp, attempt_limit};
+use crate::types::{
+    Attempt, ErrorKind, Failure, Progress, QueueName, Record, Requeued, Status, TaskId, Timestamp, attempt_limit,
+};
 use crate::workflow::FlowStep;
 
 /// The tasks to show.
@@ -20,8 +22,17 @@ pub(in crate::cli) struct Get {
     #[arg(value_name = "ID")]
     ids: Vec<TaskId>,
 
-    #[command(flatten)]
-    keyed: Keyed,
+    /// Select the task with this idempotency key
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+
+    /// Search for the key only in this queue; can be repeated
+    #[arg(long, value_name = "QUEUE", requires = "key")]
+    queue: Vec<QueueName>,
+
+    /// Search for the key only among tasks with this name
+    #[arg(long, value_name = "NAME", requires = "key")]
+    task: Option<String>,
 
     /// Wait up to this long for each task to finish, such as 30s; the exit code is 1 if one does not succeed
     #[arg(long, value_name = "DURATION", value_parser = duration)]
@@ -34,8 +45,13 @@ pub(in crate::cli) struct Get {
 
 impl Get {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let mut ids = self.ids.clone();
+        if let Some(key) = &self.key {
+            ids.push(session.id_by_key(key, &self.queue, self.task.as_deref()).await?);
+        }
+
         let mut well = true;
-        for (place, id) in session.ids(&self.ids, &self.keyed).await?.iter().enumerate() {
+        for (place, id) in ids.iter().enumerate() {
             let Some(record) = session.client.get_after(id, self.wait.unwrap_or_default()).await? else {
                 note(&format!("{id} is unknown: it never existed, or its retention is over"));
                 well = false;

@@ -18,9 +18,11 @@ use crate::types::Status;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Records the time of a transaction that may have started a wait.
-pub(super) fn record_time(txn: &Txn<'_>) -> Outcome<()> {
-    let sql = "UPDATE clock SET at = ?1 WHERE at <= ?1 - ?2";
-    txn.conn.prepare_cached(sql)?.execute([txn.now.as_millis(), millis(INTERVAL)])?;
+pub(super) fn record_time(txn: &mut Txn<'_>) -> Outcome<()> {
+    if txn.now >= txn.sweeps.clock {
+        txn.conn.prepare_cached("UPDATE clock SET at = ?1 WHERE at < ?1")?.execute([txn.now.as_millis()])?;
+        txn.sweeps.clock = txn.now.plus(INTERVAL);
+    }
     Ok(())
 }
 

@@ -31,8 +31,8 @@ pub(super) fn check(conn: &Connection) -> Outcome<bool> {
         (0, _) if tables == 0 => Ok(false),
         (APPLICATION, VERSION) => Ok(true),
         (APPLICATION, _) => Err(Fault::Data(format!(
-            "the file has version {version}, this dtq needs version {VERSION}; use the dtq that wrote it, or choose \
-             another file"
+            "the file has version {version}, this dtq needs version {VERSION}; use the dtq that wrote it, choose \
+             another file with DTQ_URL, or delete this one if its tasks are not needed"
         ))),
         _ => Err(Fault::Data("the database belongs to another program; give dtq a file of its own".into())),
     }

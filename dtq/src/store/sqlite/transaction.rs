@@ -18,6 +18,8 @@ pub(super) struct Sweeps {
     pub(super) forgotten: HashMap<i64, Timestamp>,
     /// For tasks of workers that are gone.
     pub(super) silent: HashMap<i64, Timestamp>,
+    /// When the time is recorded next, see `clock_steps.rs`.
+    pub(super) clock: Timestamp,
     /// The time of the latest transaction.
     latest: Timestamp,
 }

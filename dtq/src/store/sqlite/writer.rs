@@ -217,7 +217,7 @@ impl Writer {
         run_group(&mut txn, group, arrivals).map_err(Aborted::Job)?;
         txn.flush().map_err(Aborted::Job)?;
         if txn.conn.total_changes() != changes_before {
-            clock_steps::record_time(&txn).map_err(Aborted::Job)?;
+            clock_steps::record_time(&mut txn).map_err(Aborted::Job)?;
         }
         let changes = txn.into_changes();
         if failpoint::ENABLED {

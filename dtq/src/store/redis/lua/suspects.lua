@@ -1,7 +1,7 @@
 -- suspects.lua: reclaimed tasks that may have crashed their worker. A worker runs one of them at a time, so that a poison
 -- task cannot use up the attempts of the others.
 --
--- Suspects are the entries of the stream `p11` (see ready.lua), and have the option `suspect`. Claims do not read this
+-- Suspects are the entries of the stream `p11` (see ready.lua), and have the `suspect` option. Claims do not read this
 -- stream in order: they choose an entry, and add it to the pending list.
 
 local queue = require('queue')
