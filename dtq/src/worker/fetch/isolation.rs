@@ -14,6 +14,9 @@ use crate::types::Delivery;
 /// for hours, or wait for one of the suspects.
 const PROBATION: Duration = Duration::from_secs(60);
 
+/// How long a suspect keeps other suspects waiting. Without a limit, one that waits for another would never end.
+const SUSPECT_PROBATION: Duration = Duration::from_secs(600);
+
 /// Counts the reclaimed tasks that a worker holds, and its pending claim that accepts a suspect.
 #[derive(Debug, Default)]
 pub(crate) struct Isolation {
@@ -34,8 +37,8 @@ impl Isolation {
             return None;
         }
         self.guards.send_modify(|count| *count += 1);
-        let expires_at = (!delivery.suspect).then(|| Instant::now() + PROBATION);
-        Some(IsolationGuard { guards: self.guards.clone(), expires_at })
+        let probation = if delivery.suspect { SUSPECT_PROBATION } else { PROBATION };
+        Some(IsolationGuard { guards: self.guards.clone(), expires_at: Some(Instant::now() + probation) })
     }
 
     /// Returns the guard of a claim that accepts a suspect, or `None` if there is another guard.
