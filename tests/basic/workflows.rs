@@ -656,7 +656,41 @@ async fn a_workflow_that_breaks_the_rule_waits_for_a_correction(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(queue = "unserved", debounce(key = "{page}", wait = "1h"))]
+async fn step_render(page: u32, text: String) -> String {
+    format!("{page}: {text}")
+}
+
+#[dtq::task]
+async fn flow_render(flow: &Flow, page: u32) -> Result<String, TaskError> {
+    Ok(flow.run(step_render::enqueue(page, "of the workflow".into())).await?)
+}
+
+async fn a_step_is_not_merged_into_a_waiting_task(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let holder = step_render::enqueue(1, "first".into()).on(&b.client).await.unwrap();
+    let before = holder.record().await.unwrap().unwrap().payload;
+    let handle = flow_render::enqueue(1).on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+    assert_eq!(holder.record().await.unwrap().unwrap().payload, before);
+    worker.stop().await;
+}
+
+async fn a_call_is_not_merged_into_a_step(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_render::enqueue(1).on(&b.client).await.unwrap();
+    let first_step = || async { w.store().unfinished_steps(handle.id()).await.unwrap().pop() };
+    let (_, step) = eventually("the step is enqueued", first_step).await;
+    let refused = step_render::enqueue(1, "other".into()).on(&b.client).await.unwrap_err();
+    assert!(matches!(&refused, EnqueueError::Unique { holder, .. } if *holder == step), "{refused}");
+    worker.stop().await;
+}
+
 on_both_stores! {
+    a_step_is_not_merged_into_a_waiting_task,
+    a_call_is_not_merged_into_a_step,
     a_chain_passes_results_on_and_calls_each_step_once,
     parallel_steps_all_end,
     many_steps_return_their_results_in_order,

@@ -22,7 +22,7 @@ pub(super) struct Held {
 
 impl Model {
     /// The reply to a task with a key that already has a task.
-    pub(super) fn task_of_key(&mut self, number: usize, new: &New, due: Ticks) -> Option<Reply> {
+    pub(super) fn task_of_key(&mut self, number: usize, new: &New, due: Ticks, is_step: bool) -> Option<Reply> {
         if let Some(held) = new.key.and_then(|key| self.holder(false, new.queue, key)) {
             // A key whose task has no record is free.
             if let Some(status) = self.status_of(&held) {
@@ -39,9 +39,10 @@ impl Model {
         let status = self.status_of(&held).filter(|status| !status.is_terminal());
         // A workflow that has begun is like a running task.
         let waits = status.is_some_and(|status| status != Status::Running) && self.task(held.task).flow.is_none();
+        let merges = waits && !is_step && !self.task(held.task).is_step;
         match on_conflict {
             OnConflict::Skip => {}
-            OnConflict::Replace if waits => {
+            OnConflict::Replace if merges => {
                 let holder = self.task(held.task);
                 let would_expire = holder.status != Status::Queued && holder.due == holder.expires;
                 holder.payload = number;
@@ -50,7 +51,7 @@ impl Model {
                     self.put_holder_off(held.task, due);
                 }
             }
-            OnConflict::Reschedule if waits => {
+            OnConflict::Reschedule if merges => {
                 self.merge(held.task, new);
                 self.put_holder_off(held.task, due);
             }

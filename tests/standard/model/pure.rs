@@ -50,7 +50,7 @@ pub(super) struct Task {
     /// Its workflow, and the number of the call there.
     pub(super) step: Option<(usize, usize)>,
     /// It was enqueued as a step.
-    is_step: bool,
+    pub(super) is_step: bool,
 }
 
 /// The history of a workflow.
@@ -94,7 +94,7 @@ impl Model {
         self.events.clear();
         match step {
             Step::Enqueue(tasks) => {
-                Answer::Enqueued(tasks.iter().map(|(task, new)| self.enqueue(*task, new)).collect())
+                Answer::Enqueued(tasks.iter().map(|(task, new)| self.enqueue(*task, new, false)).collect())
             }
             Step::Claim(wish) => self.claim(wish, actual),
             Step::Settle(ends) => self.settle_all(ends, actual),
@@ -119,7 +119,7 @@ impl Model {
         }
     }
 
-    fn enqueue(&mut self, number: usize, new: &New) -> Reply {
+    fn enqueue(&mut self, number: usize, new: &New, is_step: bool) -> Reply {
         self.tasks.push(None);
         let now = self.now;
         let due = match new.deferral {
@@ -127,7 +127,7 @@ impl Model {
             Deferral::After(delay) => now + delay,
             Deferral::At(distance) => now.saturating_add_signed(distance),
         };
-        if let Some(reply) = self.task_of_key(number, new, due) {
+        if let Some(reply) = self.task_of_key(number, new, due, is_step) {
             return reply;
         }
         self.made += 1;
@@ -194,7 +194,7 @@ impl Model {
         flow.calls.push(steps.len());
         let mut new = Vec::new();
         for (number, step) in steps {
-            let performed = match self.enqueue(*number, step) {
+            let performed = match self.enqueue(*number, step, true) {
                 Reply::New(task) => {
                     new.push(task);
                     Some(task)

@@ -62,8 +62,10 @@ pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option
     }
     // A workflow that has begun is like a running task.
     let waiting = head.filter(|head| head.status != Status::Running && !head.noted.is_workflow());
+    // A workflow must get the result of exactly the call that it made.
+    let changeable = waiting.filter(|head| task.step.is_none() && !head.noted.is_step());
     let id = holder.task.in_queue(&task.queue);
-    match (unique.on_conflict, waiting) {
+    match (unique.on_conflict, changeable) {
         (OnConflict::Skip, _) => {}
         (rule @ (OnConflict::Replace | OnConflict::Reschedule | OnConflict::Debounce { .. }), Some(head)) => {
             merge(step, head, task, rule)?;
