@@ -38,6 +38,22 @@ async fn stream_holds_no_more_than_the_workers_concurrency_and_acks_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_of_a_plain_function_holds_two_messages_for_each_thread() {
+    let bench = Bench::new();
+    (0..6).for_each(|_| drop(bench.append("wait")));
+    let config = WorkerConfig::new().concurrency(8).threads(1);
+    let worker = bench.worker_of(config, with(stream(), |def| def.blocking = true)).await;
+    bench.handled("wait #1").await;
+    eventually("a second message is read", || async { (bench.pending() >= 2).then_some(()) }).await;
+    lasting(Duration::from_millis(200)).await;
+    assert_eq!(bench.pending(), 2);
+    bench.probe.open(6);
+    bench.handled_times("wait #1", 6).await;
+    bench.settled().await;
+    assert!(worker.stop().await.drained);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_concurrency_of_its_own_bounds_what_it_holds() {
     let bench = Bench::new();
     (0..3).for_each(|_| drop(bench.append("wait")));

@@ -71,6 +71,9 @@ impl Subscribed {
     /// Returns the most messages that this worker may hold for the subscriber.
     pub(super) fn max_messages(&self) -> usize {
         let own = self.def().concurrency.and_then(|messages| usize::try_from(messages).ok());
-        own.unwrap_or(self.worker.config.concurrency)
+        let config = &self.worker.config;
+        // Messages that wait for a thread get it before any task does, so only one may wait for each thread.
+        let for_threads = if self.def().blocking { config.threads.saturating_mul(2) } else { usize::MAX };
+        own.unwrap_or(config.concurrency.min(for_threads))
     }
 }
