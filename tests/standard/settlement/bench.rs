@@ -217,7 +217,9 @@ impl Bench {
         };
         let mut seen = monitor.seen(&self.server);
         seen.retain(settles);
-        seen.retain(|command| !command.contains(":consumers"));
+        // Tidying may run at any time. It claims an entry for its own consumer, which settles nothing.
+        let is_tidying = |command: &str| command.ends_with(r#""JUSTID""#) && !command.contains(r#""IDLE""#);
+        seen.retain(|command| !command.contains(":consumers") && !is_tidying(command));
         seen.into_iter().map(|command| command.replace('"', "")).collect()
     }
 }
