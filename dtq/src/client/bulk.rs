@@ -28,6 +28,29 @@ impl BulkPart {
     }
 }
 
+/// The time since a bulk action began. The action leaves out the tasks that matched its filter only then.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Since {
+    as_of: Timestamp,
+    end: Timestamp,
+}
+
+impl Since {
+    /// How much later than its `now` the times in a page can be. A page may take several reads.
+    const MARGIN: Duration = Duration::from_secs(10);
+
+    /// Returns the time from `as_of` to a page that was read at `now`.
+    pub(super) fn new(as_of: Timestamp, now: Timestamp) -> Self {
+        Self { as_of, end: now.plus(Self::MARGIN) }
+    }
+
+    /// Returns true if something happened after the action began. A time in the future was recorded earlier, before the
+    /// store's clock was set back.
+    pub(super) fn contains(self, time: Timestamp) -> bool {
+        self.as_of < time && time <= self.end
+    }
+}
+
 /// The result of an administrative action on many tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BulkReport {

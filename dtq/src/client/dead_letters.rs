@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
+use super::bulk::Since;
 use super::{BulkPart, BulkReport, Queue};
 use crate::store::{DeadLetterPage, DeadLetterQuery, RequeueFrom, StoreError, Target, TaskAction};
 use crate::types::{DeadLetter, DeadLetterFilter, ErrorGroup, ErrorKind, ListOrder};
@@ -190,7 +191,8 @@ impl DeadLetters {
             &self.clone().matching(DeadLetterFilter { older_than: None, newer_than: None, ..self.filter.clone() });
         let page = |after| async move {
             let page = walk.page(after, PAGE).await?;
-            let dead = page.letters.into_iter().filter(|letter| letter.at <= as_of && self.filter.fits(letter, as_of));
+            let since = Since::new(as_of, page.now);
+            let dead = page.letters.into_iter().filter(|it| !since.contains(it.at) && self.filter.fits(it, as_of));
             Ok((dead.map(|letter| Target { id: letter.id, finished_at: Some(letter.at) }).collect(), page.next))
         };
         self.queue.act_on_pages(action, (&self.filter.to_string(), reason), part, page).await

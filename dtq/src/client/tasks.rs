@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::bulk::Since;
 use super::{BulkPart, BulkReport, Queue};
 use crate::store::{StoreError, Target, TaskAction, TaskPage, TaskQuery};
 use crate::types::{ListOrder, Status, TaskFilter, TaskSummary, Timestamp};
@@ -255,7 +256,7 @@ impl Tasks {
         let walk = &Self { statuses, ..self.clone() }.matching(self.filter.as_of(as_of)).newest_first();
         let page = |after| async move {
             let page = walk.page(after, PAGE).await?;
-            let tasks = page.tasks.into_iter().filter(|task| walk.had(task, as_of));
+            let tasks = page.tasks.into_iter().filter(|task| walk.had(task, Since::new(as_of, page.now)));
             Ok((tasks.map(|task| Target { id: task.id, finished_at: task.finished_at }).collect(), page.next))
         };
         self.queue.act_on_pages(action, (&description, reason), part, page).await
@@ -272,14 +273,15 @@ impl Tasks {
         self.act_part(vec![Status::DeadLettered], action, reason, part).await
     }
 
-    /// Returns false if a task has joined the selection after an instant. Lists do not show since when a task is running or
-    /// retrying.
-    fn had(&self, task: &TaskSummary, as_of: Timestamp) -> bool {
+    /// Returns false if a task has joined the selection since a bulk action began. Lists do not show since when a task is
+    /// running or retrying.
+    fn had(&self, task: &TaskSummary, since: Since) -> bool {
         let status_before = if task.attempt > 1 { Status::Retrying } else { Status::Pending };
         let was_requeued = task.requeues > 0 && task.attempt == 1;
         let waited_in_selection = self.wants(status_before) && !was_requeued;
-        task.finished_at.is_none_or(|at| at <= as_of)
-            && task.ready_at.is_none_or(|at| at <= as_of || waited_in_selection)
+        !since.contains(task.enqueued_at)
+            && task.finished_at.is_none_or(|at| !since.contains(at))
+            && task.ready_at.is_none_or(|at| !since.contains(at) || waited_in_selection)
     }
 
     fn wants(&self, status: Status) -> bool {

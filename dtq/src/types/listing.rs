@@ -100,11 +100,10 @@ pub struct TaskFilter {
 }
 
 impl TaskFilter {
-    /// Returns a filter for the tasks that existed at an instant, and were old enough then.
+    /// Returns a filter whose ages count from an instant.
     pub(crate) fn as_of(&self, at: Timestamp) -> Self {
-        let end = self.older_than.map_or(at.plus(Duration::from_millis(1)), |age| at.minus(age));
-        let enqueued_before = Some(self.enqueued_before.map_or(end, |given| given.min(end)));
-        Self { enqueued_before, older_than: None, ..self.clone() }
+        let ends = [self.enqueued_before, self.older_than.map(|age| at.minus(age))];
+        Self { enqueued_before: ends.into_iter().flatten().min(), older_than: None, ..self.clone() }
     }
 
     /// Returns true when a task matches. `now` is the time of the store's clock.

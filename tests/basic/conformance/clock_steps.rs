@@ -230,7 +230,20 @@ async fn queues_are_still_sampled(w: &World) {
     assert!(w.store().take_sampling_turn().await.unwrap().is_some());
 }
 
+async fn bulk_actions_reach_the_tasks_from_before_the_step(w: &World) {
+    w.fail(&w.running(task("a")).await).await;
+    w.enqueue(task("a")).await;
+    w.enqueue(task("a").delay(WAIT)).await;
+    w.set_back(DAY);
+    assert_eq!(w.purge().await, 2);
+    assert_eq!(
+        dtq::Client::with_store(w.store()).queue("default").dead_letters().requeue("repaired").await.unwrap().done,
+        1
+    );
+}
+
 on_both_stores! {
+    bulk_actions_reach_the_tasks_from_before_the_step,
     waits_that_begin_after_the_step_have_their_length,
     a_process_that_starts_after_the_step_has_the_same_time,
     delays_retries_and_snoozes_begin_again,
