@@ -140,14 +140,21 @@ impl Tasks {
 
     /// Returns the number of tasks. Reads all of them, page by page.
     pub async fn count(&self) -> Result<usize, StoreError> {
+        let mut count = 0;
+        self.for_each_page(|tasks| count += tasks.len()).await?;
+        Ok(count)
+    }
+
+    /// Reads all tasks, the newest first.
+    async fn for_each_page(&self, mut visit: impl FnMut(Vec<TaskSummary>)) -> Result<(), StoreError> {
         let walk = self.clone().newest_first();
-        let (mut count, mut after) = (0, None);
+        let mut after = None;
         loop {
             let page = walk.page(after, PAGE).await?;
-            count += page.tasks.len();
+            visit(page.tasks);
             after = page.next;
             if after.is_none() {
-                return Ok(count);
+                return Ok(());
             }
         }
     }
@@ -222,15 +229,7 @@ impl Tasks {
         }
         let running = Self { statuses: vec![Status::Running], ..self.clone() };
         let mut names = BTreeSet::new();
-        let mut after = None;
-        loop {
-            let page = running.page(after, PAGE).await?;
-            names.extend(page.tasks.into_iter().map(|task| task.task));
-            after = page.next;
-            if after.is_none() {
-                break;
-            }
-        }
+        running.for_each_page(|tasks| names.extend(tasks.into_iter().map(|task| task.task))).await?;
         if names.is_empty() {
             return Ok(Vec::new());
         }
