@@ -55,7 +55,7 @@ impl Executor {
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
         if delivery.suspect {
             tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,
-                "suspect started; this worker starts no other suspect until it ends");
+                "suspect started; this worker starts no other suspect until it ends or has run for ten minutes");
         }
         if let Some(batch) = def.and_then(|def| def.batch) {
             return self.join_batch(batch, delivery, token, permits);
