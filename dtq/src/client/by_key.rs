@@ -62,7 +62,7 @@ impl<T: Task> ByKey<T> {
 
 impl Query {
     fn start(self, def: &TaskDef) -> Lookup {
-        let mut names = std::iter::once(def.name).chain(def.aliases.iter().copied());
+        let mut names = def.names();
         Box::pin(async move {
             let client = self.client.map_or_else(|| current::get(false), Ok)?;
             let mut found = client.store().find_by_key(client.queue(self.queue).name()?, &self.key).await?;

@@ -135,7 +135,7 @@ impl<'a> Definition<'a> {
     /// Returns the name and the aliases of the task, except the one that a call uses.
     fn other_names(&self, used: &str) -> Vec<String> {
         let names = match self {
-            Self::Own(Registration { def, .. }) => [&[def.name], def.aliases].concat(),
+            Self::Own(Registration { def, .. }) => def.names().collect(),
             Self::Stored(stored) => [vec![stored.name.as_str()], texts(&stored.aliases)].concat(),
             Self::Unknown => Vec::new(),
         };

@@ -47,7 +47,7 @@ fn still_valid(function: Option<&Registration>, task: &Record, payload: &[u8]) -
 /// worker has stored. Without either, nothing is known about the keys, and the arguments are accepted.
 pub(super) async fn check_unchanged(client: &Client, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
     let name = task.task.as_str();
-    let function = linked::tasks().find(|function| function.def.name == name || function.def.aliases.contains(&name));
+    let function = linked::tasks().find(|function| function.def.has_name(name));
     let definition = match &function {
         Some(function) => Some(definition_json::object(&function.def).to_string()),
         None => client.store().definitions(Some(name)).await?.remove(name),

@@ -178,6 +178,16 @@ pub struct TaskDef {
 }
 
 impl TaskDef {
+    /// Returns the name of the task, and then its aliases.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        std::iter::once(self.name).chain(self.aliases.iter().copied())
+    }
+
+    /// Returns true if this is the name of the task or one of its aliases.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.names().any(|own| own == name)
+    }
+
     /// Creates the definition of a task with every option at its default.
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {

@@ -212,7 +212,7 @@ fn aliases(
 fn check(def: &TaskDef) -> Result<(), RegistryError> {
     let place = def.place;
     let name = |source| RegistryError::Name { place, source };
-    std::iter::once(&def.name).chain(def.aliases).try_for_each(|task| check_task_name(task)).map_err(name)?;
+    def.names().try_for_each(check_task_name).map_err(name)?;
     QueueName::new(def.queue).map_err(name)?;
     Priority::new(def.priority).map_err(|source| RegistryError::Priority { place, source })?;
     def.timetable().map_err(|source| RegistryError::Schedule { place, source })?;

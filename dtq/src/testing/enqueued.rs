@@ -72,7 +72,7 @@ impl Sent {
     }
 
     fn of<T: Task>(&self) -> impl Iterator<Item = &One> {
-        let names = |one: &&One| one.task == T::DEF.name || T::DEF.aliases.contains(&one.task.as_str());
+        let names = |one: &&One| T::DEF.has_name(&one.task);
         self.0.iter().filter(names)
     }
 

@@ -100,7 +100,7 @@ impl Ran {
     }
 
     fn is_of<T: Task>(&self) -> bool {
-        self.task == T::DEF.name || T::DEF.aliases.contains(&self.task.as_str())
+        T::DEF.has_name(&self.task)
     }
 }
 

@@ -61,14 +61,14 @@ struct Redelivery {
 impl Queue {
     pub(crate) fn new(name: QueueName, weight: u32, registry: &Registry) -> Self {
         let tasks = registry.iter().map(|task| &task.def).filter(|def| def.queue == name.as_str());
-        let names = tasks.flat_map(|def| std::iter::once(&def.name).chain(def.aliases).map(move |name| (name, def)));
+        let names = tasks.flat_map(|def| def.names().map(move |name| (name, def)));
         let limits = |def: &TaskDef| {
             let with_burst = |rate: Rate| def.burst.map_or(rate, |burst| rate.burst(burst));
             let of_groups = GroupLimits { concurrency: def.group_concurrency, rate: def.group_rate.map(with_burst) };
             let groups = def.group.map(|_| of_groups);
             DeclaredLimits { concurrency: def.concurrency, rate: def.rate.map(with_burst), groups }
         };
-        let tasks = names.map(|(name, def)| ((*name).to_owned(), limits(def))).collect();
+        let tasks = names.map(|(name, def)| (name.to_owned(), limits(def))).collect();
         let has_schedules = registry.schedules().iter().any(|spec| *spec.id.queue() == name);
         let state = State {
             paused: false,
