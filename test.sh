@@ -24,7 +24,7 @@ cargo clippy --locked --workspace --exclude dtq-tools --features standard,web --
 step "tests"
 cargo test-standard --locked --no-run
 cargo build-for-tests --bin dtq
-cargo test-standard --locked --no-fail-fast
+failures_last cargo test-standard --locked --no-fail-fast
 
 step "doc tests"
 cargo test-standard --locked --doc

@@ -9,6 +9,16 @@ has() { command -v "$1" >/dev/null 2>&1; }
 
 as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi; }
 
+# Runs tests, and repeats the messages of failed ones at the end, where they are easy to find in a long log.
+failures_last() { # failures_last COMMAND...
+    local log status=0
+    log=$(mktemp)
+    "$@" | tee "$log" || status=$?
+    [ "$status" -eq 0 ] || sed -n '/^---- .* stdout ----$/,/^test result:/p' "$log"
+    rm "$log"
+    return "$status"
+}
+
 # Installs a package unless its command is there already.
 need() { # need COMMAND APT_PACKAGE [BREW_FORMULA]
     has "$1" && return

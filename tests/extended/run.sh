@@ -45,7 +45,7 @@ suite() {
     step "unit tests of the tools"
     cargo test --locked --workspace --features standard,web --bin bench --bin chaos
     step "failovers, chaos, browser, OpenAPI, packaging and deployment files"
-    cargo test-extended --locked --no-fail-fast
+    failures_last cargo test-extended --locked --no-fail-fast
 }
 
 topologies() {

@@ -106,13 +106,26 @@ async fn files_that_cannot_be_used_are_refused_at_the_start() {
     let garbage = dir.path().join("garbage.db");
     std::fs::write(&garbage, "garbage ".repeat(1000)).unwrap();
     refused(&mut Program::command(&[]), &garbage, "choose another path").await;
-    let file = whole_file(dir.path(), 10).await;
-    for (path, mode) in [(&*file, 0o444), (dir.path(), 0o555)] {
-        std::fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+/// SQLite can read such a file only while its write-ahead log exists, so the two cases fail in different places.
+#[tokio::test]
+async fn a_read_only_file_is_refused_whether_or_not_another_process_has_it_open() {
+    for is_open in [false, true] {
+        let dir = temp_dir();
+        let file = dir.path().join("copy.db");
+        let original = Connection::open(whole_file(dir.path(), 10).await).unwrap();
+        original.execute("VACUUM INTO ?1", [file.to_str().unwrap()]).unwrap();
+        let other = Connection::open(&file).unwrap();
+        other.execute_batch("PRAGMA journal_mode = WAL; SELECT count(*) FROM tasks").unwrap();
+        let _other = is_open.then_some(other);
+        for (path, mode) in [(&*file, 0o444), (dir.path(), 0o555)] {
+            std::fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+        }
+        refused(&mut as_unprivileged_user(), &file, "must be writable").await;
+        // So that the file can be deleted.
+        std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
     }
-    refused(&mut as_unprivileged_user(), &file, "must be writable").await;
-    // So that the file can be deleted.
-    std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
 }
 
 /// Runs the worker program as a user without access to the file.

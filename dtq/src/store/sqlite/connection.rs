@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, ErrorCode, OpenFlags};
+use rusqlite::{Connection, ErrorCode, MAIN_DB, OpenFlags};
 
 use super::errors::{Fault, Outcome};
 use super::locks;
@@ -85,10 +85,12 @@ pub(super) fn reader(place: &Location, options: &SqliteOptions, limit: Duration)
     Ok(database)
 }
 
-/// Takes the write lock for a moment if it is free. SQLite reports a read-only database before it asks for the lock.
+/// Returns true if the file or its write-ahead log cannot be written. Only a write transaction reveals the latter, so
+/// this takes the write lock for a moment if it is free. SQLite reports a read-only log before it asks for the lock.
 fn is_read_only(conn: &Connection) -> bool {
-    let begun = conn.execute_batch("BEGIN IMMEDIATE; ROLLBACK");
-    begun.is_err_and(|error| error.sqlite_error_code() == Some(ErrorCode::ReadOnly))
+    let is_refused = |error: rusqlite::Error| error.sqlite_error_code() == Some(ErrorCode::ReadOnly);
+    matches!(conn.is_readonly(MAIN_DB), Ok(true))
+        || conn.execute_batch("BEGIN IMMEDIATE; ROLLBACK").is_err_and(is_refused)
 }
 
 /// Without mutexes, because each connection stays on its own thread. Without URIs, so that paths have no special
