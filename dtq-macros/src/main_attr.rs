@@ -7,16 +7,22 @@ use syn::{FnArg, ReturnType};
 
 use crate::entries::Known;
 use crate::function::{self, Function, Input};
+use crate::values;
 
 /// The settings of a worker are given at run time.
-const OPTIONS: &Known = &[("crate", "crate = \"path::to::dtq\"")];
+const OPTIONS: &Known = &[("connect", "connect = function"), ("crate", "crate = \"path::to::dtq\"")];
 
 pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
-    function::expand((args, item), "`main`", OPTIONS, |Input { function, private, .. }, mut errors| {
+    function::expand((args, item), "`main`", OPTIONS, |Input { function, settings, private, .. }, mut errors| {
         let Function { vis, sig, attrs, .. } = &function;
         if sig.asyncness.is_none() || sig.ident != "main" || sig.inputs.len() > 1 {
             errors.at(&sig.ident, "`main` sets up an async program: write `async fn main(app: &mut App)`");
         }
+        let connect = settings.iter().find_map(|entry| {
+            let expected = "a function `fn(&str) -> Result<Client, StoreError>`, such as `connect = my_client`";
+            values::path(entry.set(&mut errors)?, expected, &mut errors)
+        });
+        let connect = connect.map_or_else(|| quote!(#private::DEFAULT_CONNECT), |path| quote!(#path));
         if errors.count() > 0 {
             return function::plain(&function, errors);
         }
@@ -41,7 +47,7 @@ pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
                     ::core::option::Option::None => ::core::module_path!(),
                 };
                 let __version = ::core::option_env!("CARGO_PKG_VERSION");
-                #private::main(__program, __version, |__app: &mut #private::App| ::std::boxed::Box::pin(async move {
+                #private::main(__program, __version, #connect, |__app: &mut #private::App| ::std::boxed::Box::pin(async move {
                     let __returned = #call.await;
                     #private::#result
                 }))

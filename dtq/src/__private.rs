@@ -29,7 +29,7 @@ pub use inventory;
 pub use linkme;
 
 #[cfg(feature = "cli")]
-pub use crate::cli::{SetUp, main, setup_result, tool};
+pub use crate::cli::{Connect, DEFAULT_CONNECT, SetUp, main, setup_result, tool};
 
 #[cfg(feature = "sqlite")]
 pub use crate::testing::{TestApp, TestReturn, run as test};

@@ -72,10 +72,10 @@ pub use context::Context;
 pub use context::once::{Doing, Remembered};
 pub use schedule::{Timetable, TimetableError};
 #[cfg(feature = "redis")]
-pub use store::connect::RedisOptions;
+pub use store::connect::{Credentials, CredentialsProvider, RedisOptions};
 #[cfg(feature = "sqlite")]
 pub use store::connect::{SqliteOptions, Synchronous};
-pub use store::{ActionOutcome, CancelOutcome, DeadLetterPage, EventQuery, StoreError, TaskPage, Warning};
+pub use store::{ActionOutcome, CancelOutcome, DeadLetterPage, EventQuery, Pruned, StoreError, TaskPage, Warning};
 pub use subscriber::{AckError, Fields, FromJson, FromMessage, Json, Message, Settles, Subscriber, SubscriberError};
 pub use task::definition::{Task, TaskDef};
 pub use task::errors::{BoxError, IntoTaskError, Marked, ResultExt, TaskError};
@@ -86,7 +86,9 @@ pub use task::registry::RegistryError;
 pub use testing::TestApp;
 pub use types::{Idempotency, OnConflict, SubscriberDef, Unique, Until};
 pub use worker::app::App;
-pub use worker::{QueueOrder, Readiness, RunningWorker, Stopped, SubscriberStats, Worker, WorkerConfig, WorkerError};
+pub use worker::{
+    Liveness, QueueOrder, Readiness, RunningWorker, Stopped, SubscriberStats, Worker, WorkerConfig, WorkerError,
+};
 pub use workflow::{Flow, FlowStep, StepError, Wait};
 
 /// Turns a function into a task.
@@ -188,6 +190,10 @@ pub use dtq_macros::subscriber;
 /// # #[dtq::task]
 /// # fn nothing() {}
 /// ```
+///
+/// `#[dtq::main(connect = function)]` names a `fn(&str) -> Result<Client, StoreError>` that creates the client from the
+/// configured URL, for the worker and for all commands. Use it for options that a URL cannot hold, such as a
+/// credentials callback. The default is [`Client::connect`].
 #[cfg(feature = "cli")]
 pub use dtq_macros::main;
 

@@ -70,6 +70,7 @@ async fn start_version(client: &Client, version: &str) -> anyhow::Result<()> {
         concurrency: 0,
         running: 0,
         hanging: 0,
+        stalled: None,
         started_at: Default::default(),
         seen_at: Default::default(),
     };

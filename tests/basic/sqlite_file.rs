@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
-use dtq::store::{Store, StoreError};
+use dtq::store::{BATCH, Settlement, Store, StoreError, Verdict};
 use dtq::types::Status;
-use dtq_tests::{RETENTION, Reply, World, eventually, promptly, task, temp_dir, want};
+use dtq_tests::{RETENTION, Reply, World, assert_sound, eventually, promptly, task, temp_dir, want};
 use rusqlite::Connection;
 
 /// The error for a file that cannot be used.
@@ -266,4 +266,49 @@ async fn odd_paths_are_paths() {
 fn rows(w: &World, table: &str) -> i64 {
     let conn = Connection::open(w.file()).unwrap();
     conn.query_row(&format!("SELECT count(*) FROM {table}"), (), |row| row.get(0)).unwrap()
+}
+
+/// Lets so many tasks with a payload of 20 kB succeed.
+async fn finish_large_tasks(w: &World, count: usize) {
+    w.enqueue_new(vec![task("a").payload(format!("{:?}", "x".repeat(20_000))).build(); count]).await;
+    let settle = |delivery| Settlement { delivery, verdict: Verdict::Succeeded { result: None } };
+    w.store().settle(w.drain(want(BATCH)).await.into_iter().map(settle).collect()).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_idle_worker_deletes_expired_records_and_shrinks_the_file_without_waiting_for_its_next_poll() {
+    let w = World::sqlite().await;
+    finish_large_tasks(&w, 12 * BATCH).await;
+    let size = || std::fs::metadata(w.file()).unwrap().len() >> 20;
+    assert!(size() > 15, "{} MB", size());
+
+    // The clock moves only as far as each claim asks the worker to wait.
+    let (began, mut wait) = (w.now().plus(2 * RETENTION), Some(2 * RETENTION));
+    while let Some(time) = wait {
+        w.advance(time);
+        wait = w.claim_with(want(1)).await.next_upkeep;
+    }
+    assert!(w.now().since(began) < Duration::from_secs(1));
+    eventually("the file has shrunk", || async { (size() < 6).then_some(()) }).await;
+    assert_sound(&w.file());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_documented_backup_ends_while_tasks_are_enqueued_and_can_be_used() {
+    let w = World::sqlite().await;
+    finish_large_tasks(&w, BATCH).await;
+    let waiting = w.enqueue(task("a")).await;
+    let (dir, file) = (temp_dir(), w.file());
+    let copy = dir.path().join("backup.db");
+    let page = include_str!("../../docs/production.md");
+    let statement = page.split('"').find(|part| part.starts_with("VACUUM INTO")).unwrap();
+    let statement = statement.replace("backup.db", copy.to_str().unwrap());
+
+    let backup = tokio::task::spawn_blocking(move || Connection::open(file)?.execute_batch(&statement));
+    while !backup.is_finished() {
+        w.enqueue(task("a")).await;
+    }
+    backup.await.unwrap().unwrap();
+    let restored = SqliteStore::open(&copy, SqliteOptions::default()).unwrap();
+    assert_eq!(restored.claim(want(1)).await.unwrap().deliveries[0].lease.task_id, waiting);
 }

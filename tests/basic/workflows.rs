@@ -688,6 +688,51 @@ async fn a_call_is_not_merged_into_a_step(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(queue = "carriers", idempotency_key = "{order}", group = "{carrier}", max_attempts = 1)]
+async fn step_dispatch(#[state] probe: &Probe, order: u32, carrier: String, street: String) -> Result<u32, TaskError> {
+    probe.note(carrier);
+    if street.is_empty() { Err("no street".into()) } else { Ok(order) }
+}
+
+#[dtq::task]
+async fn flow_dispatch(flow: &Flow, carrier: String, street: String) -> Result<u32, TaskError> {
+    Ok(flow.run(step_dispatch::enqueue(17, carrier, street)).await?)
+}
+
+async fn a_failed_step_runs_again_only_with_arguments_that_keep_its_group(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker_with(Bench::config().queues(["default", "carriers"].map(dtq_tests::queue))).await;
+    let dispatch = |carrier: &str, street: &str| flow_dispatch::enqueue(carrier.into(), street.into()).on(&b.client);
+    b.reaches(&dispatch("post", "").await.unwrap(), Status::DeadLettered).await;
+
+    let refused = b.reaches(&dispatch("courier", "High Street").await.unwrap(), Status::DeadLettered).await;
+    assert!(refused.last_failure().unwrap().message.contains("has its key and other arguments"), "{refused:?}");
+    assert_eq!(dispatch("post", "High Street").await.unwrap().result(PATIENCE).await.unwrap(), 17);
+    assert_eq!(b.probe.notes(), ["post", "post"]);
+    worker.stop().await;
+}
+
+async fn a_workflow_that_loses_five_workers_in_a_row_becomes_a_dead_letter(w: &World) {
+    for (crashes, status) in [(4, Status::Succeeded), (5, Status::DeadLettered)] {
+        let b = Bench::new(w);
+        let handle = flow_chain::enqueue("a".into()).on(&b.client).await.unwrap();
+        let mut running = w.claim_one().await;
+        for _ in 0..crashes {
+            w.advance(HOUR);
+            running = w.sweep(1).await.remove(0);
+        }
+        w.release(&running).await;
+
+        let worker = b.worker().await;
+        b.reaches(&handle, status).await;
+        if status == Status::DeadLettered {
+            requeue(&b).await;
+            handle.result(PATIENCE).await.unwrap();
+        }
+        worker.stop().await;
+    }
+}
+
 on_both_stores! {
     a_step_is_not_merged_into_a_waiting_task,
     a_call_is_not_merged_into_a_step,
@@ -716,4 +761,6 @@ on_both_stores! {
     a_time_counts_from_the_call_however_long_the_workflow_was_queued,
     a_requeued_workflow_repeats_the_steps_that_its_failure_cancelled,
     a_workflow_that_breaks_the_rule_waits_for_a_correction,
+    a_failed_step_runs_again_only_with_arguments_that_keep_its_group,
+    a_workflow_that_loses_five_workers_in_a_row_becomes_a_dead_letter,
 }

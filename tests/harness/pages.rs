@@ -29,6 +29,7 @@ pages! {
     Cli "docs/cli.md"
     Schedules "docs/schedules.md"
     Workers "docs/workers.md"
+    Redis "docs/redis.md"
     Topologies "docs/topologies.md"
     Queues "docs/queues.md"
     Groups "docs/groups.md"

@@ -43,6 +43,7 @@ pub fn info(name: &str) -> WorkerInfo {
         concurrency: 1,
         running: 0,
         hanging: 0,
+        stalled: None,
         version: String::new(),
         longest: Vec::new(),
         started_at: Timestamp::default(),

@@ -24,7 +24,8 @@ fn accepted() {
         let name = file.file_stem().unwrap().to_str().unwrap();
         assert!(include_str!("../Cargo.toml").contains(&format!("programs/{name}.rs")), "add {name} to Cargo.toml");
         let program = Path::new(env!("CARGO_BIN_EXE_main_empty")).with_file_name(name);
-        let output = Command::new(&program).current_dir(env!("CARGO_TARGET_TMPDIR")).output().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let output = Command::new(&program).current_dir(&dir).output().unwrap();
         assert!(output.status.success(), "{program:?}: {output:?}");
     }
 }

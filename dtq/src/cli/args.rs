@@ -103,6 +103,15 @@ pub(super) struct WorkerArgs {
     #[arg(long, value_name = "DURATION")]
     pub(super) ready_threshold: Option<String>,
 
+    /// A worker fails its liveness probe when one of its loops is stuck for this long [env: DTQ_STALL_TIMEOUT] [default: 2m]
+    #[arg(long, value_name = "DURATION")]
+    pub(super) stall_timeout: Option<String>,
+
+    /// How much space the records of succeeded tasks may use in each queue, such as 100MiB [env: DTQ_RETENTION_SIZE]
+    /// [default: 512MiB, or a tenth of Redis's maxmemory]
+    #[arg(long, value_name = "SIZE")]
+    pub(super) retention_size: Option<String>,
+
     /// How long a task may wait for a worker that has a task function of its name; then it becomes a dead letter [env:
     /// DTQ_UNKNOWN_TASK_TIMEOUT] [default: 24h]
     #[arg(long, value_name = "DURATION")]
@@ -138,6 +147,8 @@ impl WorkerArgs {
             cancel_grace: self.cancel_grace.or(others.cancel_grace),
             subscribe_url: self.subscribe_url.or(others.subscribe_url),
             ready_threshold: self.ready_threshold.or(others.ready_threshold),
+            stall_timeout: self.stall_timeout.or(others.stall_timeout),
+            retention_size: self.retention_size.or(others.retention_size),
             unknown_task_timeout: self.unknown_task_timeout.or(others.unknown_task_timeout),
             ready_file: self.ready_file.or(others.ready_file),
             listen: self.listen.or(others.listen),

@@ -20,6 +20,7 @@ use std::process::ExitCode;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::client::Client;
+use crate::client::unavailable::Unavailable;
 use crate::store::connect;
 use crate::task::registry::{Registry, RegistryError};
 use crate::worker::app::App;
@@ -34,14 +35,21 @@ use web::Web;
 
 pub use set_up::{SetUp, setup_result};
 
+/// Creates the client for a URL.
+pub type Connect = fn(&str) -> Result<Client, crate::store::StoreError>;
+
+/// The default of the `connect` option of `#[dtq::main]`.
+pub const DEFAULT_CONNECT: Connect = Client::connect;
+
 /// Runs a program with `#[dtq::main]`: parses the command line, reads the settings, and runs the worker or another
 /// command. `version` is that of the program's package.
 pub fn main(
     program: &'static str,
     version: Option<&str>,
+    connect: Connect,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
 ) -> ExitCode {
-    finish(program, run_program(program, version, parse_as(program), set_up))
+    finish(program, run_program(program, version, connect, parse_as(program), set_up))
 }
 
 /// Runs the command `dtq`.
@@ -62,10 +70,11 @@ fn finish(program: &str, ended: Done<ExitCode>) -> ExitCode {
 fn run_program(
     program: &'static str,
     version: Option<&str>,
+    connect: Connect,
     args: ProgramArgs,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
 ) -> Done<ExitCode> {
-    let choice = StoreChoice::read(&args.store);
+    let choice = StoreChoice::read(&args.store, connect);
     match args.command.unwrap_or_else(|| Command::Worker(WorkerArgs::default())) {
         Command::Completions(completions) => completions.run::<ProgramArgs>(program)?,
         Command::Worker(flags) => {
@@ -111,9 +120,9 @@ fn run_tool(name: &'static str, args: ToolArgs) -> Done<ExitCode> {
         Command::Worker(_) => return Err(without_tasks("worker")),
         Command::Tasks(_) => return Err(without_tasks("tasks")),
         Command::Completions(completions) => completions.run::<ToolArgs>(name)?,
-        Command::Serve(flags) => serve(&StoreChoice::read(&args.store)?, flags.listen, flags.label)?,
+        Command::Serve(flags) => serve(&StoreChoice::read(&args.store, Client::connect)?, flags.listen, flags.label)?,
         Command::Key(key) => web::create_key(&key)?,
-        Command::Verb(verb) => run_verb(name, verb, &StoreChoice::read(&args.store)?, None)?,
+        Command::Verb(verb) => run_verb(name, verb, &StoreChoice::read(&args.store, Client::connect)?, None)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -153,8 +162,10 @@ fn with_session(
 ) -> Done {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::work)?;
     runtime.block_on(async {
-        let mut session = Session { program, client: choice.client()?, registry, out: Output::standard() };
-        work(&mut session).await
+        let unavailable = Unavailable::default();
+        let mut session = Session { program, client: choice.client()?, registry, out: Output::standard(), unavailable };
+        work(&mut session).await?;
+        session.check_complete()
     })
 }
 
@@ -162,13 +173,14 @@ fn with_session(
 struct StoreChoice {
     sources: Sources,
     url: Found<String>,
+    connect: Connect,
 }
 
 impl StoreChoice {
-    fn read(args: &StoreArgs) -> Done<Self> {
+    fn read(args: &StoreArgs, connect: Connect) -> Done<Self> {
         let sources = Sources::read(args).map_err(Failure::usage)?;
         let url = sources.url(args).map_err(Failure::usage)?;
-        Ok(Self { sources, url })
+        Ok(Self { sources, url, connect })
     }
 
     /// Returns an error if the file of an embedded store does not exist.
@@ -183,7 +195,7 @@ impl StoreChoice {
 
     fn client(&self) -> Done<Client> {
         let source = &self.url.source;
-        Client::connect(&self.url.value).map_err(|error| Failure::usage(format!("url (from {source}): {error}")))
+        (self.connect)(&self.url.value).map_err(|error| Failure::usage(format!("url (from {source}): {error}")))
     }
 }
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use super::failure::{Done, Failure};
 use super::output::{Output, note};
 use crate::client::Client;
+use crate::client::unavailable::{FLEET, Unavailable};
 use crate::internal::suggest;
+use crate::store::StoreError;
 use crate::task::registry::Registry;
 use crate::types::{QueueName, QueueStats, TaskId, Timestamp};
 
@@ -15,6 +17,7 @@ pub(super) struct Session {
     pub(super) client: Client,
     pub(super) registry: Option<Registry>,
     pub(super) out: Output,
+    pub(super) unavailable: Unavailable,
 }
 
 impl Session {
@@ -25,18 +28,39 @@ impl Session {
 
     /// Returns the given queues, or all queues when none are given. A queue that does not exist is an error.
     pub(super) async fn queues(&self, named: &[QueueName]) -> Done<Vec<QueueName>> {
-        let all = self.client.queues().await?;
         if named.is_empty() {
-            return Ok(all);
+            return Ok(self.client.queues().await?);
         }
+        let Some(all) = self.client.queues_if_available().await? else { return Ok(named.to_vec()) };
         let Some(name) = named.iter().find(|name| !all.contains(name)) else { return Ok(named.to_vec()) };
         let known: Vec<_> = all.iter().map(QueueName::as_str).collect();
         Err(unknown("queue", name.as_str(), &known, &format!("`{} queue list` lists them", self.program)))
     }
 
+    /// Like [`Session::queues`], for a listing. On a cluster, it lacks the queues of a node that is down if that node has
+    /// the list of queues.
+    pub(super) async fn queues_to_list(&mut self, named: &[QueueName]) -> Done<Vec<QueueName>> {
+        if named.is_empty() { Ok(self.unavailable.queues(&self.client).await?) } else { self.queues(named).await }
+    }
+
+    /// Returns what a listing has read from a queue, or `None` if the queue's node is down.
+    pub(super) fn unless_down<T>(&mut self, queue: &QueueName, read: Result<T, StoreError>) -> Done<Option<T>> {
+        Ok(self.unavailable.skip(&self.client, queue, read)?)
+    }
+
+    /// Returns an error that names the queues which a listing has left out, if there are any.
+    pub(super) fn check_complete(&self) -> Done {
+        let line = |(name, error): &(String, StoreError)| match name.as_str() {
+            FLEET => format!("the list of queues is unavailable, so the output may lack queues: {error}"),
+            _ => format!("the output lacks queue {name}: {error}"),
+        };
+        let lines: Vec<_> = self.unavailable.0.iter().map(line).collect();
+        if lines.is_empty() { Ok(()) } else { Err(Failure::work(lines.join("\n"))) }
+    }
+
     /// Prints a warning when a queue never held a task. The command continues, but the name may be misspelled.
     pub(super) async fn warn_about_queues(&self, named: &[QueueName]) -> Done {
-        let all = self.client.queues().await?;
+        let Some(all) = self.client.queues_if_available().await? else { return Ok(()) };
         let known: Vec<_> = all.iter().map(QueueName::as_str).collect();
         for name in named.iter().filter(|name| !all.contains(name)) {
             let meant = suggest::nearest(name.as_str(), &known).map(|it| format!("; did you mean {it:?}?"));
@@ -47,7 +71,7 @@ impl Session {
 
     /// Prints a warning when neither this program nor a live worker has a task with this name.
     pub(super) async fn warn_about_task(&self, name: &str) -> Done {
-        let workers = self.client.workers().await?;
+        let workers = self.client.workers_if_available().await?;
         let own = self.registry.iter().flat_map(Registry::iter).map(|task| task.def.name);
         let known: Vec<_> = workers.iter().flat_map(|worker| &worker.tasks).map(String::as_str).chain(own).collect();
         if !known.is_empty() && !known.contains(&name) {
@@ -58,11 +82,11 @@ impl Session {
     }
 
     /// Returns the counts of the given queues, or of all queues.
-    pub(super) async fn counts(&self, named: &[QueueName]) -> Done<Vec<(QueueName, QueueStats)>> {
+    pub(super) async fn counts(&mut self, named: &[QueueName]) -> Done<Vec<(QueueName, QueueStats)>> {
         let mut counts = Vec::new();
-        for queue in self.queues(named).await? {
-            let stats = self.client.queue(&queue).stats().await?;
-            counts.push((queue, stats));
+        for queue in self.queues_to_list(named).await? {
+            let stats = self.client.queue(&queue).stats().await;
+            counts.extend(self.unless_down(&queue, stats)?.map(|stats| (queue, stats)));
         }
         Ok(counts)
     }

@@ -6,6 +6,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use tracing::Dispatch;
 use tracing_subscriber::EnvFilter;
 
@@ -151,6 +152,15 @@ impl Settings {
             worker.ready_threshold = duration("ready-threshold", &found)?;
             worker.check().map_err(|rule| format!("ready-threshold (from {}): {rule}", found.source))?;
         }
+        if let Some(found) = sources.pick("stall-timeout", flags.stall_timeout, file.stall_timeout.clone())? {
+            worker.stall_timeout = duration("stall-timeout", &found)?;
+            worker.check().map_err(|rule| format!("stall-timeout (from {}): {rule}", found.source))?;
+        }
+        if let Some(found) = sources.pick("retention-size", flags.retention_size, file.retention_size.clone())? {
+            let bytes =
+                size(&found.value).map_err(|error| format!("retention-size (from {}): {error}", found.source))?;
+            worker.retention_size = Some(bytes);
+        }
         let unknown = (flags.unknown_task_timeout, file.unknown_task_timeout.clone());
         if let Some(found) = sources.pick("unknown-task-timeout", unknown.0, unknown.1)? {
             worker.unknown_task_timeout = duration("unknown-task-timeout", &found)?;
@@ -191,6 +201,11 @@ fn duration(name: &str, found: &Found<String>) -> Result<Duration, String> {
     humantime::parse_duration(&found.value).map_err(|error| {
         format!("{name} (from {}): {:?} is not a duration such as 30s or 1m30s: {error}", found.source, found.value)
     })
+}
+
+/// Parses a size into bytes.
+pub(super) fn size(text: &str) -> Result<u64, String> {
+    text.parse().map(|ByteSize(bytes)| bytes).map_err(|_| format!("{text:?} is not a size such as 100MiB or 2GB"))
 }
 
 fn count(name: &str, found: &Found<String>) -> Result<usize, String> {

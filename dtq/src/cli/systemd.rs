@@ -3,12 +3,12 @@
 use std::time::Duration;
 use std::{env, io};
 
-use crate::worker::Readiness;
+use crate::worker::{Liveness, Readiness};
 
 /// Reports when the worker is first ready. Then reports that the process is alive, if the unit has a watchdog.
 ///
-/// An outage of the store does not stop these reports, because a restart would not end it.
-pub(super) async fn follow(mut readiness: Readiness) {
+/// A stall stops these reports. An outage of the store does not, because a restart would not end it.
+pub(super) async fn follow(mut readiness: Readiness, liveness: Liveness) {
     if readiness.changed().await != Some(true) {
         return;
     }
@@ -17,7 +17,9 @@ pub(super) async fn follow(mut readiness: Readiness) {
     let Some(timeout) = micros.filter(|micros| *micros > 0).map(Duration::from_micros) else { return };
     loop {
         tokio::time::sleep(timeout / 3).await;
-        notify("WATCHDOG=1");
+        if liveness.is_alive() {
+            notify("WATCHDOG=1");
+        }
     }
 }
 

@@ -74,7 +74,7 @@ fn work(
     let running = started.map_err(Failure::work)?.map_err(Failure::usage)?;
     let readiness = running.readiness();
     let _ = observed.set(observe(&running));
-    control.spawn(systemd::follow(readiness.clone()));
+    control.spawn(systemd::follow(readiness.clone(), running.liveness()));
     let code = control.block_on(async {
         let follow = async {
             if let Some(file) = &ready_file {

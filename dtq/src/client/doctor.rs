@@ -63,13 +63,10 @@ impl CheckResult {
 pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program: &str) -> Vec<CheckResult> {
     match check_all(client, registry, program).await {
         Ok(results) => results,
-        // A Redis server that rejects writes also rejects the Lua functions that only read.
+        // The server is loading its data, for example.
         Err(StoreError::Refused { detail, remedy, .. }) => {
-            vec![CheckResult::finding(
-                "writes",
-                format!("The store rejects writes: {detail}"),
-                remedy.trim_start_matches("; "),
-            )]
+            let says = format!("The store rejects all calls: {detail}");
+            vec![CheckResult::finding("store", says, remedy.trim_start_matches("; "))]
         }
         Err(error) => {
             let remedy = "check the server and the URL; all other checks were skipped";
@@ -93,6 +90,7 @@ async fn check_all(
     ];
     results.extend(settings(store));
     results.push(match workers.len() {
+        0 if overview.fleet_error.is_some() => CheckResult::note("workers", "their list cannot be read"),
         0 => CheckResult::note("workers", "no worker is alive"),
         count => CheckResult::ok("workers", format!("{count} alive")),
     });
@@ -118,7 +116,7 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
         Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
         Kind::StuckWorkflow => "workflows",
-        Kind::BlockedWorker | Kind::MixedVersions => "workers",
+        Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",
     };
     let mut says = format!("{} {}", finding.headline, finding.detail);

@@ -33,6 +33,8 @@ mod series;
 mod tasks;
 mod together;
 #[cfg(feature = "cli")]
+pub(crate) mod unavailable;
+#[cfg(feature = "cli")]
 pub(crate) mod unknown_tasks;
 mod validation;
 

@@ -23,6 +23,7 @@ pub(crate) fn worker(worker: &WorkerInfo) -> Value {
         "concurrency": worker.concurrency,
         "running": worker.running,
         "hanging": worker.hanging,
+        "stalled": worker.stalled,
         "version": worker.version,
         "longest": worker.longest,
         "started_at": worker.started_at,
@@ -231,6 +232,7 @@ pub(crate) fn outcome(outcome: &ActionOutcome) -> &'static str {
         ActionOutcome::Changed => "changed",
         ActionOutcome::KeyHeld(_) => "key_held",
         ActionOutcome::HasSteps => "has_steps",
+        ActionOutcome::Pruned => "pruned",
         ActionOutcome::NotFound => "not_found",
     }
 }

@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
+use super::unavailable::{FLEET, Unavailable};
 use super::unknown_tasks::UnknownTasks;
 use super::{Client, ScheduleInfo, objects, unknown_tasks};
 use crate::store::{Description, StoreError};
@@ -34,6 +35,9 @@ pub(crate) struct Overview {
     pub(crate) queues: Vec<QueueState>,
     /// The queues whose data is damaged. They are not in `queues`.
     pub(crate) unreadable: Vec<(QueueName, StoreError)>,
+    /// Set if the node with the lists of queues and workers is down. There are then no workers and versions, and the other
+    /// queues of that node are missing.
+    pub(crate) fleet_error: Option<StoreError>,
     pub(crate) workers: Vec<WorkerInfo>,
     /// Oldest first.
     pub(crate) versions: Vec<Version>,
@@ -72,7 +76,13 @@ impl QueueState {
 impl Overview {
     /// Reads the state from the store.
     pub(crate) async fn read(client: &Client, effort: Effort) -> Result<Self, StoreError> {
-        let names = client.queues().await?;
+        let mut unavailable = Unavailable::default();
+        let names = unavailable.queues(client).await?;
+        let fleet_error = unavailable.0.pop().map(|(_, error)| error);
+        let (workers, versions) = match fleet_error {
+            None => (client.workers().await?, client.versions().await?),
+            Some(_) => Default::default(),
+        };
         let began = Instant::now();
         let mut overview = Self {
             store: client.store().describe().await?,
@@ -80,8 +90,9 @@ impl Overview {
             address: client.store().address().to_owned(),
             queues: Vec::new(),
             unreadable: Vec::new(),
-            workers: client.workers().await?,
-            versions: client.versions().await?,
+            fleet_error,
+            workers,
+            versions,
             effort,
             checked_tasks: match effort {
                 Effort::Full => 1000,
@@ -89,7 +100,7 @@ impl Overview {
             },
         };
         // On a cluster, the outage of a queue does not hide the others.
-        let is_outage = |error: &StoreError| error.is_transient() && client.store().cluster().is_none();
+        let is_outage = |error: &StoreError| error.is_transient() && !client.is_node_outage(error);
         let keep = |state| match state {
             Err(error) if is_outage(&error) => Err(error),
             state => Ok(state),
@@ -118,9 +129,10 @@ impl Overview {
         Ok(QueueState { name: name.clone(), stats, limits, oldest, minutes, schedules, unknown })
     }
 
-    /// Returns the error of the first unreadable queue, for callers that cannot show a part of the state.
-    pub(crate) fn complete(&self) -> Result<&Self, StoreError> {
-        self.unreadable.first().map_or(Ok(self), |(_, error)| Err(error.clone()))
+    /// Returns what could not be read: queues, and [`FLEET`].
+    pub(crate) fn missing(&self) -> impl Iterator<Item = (&str, &StoreError)> {
+        let queues = self.unreadable.iter().map(|(queue, error)| (queue.as_str(), error));
+        self.fleet_error.iter().map(|error| (FLEET, error)).chain(queues)
     }
 
     /// Returns when the state was read, by the store's clock.
@@ -146,6 +158,7 @@ impl Overview {
             "store": { "address": self.address, "product": self.store.product, "version": self.store.version },
             "at": self.now(),
             "queues": self.queues.iter().map(queue).collect::<Vec<_>>(),
+            "unavailable": self.missing().map(|(name, _)| name).collect::<Vec<_>>(),
             "workers": self.workers.iter().map(objects::worker).collect::<Vec<_>>(),
         })
     }

@@ -1,9 +1,10 @@
 //! One queue: its tasks, dead letters, limits, keys, schedules and audit log.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::{Client, DeadLetters, ScheduleInfo, Tasks};
-use crate::store::{AuditQuery, LimitsRequest, PauseRequest, StoreError};
+use crate::store::{AuditQuery, LimitsRequest, PauseRequest, PruneRequest, Pruned, StoreError};
 use crate::types::{
     AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, Timestamp, check_task_name,
 };
@@ -29,7 +30,7 @@ impl Client {
     }
 
     /// Returns the latest `limit` entries of each queue's audit log, one queue after another.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "web")]
     pub(crate) async fn audit_logs(&self, queues: &[QueueName], limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
         let read = |queue: &QueueName| self.store().audit(AuditQuery { queue: queue.clone(), before: None, limit });
         let logs = super::overview::read_each(queues, read).await;
@@ -42,8 +43,13 @@ impl Client {
         &self,
         queues: &[QueueName],
         limit: usize,
+        unavailable: &mut super::unavailable::Unavailable,
     ) -> Result<Vec<AuditEntry>, StoreError> {
-        let mut entries = self.audit_logs(queues, limit).await?;
+        let mut entries = Vec::new();
+        for queue in queues {
+            let log = self.queue(queue).audit(None, limit).await;
+            entries.extend(unavailable.skip(self, queue, log)?.unwrap_or_default());
+        }
         // The sort is stable: entries of one queue with the same time stay in order.
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.at));
         entries.truncate(limit);
@@ -106,6 +112,32 @@ impl Queue {
         changes.task_names().try_for_each(check_task_name)?;
         let request = LimitsRequest { queue: self.name()?.clone(), changes, by: self.client.by(reason) };
         self.client.store().set_limits(request).await
+    }
+
+    /// Deletes the records of succeeded tasks, with their payloads and results, until about `keep` bytes of them remain.
+    /// The records that expire soonest are deleted first. Workers do the same by themselves: see
+    /// [`WorkerConfig::retention_size`](crate::WorkerConfig::retention_size).
+    ///
+    /// A task that has an idempotency key or a unique key loses only its payload, so that duplicate calls still find it.
+    /// Tasks that were requeued, and tasks with any other status, are not affected.
+    ///
+    /// ```
+    /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let pruned = client.queue("default").prune(10 << 20, "the server is nearly full").await?;
+    /// println!("{} records pruned", pruned.tasks);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns an error when the store fails. What was deleted until then stays deleted.
+    pub async fn prune(&self, keep: u64, reason: impl Into<String>) -> Result<Pruned, StoreError> {
+        let request = PruneRequest {
+            queue: self.name()?.clone(),
+            keep,
+            min_age: Duration::ZERO,
+            by: Some(self.client.by(reason)),
+        };
+        request.complete(&**self.client.store()).await
     }
 
     /// Returns the schedules of the queue, ordered by name. [`Client::schedules`] changes them.

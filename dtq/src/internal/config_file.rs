@@ -19,6 +19,8 @@ pub(crate) struct ConfigFile {
     pub(crate) cancel_grace: Option<String>,
     pub(crate) subscribe_url: Option<String>,
     pub(crate) ready_threshold: Option<String>,
+    pub(crate) stall_timeout: Option<String>,
+    pub(crate) retention_size: Option<String>,
     pub(crate) unknown_task_timeout: Option<String>,
     pub(crate) ready_file: Option<PathBuf>,
     pub(crate) log_format: Option<String>,

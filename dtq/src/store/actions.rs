@@ -114,6 +114,8 @@ pub enum ActionOutcome {
     KeyHeld(TaskId),
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
+    /// The succeeded task was not requeued: its payload was [pruned](crate::client::Queue::prune).
+    Pruned,
     /// No record of the task: it never existed, was purged, or its retention is over.
     NotFound,
 }
@@ -133,6 +135,7 @@ impl fmt::Display for ActionOutcome {
                 )
             }
             Self::HasSteps => f.write_str("not requeued: some of its steps have not ended; try again when they have"),
+            Self::Pruned => f.write_str("not requeued: its arguments were pruned; enqueue a new task with another key"),
             Self::NotFound => f.write_str("nothing is known of it"),
         }
     }

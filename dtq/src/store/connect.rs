@@ -11,7 +11,7 @@ use super::sqlite::SqliteStore;
 use super::{Store, StoreError};
 
 #[cfg(feature = "redis")]
-pub use super::redis::RedisOptions;
+pub use super::redis::{Credentials, CredentialsProvider, RedisOptions};
 #[cfg(feature = "sqlite")]
 pub use super::sqlite::{SqliteOptions, Synchronous};
 
@@ -89,6 +89,9 @@ pub(crate) fn in_memory(clock: crate::internal::clock::Clock) -> Result<Arc<dyn 
 /// Creates a store on the server at a URL.
 #[cfg(feature = "redis")]
 pub(crate) fn redis(url: &str, options: RedisOptions) -> Result<Arc<dyn Store>, StoreError> {
+    if url == DEFAULT_URL {
+        return Err(unusable(url, &format!("this program needs a Redis server: set {URL_VARIABLE} to its URL")));
+    }
     Ok(Arc::new(RedisStore::connect(url, options)?))
 }
 

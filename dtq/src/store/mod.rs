@@ -28,6 +28,7 @@ pub mod sqlite;
 
 mod listing;
 pub mod messages;
+mod pruning;
 pub mod sampling;
 mod schedules;
 mod series;
@@ -48,6 +49,7 @@ pub use operations::{
     OnceEnd, OnceRequest, OnceState, PauseRequest, Refusal, Renewal, Renewed, Report, Settled, Settlement, Verdict,
     Wait, Warning,
 };
+pub use pruning::{PruneRequest, Pruned, RECORD_OVERHEAD, RETENTION_SIZE, SMALL_PAYLOAD};
 pub use schedules::{
     DECLARED_FOR, DUE_SCHEDULE_HIDDEN, Declaration, DeclareOutcome, Declared, DueSchedule, MOST_SCHEDULES, RunOutcome,
     ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, UNDECLARED_KEPT,
@@ -80,6 +82,10 @@ pub trait ClusterStore: Send + Sync {
     /// `owner` is the worker, if it owns tasks of the queue. They can be reclaimed after `ttl`, as with
     /// [`Heartbeat::holding`]. Workflows with steps in other queues need these calls to continue after a fault.
     async fn queue_heartbeat(&self, queue: &QueueName, owner: Option<&WorkerId>, ttl: Duration) -> Result<Timestamp>;
+
+    /// Returns the queues that have held tasks on the nodes that reply, sorted by name. It scans the keys of these nodes,
+    /// so use it only if [`Store::queues`] fails.
+    async fn reachable_queues(&self) -> Result<Vec<QueueName>>;
 }
 
 /// The place where tasks live.
@@ -155,8 +161,8 @@ pub trait Store: Send + Sync + 'static {
     ///    A task without attempts left fails, as with [`Verdict::Failed`] and `WorkerLost`. A task with a requested
     ///    cancellation is cancelled. The step applies only until [`Claim::reclaim_until`].
     ///
-    ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one and
-    ///    the limits permit its start.
+    ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
+    ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect if it is released.
     ///
     ///    A store may skip this step in some claims. It runs at least every second, and always if
     ///    `Claim::sweep` is set. [`Claimed::lost`] lists the lost attempts, so that the worker can log them.
@@ -225,7 +231,8 @@ pub trait Store: Send + Sync + 'static {
                 | ActionOutcome::Discarded
                 | ActionOutcome::Changed
                 | ActionOutcome::KeyHeld(_)
-                | ActionOutcome::HasSteps,
+                | ActionOutcome::HasSteps
+                | ActionOutcome::Pruned,
             )
             | None => CancelOutcome::NotFound,
         })
@@ -308,6 +315,20 @@ pub trait Store: Send + Sync + 'static {
     /// succeeds and the other gets the new status in its reply. A transition that changed something is one entry in the
     /// audit log. Event of a requeue: `Requeued`. Discard and purge have no event.
     async fn act(&self, request: ActionRequest) -> Result<Vec<ActionOutcome>>;
+
+    /// Deletes records of succeeded tasks while they use more than [`PruneRequest::keep`] bytes, starting with those
+    /// that expire soonest. One call deletes about a thousand at most. No event.
+    ///
+    /// Duplicate calls need the record of a task with an idempotency key or a unique key. So only its payload counts, if
+    /// that is larger than [`SMALL_PAYLOAD`], and it is replaced with a JSON string: `pruned:` and its hash. Tasks that
+    /// were requeued are not pruned, because a workflow may need them.
+    async fn prune(&self, request: PruneRequest) -> Result<Pruned>;
+
+    /// Returns the default for [`WorkerConfig::retention_size`](crate::WorkerConfig::retention_size) in a queue. It
+    /// may depend on how full the store is.
+    async fn default_retention_size(&self, _queue: &QueueName) -> Result<u64> {
+        Ok(RETENTION_SIZE)
+    }
 
     /// Lists the tasks of a queue, one status after the other. The order within a status, which can be reversed, is:
     ///

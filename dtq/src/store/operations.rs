@@ -127,9 +127,10 @@ pub struct Claimed {
     /// Time until the next pending or retrying task, or the next run of a schedule, of this queue is due. A store may
     /// add a second while another idle worker waits for it.
     pub next_due: Option<Duration>,
-    /// Time until the store may find that a worker which owns tasks of this queue is gone; `None` if no worker owns
-    /// any, or if enough other idle workers claim again then.
-    pub next_reclaim: Option<Duration>,
+    /// Time until the store needs another claim for its own work: to find that a worker which owns tasks of this queue is
+    /// gone, or to continue deleting expired records. `None` if there is no such work, or if enough other idle workers claim
+    /// again then.
+    pub next_upkeep: Option<Duration>,
     /// True if skipped tasks may be waiting for nothing but a thread: see [`Claim::functions`].
     pub needs_threads: bool,
     /// True when the queue is paused.

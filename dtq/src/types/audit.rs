@@ -39,6 +39,8 @@ pub enum AuditAction {
     Discard,
     /// Dead letters were deleted.
     PurgeDeadLetters,
+    /// Records of succeeded tasks were deleted.
+    Prune,
     /// A queue was paused.
     Pause,
     /// A queue was resumed.
@@ -62,11 +64,12 @@ pub enum AuditAction {
 }
 
 impl AuditAction {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Cancel,
         Self::Requeue,
         Self::Discard,
         Self::PurgeDeadLetters,
+        Self::Prune,
         Self::Pause,
         Self::Resume,
         Self::SetLimits,
@@ -85,6 +88,7 @@ impl AuditAction {
             Self::Requeue => "requeue",
             Self::Discard => "discard",
             Self::PurgeDeadLetters => "purge_dead_letters",
+            Self::Prune => "prune",
             Self::Pause => "pause",
             Self::Resume => "resume",
             Self::SetLimits => "set_limits",

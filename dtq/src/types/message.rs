@@ -8,6 +8,8 @@ pub mod header {
     pub const RETRIES: &str = "dtq-retries";
     /// The consumer group that a copy is for. Other groups of the stream have read the original.
     pub const GROUP: &str = "dtq-group";
+    /// Marks a copy of a [suspect](super::Incoming::suspect).
+    pub const SUSPECT: &str = "dtq-suspect";
     /// The id of the original entry.
     pub const ID: &str = "dtq-id";
     /// The source of a dead letter.
@@ -39,6 +41,9 @@ pub struct Incoming {
     pub delivery_id: u64,
     /// How often the server has delivered the message, this delivery included; 1 where the server does not count.
     pub deliveries: u32,
+    /// True if the message may have crashed a worker: its previous attempt was lost, and this one is at least its third,
+    /// or its last. A worker handles one suspect at a time.
+    pub suspect: bool,
 }
 
 impl Incoming {

@@ -154,7 +154,7 @@ impl Site {
             .merge(metrics.route_layer(from_fn_with_state(Role::READERS, access::only)))
             .route_layer(from_fn_with_state(site.clone(), access::check))
             .merge(dashboard::routes())
-            .route("/livez", get(async || "ok\n"))
+            .route("/livez", get(probes::live))
             .route("/readyz", get(probes::ready))
             .method_not_allowed_fallback(async || HttpError::not_allowed())
             .layer(from_fn(within_time))

@@ -11,6 +11,15 @@ use super::extract::Shared;
 /// How long the store may take for a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The probe `/livez`.
+pub(super) async fn live(State(site): Shared) -> (StatusCode, String) {
+    let worker = if let Ready::Worker(worker) = &site.ready { worker.get() } else { None };
+    match worker.and_then(|worker| worker.liveness.stalled()) {
+        None => (StatusCode::OK, "ok\n".into()),
+        Some(doing) => (StatusCode::SERVICE_UNAVAILABLE, format!("stalled: {doing}\n")),
+    }
+}
+
 /// The probe `/readyz`.
 pub(super) async fn ready(State(site): Shared) -> (StatusCode, &'static str) {
     let is_ready = match &site.ready {

@@ -46,6 +46,15 @@ pub struct WorkerConfig {
     /// How long store calls may fail before the worker is not ready; 10 s by default. See
     /// [`Readiness`](crate::Readiness).
     pub ready_threshold: Duration,
+    /// How long a loop of the worker may be stuck before the worker is stalled; 2 min by default. See
+    /// [`Liveness`](crate::Liveness).
+    pub stall_timeout: Duration,
+    /// The approximate number of bytes that the records of succeeded tasks may use in each queue. Beyond that, the worker
+    /// [prunes](crate::client::Queue::prune) the oldest ones before their retention ends.
+    ///
+    /// The default (`None`) is 512 MiB. On a Redis server with `maxmemory`, it is a tenth of that memory, or a hundredth
+    /// while the server is over 80 % full.
+    pub retention_size: Option<u64>,
     /// How long a task may wait for a worker that has its task function; 24 h by default. After that it
     /// becomes a dead letter, unless a live worker of its queue has the function.
     pub unknown_task_timeout: Duration,
@@ -90,6 +99,8 @@ impl Default for WorkerConfig {
             max_result: 16 * 1024 * 1024,
             poll: Duration::from_secs(3),
             ready_threshold: Duration::from_secs(10),
+            stall_timeout: Duration::from_secs(120),
+            retention_size: None,
             unknown_task_timeout: Duration::from_secs(24 * 3600),
             version: std::env::var("DTQ_VERSION").unwrap_or_default(),
             subscribe_url: None,
@@ -156,6 +167,18 @@ impl WorkerConfig {
     /// Sets [`WorkerConfig::ready_threshold`].
     pub fn ready_threshold(mut self, threshold: Duration) -> Self {
         self.ready_threshold = threshold;
+        self
+    }
+
+    /// Sets [`WorkerConfig::stall_timeout`].
+    pub fn stall_timeout(mut self, timeout: Duration) -> Self {
+        self.stall_timeout = timeout;
+        self
+    }
+
+    /// Sets [`WorkerConfig::retention_size`].
+    pub fn retention_size(mut self, bytes: u64) -> Self {
+        self.retention_size = Some(bytes);
         self
     }
 
@@ -226,6 +249,7 @@ impl WorkerConfig {
             ("heartbeat", self.heartbeat, SHORTEST_LEASE),
             ("poll", self.poll, SHORTEST_POLL),
             ("ready_threshold", self.ready_threshold, SHORTEST_LEASE),
+            ("stall_timeout", self.stall_timeout, SHORTEST_LEASE),
         ] {
             if value < shortest || value > LONGEST {
                 let show = humantime::format_duration;

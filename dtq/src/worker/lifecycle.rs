@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -15,6 +15,7 @@ use super::config::WorkerConfig;
 use super::errors::WorkerError;
 use super::fetch::Fetcher;
 use super::fetch::capacity::Capacity;
+use super::health::liveness::Liveness;
 use super::health::readiness::{LoopMonitor, Readiness};
 use super::health::supervise::supervise;
 use super::leases::renewal;
@@ -140,6 +141,7 @@ pub struct RunningWorker {
 pub(crate) struct Observed {
     pub(crate) registry: Registry,
     pub(crate) readiness: Readiness,
+    pub(crate) liveness: Liveness,
     pub(crate) counts: Arc<super::health::counts::AttemptCounts>,
     pub(crate) subscribers: Vec<Arc<std::sync::Mutex<SubscriberStats>>>,
     pub(crate) slots: Arc<super::attempt::slots::Slots>,
@@ -176,7 +178,8 @@ impl RunningWorker {
         });
         let watching = worker.clone();
         worker.tracker.spawn(async move {
-            watching.stopping.run_until_cancelled(watching.slots.watch(monitor)).await;
+            let watch = join(watching.slots.watch(monitor, &watching.liveness), watching.liveness.watch_runtime());
+            watching.stopping.run_until_cancelled(watch).await;
         });
         let settling = worker.clone();
         let settle = tokio::spawn(async move {
@@ -201,6 +204,11 @@ impl RunningWorker {
         self.readiness.clone()
     }
 
+    /// Returns a handle that reports whether the worker is stalled.
+    pub fn liveness(&self) -> Liveness {
+        self.worker.liveness.clone()
+    }
+
     /// Returns what the HTTP API shows of the worker.
     #[cfg(feature = "web")]
     pub(crate) fn observed(&self) -> Observed {
@@ -208,6 +216,7 @@ impl RunningWorker {
         Observed {
             registry: self.worker.registry.clone(),
             readiness: self.readiness(),
+            liveness: self.liveness(),
             subscribers: self.subscribed.counters(),
             counts,
             slots,

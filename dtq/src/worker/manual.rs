@@ -104,10 +104,11 @@ pub(crate) async fn tick(store: &dyn Store, schedules: &[ScheduleSpec]) -> Resul
     queues.dedup();
     DeclaredSchedules::new(schedules, &queues).declare(store).await?;
     let (worker, config, failed, mut next) = (WorkerId::random(), WorkerConfig::new(), Default::default(), None);
+    let liveness = super::Liveness::new(config.stall_timeout);
     for queue in queues {
         for _ in 0..ROUNDS {
             let claimed = store.claim(claim_request(&config, &worker, &queue, 0)).await?;
-            if !schedule_runs::start_due(store, &claimed.due_schedules, &failed).await {
+            if !schedule_runs::start_due(store, &liveness, &claimed.due_schedules, &failed).await {
                 next = [next, claimed.next_due].into_iter().flatten().min();
                 break;
             }

@@ -13,11 +13,13 @@ mod leases;
 pub(crate) mod lifecycle;
 #[cfg(feature = "sqlite")]
 mod manual;
+mod pruning;
 pub(crate) mod state;
 
 pub use crate::subscriber::loops::SubscriberStats;
 pub use config::{QueueOrder, WorkerConfig};
 pub use errors::WorkerError;
+pub use health::liveness::Liveness;
 pub use health::readiness::Readiness;
 pub use lifecycle::{RunningWorker, Stopped, Worker};
 #[cfg(feature = "sqlite")]

@@ -14,8 +14,10 @@ use super::fetch::isolation::Isolation;
 use super::fetch::unknown_tasks::UnknownTasks;
 use super::health::contact::StoreContact;
 use super::health::counts::AttemptCounts;
+use super::health::liveness::Liveness;
 use super::health::outage::{Outage, SharedOutage};
 use super::leases::held::HeldLeases;
+use super::pruning::Pruner;
 use crate::client::Client;
 use crate::context::progress::PendingReports;
 use crate::context::shared_state::States;
@@ -40,6 +42,8 @@ pub(crate) struct WorkerState {
     pub(crate) contact: StoreContact,
     pub(crate) counts: Arc<AttemptCounts>,
     pub(crate) shared_outage: Arc<SharedOutage>,
+    pub(crate) liveness: Liveness,
+    pub(crate) pruner: Pruner,
     /// Attempts, and other work that a shutdown waits for.
     pub(crate) tracker: TaskTracker,
     /// Fires when shutdown begins. Attempts that have not started release their tasks.
@@ -75,6 +79,8 @@ impl WorkerState {
             contact: StoreContact::new(config.heartbeat_timeout()),
             counts: Arc::default(),
             shared_outage: Arc::default(),
+            liveness: Liveness::new(config.stall_timeout),
+            pruner: Pruner::new(config.retention_size),
             tracker: TaskTracker::new(),
             stopping: CancellationToken::new(),
             abort: CancellationToken::new(),
@@ -98,6 +104,7 @@ impl WorkerState {
             concurrency: count(self.config.concurrency),
             running: count(self.slots.taken()),
             hanging: count(self.slots.hanging()),
+            stalled: self.liveness.stalled().map(str::to_owned),
             version: self.config.version.clone(),
             longest: self.leases.longest(),
             started_at: Timestamp::default(),

@@ -29,6 +29,10 @@ pub(crate) fn run(call: ExecutionCall, function: Function) -> HandlerFuture {
 /// Added to the error of a workflow that fails again at once.
 const IN_VAIN: &str = " (the requeue repeated no step: the workflow had called another one after its failure, or failed by itself; enqueue a new one)";
 
+/// The number of lost attempts in a row after which a workflow becomes a dead letter. Its attempts are otherwise
+/// unlimited, so it could crash workers forever.
+const MOST_CRASHES: u32 = 5;
+
 /// Returns an error if the attempt failed. It is repeated then, and the workflow continues where it was.
 async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended> {
     let ExecutionCall { ctx, payload, thread, .. } = call;
@@ -39,6 +43,13 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended
     if let Some(reason) = history.cancel {
         cancel(&*store, &id, |_| true).await.map_err(unavailable)?;
         return Ok(Ended::Drop(reason));
+    }
+    if ctx.attempt() > MOST_CRASHES && is_poison(&*store, &id).await.map_err(unavailable)? {
+        let message = format!(
+            "its worker was lost {MOST_CRASHES} times in a row: check whether the workflow function aborts the process or \
+             overflows its stack, then requeue it"
+        );
+        return Ok(Ended::Fatal(Failure::new(ErrorKind::WorkerLost, message)));
     }
     let replay = Replay::new(history, ctx.claimed_at()).map_err(again)?;
     let was_requeued = replay.was_requeued();
@@ -76,6 +87,12 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended
         }
         Some(ended) => ended,
     })
+}
+
+async fn is_poison(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
+    let attempts = store.get(workflow).await?.map(|record| record.attempts).unwrap_or_default();
+    let crashes = attempts.iter().rev().take_while(|attempt| attempt.failure.kind == ErrorKind::WorkerLost);
+    Ok(crashes.count() >= MOST_CRASHES as usize)
 }
 
 async fn advance(store: &dyn Store, advance: Advance) -> Result<(), Ended> {

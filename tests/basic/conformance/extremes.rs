@@ -14,6 +14,7 @@ fn info(name: &str) -> WorkerInfo {
         concurrency: u32::MAX,
         running: u32::MAX,
         hanging: u32::MAX,
+        stalled: None,
         version: String::new(),
         longest: Vec::new(),
         started_at: Timestamp::default(),

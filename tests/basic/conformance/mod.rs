@@ -46,6 +46,7 @@ mod once;
 mod order;
 mod pause;
 mod payload;
+mod prune;
 mod purge;
 mod queue_limit;
 mod rate;

@@ -63,6 +63,62 @@ async fn a_task_with_one_attempt_left_is_a_suspect_after_one_crash(w: &World) {
     assert_eq!(the_next_suspect(w).await.lease.task_id, last);
 }
 
+async fn suspects_wait_for_the_other_reclaimed_tasks(w: &World, like: TaskBuilder) {
+    let last = w.running(like.clone().max_attempts(2)).await.lease.task_id;
+    for _ in 0..2 {
+        w.running(like.clone()).await;
+    }
+    w.advance(LEASE + MINUTE);
+    // The first worker has only one free slot, so it leaves a reclaimed task to the next.
+    for max in [1, 100] {
+        let claimed = w.claim_with(Claim { sweep: true, ..want(max) }).await;
+        assert!(claimed.deliveries.len() == 1 && !claimed.deliveries[0].suspect, "{claimed:?}");
+    }
+    assert_eq!(the_next_suspect(w).await.lease.task_id, last);
+}
+
+async fn no_claim_delivers_a_suspect_together_with_another_reclaimed_task(w: &World) {
+    suspects_wait_for_the_other_reclaimed_tasks(w, task("a")).await;
+}
+
+async fn the_same_holds_for_tasks_that_wait_in_a_group(w: &World) {
+    declare_groups(w, None, None).await;
+    suspects_wait_for_the_other_reclaimed_tasks(w, task("a").group("A")).await;
+}
+
+async fn a_reclaimed_task_that_may_not_start_delays_the_suspects_only_for_a_minute(w: &World) {
+    let last = w.running(task("a").max_attempts(2)).await.lease.task_id;
+    w.running(task("stopped")).await;
+    w.set_limits(LimitChanges::new().task("stopped", 0)).await;
+    crash(w).await;
+    assert!(w.claim(100).await.is_empty());
+    w.advance(2 * MINUTE);
+    assert_eq!(the_next_suspect(w).await.lease.task_id, last);
+}
+
+async fn a_released_suspect_is_still_a_suspect(w: &World) {
+    suspects(w, [task("a")]).await;
+    w.settle_to(&the_next_suspect(w).await, Verdict::Release, Status::Queued).await;
+    let claimed = w.claim_with(Claim { accepts_suspect: false, ..want(1) }).await;
+    assert!(claimed.deliveries.is_empty() && claimed.has_suspects);
+    assert_eq!(the_next_suspect(w).await.lease.attempt, 3);
+}
+
+async fn a_suspect_starts_behind_many_large_ones_that_may_not(w: &World) {
+    let large = || task("unknown").payload(format!("{:?}", "x".repeat(100_000))).max_attempts(2);
+    for task in std::iter::repeat_with(large).take(8).chain([task("a").max_attempts(2)]) {
+        w.running(task).await;
+    }
+    // One claim reclaims only some of the large tasks.
+    for _ in 0..2 {
+        crash(w).await;
+    }
+
+    let claim = Claim { unknown: vec!["unknown".into()], ..want(1) };
+    let started = [w.claim_with(claim.clone()).await.deliveries, w.claim_with(claim).await.deliveries].concat();
+    assert!(started.iter().map(|delivery| &delivery.task).eq(["a"]));
+}
+
 async fn a_suspect_starts_first_and_blocks_no_other_task(w: &World) {
     suspects(w, vec![task("a"); 2]).await;
     let others = w.enqueue_many(2, || task("a").priority(9)).await;
@@ -157,6 +213,11 @@ async fn suspects_wait_while_their_name_is_held(w: &World) {
 on_both_stores! {
     tasks_that_lost_two_attempts_start_one_by_one,
     a_task_with_one_attempt_left_is_a_suspect_after_one_crash,
+    no_claim_delivers_a_suspect_together_with_another_reclaimed_task,
+    the_same_holds_for_tasks_that_wait_in_a_group,
+    a_reclaimed_task_that_may_not_start_delays_the_suspects_only_for_a_minute,
+    a_released_suspect_is_still_a_suspect,
+    a_suspect_starts_behind_many_large_ones_that_may_not,
     a_suspect_starts_first_and_blocks_no_other_task,
     a_suspect_that_fails_is_retried_like_any_task,
     a_waiting_suspect_can_be_paused_cancelled_and_requeued,

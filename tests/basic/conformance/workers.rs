@@ -15,6 +15,7 @@ fn info(name: &str, running: u32) -> WorkerInfo {
         concurrency: 8,
         running,
         hanging: 2,
+        stalled: Some("claim tasks".into()),
         // The claim must ignore these values from the worker.
         version: String::new(),
         longest: Vec::new(),
@@ -42,6 +43,7 @@ async fn a_live_worker_is_listed_with_what_it_said(w: &World) {
     assert_eq!((info.id, info.concurrency, info.running, info.hanging), (worker("w1"), 8, 3, 2));
     assert_eq!(info.queues, ["high", "default", "low"].map(queue));
     assert_eq!(info.tasks, ["billing:charge", "refund"]);
+    assert_eq!(info.stalled.as_deref(), Some("claim tasks"));
 }
 
 async fn a_worker_may_report_no_tasks(w: &World) {

@@ -20,6 +20,7 @@ mod progress;
 mod queues;
 mod refuse;
 mod regressions;
+mod retention_size;
 mod retry;
 mod run;
 mod schedules;

@@ -94,7 +94,14 @@ async fn tasks_go_to_a_worker_that_can_run_them(w: &World) {
 
 async fn a_worker_without_a_usable_slot_is_not_ready_and_reports_why(w: &World) {
     let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(1).ready_threshold(Duration::from_millis(200))).await;
+    let worker = b
+        .worker_with(
+            Bench::config()
+                .concurrency(1)
+                .ready_threshold(Duration::from_millis(200))
+                .stall_timeout(Duration::from_millis(200)),
+        )
+        .await;
     let readiness = worker.readiness();
     let becomes = async |ready: bool| {
         eventually(&format!("ready: {ready}"), || async { (readiness.is_ready() == ready).then_some(()) }).await;
@@ -102,11 +109,15 @@ async fn a_worker_without_a_usable_slot_is_not_ready_and_reports_why(w: &World) 
     becomes(true).await;
     hang(&b, 1).await;
     becomes(false).await;
-    let seen = || async { b.client.workers().await.unwrap().pop().filter(|worker| worker.hanging > 0) };
+    let liveness = worker.liveness();
+    let is_stalled = || async { liveness.stalled().filter(|doing| doing.contains("hanging functions")) };
+    eventually("it is stalled", is_stalled).await;
+    let seen = || async { b.client.workers().await.unwrap().pop().filter(|worker| worker.stalled.is_some()) };
     let seen = eventually("its heartbeat reports it", seen).await;
     assert_eq!((seen.running, seen.hanging), (1, 1));
     b.probe.open(1);
     becomes(true).await;
+    eventually("it is alive", || async { liveness.is_alive().then_some(()) }).await;
     worker.stop().await;
 }
 

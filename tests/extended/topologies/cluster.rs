@@ -6,7 +6,7 @@ use dtq::Client;
 use dtq::store::Claim;
 use dtq::types::Status;
 use dtq_tests::{
-    Cluster, PATIENCE, Probe, ServerConfig, Topology, World, eventually, http, lasting, queue, task, want,
+    Cluster, Desk, PATIENCE, Probe, ServerConfig, Topology, World, eventually, http, lasting, queue, task, want,
 };
 
 use super::{QUEUES, config, enqueue, fails_with, gated_anywhere, store, store_within, warnings, worker};
@@ -207,5 +207,79 @@ async fn a_queue_whose_node_is_down_is_named_and_hides_no_other() {
     ] {
         let text = http::without_tags(&http::get(&address, path, &[]).await.text);
         assert!(text.contains(expected), "{expected:?} is not on {path}: {text}");
+    }
+}
+
+/// Returns a cluster in which the node of one queue is down, with that queue and a queue of another node. Each has a
+/// queued task and a dead letter.
+async fn with_a_dead_node(has_fleet: bool) -> (World, [&'static str; 2]) {
+    let w = World::cluster().await;
+    let is_with_fleet = |name| w.server_of(name).port() == w.server_of("@fleet").port();
+    let names =
+        [has_fleet, !has_fleet].map(|same| QUEUES.into_iter().find(|name| is_with_fleet(name) == same).unwrap());
+    for name in names {
+        w.bring(Status::DeadLettered, task("charge").queue(name)).await;
+        w.enqueue(task("charge").queue(name)).await;
+    }
+    w.server_of(names[0]).try_command::<()>(&["SHUTDOWN", "NOSAVE"]).unwrap_err();
+    (w, names)
+}
+
+#[tokio::test]
+async fn listings_return_the_other_queues_and_name_the_missing_ones() {
+    for has_fleet in [false, true] {
+        let (w, [lost, working]) = with_a_dead_node(has_fleet).await;
+        let desk = Desk::new(&w);
+        for command in [&["list"][..], &["dlq", "list"], &["dlq", "group"], &["queue", "list"], &["status"]] {
+            let ended = desk.dtq(&[command, &["--json"]].concat());
+            assert!(ended.code == Some(1) && ended.out.contains(&format!(r#""{working}""#)), "{command:?}: {ended:?}");
+            let missing = if has_fleet { "the list of queues".into() } else { format!("lacks queue {lost}") };
+            assert!(ended.err.contains(&missing) || command == ["status"], "{command:?}: {ended:?}");
+        }
+
+        let address = http::serve(Client::with_store(w.store())).await;
+        let missing = format!(r#""unavailable":["{}"]"#, if has_fleet { "@fleet" } else { lost });
+        for path in ["/status", "/queues", "/audit", "/tasks", "/dead-letters"] {
+            let (mut pages, mut query) = (String::new(), Some(String::new()));
+            while let Some(after) = query {
+                let page = http::get(&address, &format!("/api/v1{path}{after}"), &[]).await;
+                assert_eq!(page.status, 200, "{path}: {}", page.text);
+                let next = serde_json::from_str::<serde_json::Value>(&page.text).unwrap()["next"].take();
+                query = next.as_str().map(|next| format!("?after={}", next.replace(' ', "%20")));
+                pages += &page.text;
+            }
+            assert!(pages.contains(&missing), "{path}: {pages}");
+            assert!(pages.contains(&format!(r#""{working}""#)) || path == "/audit", "{path}: {pages}");
+        }
+        let overview = http::without_tags(&http::get(&address, "/overview", &[]).await.text);
+        assert!(
+            overview.contains("cannot be read.") && !(has_fleet && overview.contains("No worker reads")),
+            "{overview}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn commands_on_a_healthy_queue_do_not_need_the_node_of_the_fleet() {
+    let (w, [_, name]) = with_a_dead_node(true).await;
+    let desk = Desk::new(&w);
+    let id = enqueue(&store(&w.place()), name).await.unwrap().to_string();
+    for command in [
+        &["get", &id][..],
+        &["list", "--queue", name],
+        &["queue", "stats", name],
+        &["queue", "pause", name],
+        &["queue", "resume", name],
+        &["queue", "limits", name, "--concurrency", "3"],
+        &["dlq", "requeue", "--queue", name, "--yes"],
+        &["schedule", "list", "--queue", name],
+        &["audit", "--queue", name],
+        &["cancel", &id],
+        &["retry", &id],
+        &["queue", "prune", name, "--yes"],
+        &["queue", "purge", name, "--yes"],
+    ] {
+        let ended = desk.dtq(command);
+        assert_eq!(ended.code, Some(0), "{command:?}: {ended:?}");
     }
 }

@@ -46,8 +46,16 @@ impl ServerClock {
         self.shift(i64::try_from(by.as_millis()).expect("a duration that fits"));
     }
 
+    /// Moves the server's clock back.
+    ///
+    /// # Panics
+    /// When the file cannot be written.
+    pub fn set_back(&self, by: Duration) {
+        self.shift(-i64::try_from(by.as_millis()).expect("a duration that fits"));
+    }
+
     /// Moves the server's clock by this many milliseconds, in either direction.
-    pub(crate) fn shift(&self, by: i64) {
+    fn shift(&self, by: i64) {
         let offset = self.offset_ms.fetch_add(by, Ordering::SeqCst) + by;
         self.write(0, offset);
     }

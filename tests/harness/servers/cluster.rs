@@ -114,6 +114,27 @@ impl Cluster {
         Ok(())
     }
 
+    /// Kills the primary of `node`, and waits until the other nodes have noticed that and promoted its replica by
+    /// themselves. The killed server returns as a replica.
+    pub fn crash_primary(&mut self, node: usize) -> anyhow::Result<()> {
+        self.await_replicas()?;
+        self.kill(node)?;
+        let others = || self.servers().filter(|server| server.port() != self.primaries[node].port());
+        let detect_within = |millis: u32| {
+            others().try_for_each(|server| server.query::<()>(&format!("CONFIG SET cluster-node-timeout {millis}")))
+        };
+        self.replicas[node].query::<()>("CONFIG SET cluster-replica-validity-factor 0")?;
+        detect_within(3000)?;
+        // A node forgets a failure only after a multiple of the timeout, so the timeout stays short until all are ready.
+        retry(|| {
+            anyhow::ensure!(self.replicas[node].info("role")? == "master", "the replica was not promoted");
+            others().try_for_each(ensure_ready)
+        })?;
+        detect_within(3_600_000)?;
+        std::mem::swap(&mut self.replicas[node], &mut self.primaries[node]);
+        self.heal()
+    }
+
     /// Starts killed servers again, and waits until all servers agree and the replicas have caught up.
     pub fn heal(&mut self) -> anyhow::Result<()> {
         for server in self.primaries.iter_mut().chain(&mut self.replicas) {

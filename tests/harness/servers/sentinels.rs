@@ -107,6 +107,26 @@ impl Sentinels {
         self.await_sentinels()
     }
 
+    /// Kills the primary, and waits until the sentinels have noticed that and promoted a replica by themselves. The killed
+    /// server returns as a replica.
+    pub fn crash_primary(&mut self) -> anyhow::Result<()> {
+        let detect_within = |sentinels: &[RedisServer], millis: u32| {
+            let command = format!("SENTINEL SET {PRIMARY_NAME} down-after-milliseconds {millis} failover-timeout 5000");
+            sentinels.iter().try_for_each(|sentinel| sentinel.query::<()>(&command))
+        };
+        self.await_replicas()?;
+        self.kill_primary()?;
+        detect_within(&self.sentinels, 2000)?;
+        let promoted = retry(|| {
+            let view = View::of(self.first_sentinel())?;
+            self.replicas().iter().position(|replica| replica.port() == view.port).context("no replica was promoted")
+        })?;
+        detect_within(&self.sentinels, 3_600_000)?;
+        self.servers.swap(0, promoted + 1);
+        self.await_sentinels()?;
+        self.heal()
+    }
+
     /// Makes a former primary a replica, starts it if it was killed, and waits for the replicas.
     pub fn heal(&mut self) -> anyhow::Result<()> {
         let port = self.primary().port();

@@ -260,7 +260,7 @@ impl RedisServer {
 
     /// Sets the clock back.
     pub fn set_back(&self, by: Duration) {
-        self.clock().shift(-i64::try_from(by.as_millis()).expect("a duration that fits"));
+        self.clock().set_back(by);
         if ServerVersion::current().is_valkey {
             // Two changes of the time include a new reading of the clock.
             for _ in 0..2 {

@@ -71,6 +71,14 @@ async fn functions_that_hang_are_found(w: &World) {
     }
 }
 
+async fn a_stalled_worker_is_found(w: &World) {
+    let one = WorkerInfo { stalled: Some("run async tasks".into()), ..info("w1") };
+    w.beat(one, std::time::Duration::from_secs(3600)).await;
+    let ended = Desk::new(w).dtq(&["doctor"]);
+    assert!(ended.out.contains("Worker w1 is stalled. It fails to run async tasks."), "{ended:?}");
+    assert_ne!(ended.code, Some(0));
+}
+
 async fn workflows_that_cannot_continue_are_found(w: &World) {
     let desk = Desk::new(w);
     w.beat(info("w1"), std::time::Duration::from_secs(3600)).await;
@@ -136,6 +144,11 @@ mod redis {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn functions_that_hang_are_found() {
         super::functions_that_hang_are_found(&sound_redis().await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_stalled_worker_is_found() {
+        super::a_stalled_worker_is_found(&sound_redis().await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -120,10 +120,25 @@ async fn a_task_whose_calls_are_refused_is_shown(w: &World) {
     assert!(!desk.answer(&["queue", "list"]).contains("no charge starts"));
 }
 
+async fn prune_deletes_the_records_of_succeeded_tasks_after_a_confirmation(w: &World) {
+    let desk = Desk::new(w);
+    let id = w.bring(Status::Succeeded, task("a")).await.id;
+    let unconfirmed = desk.dtq(&["queue", "prune"]);
+    assert!(unconfirmed.code == Some(2) && unconfirmed.err.contains("succeeded tasks in default"), "{unconfirmed:?}");
+    assert!(desk.dtq(&["queue", "prune", "--keep", "much"]).err.contains("such as 100MiB"));
+    assert_eq!(desk.json(&["queue", "prune", "default", "--keep", "1MB", "--yes"])[0]["pruned"], 0);
+    assert!(desk.answer(&["queue", "prune", "--dry-run"]).ends_with(" B can be pruned\n"));
+
+    let answer = desk.answer(&["queue", "prune", "--yes"]);
+    assert!(answer.starts_with("default: 1 record pruned, ") && answer.ends_with("0 B kept\n"), "{answer}");
+    assert!(w.get(&id).await.is_none());
+}
+
 on_both_stores!(
     a_task_whose_calls_are_refused_is_shown,
     queues_are_paused_and_continue,
     a_queue_that_was_never_used_is_doubted,
     a_queue_is_purged_after_a_question,
     limits_are_shown_and_changed,
+    prune_deletes_the_records_of_succeeded_tasks_after_a_confirmation,
 );

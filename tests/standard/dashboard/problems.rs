@@ -1,7 +1,7 @@
 //! The problems that the overview reports.
 
 use dtq::store::sampling::sample_queues;
-use dtq::types::{RunningTask, Status, WorkerInfo};
+use dtq::types::{LimitChanges, Rate, RunningTask, Status, WorkerInfo};
 use dtq_tests::{every, info, on_both_stores, task};
 
 use super::*;
@@ -78,7 +78,7 @@ async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
 }
 
 async fn a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not(w: &World) {
-    w.beat(info("w1"), ALIVE).await;
+    w.beat(WorkerInfo { running: 1, ..info("w1") }, ALIVE).await;
     for _ in 0..7 {
         next_minute(w);
         w.enqueue_many(10, || task("charge")).await;
@@ -143,6 +143,22 @@ async fn expiring_tasks_are_a_problem(w: &World) {
     assert_eq!(problems(w).await, [""; 0]);
 }
 
+async fn tasks_that_wait_beside_idle_workers_are_a_problem(w: &World) {
+    w.enqueue(task("a")).await;
+    w.beat(info("w1"), ALIVE).await;
+    assert_eq!(problems(w).await, [""; 0]);
+
+    w.advance(2 * MINUTE);
+    assert_eq!(problems(w).await, ["Tasks in default do not start."]);
+    open(w, "/").await.shows("1 worker is idle, such as w1");
+
+    w.beat(WorkerInfo { running: 1, ..info("w1") }, ALIVE).await;
+    assert_eq!(problems(w).await, [""; 0], "the worker is busy with another queue");
+    w.beat(info("w1"), ALIVE).await;
+    w.set_limits(LimitChanges::new().task_rate("a", Rate::per_minute(1))).await;
+    assert_eq!(problems(w).await, [""; 0], "a rate explains the wait");
+}
+
 on_both_stores!(
     one_failing_task_is_found_in_a_busy_queue,
     expiring_tasks_are_a_problem,
@@ -150,6 +166,7 @@ on_both_stores!(
     the_axis_contains_the_start_of_a_long_incident,
     a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not,
     problems_come_in_the_order_of_their_urgency,
+    tasks_that_wait_beside_idle_workers_are_a_problem,
 );
 
 #[tokio::test]

@@ -153,6 +153,7 @@ impl Model {
     }
 
     fn grant(&mut self, number: usize, wish: &Wish, reclaimed: bool) -> Handed {
+        let suspect = self.task(number).suspect;
         self.change(number, Status::Running);
         self.event(number, EventKind::Started);
         self.free_at_start(number);
@@ -163,7 +164,7 @@ impl Model {
         task.reclaimed = reclaimed;
         task.settled_by = None;
         let attempt = task.attempt;
-        self.grants.push(Grant { task: number, attempt, worker: wish.worker, settled: None });
+        self.grants.push(Grant { task: number, attempt, worker: wish.worker, suspect, settled: None });
         Handed { task: number, attempt, reclaimed }
     }
 }

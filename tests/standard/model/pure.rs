@@ -66,6 +66,7 @@ pub(super) struct Flow {
 /// A lease that was issued at some time.
 #[derive(Debug, Clone)]
 pub(super) struct Grant {
+    pub(super) suspect: bool,
     pub(super) task: usize,
     pub(super) attempt: u32,
     pub(super) worker: usize,
@@ -200,7 +201,7 @@ impl Model {
                     Some(task)
                 }
                 Reply::Existing { task, .. } | Reply::InProgress { task, .. } | Reply::Unique(task) => {
-                    self.run_again(task, *number)
+                    self.run_again(task, *number, step)
                 }
             };
             match performed {
@@ -214,11 +215,13 @@ impl Model {
         Some(new)
     }
 
-    /// Runs a failed task again with the arguments of a step that has its key.
-    fn run_again(&mut self, number: usize, payload: usize) -> Option<usize> {
-        let status = self.tasks[number].as_ref()?.status;
-        let has_failed = status.is_terminal() && status != Status::Succeeded;
-        if !has_failed || self.has_steps(number) || self.other_holder(number).is_some() {
+    /// Runs a failed task again with the arguments of a step that has all its keys.
+    fn run_again(&mut self, number: usize, payload: usize, step: &New) -> Option<usize> {
+        let task = self.tasks[number].as_ref()?;
+        let has_failed = task.status.is_terminal() && task.status != Status::Succeeded;
+        let keys = |new: &New| (new.key, new.unique.map(|unique| unique.key));
+        if !has_failed || keys(&task.new) != keys(step) || self.has_steps(number) || self.other_holder(number).is_some()
+        {
             return None;
         }
         let queue = self.task(number).new.queue;

@@ -95,6 +95,7 @@ impl Model {
             End::Release => {
                 self.change(number, Status::Queued);
                 self.becomes_ready(number);
+                self.task(number).suspect = self.grants[grant].suspect;
                 self.event(number, EventKind::Released);
                 Status::Queued
             }

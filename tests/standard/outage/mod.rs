@@ -2,6 +2,7 @@
 //! neither exit nor spin, log its start and its end once, and continue within two seconds of the store's return.
 
 mod connection;
+mod credentials;
 mod delays;
 mod diagnosis;
 mod dropped_connection;

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use dtq_tests::{Desk, PATIENCE, RedisServer, eventually, lasting, task, temp_dir};
+use dtq::types::TaskId;
+use dtq_tests::{Desk, PATIENCE, RedisServer, eventually, http, lasting, task, temp_dir};
 
 use super::{LASTING, Site, Use, assert_works, outages};
 
@@ -25,6 +26,7 @@ impl Refusal<'_> {
         let watch = Use::of(&program);
         let _: redis::Value = site.server.command(self.begins);
         assert_reports(&site.desk, self.says).await;
+        assert_readable(&site.desk, slow.id()).await;
         site.desk.release();
         lasting(Duration::from_millis(1500)).await;
         // The outage, possibly another cause, and two failed attempts.
@@ -37,6 +39,20 @@ impl Refusal<'_> {
         let mut reports = site.desk.reports();
         reports.sort();
         assert_eq!(reports, ["attempt 1", "attempt 2", "attempt 3", "started 1"]);
+    }
+}
+
+/// Asserts that commands and pages which only read still work.
+async fn assert_readable(desk: &Desk, running: &TaskId) {
+    let id = running.to_string();
+    for command in [&["status"][..], &["list"], &["list", "--status", "succeeded"], &["get", &id], &["queue", "list"]] {
+        let ended = desk.dtq(command);
+        assert_eq!(ended.code, Some(0), "{command:?}: {ended:?}");
+    }
+    let address = http::serve(desk.client.clone()).await;
+    for path in ["/overview", "/tasks", "/failures", "/schedules", "/workers", "/activity", &format!("/task?id={id}")] {
+        let page = http::get(&address, path, &[]).await;
+        assert_eq!(page.status, 200, "{path}: {}", http::without_tags(&page.text));
     }
 }
 
@@ -61,6 +77,46 @@ async fn read_only() {
     let says = ["READONLY", "point the URL at the primary"];
     let (begins, ends) = (&["REPLICAOF", "127.0.0.1", "1"], &["REPLICAOF", "NO", "ONE"]);
     Refusal { begins, ends, says }.outlive(&Site::new().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_without_the_library_can_be_read_and_a_new_worker_waits_for_its_promotion() {
+    let site = Site::new().await;
+    let task = site.desk.quick(7).await;
+    // Redis 6.2 has no functions.
+    let _ = site.server.try_command::<()>(&["FUNCTION", "FLUSH"]);
+    let _: () = site.server.command(&["REPLICAOF", "127.0.0.1", "1"]);
+    assert_readable(&site.desk, task.id()).await;
+
+    let program = site.desk.worker(&[]).await;
+    program.logs("point the URL at the primary", 1).await;
+    let _: () = site.server.command(&["REPLICAOF", "NO", "ONE"]);
+    assert_eq!(task.result(PATIENCE).await.unwrap(), 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn draining_a_full_server_makes_room_for_new_tasks() {
+    let site = Site::with(&["--maxmemory", "20mb"]).await;
+    let large = || task("quick").payload(format!(r#"{{"n":1,"unused":"{}"}}"#, "x".repeat(5000)));
+    let pair = |_| [large().build(), large().key(uuid::Uuid::new_v4().to_string()).build()];
+    let enqueue = |count| site.desk.client.enqueue_raw((0..count / 2).flat_map(pair).collect());
+    let keyed = large().key("k").build();
+    let first = site.desk.send::<u64>(keyed.clone()).await;
+    let refusal = loop {
+        if let Err(error) = enqueue(50).await {
+            break error.to_string();
+        }
+    };
+    assert!(refusal.contains("OOM"), "{refusal}");
+
+    let _program = site.desk.worker(&[]).await;
+    let queue = site.desk.client.queue("default");
+    eventually("the queue is drained", || async { (queue.stats().await.unwrap().unfinished() == 0).then_some(()) })
+        .await;
+    let used = || site.server.info("used_memory").unwrap().parse::<u64>().unwrap();
+    eventually("over half of the memory is free", || async { (used() < 10 << 20).then_some(()) }).await;
+    enqueue(50).await.unwrap();
+    assert_eq!(site.desk.send::<u64>(keyed).await.id(), first.id());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -104,7 +104,7 @@ fn a_wrong_setting_is_named_with_the_place_it_came_from() {
 }
 
 /// An invalid value for each setting.
-const WRONG: [(&str, &str); 9] = [
+const WRONG: [(&str, &str); 11] = [
     ("url", "amqp://host"),
     ("queues", "a b"),
     ("concurrency", "0"),
@@ -112,6 +112,8 @@ const WRONG: [(&str, &str); 9] = [
     ("drain-timeout", "soon"),
     ("cancel-grace", "soon"),
     ("ready-threshold", "soon"),
+    ("stall-timeout", "soon"),
+    ("retention-size", "large"),
     ("ready-file", "no/such/folder/ready"),
     ("log-format", "xml"),
 ];

@@ -21,6 +21,22 @@ async fn a_worker_answers_while_its_handlers_block_all_threads() {
 }
 
 #[tokio::test]
+async fn a_stalled_worker_fails_its_liveness_probe() {
+    let dir = temp_dir();
+    let path = dir.path().to_owned();
+    let mut command = Program::command(&["--listen", "127.0.0.1:0", "--stall-timeout", "500ms", "--concurrency", "1"]);
+    let program = Program::start_in(dir, command.env("TOKIO_WORKER_THREADS", "1"));
+    let address = program.http_address().await;
+    http::await_status(&address, "/readyz", 200).await;
+    http::await_status(&address, "/livez", 200).await;
+
+    let folder = serde_json::json!({ "folder": path }).to_string();
+    run(Program::command(&["enqueue", "block", &folder]).current_dir(&path));
+    http::await_status(&address, "/livez", 503).await;
+    program.logs("worker stalled", 1).await;
+}
+
+#[tokio::test]
 async fn metrics_count_the_attempts_of_the_process() {
     let dir = temp_dir();
     let path = dir.path().to_owned();

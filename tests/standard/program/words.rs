@@ -45,6 +45,8 @@ fn help_names_commands_settings_and_variables_and_no_secret() {
         "--subscribe-url",
         "--ready-file",
         "--ready-threshold",
+        "--stall-timeout",
+        "--retention-size",
     ];
     for word in ["worker", "tasks", "enqueue", "Worker settings:", "DTQ_URL", "DTQ_READY_FILE", "e2e_worker"]
         .iter()

@@ -102,8 +102,8 @@ async fn a_batch_that_keeps_nothing() {
 #[tokio::test]
 async fn a_batch_with_results() {
     let counts = round(BATCH, || task("counted"), Verdict::Succeeded { result: Some("7".into()) }).await;
-    // Two writes for the records of each tenth of a second.
-    assert_within(&counts, [132, 7, 11]);
+    // Two writes for the records of each tenth of a second, and two for their size.
+    assert_within(&counts, [132, 7, 13]);
 }
 
 #[tokio::test]
@@ -119,7 +119,7 @@ async fn one_task() {
 }
 
 /// A task with default settings, and a worker with free slots. With the three calls and the wait for the notification these are
-/// 23 commands.
+/// 25 commands.
 #[tokio::test]
 async fn an_everyday_task() {
     let w = settled_in().await;
@@ -127,7 +127,7 @@ async fn an_everyday_task() {
     let (claimed, claim) = counted(&w, w.claim_with(want(BATCH))).await;
     let settle = settled(&w, claimed.deliveries, Verdict::Succeeded { result: None }).await;
     // One more command in a claim after half a second: it restarts the heartbeat timeout of the worker.
-    assert_within(&[enqueue, claim, settle], [5, 6, 9]);
+    assert_within(&[enqueue, claim, settle], [5, 6, 11]);
 }
 
 /// No worker takes the notification of the first tasks, so the next ones need none.

@@ -48,7 +48,7 @@ impl Fleet {
         let delivered = claimed.deliveries.len();
         self.log.push(format!("{} claims {delivered} of {free}, next {:?}", one.name, claimed.next_due));
         one.running.extend(claimed.deliveries);
-        let until = claimed.next_due.into_iter().chain(claimed.next_reclaim).min().unwrap_or(Duration::MAX);
+        let until = claimed.next_due.into_iter().chain(claimed.next_upkeep).min().unwrap_or(Duration::MAX);
         let must_claim = claimed.more || one.running.len() == SLOTS;
         one.waits_until = (!must_claim).then(|| now.saturating_add(until));
         delivered
@@ -155,7 +155,7 @@ async fn raw_keys_only_a_hundred_idle_workers_claim_at_the_end_of_a_heartbeat_ti
     let w = World::redis().await;
     w.enqueue(task("a")).await;
     w.claim_with(Claim { worker: worker("owner"), heartbeat_timeout: Duration::from_secs(600), ..want(1) }).await;
-    let is_alerted = async || w.claim_with(want(1)).await.next_reclaim.is_some();
+    let is_alerted = async || w.claim_with(want(1)).await.next_upkeep.is_some();
     assert!(is_alerted().await);
     w.advance(Duration::from_secs(1));
     // The first count has expired. This one does not expire, however slow the test is.

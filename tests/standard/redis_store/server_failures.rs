@@ -226,6 +226,18 @@ async fn raw_keys_work_that_is_done_once_continues_when_memory_runs_out() {
 }
 
 #[tokio::test]
+async fn raw_keys_a_workflow_starts_steps_in_a_new_queue_when_memory_runs_out() {
+    let w = World::redis().await;
+    let held = w.running(task("workflow")).await;
+    let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
+    let steps = vec![task("step").queue("steps").build()];
+    let advance = Advance { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps };
+    assert!(w.store().advance(advance).await.unwrap(), "a workflow that cannot continue never frees its memory");
+    assert!(w.store().queues().await.unwrap().contains(&queue("steps")));
+    assert_eq!(w.claim_with(Claim { queue: queue("steps"), ..want(1) }).await.deliveries.len(), 1);
+}
+
+#[tokio::test]
 async fn raw_keys_a_queue_that_takes_no_sign_of_life_does_not_silence_a_worker_in_others() {
     let w = World::redis().await;
     let silence = Duration::from_secs(60);

@@ -115,25 +115,23 @@ async fn stream_dead_letter_that_cannot_be_written_keeps_its_message_pending() {
     assert!(worker.stop().await.drained);
 }
 
-/// A server without memory accepts acknowledgements but no new entries. The message must not be lost between the two.
+/// A message that cannot be settled keeps its slot, so the subscriber would never free any memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stream_retry_that_the_server_refuses_stays_pending_until_it_is_taken() {
-    let bench = Bench::new();
-    let worker = bench.worker_of(WorkerConfig::new().concurrency(1), options(stream())).await;
-    bench.append("wait");
-    bench.handled("wait #1").await;
-    bench.append("error 1");
-    bench.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
-    bench.probe.open(1);
-    bench.handled("error 1 #1").await;
-    eventually("only that one is pending", || async { (bench.pending() == 1).then_some(()) }).await;
-    // Long enough for another attempt to settle.
-    dtq_tests::lasting(Duration::from_millis(500)).await;
-    assert_eq!((bench.pending(), bench.entries(KEY).len()), (1, 2), "neither copied nor acknowledged");
-    bench.server.command::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
-    bench.handled("error 1 #2").await;
-    bench.settled().await;
-    assert!(worker.stop().await.drained);
+async fn messages_are_retried_and_dead_lettered_on_a_server_without_free_memory() {
+    let idle = Duration::from_secs(600);
+    for def in [stream(), with(stream(), |def| def.min_idle = Some(idle)), reading(Form::List, KEY), reliable(idle)] {
+        let (bench, is_stream) = (Bench::new(), def.form == Form::Stream);
+        let def = with(options(def), |def| def.dead_letter = Some("dead"));
+        let worker = bench.worker_of(WorkerConfig::new().concurrency(1), def).await;
+        let send = |text| if is_stream { drop(bench.append(text)) } else { bench.push(text) };
+        send("wait");
+        bench.handled("wait #1").await;
+        send("error");
+        bench.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+        bench.probe.open(1);
+        bench.answers(&[if is_stream { "XLEN" } else { "LLEN" }, "dead"], 1).await;
+        assert!(worker.stop().await.drained);
+    }
 }
 
 /// A dead letter is a new message: its reader starts with attempt 1 and may be of any group.

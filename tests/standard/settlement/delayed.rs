@@ -139,9 +139,9 @@ async fn stream_retry_of_an_entry_of_many_fields_is_no_poison() {
     }
 }
 
-/// A server without memory rejects due copies. The worker still reads new messages, so that memory becomes free.
+/// The delayed copies may be what fills the server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn list_is_read_while_the_server_has_no_memory_for_due_copies() {
+async fn due_copies_return_on_a_server_without_free_memory() {
     let bench = Bench::new();
     let list = reading(Form::List, KEY);
     let worker = bench.worker(with(list, |def| def.backoff = Backoff::Fixed(HOUR))).await;
@@ -153,7 +153,6 @@ async fn list_is_read_while_the_server_has_no_memory_for_due_copies() {
     bench.server.advance(HOUR);
     let worker = bench.worker(list).await;
     bench.handled("ack 9 #1").await;
-    bench.server.command::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
     bench.handled("error 1 #2").await;
     assert!(worker.stop().await.drained);
 }

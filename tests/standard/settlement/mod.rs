@@ -12,6 +12,7 @@ mod limits;
 mod list;
 mod order;
 mod outage;
+mod poison;
 mod publish;
 mod recovery;
 mod reliable_list;

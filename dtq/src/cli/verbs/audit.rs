@@ -27,7 +27,8 @@ pub(in crate::cli) struct Audit {
 impl Audit {
     /// Lists the entries, newest first.
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let entries = session.client.latest_actions(&session.queues(&self.queue).await?, self.limit).await?;
+        let queues = session.queues_to_list(&self.queue).await?;
+        let entries = session.client.latest_actions(&queues, self.limit, &mut session.unavailable).await?;
         if self.json {
             return entries.iter().try_for_each(|entry| session.out.json(&objects::audit_entry(entry)));
         }

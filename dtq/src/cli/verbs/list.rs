@@ -35,18 +35,19 @@ impl List {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
         let now = session.now().await?;
         let mut tasks: Vec<TaskSummary> = Vec::new();
-        for queue in session.queues(&self.filter.queue).await? {
+        for queue in session.queues_to_list(&self.filter.queue).await? {
             let wanted = self.filter.tasks(&session.client, &queue, now);
             let wanted = if self.newest_first { wanted.newest_first() } else { wanted };
             // Reads one more than it shows, to find out whether there are more.
-            tasks.extend(wanted.list(self.limit.saturating_add(1) - tasks.len()).await?);
+            let found = wanted.list(self.limit.saturating_add(1) - tasks.len()).await;
+            tasks.extend(session.unless_down(&queue, found)?.unwrap_or_default());
             if tasks.len() > self.limit {
                 break;
             }
         }
         let more = tasks.len() > self.limit;
         tasks.truncate(self.limit);
-        let workers = session.client.workers().await?;
+        let workers = session.client.workers_if_available().await?;
         let unknown = |task: &TaskSummary| waits_for_worker(&workers, task);
         match self.json {
             true => tasks.iter().try_for_each(|task| session.out.json(&objects::task(task, unknown(task))))?,

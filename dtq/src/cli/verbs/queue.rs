@@ -2,6 +2,7 @@
 
 mod limits;
 mod pause;
+mod prune;
 mod purge;
 
 use clap::{Args, Subcommand};
@@ -25,6 +26,8 @@ pub(in crate::cli) enum QueueVerb {
     Resume(pause::Pause),
     /// Cancel the waiting tasks of a queue, after a confirmation
     Purge(purge::Purge),
+    /// Delete the records of succeeded tasks to free space, after a confirmation
+    Prune(prune::Prune),
     /// Show or change the limits of a queue
     Limits(limits::Limits),
 }
@@ -66,6 +69,7 @@ impl QueueVerb {
             Self::Pause(verb) => verb.run(session, true).await,
             Self::Resume(verb) => verb.run(session, false).await,
             Self::Purge(verb) => verb.run(session).await,
+            Self::Prune(verb) => verb.run(session).await,
             Self::Limits(verb) => verb.run(session).await,
         }
     }

@@ -9,6 +9,7 @@ use crate::cli::failure::{Done, Failure};
 use crate::cli::output::{Table, ago, number, prose, span, word};
 use crate::cli::session::Session;
 use crate::client::overview::{Effort, Overview, QueueState};
+use crate::client::unavailable::FLEET;
 use crate::internal::signals::Signals;
 use crate::internal::times::{absolute, duration};
 use crate::types::{QueueName, Timestamp, WorkerInfo};
@@ -53,16 +54,19 @@ impl Status {
     async fn show(&self, session: &mut Session) -> Done {
         let it = Overview::read(&session.client, Effort::Light).await?;
         if self.json {
-            return session.out.json(&it.complete()?.object());
+            session.out.json(&it.object())?;
+        } else {
+            Self::print(session, &it)?;
+            for (name, error) in it.missing() {
+                let what =
+                    if name == FLEET { "the lists of queues and workers".into() } else { format!("queue {name}") };
+                session.out.line(&format!("{what} cannot be read: {error}"))?;
+            }
         }
-        Self::print(session, &it)?;
-        for (queue, error) in &it.unreadable {
-            session.out.line(&format!("queue {queue} cannot be read: {error}"))?;
+        match it.missing().next() {
+            Some((_, error)) if !self.watch => Err(error.clone().into()),
+            _ => Ok(()),
         }
-        if !self.watch {
-            it.complete()?;
-        }
-        Ok(())
     }
 
     fn print(session: &mut Session, it: &Overview) -> Done {
@@ -70,7 +74,7 @@ impl Status {
         let (running, slots) = (sum(workers, |it| it.running), sum(workers, |it| it.concurrency));
         session.out.line(&format!("{} {} at {address}, {}", store.product, store.version, absolute(store.now)))?;
         session.out.write("\n")?;
-        match queues.is_empty() && it.unreadable.is_empty() {
+        match queues.is_empty() && it.missing().next().is_none() {
             true => session.out.line("no queue ever held a task")?,
             false => {
                 session.out.table(&queue_table(queues), "")?;
@@ -86,6 +90,7 @@ impl Status {
         }
         session.out.write("\n")?;
         match workers.is_empty() {
+            true if it.fleet_error.is_some() => Ok(()),
             true => session.out.line("no worker is alive"),
             false => {
                 let fleet = if workers.len() == 1 { "1 worker".into() } else { format!("{} workers", workers.len()) };

@@ -20,6 +20,8 @@ pub(crate) enum Kind {
     Unavailable,
     Unreadable,
     NoWorker,
+    /// Tasks are ready, but idle workers do not start them.
+    Stalled,
     Failing,
     /// One task name fails in a queue that works otherwise.
     FailingTask,
@@ -33,6 +35,8 @@ pub(crate) enum Kind {
     UnknownTask,
     StuckWorkflow,
     BlockedWorker,
+    /// A worker reports a stall in its heartbeat.
+    StalledWorker,
     LongRunning,
     LateSchedule,
     Memory,
@@ -52,13 +56,23 @@ pub(crate) struct Finding {
     pub(crate) headline: String,
     /// The text that follows the headline.
     pub(crate) detail: String,
+    /// The remedy that the store's error names, for [`Kind::RejectedWrites`].
+    store_remedy: Option<&'static str>,
     /// The cause and the start, for [`Kind::Failing`] and [`Kind::Failed`].
     pub(crate) incident: Option<Incident>,
 }
 
 impl Finding {
     fn new(kind: Kind, headline: impl Into<String>, detail: impl Into<String>) -> Self {
-        Self { kind, queue: None, task: None, headline: headline.into(), detail: detail.into(), incident: None }
+        Self {
+            kind,
+            queue: None,
+            task: None,
+            headline: headline.into(),
+            detail: detail.into(),
+            store_remedy: None,
+            incident: None,
+        }
     }
 
     fn in_queue(self, queue: &QueueName) -> Self {
@@ -69,10 +83,13 @@ impl Finding {
     pub(crate) fn remedy(&self, program: &str) -> String {
         let queue = self.queue.as_ref().map_or("", QueueName::as_str);
         match self.kind {
-            Kind::RejectedWrites => "repair the store: no task can be enqueued or executed until then".into(),
+            Kind::RejectedWrites => {
+                self.store_remedy.unwrap_or("repair the store: no task can be enqueued or executed until then").into()
+            }
             Kind::Unavailable => "check its node with CLUSTER NODES; workers continue when the queue is back".into(),
             Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
             Kind::NoWorker => format!("start a worker with --queues {queue}"),
+            Kind::Stalled => "check the log of these workers for store errors, then restart them".into(),
             Kind::Failing => {
                 let change = self.incident.as_ref().and_then(|incident| incident.change.as_ref());
                 let suspect = change.filter(|change| change.is_version);
@@ -96,9 +113,14 @@ impl Finding {
             Kind::BlockedWorker => {
                 "restart it, and set a time limit for the operations of these functions; its log names them".into()
             }
+            Kind::StalledWorker => "restart it, and check whether async handlers block their thread".into(),
             Kind::LongRunning => "cancel the tasks if they hang, and give their function a `timeout`".into(),
             Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
-            Kind::Memory => "raise maxmemory, purge dead letters, or shorten the `retention` of tasks".into(),
+            Kind::Memory => {
+                format!(
+                    "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise maxmemory"
+                )
+            }
             Kind::Settings => "see docs/guarantee.md, and docs/topologies.md for several servers".into(),
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
         }
@@ -118,6 +140,10 @@ pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
         }
     }
     found.extend(of_workers::find(overview));
+    if found.iter().any(|finding| finding.kind == Kind::RejectedWrites) {
+        // Workers may be running, but cannot write their heartbeats.
+        found.retain(|finding| finding.kind != Kind::NoWorker);
+    }
     // Of several failing queues, the one that failed first is the likely cause.
     found.sort_by_key(|finding| (finding.kind, finding.incident.as_ref().map(|incident| incident.start)));
     Ok(found)

@@ -8,7 +8,10 @@ use crate::client::Client;
 use crate::client::overview::{Overview, QueueState};
 use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
 use crate::store::StoreError;
-use crate::types::{By, Counts, Missed, Point, Span, Status, TaskSummary, Timestamp, attempt_limit};
+use crate::types::{
+    By, Counts, Limit, Missed, Point, QueueLimits, Span, Status, TaskLimit, TaskSummary, Timestamp, WorkerInfo,
+    attempt_limit,
+};
 
 /// Shorter waits and attempts are never reported.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -39,7 +42,7 @@ pub(super) async fn find(client: &Client, overview: &Overview, queue: &QueueStat
         _ => true,
     };
     if !found.iter().any(explains_backlog) {
-        found.extend(behind(queue));
+        found.extend(stalled(overview, queue).or_else(|| behind(queue)));
     }
     found.extend(stuck_workflows(client, overview, queue).await?);
     found.extend(long_running(client, overview, queue).await?);
@@ -53,8 +56,36 @@ fn waiting(tasks: u64) -> String {
 
 fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
     let (name, tasks) = (&queue.name, queue.stats.unfinished());
-    (tasks > 0 && !overview.workers.iter().any(|worker| worker.queues.contains(name)))
-        .then(|| Finding::new(Kind::NoWorker, format!("No worker reads {name}."), waiting(tasks)))
+    let is_unread = overview.fleet_error.is_none() && !overview.workers.iter().any(|it| it.queues.contains(name));
+    (tasks > 0 && is_unread).then(|| Finding::new(Kind::NoWorker, format!("No worker reads {name}."), waiting(tasks)))
+}
+
+/// Reports ready tasks that wait beside idle workers, while no task of the queue runs and no limit explains it.
+fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
+    let oldest = queue.oldest.filter(|oldest| *oldest > PATIENCE)?;
+    // Short tasks may not be running at the instant of the check.
+    let has_run_lately = queue.minutes.iter().rev().take(2).any(|point| point.counts.attempts() > 0);
+    if queue.stats.running > 0 || has_run_lately || may_wait_for_limit(&queue.limits, overview.now()) {
+        return None;
+    }
+
+    let is_idle = |worker: &&WorkerInfo| {
+        worker.queues.contains(&queue.name) && worker.running == 0 && overview.now().since(worker.started_at) > PATIENCE
+    };
+    let idle: Vec<_> = overview.workers.iter().filter(is_idle).collect();
+    let (name, example) = (&queue.name, &idle.first()?.id);
+    let (oldest, workers) = (duration(oldest), count_are(idle.len() as u64, "worker"));
+    let detail = format!("The oldest has waited {oldest}, although {workers} idle, such as {example}.");
+    Some(Finding::new(Kind::Stalled, format!("Tasks in {name} do not start."), detail))
+}
+
+/// Returns true if a limit can keep tasks waiting although none is running.
+fn may_wait_for_limit(limits: &QueueLimits, now: Timestamp) -> bool {
+    let is_limited = |task: &TaskLimit| {
+        let is_held = task.held_until.is_some_and(|until| until > now);
+        is_held || task.limit() == Limit::AtMost(0) || task.rate() != Limit::Unlimited || task.groups.is_some()
+    };
+    limits.rate.is_some() || limits.tasks.iter().any(is_limited)
 }
 
 fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {

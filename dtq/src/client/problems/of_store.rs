@@ -16,8 +16,16 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
         Ok(warnings) => {
             let headline = "A setting of the store needs attention:";
             found.extend(warnings.into_iter().map(|warning| Finding::new(Kind::Settings, headline, warning.0)));
-            found.extend(rejected_writes(client, overview.effort).await?);
+            found.extend(match &overview.fleet_error {
+                Some(error) => Some(Finding::new(
+                    Kind::Unavailable,
+                    "The lists of queues and workers cannot be read.",
+                    error.to_string(),
+                )),
+                None => rejected_writes(client, overview.effort).await?,
+            });
         }
+        Err(error @ StoreError::Refused { .. }) => found.push(writes_finding(error)),
         Err(error) if error.is_transient() => return Err(error),
         Err(error) => found.push(Finding::new(Kind::Settings, "No worker can start:", error.to_string())),
     }
@@ -27,15 +35,22 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
 /// Detects a store that replies but rejects writes, because of a full disk, a read-only server or too few replicas.
 /// Removing a worker that does not exist is a write without effect.
 async fn rejected_writes(client: &Client, effort: Effort) -> Result<Option<Finding>, StoreError> {
-    let detail = match client.store().farewell(&WorkerId::random()).await {
-        Ok(()) => return Ok(None),
-        Err(StoreError::Refused { detail, remedy, .. }) => format!("{detail}{remedy}"),
-        Err(error) if error.is_transient() => return Err(error),
+    match client.store().farewell(&WorkerId::random()).await {
+        Ok(()) => Ok(None),
+        Err(error @ StoreError::Refused { .. }) => Ok(Some(writes_finding(error))),
+        Err(error) if error.is_transient() => Err(error),
         // The user of a dashboard may have the right to read only.
-        Err(_) if effort == Effort::Light => return Ok(None),
-        Err(error) => error.to_string(),
+        Err(_) if effort == Effort::Light => Ok(None),
+        Err(error) => Ok(Some(writes_finding(error))),
+    }
+}
+
+fn writes_finding(error: StoreError) -> Finding {
+    let (detail, store_remedy) = match error {
+        StoreError::Refused { detail, remedy, .. } => (detail, remedy.strip_prefix("; ")),
+        error => (error.to_string(), None),
     };
-    Ok(Some(Finding::new(Kind::RejectedWrites, "The store rejects writes:", detail)))
+    Finding { store_remedy, ..Finding::new(Kind::RejectedWrites, "The store rejects writes:", detail) }
 }
 
 fn memory(overview: &Overview) -> Option<Finding> {

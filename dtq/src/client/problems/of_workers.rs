@@ -12,7 +12,11 @@ use crate::types::WorkerInfo;
 const DEPLOYMENT: Duration = Duration::from_secs(3600);
 
 pub(super) fn find(overview: &Overview) -> impl Iterator<Item = Finding> {
-    overview.workers.iter().filter_map(blocked).chain(mixed_versions(overview))
+    overview
+        .workers
+        .iter()
+        .filter_map(|worker| blocked(worker).or_else(|| stalled(worker)))
+        .chain(mixed_versions(overview))
 }
 
 /// Reports a worker whose slots are all blocked by hanging functions.
@@ -21,6 +25,11 @@ fn blocked(worker: &WorkerInfo) -> Option<Finding> {
         let detail = "Functions still run after their attempt ended, so it runs nothing else.";
         Finding::new(Kind::BlockedWorker, format!("All slots of worker {} are blocked.", worker.id), detail)
     })
+}
+
+fn stalled(worker: &WorkerInfo) -> Option<Finding> {
+    let detail = format!("It fails to {}.", worker.stalled.as_ref()?);
+    Some(Finding::new(Kind::StalledWorker, format!("Worker {} is stalled.", worker.id), detail))
 }
 
 /// Reports two versions that read the same queues. Workers of other queues may be other programs.

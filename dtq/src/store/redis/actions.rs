@@ -88,6 +88,7 @@ fn outcome(queue: &QueueName, answer: &str) -> Option<ActionOutcome> {
         "not_found" => ActionOutcome::NotFound,
         "changed" => ActionOutcome::Changed,
         "discarded" => ActionOutcome::Discarded,
+        "pruned" => ActionOutcome::Pruned,
         "steps" => ActionOutcome::HasSteps,
         status => ActionOutcome::Unfit(task_format::status(status)?),
     })

@@ -1,10 +1,12 @@
 //! A server's address: how to connect, and a text without secrets.
 
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisConnectionInfo};
 
+use super::credentials::{Credentials, CredentialsProvider};
 use super::tls::Tls;
 use crate::store::StoreError;
 
@@ -27,13 +29,15 @@ impl fmt::Display for Host {
 pub(super) struct Address {
     shown: Arc<str>,
     info: ConnectionInfo,
+    /// Replaces the password of `info` for each connection.
+    credentials: Option<CredentialsProvider>,
     tls: Option<Tls>,
     is_node: bool,
 }
 
 impl Address {
     pub(super) fn new(shown: &str, info: ConnectionInfo, tls: Option<Tls>) -> Self {
-        Self { shown: shown.into(), info, tls, is_node: false }
+        Self { shown: shown.into(), info, credentials: None, tls, is_node: false }
     }
 
     /// Returns the address of another server with the same login, TLS settings and text.
@@ -53,6 +57,26 @@ impl Address {
 
     pub(super) fn with_login(self, login: RedisConnectionInfo) -> Self {
         Self { info: self.info.set_redis_settings(login), ..self }
+    }
+
+    pub(super) fn with_credentials(self, credentials: Option<CredentialsProvider>) -> Self {
+        Self { credentials, ..self }
+    }
+
+    /// Returns true if the URL has a password, or names a file with one.
+    pub(super) fn has_password(&self) -> bool {
+        self.credentials.is_some() || self.login().password().is_some()
+    }
+
+    /// Returns the address with the login for a new connection.
+    pub(super) async fn with_current_login(self) -> io::Result<Self> {
+        let Some(provider) = &self.credentials else { return Ok(self) };
+        let Credentials { user, password } = provider
+            .fetch()
+            .await
+            .map_err(|error| io::Error::other(format!("the credentials could not be fetched: {error}")))?;
+        let login = self.login().clone().set_password(password);
+        Ok(self.with_login(user.into_iter().fold(login, RedisConnectionInfo::set_username)))
     }
 
     pub(super) fn with_protocol(self, protocol: ProtocolVersion) -> Self {

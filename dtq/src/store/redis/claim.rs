@@ -55,7 +55,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
     let now = Timestamp::from_millis(reply::int(&values.next()?)?);
     let state = reply::text(values.next()?)?;
     let mut time = || Some(u64::try_from(reply::int(&values.next()?)?).ok().map(Duration::from_millis));
-    let (next_due, next_reclaim) = (time()?, time()?);
+    let (next_due, next_upkeep) = (time()?, time()?);
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
     let lost = lost(&claim.queue, reply::list(values.next()?)?)?;
@@ -78,7 +78,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
         more: state == "more",
         has_suspects,
         next_due,
-        next_reclaim,
+        next_upkeep,
         needs_threads,
         due_schedules,
         paused: state == "paused",

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::address::Address;
-use super::errors::{UNCONFIRMED, breaks_connection};
+use super::errors::{self, UNCONFIRMED, breaks_connection};
 
 use crate::internal::lock;
 
@@ -93,15 +93,23 @@ impl Connection {
                 (ProtocolVersion::RESP3, config.set_push_sender(Listener(listener.clone())))
             }
         };
-        let (address, mut in_handshake) = (address.clone().with_protocol(protocol), false);
-        if let Ok(opened) = tokio::time::timeout(limit, connect(&address, config, &mut in_handshake)).await {
+        let mut stage = Stage::Credentials;
+        let opening = async {
+            let address = address.clone().with_protocol(protocol).with_current_login().await?;
+            stage = Stage::Connection;
+            connect(&address, config, &mut stage).await.map_err(|error| errors::without_password(&address, error))
+        };
+        if let Ok(opened) = tokio::time::timeout(limit, opening).await {
             return opened;
         }
         let limit = humantime::format_duration(limit);
-        let late = match in_handshake {
+        let late = match stage {
+            Stage::Credentials => format!("the credentials callback did not return within {limit}"),
+            Stage::Connection => format!("no connection within {limit}"),
             // A server without TLS waits for the end of a command.
-            true => format!("no reply to the TLS handshake within {limit}; if this port has no TLS, write redis://"),
-            false => format!("no connection within {limit}"),
+            Stage::Tls => {
+                format!("no reply to the TLS handshake within {limit}; if this port has no TLS, write redis://")
+            }
         };
         Err(io::Error::new(io::ErrorKind::TimedOut, late).into())
     }
@@ -186,8 +194,15 @@ impl AsyncPushSender for Listener {
     }
 }
 
-/// Opens a connection. `in_handshake` is true while TLS is set up.
-async fn connect(address: &Address, config: AsyncConnectionConfig, in_handshake: &mut bool) -> RedisResult<Connection> {
+/// What a new connection waits for.
+enum Stage {
+    Credentials,
+    Connection,
+    Tls,
+}
+
+/// Opens a connection, and updates `stage` on the way.
+async fn connect(address: &Address, config: AsyncConnectionConfig, stage: &mut Stage) -> RedisResult<Connection> {
     match address.place() {
         ConnectionAddr::Tcp(host, port) => {
             // Tries all addresses at once, so that one without a reply does not delay the others.
@@ -201,9 +216,9 @@ async fn connect(address: &Address, config: AsyncConnectionConfig, in_handshake:
             stream.set_nodelay(true)?;
             SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
             let Some(tls) = address.tls() else { return drive(address, config, stream, None).await };
-            *in_handshake = true;
+            *stage = Stage::Tls;
             let (stream, version) = tls.encrypt(host, stream).await?;
-            *in_handshake = false;
+            *stage = Stage::Connection;
             drive(address, config, stream, Some(version)).await
         }
         #[cfg(unix)]

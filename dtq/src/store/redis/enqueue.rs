@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::RedisStore;
 use super::calls::{self, Call, Item};
+use super::errors::is_out_of_memory;
 use super::library::LIBRARY;
 use super::reply;
 use super::task_format;
@@ -100,9 +101,24 @@ pub(super) async fn list_queue_once(store: &RedisStore, queue: &QueueName) -> Re
 pub(super) async fn list_queue(store: &RedisStore, queue: &QueueName) -> Result<()> {
     let mut command = redis::cmd("SADD");
     command.arg(store.keys.queues()).arg(queue.as_str());
-    store.router.run(OPERATION, &command).await?;
+    match store.router.run(OPERATION, &command).await {
+        Ok(_) => {}
+        // Workflows must still start their steps on a full server, and its queues must still be paused and limited.
+        Err(error) if is_out_of_memory(&error) => {
+            let mut call = LIBRARY.list_queue.call(&store.keys.fleet());
+            store.router.call(OPERATION, &LIBRARY.list_queue, call.arg(queue.as_str())).await?;
+        }
+        // The set may be on another node, whose outage must not stop a queue that was listed before.
+        Err(error) if store.router.is_cluster() && error.is_transient() && has_held_tasks(store, queue).await? => {}
+        Err(error) => return Err(error),
+    }
     lock(&store.listed).insert(queue.clone());
     Ok(())
+}
+
+async fn has_held_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
+    let exists = store.router.run(OPERATION, redis::cmd("EXISTS").arg(store.keys.priorities(queue))).await?;
+    Ok(reply::int(&exists) == Some(1))
 }
 
 async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<Vec<(usize, Enqueued)>> {

@@ -8,12 +8,16 @@ use redis::{ErrorKind, RedisError};
 use super::address::Address;
 use crate::store::StoreError;
 
+const IS_REPLICA: &str = "; this is a replica: point the URL at the primary, or wait for the failover to end";
+const OUT_OF_MEMORY: &str =
+    "; it is out of memory: let workers drain the queues, run `queue prune`, or raise maxmemory";
+
 /// Temporary errors of a server, with their remedies.
 const REFUSALS: [(&str, &str); 13] = [
     ("LOADING", "; it is reading its data set from disk, which ends by itself"),
-    ("READONLY", "; this is a replica: point the URL at the primary, or wait for the failover to end"),
+    ("READONLY", IS_REPLICA),
     ("MISCONF", "; it cannot save to disk: free disk space there and check its log"),
-    ("OOM", "; it is out of memory: let workers drain the queues, or raise maxmemory"),
+    ("OOM", OUT_OF_MEMORY),
     ("BUSY", "; another client's script blocks it: end that with SCRIPT KILL"),
     ("CLUSTERDOWN", "; the cluster does not serve this slot: check CLUSTER INFO and cluster-require-full-coverage"),
     ("TRYAGAIN", "; the slot is being moved, which ends by itself"),
@@ -27,15 +31,23 @@ const REFUSALS: [(&str, &str); 13] = [
 
 /// Permanent errors of a server, with their remedies.
 const DENIALS: [(&str, &str); 7] = [
-    ("WRONGPASS", "check the user and the password in the URL"),
-    ("NOAUTH", "it asks for a password: write :password@ or user:password@ before the first host of the URL"),
+    ("WRONGPASS", CHECK_LOGIN),
+    (
+        "NOAUTH",
+        "it asks for a password: write :password@ or user:password@ before the first host of the URL, or add password_file=FILE",
+    ),
     // The same error for a long command.
-    (UNAUTHENTICATED, "it asks for a password: write :password@ or user:password@ before the first host of the URL"),
+    (
+        UNAUTHENTICATED,
+        "it asks for a password: write :password@ or user:password@ before the first host of the URL, or add password_file=FILE",
+    ),
     ("NOPERM", TOO_FEW_RIGHTS),
     ("DENIED", "it accepts only local clients without a password: set one, or turn its protected mode off"),
     ("MOVED", NODE_OF_CLUSTER),
     ("CROSSSLOT", NODE_OF_CLUSTER),
 ];
+
+const CHECK_LOGIN: &str = "check the user and the password in the URL, its password_file or the credentials callback";
 
 pub(super) const NODE_OF_CLUSTER: &str =
     "it is a node of a cluster: write redis+cluster:// in the URL; subscribers need a single server";
@@ -46,7 +58,8 @@ pub(super) const UNCONFIRMED: &str = "UNCONFIRMED";
 /// The remedy contains the rights of the user in `docs/redis.md`.
 const TOO_FEW_RIGHTS: &str = "its user has too few rights: let an administrator run ACL SETUSER NAME '~dtq:*' +@read \
                               +@write +@connection -@dangerous -function '+function|load' +fcall +eval +evalsha +info \
-                              +time +role '+cluster|slots'; subscribers also need their keys and channels";
+                              +time +role '+cluster|slots'; if you set a key prefix, write it in place of dtq; \
+                              subscribers also need their keys and channels";
 
 /// Errors of a Lua call that contains a denied command, in Redis 7.0 and in later versions. They have no code.
 const DENIED_IN_LUA: [&str; 2] = ["The user executing the script", "ACL failure in script"];
@@ -61,6 +74,17 @@ pub(super) fn breaks_connection(error: &RedisError) -> bool {
         || error.is_unrecoverable_error()
         // A demoted primary keeps its connections open. A new connection may reach the new primary at the same address.
         || is_demoted(error)
+        // The login has expired. A new connection gets the current credentials.
+        || matches!(error.code(), Some("NOAUTH" | "WRONGPASS"))
+}
+
+/// Replaces an error of a new connection if the server has quoted its password. Callers know only the password of the URL.
+pub(super) fn without_password(address: &Address, error: RedisError) -> RedisError {
+    let (text, kind) = (error.to_string(), error.kind());
+    match address.scrub(&text) {
+        scrubbed if scrubbed != text && !error.is_io_error() => RedisError::from((kind, "login failed", scrubbed)),
+        _ => error,
+    }
 }
 
 /// Returns true if the server is a replica now.
@@ -71,6 +95,16 @@ pub(super) fn is_demoted(error: &RedisError) -> bool {
 /// Returns true if a node replied that another node has the slot.
 pub(super) fn is_moved(error: &StoreError) -> bool {
     matches!(error, StoreError::Refused { detail, .. } if detail.starts_with("MOVED "))
+}
+
+/// Returns the error for a server that reports itself as a replica.
+pub(super) fn replica(operation: &'static str, store: &str) -> StoreError {
+    StoreError::Refused {
+        operation,
+        store: store.to_owned(),
+        detail: "it accepts no writes".into(),
+        remedy: IS_REPLICA,
+    }
 }
 
 /// Returns a permanent error. `detail` describes the problem and its solution.
@@ -116,10 +150,7 @@ pub(super) fn explain(operation: &'static str, address: &Address, limit: Duratio
         return StoreError::Unusable { store, detail: format!("{remedy} ({detail})") };
     }
     if error.kind() == ErrorKind::AuthenticationFailed {
-        return StoreError::Unusable {
-            store,
-            detail: format!("check the user and the password in the URL ({detail})"),
-        };
+        return StoreError::Unusable { store, detail: format!("{CHECK_LOGIN} ({detail})") };
     }
     if let Some((_, remedy)) = REFUSALS.iter().find(|(name, _)| is(name)) {
         let refused = StoreError::Refused { operation, store, detail, remedy };
@@ -131,6 +162,11 @@ pub(super) fn explain(operation: &'static str, address: &Address, limit: Duratio
         ErrorKind::Server(_) | ErrorKind::Extension => refused_command(operation, store, detail),
         _ => StoreError::Unusable { store, detail },
     }
+}
+
+/// Returns true if the server rejected a call because it has no free memory.
+pub(super) fn is_out_of_memory(error: &StoreError) -> bool {
+    matches!(error, StoreError::Refused { remedy: OUT_OF_MEMORY, .. })
 }
 
 fn refused_command(operation: &'static str, store: String, detail: String) -> StoreError {

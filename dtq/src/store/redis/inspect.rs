@@ -1,11 +1,14 @@
 //! Reads tasks, counts and queues.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
 
 use super::RedisStore;
+use super::connections::Connections;
+use super::key_names;
 use super::library::LIBRARY;
 use super::reply;
 use super::reports;
@@ -99,14 +102,51 @@ pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {
     Ok(names)
 }
 
+/// Returns the queues that have held tasks on the nodes that reply.
+pub(super) async fn reachable_queues(store: &RedisStore) -> Result<Vec<QueueName>> {
+    let mut names = Vec::new();
+    for (_, found) in store.router.on_primaries("queues", |node| queues_on(store, node)).await? {
+        match found {
+            Err(error) if error.is_transient() => {}
+            found => names.extend(found?),
+        }
+    }
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+async fn queues_on(store: &RedisStore, node: Arc<Connections>) -> Result<Vec<QueueName>> {
+    const OPERATION: &str = "queues";
+    let (mut names, mut cursor) = (Vec::new(), 0_u64);
+    loop {
+        let mut scan = redis::cmd("SCAN");
+        scan.arg(cursor).arg("MATCH").arg(store.keys.all_priorities()).arg("COUNT").arg(1000);
+        let (next, keys): (u64, Vec<String>) = redis::from_redis_value(node.run(OPERATION, &scan).await?)
+            .map_err(|_| node.corrupt(OPERATION, "an unexpected reply to SCAN"))?;
+        names.extend(keys.iter().filter_map(|key| key_names::queue_of(key)));
+        if next == 0 {
+            return Ok(names);
+        }
+        cursor = next;
+    }
+}
+
+const TIME: &str = "time";
+
 /// Returns the time of the server that has the keys under `root`.
 pub(super) async fn now(store: &RedisStore, root: &str) -> Result<Timestamp> {
-    const OPERATION: &str = "time";
-    let answer = reply::texts(store.router.run_at(OPERATION, root, &redis::cmd("TIME")).await?);
-    let time = answer.and_then(|parts| {
-        // The reply contains seconds and microseconds.
-        let mut parts = parts.iter().map(|part| part.parse::<i64>().ok());
-        Some(Timestamp::from_millis(parts.next()??.saturating_mul(1000).saturating_add(parts.next()?? / 1000)))
-    });
-    time.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply to TIME"))
+    let answer = store.router.run_at(TIME, root, &redis::cmd("TIME")).await?;
+    read_time(answer).ok_or_else(|| store.router.corrupt(TIME, "an unexpected reply to TIME"))
+}
+
+/// Returns the time of a server.
+pub(super) async fn now_of(server: &Connections) -> Result<Timestamp> {
+    let answer = server.run(TIME, &redis::cmd("TIME")).await?;
+    read_time(answer).ok_or_else(|| server.corrupt(TIME, "an unexpected reply to TIME"))
+}
+
+fn read_time(answer: Value) -> Option<Timestamp> {
+    let (seconds, micros): (i64, i64) = redis::from_redis_value(answer).ok()?;
+    Some(Timestamp::from_millis(seconds.saturating_mul(1000).saturating_add(micros / 1000)))
 }

@@ -83,17 +83,37 @@ impl Keys {
         self.root(queue) + "others"
     }
 
+    /// Returns a key that exists once the queue has held a task.
+    pub(super) fn priorities(&self, queue: &QueueName) -> String {
+        self.root(queue) + "priorities"
+    }
+
+    /// Returns a pattern for the [`priorities`](Self::priorities) of all queues.
+    pub(super) fn all_priorities(&self) -> String {
+        literal(&self.prefix) + ":{*}:priorities"
+    }
+
     /// Returns a pattern for the keys that store a queue's finished tasks.
     pub(super) fn finished(&self, queue: &QueueName) -> String {
-        let mut pattern = String::new();
-        for letter in self.root(queue).chars() {
-            if matches!(letter, '*' | '?' | '[' | ']' | '\\' | '^') {
-                pattern.push('\\');
-            }
-            pattern.push(letter);
-        }
-        pattern + "done:*"
+        literal(&self.root(queue)) + "done:*"
     }
+}
+
+/// Returns the queue of a key.
+pub(super) fn queue_of(key: &str) -> Option<QueueName> {
+    QueueName::new(key.split_once('{')?.1.split_once('}')?.0).ok()
+}
+
+/// Returns a pattern that matches only this text.
+fn literal(text: &str) -> String {
+    let mut pattern = String::new();
+    for letter in text.chars() {
+        if matches!(letter, '*' | '?' | '[' | ']' | '\\' | '^') {
+            pattern.push('\\');
+        }
+        pattern.push(letter);
+    }
+    pattern
 }
 
 #[cfg(test)]

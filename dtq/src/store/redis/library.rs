@@ -20,13 +20,14 @@ pub(super) struct Function {
 }
 
 /// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 23] = [
+const MODULES: [(&str, &str); 24] = [
     ("parse_options", include_str!("lua/parse_options.lua")),
     ("trim_before", include_str!("lua/trim_before.lua")),
     ("queue", include_str!("lua/queue.lua")),
     ("ready", include_str!("lua/ready.lua")),
     ("reports", include_str!("lua/reports.lua")),
     ("task", include_str!("lua/task.lua")),
+    ("retained", include_str!("lua/retained.lua")),
     ("suspects", include_str!("lua/suspects.lua")),
     ("workers", include_str!("lua/workers.lua")),
     ("due", include_str!("lua/due.lua")),
@@ -46,8 +47,26 @@ const MODULES: [(&str, &str); 23] = [
     ("summary", include_str!("lua/summary.lua")),
 ];
 
-/// Operations that a server without free memory rejects. All others stay available, so that workers can finish tasks.
-const NEED_MEMORY: [&str; 5] = ["enqueue", "advance", "run_schedule", "declare_schedules", "change_schedule"];
+/// Operations that a server without free memory rejects. All others stay available, so that workers can finish tasks
+/// and workflows.
+const NEED_MEMORY: [&str; 4] = ["enqueue", "run_schedule", "declare_schedules", "change_schedule"];
+
+/// Operations that only read. They stay available on a server that rejects writes, such as a replica.
+const READ_ONLY: [&str; 13] = [
+    "may_start",
+    "get",
+    "find_by_key",
+    "stats",
+    "list",
+    "list_finished",
+    "history",
+    "steps",
+    "limits",
+    "workers",
+    "schedules",
+    "oldest_ready",
+    "series",
+];
 
 macro_rules! operations {
     ($($name:ident)+) => {
@@ -80,10 +99,10 @@ macro_rules! operations {
 }
 
 operations! {
-    enqueue claim may_start settle renew report cancel requeue discard get find_by_key stats list list_finished
+    enqueue claim may_start settle renew report cancel requeue discard prune get find_by_key stats list list_finished
     begin_once end_once advance history steps signal pause set_limits limits beat heartbeat farewell workers
     declare_schedules change_schedule run_schedule schedules
-    oldest_ready add_to_series series take_sampling_turn queue_heartbeat exchange
+    oldest_ready add_to_series series take_sampling_turn queue_heartbeat exchange list_queue
 }
 
 /// The library of this version.
@@ -132,7 +151,11 @@ fn functions() -> (String, Text) {
     }
     let prefix = format!("dtq_{}", &Script::new(text.code.clone()).hash()[..8]);
     for (name, _) in OPERATIONS {
-        let flags = if NEED_MEMORY.contains(name) { "" } else { "'allow-oom'" };
+        let flags = match name {
+            _ if READ_ONLY.contains(name) => "'no-writes', 'allow-oom'",
+            _ if NEED_MEMORY.contains(name) => "",
+            _ => "'allow-oom'",
+        };
         text.code.push_str(&format!(
             "redis.register_function{{ function_name = '{prefix}_{name}', callback = modules['operations/{name}'], \
              flags = {{ {flags} }} }}\n"
@@ -148,7 +171,7 @@ fn functions() -> (String, Text) {
 fn script(name: &str, code: &str) -> Script {
     let mut text = Text::common();
     text.add("operation", &format!("operations/{name}.lua"), code);
-    if !NEED_MEMORY.contains(&name) {
+    if !NEED_MEMORY.contains(&name) && !READ_ONLY.contains(&name) {
         // A server without free memory checks a script at its first write. PERSIST is never rejected, so the script can
         // continue.
         text.code.push_str("redis.call('PERSIST', KEYS[1])\n");

@@ -28,6 +28,7 @@ mod claim;
 mod cluster;
 mod connection;
 mod connections;
+mod credentials;
 mod dead_letters;
 mod definitions;
 mod enqueue;
@@ -43,6 +44,7 @@ mod may_start;
 mod messages;
 mod once;
 mod probe;
+mod pruning;
 mod queues;
 mod renew;
 mod reply;
@@ -71,25 +73,29 @@ use async_trait::async_trait;
 use tokio::runtime::Handle;
 
 use self::connections::Settings;
+pub use self::credentials::{Credentials, CredentialsProvider};
 use self::key_names::Keys;
 use self::router::Router;
 use self::url::Url;
 use super::{
     ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed, ClusterStore,
     DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
-    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, Renewal, Renewed,
-    Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, SeriesQuery, Settled,
-    Settlement, Signal, Store, StoreError, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
+    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, PruneRequest, Pruned,
+    Renewal, Renewed, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules,
+    SeriesQuery, Settled, Settlement, Signal, Store, StoreError, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
     WorkerId, WorkerInfo,
 };
 
+const DEFAULT_PREFIX: &str = "dtq";
+
 /// Options of a [`RedisStore`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct RedisOptions {
-    /// The prefix of all keys. Deployments with different prefixes are independent. Default: `dtq`.
+    /// The prefix of all keys. Deployments with different prefixes are independent. Default: `dtq`. The `prefix` option of
+    /// the URL also sets it.
     pub prefix: String,
     /// The maximum wait for a reply. For commands that block, it is added to their own time limit. Default: 5 s.
     pub response_timeout: Duration,
@@ -100,17 +106,51 @@ pub struct RedisOptions {
     pub event_log: usize,
     /// Accepts a server that may evict unfinished tasks when its memory is full. Default: false.
     pub allow_eviction: bool,
+    /// A callback for the login of each new connection, in place of a password in the URL. Sentinels do not get these
+    /// credentials. Default: none.
+    pub credentials: Option<CredentialsProvider>,
 }
 
 impl Default for RedisOptions {
     fn default() -> Self {
         Self {
-            prefix: "dtq".to_owned(),
+            prefix: DEFAULT_PREFIX.to_owned(),
             response_timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_secs(5),
             event_log: 4096,
             allow_eviction: false,
+            credentials: None,
         }
+    }
+}
+
+impl RedisOptions {
+    /// Combines the options with those of the URL. The error describes the problem and its solution.
+    fn merge(&mut self, url: &mut Url) -> Result<(), String> {
+        if let Some(prefix) = url.prefix.take() {
+            if ![DEFAULT_PREFIX, &prefix].contains(&self.prefix.as_str()) {
+                return Err(format!(
+                    "its URL has the prefix {prefix:?}, but RedisOptions has {:?}: set only one",
+                    self.prefix
+                ));
+            }
+            self.prefix = prefix;
+        }
+        if self.prefix.is_empty() || self.prefix.contains(['{', '}']) {
+            return Err(format!(
+                "the key prefix {:?} is empty or holds a brace; write one such as \"dtq\"",
+                self.prefix
+            ));
+        }
+        if let Some(credentials) = self.credentials.take() {
+            if url.address.has_password() {
+                return Err(
+                    "it has a credentials callback: remove the password or the password_file from its URL".into()
+                );
+            }
+            url.address = url.address.clone().with_credentials(Some(credentials));
+        }
+        Ok(())
     }
 }
 
@@ -137,19 +177,18 @@ impl RedisStore {
     /// and `redis+cluster://[user:password@]host,host` to the cluster of these nodes. With the option `replicas=N`, an
     /// enqueue succeeds only when N replicas have its tasks.
     ///
+    /// The `prefix=NAME` option sets the prefix of all keys. With `password_file=FILE`, each new connection reads its
+    /// password from that file.
+    ///
     /// `rediss://` connects over TLS. It needs the feature `tls`. With the options `ca=FILE`, `cert=FILE` and
     /// `key=FILE`, this call also reads these files.
     ///
     /// # Errors
     /// Returns [`StoreError::Unusable`] if the URL, one of its files or the prefix is invalid. The error does not
     /// contain an invalid URL.
-    pub fn connect(url: &str, options: RedisOptions) -> Result<Self, StoreError> {
-        let url = Url::read(url)?;
-        if options.prefix.is_empty() || options.prefix.contains(['{', '}']) {
-            let detail =
-                format!("the key prefix {:?} is empty or holds a brace; write one such as \"dtq\"", options.prefix);
-            return Err(StoreError::Unusable { store: url.address.to_string(), detail });
-        }
+    pub fn connect(url: &str, mut options: RedisOptions) -> Result<Self, StoreError> {
+        let mut url = Url::read(url)?;
+        options.merge(&mut url).map_err(|detail| StoreError::Unusable { store: url.address.to_string(), detail })?;
         Ok(Self::on(url, options, None))
     }
 
@@ -172,6 +211,10 @@ impl RedisStore {
 impl ClusterStore for RedisStore {
     async fn queue_heartbeat(&self, queue: &QueueName, owner: Option<&WorkerId>, ttl: Duration) -> Result<Timestamp> {
         workers::queue_heartbeat(self, queue, owner, ttl).await
+    }
+
+    async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
+        inspect::reachable_queues(self).await
     }
 }
 
@@ -287,6 +330,14 @@ impl Store for RedisStore {
 
     async fn act(&self, request: ActionRequest) -> Result<Vec<ActionOutcome>> {
         actions::act(self, &request).await
+    }
+
+    async fn prune(&self, request: PruneRequest) -> Result<Pruned> {
+        pruning::prune(self, &request).await
+    }
+
+    async fn default_retention_size(&self, queue: &QueueName) -> Result<u64> {
+        pruning::default_retention_size(self, queue).await
     }
 
     async fn list(&self, query: TaskQuery) -> Result<TaskPage> {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::RedisStore;
 use super::address::Host;
 use super::connections::Connections;
-use super::errors::NODE_OF_CLUSTER;
+use super::errors::{self, NODE_OF_CLUSTER};
 use super::inspect;
 use super::library::LIBRARY;
 use super::reply;
 use super::url::{Servers, Url};
+use super::{DEFAULT_PREFIX, RedisStore};
 use crate::store::{Description, Result, StoreError, Warning};
 
 const OPERATION: &str = "probe";
@@ -80,7 +80,10 @@ pub(super) async fn describe(store: &RedisStore) -> Result<Description> {
     let fullest = primaries.into_iter().max_by_key(|(_, info)| info.as_ref().ok().map(|(_, info)| fullness(info)));
     let (node, info) = fullest.ok_or_else(|| store.router.corrupt(OPERATION, "the cluster lists no primary"))?;
     let (server, info) = info?;
-    let now = inspect::now(store, &store.keys.fleet()).await?;
+    let now = match inspect::now(store, &store.keys.fleet()).await {
+        Err(error) if node.is_some() && error.is_transient() => inspect::now_of(&server).await?,
+        now => now?,
+    };
     let (product, version) = match field(&info, "valkey_version") {
         "" => ("Redis", field(&info, "redis_version")),
         version => ("Valkey", version),
@@ -89,6 +92,7 @@ pub(super) async fn describe(store: &RedisStore) -> Result<Description> {
     let url = store.router.url();
     let primary = if let Servers::Sentinel(sentinels) = &url.servers { sentinels.primary() } else { None };
     let others = [
+        ("prefix", Some(store.router.options().prefix.clone()).filter(|prefix| prefix != DEFAULT_PREFIX)),
         ("tls", server.encryption().map(str::to_owned)),
         ("primary", primary.map(|host| host.to_string())),
         ("primaries", node.is_some().then(|| count.to_string())),
@@ -100,9 +104,14 @@ pub(super) async fn describe(store: &RedisStore) -> Result<Description> {
     Ok(Description { product, version: version.to_owned(), now, settings })
 }
 
+/// Returns the bytes of memory that a server uses, and its limit, which is zero if it has none.
+pub(super) fn memory(info: &str) -> (u64, u64) {
+    ["used_memory", "maxmemory"].map(|name| field(info, name).parse().unwrap_or(0)).into()
+}
+
 /// Returns the used share of a server's memory limit in thousandths, and the used bytes.
 fn fullness(info: &str) -> (u64, u64) {
-    let [used, limit] = ["used_memory", "maxmemory"].map(|name| field(info, name).parse::<u64>().unwrap_or(0));
+    let (used, limit) = memory(info);
     (used.saturating_mul(1000).checked_div(limit).unwrap_or(0), used)
 }
 
@@ -118,6 +127,10 @@ fn judge(url: &Url, server: &Connections, info: &str) -> Result<Vec<Warning>> {
         check_single(info).map_err(|problem| server.unusable(problem))?;
     }
     let eviction = eviction(server, field("maxmemory_policy"), field("maxmemory") != "0")?;
+    if matches!(url.servers, Servers::Single) && field("role") == "slave" {
+        // During a failover, the server may become the primary, or its address may move to the new one.
+        return Err(errors::replica(OPERATION, server.address()));
+    }
     Ok([eviction, durability(field("aof_enabled") == "1"), replication(url, info)].into_iter().flatten().collect())
 }
 
@@ -127,8 +140,6 @@ fn check_single(info: &str) -> Result<(), &'static str> {
         Err("it is a sentinel; write redis+sentinel://host,host/NAME in the URL")
     } else if field(info, "cluster_enabled") == "1" {
         Err(NODE_OF_CLUSTER)
-    } else if field(info, "role") == "slave" {
-        Err("it is a replica; point the URL at the primary")
     } else {
         Ok(())
     }

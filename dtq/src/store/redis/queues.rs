@@ -15,17 +15,12 @@ use crate::types::{By, GroupLimits, Limit, Pause, QueueLimits, QueueName, Rate, 
 
 pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<bool> {
     const OPERATION: &str = "pause";
-    list_if_new(store, &request.queue).await?;
+    list_queue(store, &request.queue).await?;
     let mut call = LIBRARY.pause.call(&store.keys.root(&request.queue));
     call.arg(if request.pause { "pause" } else { "resume" }).arg(request.queue.as_str());
     call.arg(&request.by.actor).arg(&request.by.reason);
     let answer = store.router.call(OPERATION, &LIBRARY.pause, &call).await?;
     Ok(matches!(answer, Value::Int(1)))
-}
-
-/// Adds a new queue to the set of queues. A full server refuses that write, but its queues must still be paused and limited.
-async fn list_if_new(store: &RedisStore, queue: &QueueName) -> Result<()> {
-    if inspect::queues(store).await?.contains(queue) { Ok(()) } else { list_queue(store, queue).await }
 }
 
 /// A changed limit: field, task name and value; see `lua/operations/set_limits.lua`.
@@ -37,7 +32,7 @@ fn written<T: Copy>(limit: Option<Limit<T>>, write: impl Fn(T) -> String) -> Str
 }
 
 pub(super) async fn set_limits(store: &RedisStore, request: &LimitsRequest) -> Result<()> {
-    list_if_new(store, &request.queue).await?;
+    list_queue(store, &request.queue).await?;
     let changes = &request.changes;
     let number = |number: u32| number.to_string();
     // An empty value removes the limit.

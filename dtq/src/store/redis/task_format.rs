@@ -75,6 +75,8 @@ pub(super) struct Options {
     dead_letter: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    merged_at: Option<i64>,
     /// The number of requeues, the earlier attempts, and the time of the latest requeue.
     #[serde(skip_serializing_if = "Option::is_none")]
     requeued: Option<(u32, u32, i64)>,
@@ -174,9 +176,10 @@ impl Options {
         }
     }
 
-    /// Returns when the time to live ends. A requeue starts it again.
+    /// Returns when the time to live ends. A requeue or a merged call starts it again.
     pub(super) fn expires_at(&self, enqueued_at: Timestamp) -> Option<Timestamp> {
-        let began = self.requeued().map_or(enqueued_at, |requeued| requeued.at);
+        let requeued_at = self.requeued().map(|requeued| requeued.at);
+        let began = self.merged_at.map(Timestamp::from_millis).or(requeued_at).unwrap_or(enqueued_at);
         self.ttl.map(|ttl| began.plus(Duration::from_millis(ttl)))
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use super::address::{Address, Host};
+use super::credentials::CredentialsProvider;
 use super::sentinels::Sentinels;
 use super::tls::Tls;
 use crate::store::{Result, StoreError};
@@ -38,6 +39,8 @@ pub(super) struct Url {
     pub(super) servers: Servers,
     /// How many replicas must confirm an enqueue.
     pub(super) replicas: u32,
+    /// The prefix of all keys, if the URL sets one.
+    pub(super) prefix: Option<String>,
 }
 
 /// How the store finds its servers.
@@ -88,28 +91,42 @@ impl Url {
         let replicas = option("replicas").map_or(Ok(0), str::parse);
         let replicas = replicas.map_err(|_| "its option replicas is not a number: write replicas=1, for example")?;
         let tls = encrypted.then(|| Tls::new(option)).transpose()?;
-        let address = Address::new(&form.shown(&info, encrypted), info, tls);
+        let file = |name| option(name).map(|path| CredentialsProvider::file(name, path)).transpose();
+        if option("password_file").is_some() && info.redis_settings().password().is_some() {
+            return Err("its URL has both a password and a password_file: remove one of them".into());
+        }
+        let address = Address::new(&form.shown(&info, encrypted), info, tls).with_credentials(file("password_file")?);
         let servers = match form {
             Form::Single => Servers::Single,
             Form::Cluster { hosts } if address.login().db() == 0 => Servers::Cluster(hosts),
             Form::Cluster { .. } => return Err("a cluster has only database 0: remove the number from the URL".into()),
             Form::Sentinel { hosts, name } => {
-                let login = sentinel_login(option("sentinel_user"), option("sentinel_password"))?;
-                let sentinels = hosts.iter().map(|host| address.at(host).with_login(login.clone())).collect();
+                let file = file("sentinel_password_file")?;
+                let login = sentinel_login(option("sentinel_user"), option("sentinel_password"), file.is_some())?;
+                let sentinel = address.clone().with_login(login).with_credentials(file);
+                let sentinels = hosts.iter().map(|host| sentinel.at(host)).collect();
                 Servers::Sentinel(Arc::new(Sentinels::new(name, sentinels)))
             }
         };
-        Ok(Self { address, servers, replicas })
+        Ok(Self { address, servers, replicas, prefix: option("prefix").map(str::to_owned) })
     }
 }
 
-fn sentinel_login(user: Option<&str>, password: Option<&str>) -> Result<RedisConnectionInfo, &'static str> {
-    let login = RedisConnectionInfo::default();
-    match (user, password) {
-        (None, None) => Ok(login),
-        (None, Some(password)) => Ok(login.set_password(password)),
-        (Some(user), Some(password)) => Ok(login.set_username(user).set_password(password)),
-        (Some(_), None) => Err("its URL has a sentinel_user without a password: add sentinel_password"),
+fn sentinel_login(
+    user: Option<&str>,
+    password: Option<&str>,
+    has_file: bool,
+) -> Result<RedisConnectionInfo, &'static str> {
+    let login = user.into_iter().fold(RedisConnectionInfo::default(), RedisConnectionInfo::set_username);
+    match password {
+        Some(_) if has_file => {
+            Err("its URL has both a sentinel_password and a sentinel_password_file: remove one of them")
+        }
+        Some(password) => Ok(login.set_password(password)),
+        None if user.is_some() && !has_file => {
+            Err("its URL has a sentinel_user without a password: add sentinel_password")
+        }
+        None => Ok(login),
     }
 }
 
@@ -157,8 +174,8 @@ impl Form {
         let groups: [(bool, &[&str]); 4] = [
             (matches!(place, ConnectionAddr::Unix(_)), &["db", "user", "pass"]),
             (encrypted, &TLS_OPTIONS),
-            (matches!(self, Self::Sentinel { .. }), &["sentinel_user", "sentinel_password"]),
-            (true, &["replicas"]),
+            (matches!(self, Self::Sentinel { .. }), &["sentinel_user", "sentinel_password", "sentinel_password_file"]),
+            (true, &["replicas", "prefix", "password_file"]),
         ];
         groups.into_iter().filter(|(applies, _)| *applies).flat_map(|(_, names)| names).copied().collect()
     }
@@ -185,7 +202,8 @@ fn check_names(options: &[(String, String)], known: &[&str]) -> Result<(), Strin
     // With another separator than '=', the name includes the value.
     let is_separator = |letter: char| !letter.is_alphanumeric() && !matches!(letter, '_' | '-');
     let (name, known) = (options[at].0.split(is_separator).next().unwrap_or_default(), known.join(", "));
-    let follows_password = options[..at].last().is_some_and(|(name, _)| name.contains("pass"));
+    let follows_password =
+        options[..at].last().is_some_and(|(name, _)| name.contains("pass") && !name.ends_with("_file"));
     Err(if name != options[at].0 && !follows_password {
         format!("its URL has no '=' after {name:?}; known options are {known}")
     } else if TLS_OPTIONS.contains(&name) {

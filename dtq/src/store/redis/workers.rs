@@ -21,6 +21,7 @@ struct About {
     concurrency: u32,
     running: u32,
     hanging: u32,
+    stalled: Option<String>,
     queues: Vec<String>,
     tasks: Vec<String>,
     #[serde(default)]
@@ -69,6 +70,7 @@ async fn present(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Resu
         concurrency: worker.concurrency,
         running: worker.running,
         hanging: worker.hanging,
+        stalled: worker.stalled.clone(),
         queues: worker.queues.iter().map(ToString::to_string).collect(),
         tasks: worker.tasks.clone(),
         version: worker.version.clone(),
@@ -128,7 +130,7 @@ fn worker(id: String, text: &str) -> Option<WorkerInfo> {
     let mut parts = text.splitn(3, ' ');
     let mut time = || parts.next()?.parse().ok().map(Timestamp::from_millis);
     let (started_at, seen_at) = (time()?, time()?);
-    let About { concurrency, running, hanging, queues, tasks, version, longest } =
+    let About { concurrency, running, hanging, stalled, queues, tasks, version, longest } =
         serde_json::from_str(parts.next()?).ok()?;
     let queues = queues.iter().map(|name| QueueName::new(name).ok()).collect::<Option<_>>()?;
     Some(WorkerInfo {
@@ -138,6 +140,7 @@ fn worker(id: String, text: &str) -> Option<WorkerInfo> {
         concurrency,
         running,
         hanging,
+        stalled,
         version,
         longest,
         started_at,

@@ -85,6 +85,9 @@ fn refusal(step: &Step<'_>, head: &Head, action: &TaskAction, target: &Target) -
         return Ok(Some(if head.discarded { ActionOutcome::Discarded } else { ActionOutcome::Unfit(head.status) }));
     }
     let TaskAction::Requeue { .. } = action else { return Ok(None) };
+    if step.is_pruned(head.seq)? {
+        return Ok(Some(ActionOutcome::Pruned));
+    }
     if head.noted.is_workflow() && step.has_steps(head.seq)? {
         return Ok(Some(ActionOutcome::HasSteps));
     }
@@ -99,10 +102,11 @@ fn finished_at(step: &Step<'_>, head: &Head) -> Outcome<Timestamp> {
 
 /// Returns a finished task to the end of its priority level. The record of its attempts is kept.
 pub(super) fn requeue(step: &mut Step<'_>, head: &Head, payload: Option<&[u8]>) -> Outcome<()> {
+    step.uncount_record(head.seq)?;
     let key = place(head.ready_priority(), step.queue.next_turn());
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = ?5, discarded_at = NULL, cancel_reason = NULL, result = NULL,
-                   noted = noted & ~?6, wait_ms = NULL
+                   noted = noted & ~?6, wait_ms = NULL, merged_at = NULL
                WHERE seq = ?1";
     let now = step.now.as_millis();
     step.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, StoredReports::OF_ATTEMPT])?;

@@ -23,11 +23,16 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
     let Some(mut step) = txn.step(&claim.queue)? else {
         return Ok(Claimed::default());
     };
-    step.sweep_expired()?;
+    let next_sweep = step.sweep_expired()?;
     let mut claimed = Deliveries::new(&step, claim);
     if step.queue.paused {
         redelivery::run(&mut step, &mut claimed)?;
-        return Ok(Claimed { deliveries: claimed.deliveries, paused: true, ..Claimed::default() });
+        return Ok(Claimed {
+            deliveries: claimed.deliveries,
+            paused: true,
+            next_upkeep: next_sweep,
+            ..Claimed::default()
+        });
     }
     promote(&mut step)?;
     let due_schedules = schedule_runs::due(&mut step, &claim.queue)?;
@@ -58,7 +63,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
     let next_due = next_due(&step, claimed.next_start)?;
     // A check costs little without a server, so the store does not compute when a heartbeat expires.
     let waits = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
-    let next_reclaim = (waits && step.queue.running() > 0).then_some(LOOK);
+    let next_upkeep = next_sweep.or((waits && step.queue.running() > 0).then_some(LOOK));
     // Every worker gets the next due time, because that puts no load on a server.
     let Deliveries { deliveries, more, needs_threads, lost, .. } = claimed;
     Ok(Claimed {
@@ -66,7 +71,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
         more,
         has_suspects,
         next_due,
-        next_reclaim,
+        next_upkeep,
         needs_threads,
         paused: false,
         due_schedules,

@@ -55,6 +55,11 @@ pub(super) fn writer(place: &Location, options: &SqliteOptions, limit: Duration)
         Location::Memory => Connection::open_in_memory()?,
     };
     let file = file_id(&conn);
+    conn.busy_handler(Some(locks::handler))?;
+    if conn.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))? == 0 {
+        // This lets the file shrink, see `cleanup.rs`. SQLite ignores it after the first write transaction.
+        conn.pragma_update(None, "auto_vacuum", "INCREMENTAL")?;
+    }
     // Without a handler, a locked file is an error at once.
     conn.busy_timeout(Duration::ZERO)?;
     if is_read_only(&conn) {

@@ -21,8 +21,6 @@ pub(super) struct Deliveries<'a> {
     lease_until: i64,
     pub(super) deliveries: Vec<Delivery>,
     pub(super) lost: Vec<LostAttempt>,
-    /// True if the claim has reclaimed a task that is no suspect.
-    pub(super) has_reclaimed: bool,
     pub(super) more: bool,
     /// How many more plain functions the claim may deliver.
     threads: usize,
@@ -43,7 +41,6 @@ impl<'a> Deliveries<'a> {
             lease_until,
             deliveries: Vec::new(),
             lost: Vec::new(),
-            has_reclaimed: false,
             more: false,
             threads: claim.functions.as_ref().map_or(usize::MAX, |functions| functions.threads),
             needs_threads: false,

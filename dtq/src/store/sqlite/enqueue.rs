@@ -107,15 +107,16 @@ fn merge(step: &mut Step<'_>, mut head: Head, call: &NewTask, rule: OnConflict) 
 
 /// Gives a task the time to live of a call, from now on, and the longer of their retentions.
 fn merge_lifetime(step: &Step<'_>, head: &mut Head, call: &Policy) -> Outcome<()> {
-    let age = step.now.since(head.ttl_start());
-    head.policy.ttl = call.ttl.map(|ttl| ttl.saturating_add(age));
+    (head.policy.ttl, head.merged_at) = (call.ttl, Some(step.now));
     head.policy.retention = head.policy.retention.max(call.retention);
-    let sql = "UPDATE tasks SET ttl_ms = ?2, retention_ms = ?3 WHERE seq = ?1";
-    step.prepare(sql)?.execute(params![head.seq, head.policy.ttl.map(millis), millis(head.policy.retention)])?;
+    let sql = "UPDATE tasks SET ttl_ms = ?2, merged_at = ?3, retention_ms = ?4 WHERE seq = ?1";
+    let values = params![head.seq, call.ttl.map(millis), step.now.as_millis(), millis(head.policy.retention)];
+    step.prepare(sql)?.execute(values)?;
     Ok(())
 }
 
-fn has_other_group(step: &Step<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+/// Returns true if a task is in another group than a call.
+pub(super) fn has_other_group(step: &Step<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
     let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND grp IS NOT ?2";
     Ok(step.prepare(sql)?.exists(params![head.seq, call.group])?)
 }

@@ -28,6 +28,7 @@ mod opening;
 mod options;
 mod other_processes;
 mod probe;
+mod pruning;
 mod queue_row;
 mod queues;
 mod reader;
@@ -81,9 +82,9 @@ use super::call_counts::counted;
 use super::{
     ActionOutcome, ActionRequest, Advance, AuditQuery, BATCH, CancellationQuery, Cancellations, Claim, Claimed,
     DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
-    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, Renewal, Renewed,
-    Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules, SeriesQuery, Settled,
-    Settlement, Signal, Store, StoreError, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
+    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, PruneRequest, Pruned,
+    Renewal, Renewed, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules,
+    SeriesQuery, Settled, Settlement, Signal, Store, StoreError, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
@@ -376,6 +377,10 @@ impl Store for SqliteStore {
     async fn act(&self, mut request: ActionRequest) -> Result<Vec<ActionOutcome>> {
         let (operation, targets) = (request.action.audited_as().as_str(), std::mem::take(&mut request.targets));
         self.write_batches(operation, targets, move |txn, targets| actions::act(txn, &request, targets)).await
+    }
+
+    async fn prune(&self, request: PruneRequest) -> Result<Pruned> {
+        self.write("prune", move |txn| pruning::run(txn, &request)).await
     }
 
     async fn list(&self, query: TaskQuery) -> Result<TaskPage> {

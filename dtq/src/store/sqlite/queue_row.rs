@@ -29,6 +29,8 @@ pub(super) struct Queue {
     counts: QueueStats,
     turn: i64,
     last_dead: i64,
+    retained: u64,
+    prune_from: i64,
     /// When a schedule of the queue must be checked next.
     schedules_at: Option<i64>,
     batch: Vec<u8>,
@@ -42,7 +44,7 @@ impl Queue {
     pub(super) fn load(conn: &Connection, name: &QueueName) -> Outcome<Option<Self>> {
         let sql = "SELECT id, turn, last_dead, pending, queued, running, retrying, succeeded, failed, dead_lettered,
                    cancelled, expired, retries, dead_letters, schedules_at, paused_at IS NOT NULL, max_depth,
-                   concurrency, by_name, rate, used_until FROM queues WHERE name = ?1";
+                   concurrency, by_name, rate, used_until, retained, prune_from FROM queues WHERE name = ?1";
         let read = |row: &Row<'_>| {
             let queue = Self::new(row.get(0)?, name.clone(), row.get(1)?, row.get(2)?);
             Ok(Self {
@@ -54,6 +56,8 @@ impl Queue {
                 by_name: row.get(18)?,
                 rate: rate_at(row, 19)?,
                 used_until: row.get(20)?,
+                retained: row.get::<_, i64>(21)?.unsigned_abs(),
+                prune_from: row.get(22)?,
                 ..queue
             })
         };
@@ -81,6 +85,8 @@ impl Queue {
             counts,
             turn,
             last_dead,
+            retained: 0,
+            prune_from: 0,
             schedules_at: None,
             batch: Vec::new(),
             events: 0,
@@ -114,6 +120,24 @@ impl Queue {
         self.by_name || self.concurrency.is_some()
     }
 
+    /// Returns the size of the records that may be pruned, in bytes.
+    pub(super) fn retained(&self) -> u64 {
+        self.retained
+    }
+
+    pub(super) fn set_retained(&mut self, bytes: u64) {
+        self.changed |= std::mem::replace(&mut self.retained, bytes) != bytes;
+    }
+
+    /// Returns a key that precedes or equals the keys of all records that may be pruned.
+    pub(super) fn prune_from(&self) -> i64 {
+        self.prune_from
+    }
+
+    pub(super) fn set_prune_from(&mut self, key: i64) {
+        self.changed |= std::mem::replace(&mut self.prune_from, key) != key;
+    }
+
     /// Writes the row if it changed.
     pub(super) fn save(&mut self, conn: &Connection) -> Outcome<()> {
         if !std::mem::take(&mut self.changed) {
@@ -121,7 +145,7 @@ impl Queue {
         }
         let sql = "UPDATE queues SET turn = ?2, last_dead = ?3, pending = ?4, queued = ?5, running = ?6, retrying = ?7,
                    succeeded = ?8, failed = ?9, dead_lettered = ?10, cancelled = ?11, expired = ?12, retries = ?13,
-                   schedules_at = ?14, dead_letters = ?15 WHERE id = ?1";
+                   schedules_at = ?14, dead_letters = ?15, retained = ?16, prune_from = ?17 WHERE id = ?1";
         let c = &self.counts;
         conn.prepare_cached(sql)?.execute(params![
             self.id,
@@ -139,6 +163,8 @@ impl Queue {
             stored(c.retries),
             self.schedules_at,
             stored(c.dead_letters),
+            stored(self.retained),
+            self.prune_from,
         ])?;
         Ok(())
     }

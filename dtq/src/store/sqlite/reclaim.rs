@@ -74,12 +74,11 @@ fn reclaim(step: &mut Step<'_>, claimed: &mut Deliveries<'_>, lost: Vec<(Head, B
             step.queue.event(EventKind::Reclaimed, head.attempt, head.id());
             let attempt = head.attempt.saturating_add(1);
             if head.noted.was_reclaimed() || attempt == head.policy.max_attempts {
-                suspects::add(step, &head, attempt)?;
+                suspects::add(step, &head, attempt, OPEN, step.now)?;
             } else {
                 step.reopen_first(&head, attempt, OPEN)?;
-                claimed.has_reclaimed = true;
+                step.note(head.seq, StoredReports::RECLAIMED)?;
             }
-            step.note(head.seq, StoredReports::RECLAIMED)?;
         }
         claimed.lost.push(lost);
     }

@@ -28,6 +28,8 @@ CREATE TABLE queues (
     used_until    INTEGER NOT NULL DEFAULT 0, -- until when the starts so far use up the rate, in microseconds
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
     schedules_at  INTEGER,                    -- the earliest look_at of its schedules
+    retained      INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned, in bytes
+    prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key
     dead_letters  INTEGER NOT NULL DEFAULT 0  -- the current number, without discarded ones
 ) STRICT;
 
@@ -63,6 +65,7 @@ CREATE TABLE tasks (
     wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a pending or
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
                                     -- (NULL until it is renewed)
+    merged_at     INTEGER,          -- when the latest call was merged into it; the time to live then counts from there
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
@@ -277,6 +280,7 @@ CREATE TABLE workers (
     silent_at   INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
     tasks       TEXT    NOT NULL DEFAULT '', -- the names of the tasks that it knows, separated by commas
     hanging     INTEGER NOT NULL DEFAULT 0,  -- slots held by functions that still run after their attempt ended
+    stalled     TEXT,                        -- what it fails to do; NULL if it is not stalled
     version     TEXT    NOT NULL DEFAULT '', -- of its program
     longest     TEXT    NOT NULL DEFAULT '[]', -- its longest running tasks, as JSON
     timeout_ms  INTEGER NOT NULL DEFAULT 0   -- its heartbeat timeout

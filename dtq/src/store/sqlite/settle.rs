@@ -2,6 +2,7 @@
 
 use super::errors::Outcome;
 use super::lease_token::Token;
+use super::suspects;
 use super::task_format::{Head, StoredReports, millis, verdict_code};
 use super::transaction::{Step, Txn};
 use super::transitions::TaskEnd;
@@ -71,7 +72,11 @@ fn apply(step: &mut Step<'_>, head: &Head, settlement: &Settlement) -> Outcome<S
         }
         Verdict::Suspend(suspension) => step.suspend(head, suspension, settled),
         _ => {
-            step.make_ready(head, head.attempt, settled, delivery.ready_at)?;
+            if head.noted.is_suspect() {
+                suspects::add(step, head, head.attempt, settled, delivery.ready_at)?;
+            } else {
+                step.make_ready(head, head.attempt, settled, delivery.ready_at)?;
+            }
             step.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }

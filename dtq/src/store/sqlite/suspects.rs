@@ -2,30 +2,34 @@
 //!
 //! A waiting suspect is queued, and has the key of a parked task. It is in no lane, so only this file starts it.
 
-use super::deliveries::{Deliveries, limit};
+use std::time::Duration;
+
+use super::deliveries::Deliveries;
 use super::errors::Outcome;
-use super::task_format::{Body, Head, OPEN, PARKED, StoredReports, TURN_MASK, head_and_body, status_code};
+use super::task_format::{Body, Head, PARKED, StoredReports, TURN_MASK, head_and_body, status_code};
 use super::task_limits::TaskLimits;
 use super::transaction::Step;
-use crate::store::BATCH;
-use crate::types::Status;
+use crate::types::{Status, Timestamp};
+
+/// How long a reclaimed task that is no suspect keeps the suspects waiting for its start.
+const PRECEDENCE: Duration = Duration::from_secs(60);
 
 /// The waiting suspects. [`parameters`] returns the parameters.
 macro_rules! waiting {
     () => {
-        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4 AND noted & ?5 ORDER BY key LIMIT ?6"
+        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4 AND noted & ?5 ORDER BY key"
     };
 }
 
-fn parameters(step: &Step<'_>, count: usize) -> [i64; 6] {
-    [step.queue.id, status_code(Status::Queued), PARKED, PARKED | TURN_MASK, StoredReports::SUSPECT, limit(count)]
+fn parameters(step: &Step<'_>) -> [i64; 5] {
+    [step.queue.id, status_code(Status::Queued), PARKED, PARKED | TURN_MASK, StoredReports::SUSPECT]
 }
 
-/// Makes a running task a suspect that waits for this attempt.
-pub(super) fn add(step: &mut Step<'_>, head: &Head, attempt: u32) -> Outcome<()> {
+/// Makes a running task a suspect that waits for this attempt. `since` is when it became ready.
+pub(super) fn add(step: &mut Step<'_>, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> Outcome<()> {
     let key = PARKED | step.queue.next_turn();
-    step.reopen(head, Status::Queued, key, attempt, OPEN, step.now)?;
-    step.note(head.seq, StoredReports::SUSPECT)
+    step.reopen(head, Status::Queued, key, attempt, settled, since)?;
+    step.note(head.seq, StoredReports::SUSPECT | StoredReports::RECLAIMED)
 }
 
 /// Delivers a suspect if the claim accepts one. Returns true if suspects are waiting afterwards.
@@ -33,7 +37,7 @@ pub(super) fn run(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> Outcome<
     if !any_waiting(step)? {
         return Ok(false);
     }
-    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || claimed.has_reclaimed {
+    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || others_start_first(step)? {
         return Ok(true);
     }
 
@@ -51,17 +55,30 @@ pub(super) fn run(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> Outcome<
 }
 
 fn any_waiting(step: &Step<'_>) -> Outcome<bool> {
-    Ok(step.prepare(concat!("SELECT 1", waiting!()))?.exists(parameters(step, 1))?)
+    Ok(step.prepare(concat!("SELECT 1", waiting!()))?.exists(parameters(step))?)
 }
 
-/// Returns the first suspect that the worker can run and the limits permit. Examines up to [`BATCH`] of them.
+/// Returns true if other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
+/// They count only for a while, because a limit may keep them waiting for long.
+fn others_start_first(step: &Step<'_>) -> Outcome<bool> {
+    let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?3 | ?4
+               AND noted & ?5 = ?6 AND started_at BETWEEN ?7 AND ?8";
+    let (queued, bits, reclaimed) = (status_code(Status::Queued), StoredReports::OF_ATTEMPT, StoredReports::RECLAIMED);
+    let (from, now) = (step.now.minus(PRECEDENCE).as_millis(), step.now.as_millis());
+    let mut select = step.prepare(sql)?;
+    let mut any_from =
+        |first_key| select.exists([step.queue.id, queued, first_key, TURN_MASK, bits, reclaimed, from, now]);
+    Ok(any_from(0)? || any_from(PARKED)?)
+}
+
+/// Returns the first suspect that the worker can run and the limits permit.
 fn first_permitted(
     step: &Step<'_>,
     limits: &TaskLimits,
     claimed: &mut Deliveries<'_>,
 ) -> Outcome<Option<(Head, Body)>> {
     let mut select = step.prepare(concat!("SELECT ", head_and_body!(), waiting!()))?;
-    let mut rows = select.query(parameters(step, BATCH))?;
+    let mut rows = select.query(parameters(step))?;
     while let Some(row) = rows.next()? {
         let body = Body::read(row)?;
         if claimed.claim.unknown.contains(&body.name) || claimed.lacks_thread(&body.name) {

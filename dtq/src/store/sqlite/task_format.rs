@@ -16,7 +16,7 @@ use crate::types::{
 macro_rules! head {
     () => {
         "seq, status, key, token, settled, attempt, priority, started_at, enqueued_at, max_attempts, timeout_ms,
-         retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, noted, requeued_at"
+         retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, noted, requeued_at, merged_at"
     };
 }
 /// The columns of a [`Head`] and a [`Body`].
@@ -28,7 +28,7 @@ macro_rules! head_and_body {
 pub(super) use {head, head_and_body};
 
 /// The number of columns in [`head!`].
-pub(super) const HEAD: usize = 19;
+pub(super) const HEAD: usize = 20;
 
 /// The number of columns in [`head_and_body!`].
 pub(super) const HEAD_AND_BODY: usize = HEAD + 4;
@@ -193,6 +193,8 @@ pub(super) struct Head {
     pub(super) noted: StoredReports,
     /// When the task was last requeued by hand; the epoch if never.
     pub(super) requeued_at: Timestamp,
+    /// When the latest call was merged into the task, unless it was requeued since.
+    pub(super) merged_at: Option<Timestamp>,
 }
 
 /// The name, payload, group and trace of a task.
@@ -223,6 +225,7 @@ impl Head {
             keyed: Keyed::read(row.get(16)?),
             noted: StoredReports::read(row.get(17)?),
             requeued_at: Timestamp::from_millis(row.get(18)?),
+            merged_at: row.get::<_, Option<i64>>(19)?.map(Timestamp::from_millis),
         })
     }
 
@@ -240,14 +243,10 @@ impl Head {
         self.started_at.max(self.requeued_at)
     }
 
-    /// Returns the time from which the time to live counts. A manual requeue starts it again.
-    pub(super) fn ttl_start(&self) -> Timestamp {
-        self.enqueued_at.max(self.requeued_at)
-    }
-
-    /// Returns when the time to live ends.
+    /// Returns when the time to live ends. A requeue or a merged call starts it again.
     pub(super) fn expires_at(&self) -> Option<Timestamp> {
-        self.policy.ttl.map(|ttl| self.ttl_start().plus(ttl))
+        let began = self.merged_at.unwrap_or(self.enqueued_at.max(self.requeued_at));
+        self.policy.ttl.map(|ttl| began.plus(ttl))
     }
 
     /// Returns true if the time to live has ended. A reclaimed task does not expire.

@@ -11,13 +11,15 @@ use super::reader::View;
 use super::waiters::Changes;
 use crate::types::{EventKind, QueueName, Timestamp};
 
-/// When this process sweeps each queue next, by queue id.
+/// The state of the periodic work of this process. The maps are by queue id.
 #[derive(Default)]
 pub(super) struct Sweeps {
-    /// For rows whose retention is over.
+    /// When rows whose retention is over are deleted next.
     pub(super) forgotten: HashMap<i64, Timestamp>,
-    /// For tasks of workers that are gone.
+    /// When the tasks of workers that are gone are reclaimed next.
     pub(super) silent: HashMap<i64, Timestamp>,
+    /// True if the file has shrunk since the last checkpoint.
+    pub(super) has_shrunk: bool,
     /// When the time is recorded next, see `clock_steps.rs`.
     pub(super) clock: Timestamp,
     /// The time of the latest transaction.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rusqlite::{CachedStatement, OptionalExtension, params};
 
 use super::errors::Outcome;
+use super::pruning::pruned_payload;
 use super::task_format::{Head, Keyed, LocalId, StoredReports, head, millis, place, status_code};
 use super::transaction::Step;
 use crate::types::{Attempt, EventKind, Failure, Policy, Status, TaskId, Timestamp};
@@ -137,10 +138,11 @@ impl<'t> Step<'t> {
         Ok(())
     }
 
-    /// Returns true if the task has a different payload.
+    /// Returns true if the task has a different payload, or had one before it was pruned.
     pub(super) fn differs(&self, id: LocalId, payload: &[u8]) -> Outcome<bool> {
         let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND payload <> ?2";
-        Ok(self.prepare(sql)?.exists(params![id.seq, payload])?)
+        let differs_from = |payload: &[u8]| Outcome::Ok(self.prepare(sql)?.exists(params![id.seq, payload])?);
+        Ok(differs_from(payload)? && differs_from(&pruned_payload(payload))?)
     }
 
     /// Changes the due time of a waiting task. A ready task becomes delayed again.
@@ -194,6 +196,9 @@ impl<'t> Step<'t> {
                            WHERE seq = ?1";
                 self.prepare(sql)?.execute(params![head.seq, status, forget_at, ending.settled, now, result])?;
             }
+        }
+        if ending.status == Status::Succeeded {
+            self.count_record(head.seq, forget_at)?;
         }
         Ok(())
     }

@@ -31,12 +31,14 @@ pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> Outcome<Tim
     let queues = worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
     let expires_at = now.saturating_add(millis(*ttl));
     let sql = "UPDATE workers SET queues = ?2, concurrency = ?3, running = ?4, started_at = ?5, seen_at = ?6,
-               expires_at = ?7, tasks = ?8, hanging = ?9, version = ?10, longest = ?11 WHERE seq = ?1";
+               expires_at = ?7, tasks = ?8, hanging = ?9, version = ?10, longest = ?11, stalled = ?12
+               WHERE seq = ?1";
     let since = started_at.unwrap_or(now);
     let tasks = worker.tasks.join(",");
-    let WorkerInfo { concurrency, running, hanging, version, .. } = worker;
+    let WorkerInfo { concurrency, running, hanging, version, stalled, .. } = worker;
     let longest = serde_json::json!(worker.longest).to_string();
-    let params = params![seq, queues, concurrency, running, since, now, expires_at, tasks, hanging, version, longest];
+    let params =
+        params![seq, queues, concurrency, running, since, now, expires_at, tasks, hanging, version, longest, stalled];
     txn.conn.prepare_cached(sql)?.execute(params)?;
     if started_at.is_none() {
         txn.worker_event(EventKind::WorkerStarted, worker.id.as_str())?;
@@ -103,7 +105,7 @@ pub(super) fn farewell(txn: &mut Txn<'_>, worker: &WorkerId) -> Outcome<()> {
 /// Returns the workers with a current heartbeat, sorted by start time. After the clock was set back, a heartbeat may be
 /// in the future. It counts only if it is less than its timeout ahead.
 pub(super) fn workers(view: &View<'_>) -> Outcome<Vec<WorkerInfo>> {
-    let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging, version, longest
+    let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging, version, longest, stalled
                FROM workers WHERE started_at IS NOT NULL AND expires_at > ?1 AND seen_at - ?1 < expires_at - seen_at
                ORDER BY started_at, id";
     let mut read = view.conn.prepare_cached(sql)?;
@@ -125,6 +127,7 @@ fn info(row: &Row<'_>) -> Outcome<WorkerInfo> {
         concurrency: row.get(2)?,
         running: row.get(3)?,
         hanging: row.get(7)?,
+        stalled: row.get(10)?,
         version: row.get(8)?,
         longest: serde_json::from_str(&row.get::<_, String>(9)?)
             .map_err(|error| Fault::Data(format!("a heartbeat cannot be read: {error}")))?,

@@ -12,6 +12,7 @@ use super::errors::{Fault, Outcome};
 use super::reader::View;
 use super::settle::find;
 use super::task_format::{Head, LocalId, StoredReports, status_code, status_of};
+use super::task_keys;
 use super::transaction::{Step, Txn};
 use super::transitions::TaskEnd;
 use super::waiters::Wake;
@@ -83,7 +84,7 @@ fn perform(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> Outcome<()> {
         && let Some(mut step) = txn.step(failed.queue())?
         && let Some(head) = step.known(failed)?
         // A task with corrected arguments may have another key. A workflow keeps its history.
-        && (!step.differs(head.id(), &task.payload)? || step.has_called(&head)?)
+        && (!step.differs(head.id(), &task.payload)? || step.has_called(&head)? && fits(&step, &head, task)?)
     {
         return run_again(&mut step, workflow, task, &head);
     }
@@ -99,9 +100,20 @@ fn perform(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> Outcome<()> {
         }
     };
     match step.known(&id)?.filter(|head| task.step.is_some() && has_failed(head)) {
-        Some(head) => run_again(&mut step, workflow, task, &head),
-        None => end_as(&mut step, workflow, task, id, why),
+        Some(head) if fits(&step, &head, task)? => run_again(&mut step, workflow, task, &head),
+        _ => end_as(&mut step, workflow, task, id, why),
     }
+}
+
+/// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
+fn fits(step: &Step<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+    if !step.differs(head.id(), &call.payload)? {
+        return Ok(true);
+    }
+    let (idempotency, unique) = task_keys::of_task(&View { conn: step.conn, now: step.now }, head)?;
+    Ok(idempotency.as_ref() == call.idempotency.as_ref().map(|idempotency| &idempotency.key)
+        && unique.as_ref() == call.unique.as_ref().map(|unique| &unique.key)
+        && !enqueue::has_other_group(step, head, call)?)
 }
 
 /// Returns true if a task has ended without success.

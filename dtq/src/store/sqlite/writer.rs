@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-use rusqlite::Connection;
+use rusqlite::{Connection, Row};
 use tokio::sync::oneshot;
 
 use super::clock_steps;
@@ -143,6 +143,7 @@ impl Writer {
                 let mut group = vec![first];
                 let result = self.transaction(&mut group, Some(messages));
                 self.conclude(group, result);
+                self.truncate_file();
                 self.yield_lock();
             }
             self.watch.check(&self.database.conn);
@@ -228,6 +229,18 @@ impl Writer {
         execute(&self.database.conn, "COMMIT").map_err(Aborted::Whole)?;
         self.watch.notify(&changes);
         Ok(())
+    }
+
+    /// Copies the log into the file after a sweep has removed pages. The file gets smaller only then, and an idle store
+    /// would take long to fill its log.
+    fn truncate_file(&mut self) {
+        if self.sweeps.has_shrunk {
+            let is_complete =
+                |row: &Row<'_>| Ok(row.get::<_, i64>(0)? == 0 && row.get::<_, i64>(1)? == row.get::<_, i64>(2)?);
+            // It waits for no reader. If it fails or is incomplete, it is repeated after the next transaction.
+            let checkpoint = self.database.conn.query_row("PRAGMA wal_checkpoint(PASSIVE)", (), is_complete);
+            self.sweeps.has_shrunk = !checkpoint.unwrap_or(false);
+        }
     }
 
     /// Pauses to let other processes write. Applies for a second after another process held the lock.

@@ -44,6 +44,13 @@ pub(crate) async fn settle(subscribed: &Arc<Subscribed>, message: &Incoming, end
     }
 }
 
+/// Returns a suspect to its source before its handler has started. Its attempt does not count.
+pub(super) async fn release_suspect(subscribed: &Subscribed, message: &Incoming) {
+    if persist(subscribed, message, Sent::Ending(&Ending::Release)).await.is_none() {
+        subscribed.worker.settlement_failed.store(true, Ordering::Release);
+    }
+}
+
 /// Keeps a copy until its delay is over. If the worker stops first, the copy is sent early rather than lost.
 fn keep_copy(subscribed: Arc<Subscribed>, message: Incoming, delay: Duration, counted: bool) {
     let tracker = subscribed.worker.tracker.clone();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -23,7 +24,7 @@ use crate::worker::health::outage::shown;
 impl Subscribed {
     /// Starts to handle a message. Messages with the same key keep the order of the calls. `permit` is the
     /// message's share of the subscriber's limit.
-    pub(crate) fn start(self: &Arc<Self>, message: Incoming, permit: OwnedSemaphorePermit) {
+    pub(super) fn start(self: &Arc<Self>, message: Incoming, permit: OwnedSemaphorePermit) -> JoinHandle<()> {
         lock(&self.stats).read += 1;
         let key = self.order.as_ref().map(|order| order.of(&message)).transpose();
         let this = self.clone();
@@ -35,7 +36,7 @@ impl Subscribed {
         self.worker.tracker.spawn(async move {
             this.handle(message, turn).await;
             drop(permit);
-        });
+        })
     }
 
     async fn handle(self: &Arc<Self>, incoming: Incoming, turn: Result<Option<Turn>, Ending>) {

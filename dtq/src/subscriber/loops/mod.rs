@@ -10,6 +10,7 @@ mod ordering;
 mod read;
 mod stats;
 mod subscribed;
+mod suspects;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -28,10 +28,10 @@ impl Reader {
     pub(crate) async fn run(&self) {
         let stopping = &self.subscribed.worker.stopping;
         let mut outage = self.subscribed.outage("read messages");
-        let mut prepared = false;
-        while let Some(Some(permits)) = stopping.run_until_cancelled(self.permits()).await {
+        let (mut prepared, mut most) = (false, BATCH);
+        while let Some(Some(permits)) = stopping.run_until_cancelled(self.permits(most)).await {
             let read = match prepared {
-                true => self.read(permits).await,
+                true => self.read(permits).await.map(|had_suspects| most = if had_suspects { 1 } else { BATCH }),
                 false => self.prepare().await.map(|()| prepared = true),
             };
             match read {
@@ -44,12 +44,12 @@ impl Reader {
         }
     }
 
-    /// Waits for a permit and a free slot, and returns permits for all free slots. Messages stay on the
+    /// Waits for a permit and a free slot, and returns permits for up to `most` free slots. Messages stay on the
     /// server until then, where other workers can read them.
-    async fn permits(&self) -> Option<OwnedSemaphorePermit> {
+    async fn permits(&self, most: usize) -> Option<OwnedSemaphorePermit> {
         let mut permits = self.permits.clone().acquire_owned().await.ok()?;
         let slots = self.subscribed.worker.slots.some_free().await;
-        let more = self.permits.available_permits().min(slots.saturating_sub(1)).min(BATCH - 1);
+        let more = self.permits.available_permits().min(slots.saturating_sub(1)).min(most - 1);
         if let Ok(rest) = self.permits.clone().try_acquire_many_owned(u32::try_from(more).unwrap_or(0)) {
             permits.merge(rest);
         }
@@ -63,17 +63,14 @@ impl Reader {
         Ok(())
     }
 
-    async fn read(&self, mut permits: OwnedSemaphorePermit) -> Result<()> {
+    /// Reads messages and starts them. Returns true if any was a suspect.
+    async fn read(&self, permits: OwnedSemaphorePermit) -> Result<bool> {
         let block = self.subscribed.worker.config.poll.min(LONGEST_BLOCK);
         self.monitor.call_started(Instant::now() + block);
+        let pending = self.subscribed.worker.liveness.blocking_call("read messages", block);
         let messages = self.subscribed.inbox.read(permits.num_permits(), block).await?;
+        drop(pending);
         self.monitor.call_succeeded();
-        for message in messages {
-            // The server may return more messages than requested. Handle them all, because they are already
-            // delivered.
-            let Some(one) = permits.split(1).or_else(|| permits.split(0)) else { continue };
-            self.subscribed.start(message, one);
-        }
-        Ok(())
+        Ok(self.subscribed.start_isolated(messages, permits).await)
     }
 }

@@ -152,7 +152,8 @@ fn call(it: &mut Fields) -> Result<(NamedCall, Keys), HttpError> {
 
 /// Enqueues tasks, and returns the result of each.
 async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, HttpError>>, HttpError> {
-    let workers = if all.iter().any(|it| it.is_unknown) { site.client.workers().await? } else { Vec::new() };
+    let workers =
+        if all.iter().any(|it| it.is_unknown) { site.client.workers_if_available().await? } else { Vec::new() };
     let replies = site.client.enqueue_raw(all.iter().map(|it| it.task.clone()).collect()).await?;
     let replies: Vec<_> = all.iter().zip(replies).collect();
     let conflicts = read_each(&replies, |(checked, reply)| checked.key_conflict(site, reply)).await;

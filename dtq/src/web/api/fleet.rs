@@ -6,7 +6,8 @@ use axum::{Extension, Json};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::lists::{chosen, limit, page};
+use super::lists::{limit, page, partial_page, to_list};
+use crate::client::unavailable::Unavailable;
 use crate::client::{doctor, objects};
 use crate::task::registry::Registry;
 use crate::types::AuditEntry;
@@ -14,7 +15,11 @@ use crate::web::extract::{Params, Reply, Shared};
 use crate::web::{Access, Role};
 
 pub(super) async fn status(State(site): Shared, Extension(access): Extension<Access>) -> Reply {
-    let mut overview = site.overview().await?.complete()?.object();
+    let overview = site.overview().await?;
+    if let Some((_, damaged)) = overview.missing().find(|(_, error)| !error.is_transient()) {
+        return Err(damaged.clone().into());
+    }
+    let mut overview = overview.object();
     if access.role() == Role::Read {
         overview["store"]["address"] = Value::Null;
     }
@@ -48,13 +53,15 @@ pub(super) async fn audit(
     Params(it): Params<QueueParams>,
 ) -> Reply {
     let limit = limit(it.limit)?;
-    let mut entries = site.client.latest_actions(&chosen(&site.client, it.queue.as_ref()).await?, limit).await?;
+    let mut unavailable = Unavailable::default();
+    let queues = to_list(&site.client, it.queue.as_ref(), &mut unavailable).await?;
+    let mut entries = site.client.latest_actions(&queues, limit, &mut unavailable).await?;
     // The filter of an action on many tasks can quote payloads.
     let is_filter = |entry: &&mut AuditEntry| entry.tasks > 0 && entry.target.contains(' ');
     if access.role() == Role::Read {
         entries.iter_mut().filter(is_filter).for_each(|entry| entry.target = "tasks".into());
     }
-    Ok(page(&entries.iter().map(objects::audit_entry).collect::<Vec<_>>(), None))
+    Ok(partial_page(&entries.iter().map(objects::audit_entry).collect::<Vec<_>>(), &unavailable))
 }
 
 pub(super) async fn doctor(State(site): Shared) -> Reply {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::fields::Fields;
 use crate::client::Client;
+use crate::client::unavailable::Unavailable;
 use crate::store::StoreError;
 use crate::types::{QueueName, Timestamp};
 use crate::web::errors::HttpError;
@@ -33,9 +34,22 @@ pub(super) fn page(items: &[impl Serialize], next: Option<String>) -> Response {
     Json(Page { items, next }).into_response()
 }
 
+/// The only page of a list of several queues, with those that it lacks.
+pub(super) fn partial_page(items: &[Value], unavailable: &Unavailable) -> Response {
+    Json(with_unavailable(json!({ "items": items, "next": null }), unavailable)).into_response()
+}
+
 /// A page of a list that a bulk action can follow. `now` is the time of the store, for its `as_of`.
-pub(super) fn page_at(items: &[Value], next: Option<String>, now: Timestamp) -> Response {
-    Json(json!({ "items": items, "next": next, "now": now })).into_response()
+pub(super) fn page_at(items: &[Value], next: Option<String>, now: Timestamp, unavailable: &Unavailable) -> Response {
+    Json(with_unavailable(json!({ "items": items, "next": next, "now": now }), unavailable)).into_response()
+}
+
+/// Adds the names of the queues that a page lacks, if there are any.
+pub(super) fn with_unavailable(mut page: Value, unavailable: &Unavailable) -> Value {
+    if !unavailable.0.is_empty() {
+        page["unavailable"] = unavailable.names().into();
+    }
+    page
 }
 
 /// The parameters that select a page.
@@ -67,6 +81,15 @@ pub(super) async fn chosen(client: &Client, queue: Option<&String>) -> Result<Ve
     }
 }
 
+/// Like [`chosen`], for a list that continues while a node of a cluster is down.
+pub(super) async fn to_list(
+    client: &Client,
+    queue: Option<&String>,
+    unavailable: &mut Unavailable,
+) -> Result<Vec<QueueName>, HttpError> {
+    if queue.is_some() { chosen(client, queue).await } else { Ok(unavailable.queues(client).await?) }
+}
+
 /// A position in the list of one queue, or in the lists of all queues, which follow each other. As text: the queue, a space,
 /// and the position in its list.
 pub(super) struct Position {
@@ -77,13 +100,17 @@ pub(super) struct Position {
 
 impl Position {
     /// Returns `None` if there is no queue.
-    pub(super) async fn find(client: &Client, paging: &Paging) -> Result<Option<Self>, HttpError> {
+    pub(super) async fn find(
+        client: &Client,
+        paging: &Paging,
+        unavailable: &mut Unavailable,
+    ) -> Result<Option<Self>, HttpError> {
         let read = |text: &str| {
             let (queue, within) = text.split_once(' ').ok_or("send the `next` of the page before")?;
             Ok((queue_name(queue)?, Some(within.to_owned()).filter(|within| !within.is_empty())))
         };
         let (reached, within) = parsed("after", paging.after.as_ref(), read)?.unzip();
-        let mut queues = chosen(client, paging.queue.as_ref()).await?;
+        let mut queues = to_list(client, paging.queue.as_ref(), unavailable).await?;
         queues.sort();
         let mut queues = queues.into_iter().skip_while(|queue| reached.as_ref().is_some_and(|reached| queue < reached));
         let found = queues.next().map(|queue| (queue, queues.next()));

@@ -10,19 +10,21 @@ use serde_json::{Value, json};
 
 use super::body::Body;
 use super::fields::{Fields, invalid};
-use super::lists::page;
+use super::lists::partial_page;
 use crate::client::objects;
+use crate::client::unavailable::Unavailable;
 use crate::types::{Limit, LimitChanges, QueueName, Rate, Status};
 use crate::web::errors::HttpError;
 use crate::web::extract::{OneQueue, Part, Reply, Shared};
 use crate::web::{Access, Site};
 
 pub(super) async fn list(State(site): Shared) -> Reply {
-    let mut items = Vec::new();
-    for queue in site.client.queues().await? {
-        items.push(objects::queue(&queue, &site.client.queue(&queue).stats().await?));
+    let (mut items, mut unavailable) = (Vec::new(), Unavailable::default());
+    for queue in unavailable.queues(&site.client).await? {
+        let stats = site.client.queue(&queue).stats().await;
+        items.extend(unavailable.skip(&site.client, &queue, stats)?.map(|stats| objects::queue(&queue, &stats)));
     }
-    Ok(page(&items, None))
+    Ok(partial_page(&items, &unavailable))
 }
 
 pub(super) async fn one(State(site): Shared, Part(it): Part<OneQueue>) -> Reply {
@@ -37,7 +39,7 @@ pub(super) async fn one(State(site): Shared, Part(it): Part<OneQueue>) -> Reply 
 }
 
 pub(super) async fn must_exist(site: &Site, name: &QueueName) -> Result<(), HttpError> {
-    match site.client.queues().await?.contains(name) {
+    match site.client.queues_if_available().await?.is_none_or(|all| all.contains(name)) {
         true => Ok(()),
         false => Err(HttpError::not_found(format!("no task was ever enqueued in the queue {name}"))),
     }

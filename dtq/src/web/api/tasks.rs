@@ -11,6 +11,7 @@ use super::fields::Fields;
 use super::filters;
 use super::lists::{Paging, Position, chosen, of_list, page_at};
 use super::waits::{waiting, waits};
+use crate::client::unavailable::Unavailable;
 use crate::client::unknown_tasks::waits_for_worker;
 use crate::client::{Client, objects};
 use crate::store::TaskQuery;
@@ -22,9 +23,10 @@ use crate::web::{Access, Role, Site};
 pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, mut params: Fields) -> Reply {
     let client = &site.client;
     let now = client.store().describe().await?.now;
+    let mut unavailable = Unavailable::default();
     if let Some(key) = params.take::<String>("idempotency_key")? {
         let tasks = with_key(client, params.read(|it| it.take("queue"))?, &key).await?;
-        return listed(client, &tasks, None, now).await;
+        return listed(client, &tasks, None, now, &unavailable).await;
     }
     let (paging, statuses) = (Paging::read(&mut params)?, filters::statuses(&mut params)?);
     let newest_first = params.parse("newest_first", str::parse)? == Some(true);
@@ -36,12 +38,16 @@ pub(super) async fn list(State(site): Shared, Extension(access): Extension<Acces
     // Redis has no list of finished tasks, so that the store looks at all keys.
     let reads_much = statuses.iter().any(|status| status.is_terminal());
     let _alone = if reads_much { Some(site.reads_much.lock().await) } else { None };
-    let Some(at) = Position::find(client, &paging).await? else { return Ok(page_at(&[], None, now)) };
+    let Some(at) = Position::find(client, &paging, &mut unavailable).await? else {
+        return Ok(page_at(&[], None, now, &unavailable));
+    };
     let order = if newest_first { ListOrder::NewestFirst } else { ListOrder::default() };
     let query =
         TaskQuery { queue: at.queue.clone(), statuses, filter, order, after: at.within.clone(), limit: paging.limit };
-    let found = client.store().list(query).await.map_err(|error| of_list(error, at.within.as_ref()))?;
-    listed(client, &found.tasks, at.after(found.next), now).await
+    let found = client.store().list(query).await;
+    let found = unavailable.skip(client, &at.queue, found).map_err(|error| of_list(error, at.within.as_ref()))?;
+    let (tasks, next) = found.map(|page| (page.tasks, page.next)).unwrap_or_default();
+    listed(client, &tasks, at.after(next), now, &unavailable).await
 }
 
 /// Returns the tasks with an idempotency key, in one queue or in all.
@@ -55,10 +61,16 @@ async fn with_key(client: &Client, queue: Option<String>, key: &str) -> Result<V
     Ok(tasks)
 }
 
-async fn listed(client: &Client, tasks: &[TaskSummary], next: Option<String>, now: Timestamp) -> Reply {
-    let workers = client.workers().await?;
+async fn listed(
+    client: &Client,
+    tasks: &[TaskSummary],
+    next: Option<String>,
+    now: Timestamp,
+    unavailable: &Unavailable,
+) -> Reply {
+    let workers = client.workers_if_available().await?;
     let object = |task| objects::task(task, waits_for_worker(&workers, task));
-    Ok(page_at(&tasks.iter().map(object).collect::<Vec<_>>(), next, now))
+    Ok(page_at(&tasks.iter().map(object).collect::<Vec<_>>(), next, now, unavailable))
 }
 
 #[derive(Deserialize)]

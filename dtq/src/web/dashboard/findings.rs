@@ -12,7 +12,13 @@ use crate::internal::phrases::minute;
 
 pub(super) fn tone(finding: &Finding) -> Tone {
     match finding.kind {
-        Kind::RejectedWrites | Kind::Unavailable | Kind::Unreadable | Kind::NoWorker | Kind::Failing => Tone::Bad,
+        Kind::RejectedWrites
+        | Kind::Unavailable
+        | Kind::Unreadable
+        | Kind::NoWorker
+        | Kind::Stalled
+        | Kind::StalledWorker
+        | Kind::Failing => Tone::Bad,
         _ => Tone::Warning,
     }
 }
@@ -77,9 +83,15 @@ pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
             let status = if finding.kind == Kind::UnknownTask { "" } else { " status:retrying,dead-letter" };
             open(&tasks_link(&format!("queue:{}{task}{status}", queue.name)), "Open tasks")
         }
-        (Kind::NoWorker | Kind::BlockedWorker | Kind::LongRunning | Kind::MixedVersions, ..) => {
-            open("workers", "Open workers")
-        }
+        (
+            Kind::NoWorker
+            | Kind::Stalled
+            | Kind::BlockedWorker
+            | Kind::StalledWorker
+            | Kind::LongRunning
+            | Kind::MixedVersions,
+            ..,
+        ) => open("workers", "Open workers"),
         (Kind::LateSchedule, ..) => open("schedules", "Open schedules"),
         _ => html! {},
     }
@@ -105,6 +117,7 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::Failing => ("failing", "failing", finding.incident.as_ref().map(|incident| incident.start)),
         Kind::Paused => ("paused", "paused", pause.map(|pause| pause.since)),
         Kind::NoWorker => ("failing", "no worker", None),
+        Kind::Stalled => ("failing", "stalled", None),
         Kind::Stopped => ("paused", "limit is 0", None),
         Kind::FailingTask => ("retrying", "failing task", None),
         Kind::Expiring => ("retrying", "tasks expire", None),

@@ -94,7 +94,7 @@ impl Page {
 }
 
 fn missing_queues(overview: &Overview) -> Markup {
-    let names: Vec<_> = overview.unreadable.iter().map(|(queue, _)| queue.as_str()).collect();
+    let names: Vec<_> = overview.missing().map(|(name, _)| name).collect();
     html! {
         @if !names.is_empty() { p { b { "This page lacks queues that cannot be read: " } (names.join(", ")) } }
     }

@@ -36,10 +36,13 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
     let (mut all, labels) = (Metrics::default(), &mut lock(&site.labels));
     all.gauge("dtq_store_latency_seconds", "How long the store took to reply.")
         .value(&[], overview.latency.as_secs_f64());
-    all.gauge("dtq_fleet_workers", "Live workers.").value(&[], overview.workers.len());
-    all.gauge("dtq_fleet_slots", "Slots of all live workers.").value(&[], slots);
+    // Zeros would look like a fleet without workers.
+    if overview.fleet_error.is_none() {
+        all.gauge("dtq_fleet_workers", "Live workers.").value(&[], overview.workers.len());
+        all.gauge("dtq_fleet_slots", "Slots of all live workers.").value(&[], slots);
+    }
     all.gauge("dtq_queues_unreadable", "Queues that cannot be read. Their metrics are missing.")
-        .value(&[], overview.unreadable.len());
+        .value(&[], overview.missing().count());
     let mut groups = BTreeMap::<_, Group<'_>>::new();
     for (queue, wanted) in overview.queues.iter().zip(wanted) {
         let group = groups.entry(labels.queue(queue.name.as_str())).or_default();

@@ -91,11 +91,16 @@ async fn try_send(worker: &WorkerState, settlements: &[Settlement], outage: &mut
 /// effect the second time. The leases are renewed meanwhile.
 async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> Result<()> {
     failpoint::reach("settle", "before");
-    let answers = outage.until_answered(|| worker.store().settle(settlements.to_vec())).await.inspect_err(|error| {
+    let call = || async {
+        let _pending = worker.liveness.call("settle tasks");
+        worker.store().settle(settlements.to_vec()).await
+    };
+    let answers = outage.until_answered(call).await.inspect_err(|error| {
         let tasks: Vec<_> = settlements.iter().map(|one| &one.delivery.lease.task_id).collect();
         tracing::error!(%error, ?tasks, "attempts could not be settled together; those that cannot be settled \
             one by one run again when their leases expire");
     })?;
+    worker.pruner.count(settlements);
     // The settlements are applied, even if the program's log subscriber panics.
     contain("settle", async { settlements.iter().zip(answers).for_each(|(one, answer)| log(one, answer)) }).await;
     Ok(())

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::task::threads::Threads;
 use crate::worker::fetch::capacity::{FunctionPermit, RunningPermit};
+use crate::worker::health::liveness::Liveness;
 use crate::worker::health::readiness::LoopMonitor;
 
 /// How long a function may continue after its attempt has ended, before the worker logs that it hangs.
@@ -123,12 +124,13 @@ impl Slots {
         }
     }
 
-    /// Makes the worker not ready if hanging functions use all slots for longer than the threshold.
-    pub(crate) async fn watch(&self, monitor: LoopMonitor) {
+    /// Makes the worker not ready, and later stalled, while hanging functions use all slots.
+    pub(crate) async fn watch(&self, monitor: LoopMonitor, liveness: &Liveness) {
         loop {
             monitor.call_succeeded();
             self.all_hang().await;
             monitor.call_started(Instant::now());
+            let _pending = liveness.expect_within("free a slot from hanging functions", Duration::ZERO);
             self.usable().await;
         }
     }

@@ -162,6 +162,7 @@ impl Fetcher {
             }
         };
         self.monitor.call_started(Instant::now() + timeout);
+        let _pending = worker.liveness.blocking_call("wait for tasks", timeout);
         let waited = worker.stopping.run_until_cancelled(woken).await.transpose()?;
         self.monitor.call_succeeded();
         Ok(waited.is_some())
@@ -197,7 +198,7 @@ impl Fetcher {
     }
 
     async fn start_runs(&self, due: &[DueSchedule]) -> bool {
-        schedule_runs::start_due(self.worker().store(), due, &self.failed_runs).await
+        schedule_runs::start_due(self.worker().store(), &self.worker().liveness, due, &self.failed_runs).await
     }
 
     /// Claims from each queue until `permits` are used up, which are at most a batch.
@@ -210,18 +211,19 @@ impl Fetcher {
         while let Some(queue) = queues.next() {
             // A redelivery may return a suspect, too. The guard lasts until the claimed tasks have guards of their own.
             let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
-            let isolation = if redeliver { None } else { self.worker().isolation.try_exclusive() };
+            let isolation = if redeliver { None } else { self.worker().isolation.try_claim() };
             let functions = self.functions.limit(&permits);
             let wanted = Wanted { max: permits.count(), functions, accepts_suspect: isolation.is_some(), redeliver };
             match self.claim(queue, wanted).await {
                 Ok(claimed) => {
-                    // If the claim accepted a suspect and got none, the suspects wait for a limit.
-                    let is_limited = isolation.is_some() && !claimed.deliveries.iter().any(|delivery| delivery.suspect);
+                    // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit.
+                    let has_reclaimed = claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
+                    let is_limited = isolation.is_some() && !has_reclaimed;
                     round.found.suspects |= claimed.has_suspects && !is_limited;
                     round.found.more |= claimed.more;
                     round.needs_threads |= claimed.needs_threads;
                     round.full |= claimed.more && claimed.deliveries.len() == BATCH;
-                    round.found.next_due = earliest([round.found.next_due, claimed.next_due, claimed.next_reclaim]);
+                    round.found.next_due = earliest([round.found.next_due, claimed.next_due, claimed.next_upkeep]);
                     self.start(claimed.deliveries, &mut permits);
                     drop(isolation);
                     // A run of a schedule creates a ready task, which this worker may claim next.
@@ -256,6 +258,7 @@ impl Fetcher {
         let Wanted { max, functions, accepts_suspect, redeliver } = wanted;
         let worker = self.worker();
         self.monitor.call_started(Instant::now());
+        let _pending = worker.liveness.call("claim tasks");
         queue.declare_limits(worker.store()).await?;
         failpoint::reach("claim", "before");
         // A worker without capacity could not run what it reclaims, and the owner may still come back.

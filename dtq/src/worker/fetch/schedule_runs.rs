@@ -7,15 +7,22 @@ use crate::internal::{failpoint, lock};
 use crate::schedule::{Due, Timetable, TimetableError, due, first_run};
 use crate::store::{DueSchedule, RunOutcome, ScheduleRun, Store};
 use crate::types::{Missed, Overlap, ScheduleId, ScheduleSpec, Timestamp};
+use crate::worker::Liveness;
 
 /// Schedules whose last run failed to start. The failure is logged once.
 pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;
 
 /// Starts the due runs. Returns true if there were any. If one fails, the next claim of any worker returns the run
 /// again.
-pub(crate) async fn start_due(store: &dyn Store, due: &[DueSchedule], failed: &FailedRuns) -> bool {
+pub(crate) async fn start_due(
+    store: &dyn Store,
+    liveness: &Liveness,
+    due: &[DueSchedule],
+    failed: &FailedRuns,
+) -> bool {
     for one in due {
         let id = &one.schedule.spec.id;
+        let _pending = liveness.call("start scheduled runs");
         match run_schedule(store, one).await {
             Ok(()) => drop(lock(failed).remove(id)),
             Err(error) if lock(failed).insert(id.clone()) => {

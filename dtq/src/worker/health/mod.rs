@@ -2,6 +2,7 @@
 
 pub(crate) mod contact;
 pub(crate) mod counts;
+pub(crate) mod liveness;
 pub(crate) mod outage;
 pub(crate) mod readiness;
 pub(crate) mod supervise;

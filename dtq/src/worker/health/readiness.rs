@@ -77,7 +77,7 @@ impl Readiness {
                 tracing::info!("ready: the worker reaches its store");
             } else if !self.status.borrow().stopped {
                 let threshold = humantime::format_duration(self.threshold);
-                tracing::warn!(%threshold, "not ready: store calls fail, or hanging functions use all slots");
+                tracing::warn!(%threshold, "not ready: store calls fail, or handlers block or hang");
             }
         }
     }

@@ -94,8 +94,7 @@ impl HeldLeases {
     }
 
     /// Returns the leases that were not renewed for `age`, or must be renewed at once. The caller renews them now.
-    pub(crate) fn take_due(&self, age: Duration) -> Vec<Lease> {
-        let now = Instant::now();
+    pub(crate) fn take_due(&self, age: Duration, now: Instant) -> Vec<Lease> {
         let mut state = lock(&self.state);
         let due = |held: &HeldLease| held.renewed.is_none_or(|renewed| now - renewed >= age);
         let due = state.leases.iter_mut().filter(|(_, held)| due(held));
@@ -194,11 +193,14 @@ mod tests {
         held.add(third, None, None);
         held.cancel_requested(vec![first.task_id.clone(), second.task_id.clone()]);
         held.urgent().await;
-        assert_eq!(held.take_due(HOUR), [first]);
+        assert_eq!(held.take_due(HOUR, Instant::now()), [first]);
         held.add(second.clone(), None, None);
         held.urgent().await;
-        assert_eq!(held.take_due(HOUR), [second]);
-        assert_eq!((held.take_due(HOUR).len(), held.take_due(Duration::ZERO).len()), (0, 3));
+        assert_eq!(held.take_due(HOUR, Instant::now()), [second]);
+        assert_eq!(
+            (held.take_due(HOUR, Instant::now()).len(), held.take_due(Duration::ZERO, Instant::now()).len()),
+            (0, 3)
+        );
     }
 
     #[test]
@@ -216,6 +218,6 @@ mod tests {
         held.add(lease(1, "first"), None, None);
         held.add(lease(1, "second"), None, None);
         held.remove(&lease(1, "first"));
-        assert_eq!(held.take_due(Duration::ZERO), [lease(1, "second")]);
+        assert_eq!(held.take_due(Duration::ZERO, Instant::now()), [lease(1, "second")]);
     }
 }

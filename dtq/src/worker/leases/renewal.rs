@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
@@ -25,6 +25,7 @@ pub(crate) fn start(worker: Arc<WorkerState>, readiness: Readiness) -> std::io::
     on_own_thread("dtq-renew", || async move {
         // Logged by this thread, because handlers may block the main runtime.
         tokio::spawn(readiness.log_changes());
+        tokio::spawn(worker.liveness.clone().log_stalls());
         tokio::spawn(supervise("watch threads", blocking::watch_threads));
         supervise("renew", || run(&worker)).await;
         worker.pending_reports.close();
@@ -41,6 +42,7 @@ async fn run(worker: &WorkerState) {
         worker.leaving.run_until_cancelled(define(worker, &*store)),
         worker.counts.keep_sending(&*store, &worker.leaving),
         worker.leaving.run_until_cancelled(sampling::keep_sampling(&*store)),
+        worker.leaving.run_until_cancelled(worker.pruner.run(&*store)),
         worker.leaving.run_until_cancelled(reports::run(worker, &*store)),
     );
 }
@@ -136,6 +138,7 @@ async fn keep_contact<F: Future<Output = Result<Timestamp>>>(
     let mut outage = worker.outage("send a heartbeat");
     let mut failed = false;
     loop {
+        let pending = worker.liveness.call("send a heartbeat");
         let sent = heartbeat().await.map(|at| {
             for queue in queues {
                 // The store may be reachable only for a moment: renew the leases now.
@@ -144,6 +147,7 @@ async fn keep_contact<F: Future<Output = Result<Timestamp>>>(
                 }
             }
         });
+        drop(pending);
         failed = sent.is_err();
         if pause_after(worker, sent, &mut outage).await.is_none() {
             return;
@@ -197,7 +201,7 @@ impl WorkerState {
     /// cancelled and lost tasks.
     pub(crate) async fn renew_leases(&self, store: &dyn Store, age: Duration) -> Result<()> {
         let mut due: BTreeMap<QueueName, Vec<Lease>> = BTreeMap::new();
-        for lease in self.leases.take_due(age) {
+        for lease in self.leases.take_due(age, Instant::now()) {
             due.entry(lease.task_id.queue().clone()).or_default().push(lease);
         }
         // The outage of one queue must not let the leases of others expire.
@@ -209,6 +213,7 @@ impl WorkerState {
         let renew_again = || self.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
         for leases in leases.chunks(BATCH) {
             let renewal = Renewal { worker: self.id.clone(), leases: leases.to_vec(), lease: self.config.lease };
+            let _pending = self.liveness.call("renew leases");
             let answers = store.renew(renewal).await.inspect_err(|_| renew_again())?;
             for (lease, answer) in leases.iter().zip(answers) {
                 match answer {

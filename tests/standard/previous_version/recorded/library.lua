@@ -36,7 +36,7 @@ end
 local CHECKS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
-  requeued = is_requeued, group = is_text, traceparent = is_text, step = is_step,
+  merged_at = is_millis, requeued = is_requeued, group = is_text, traceparent = is_text, step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_millis,
 }
@@ -76,7 +76,7 @@ modules['queue'] = (function(...)
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
---   counters   hash: numbers of tasks by status, of retries and of missed schedule runs
+--   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see retained.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   audit      stream of manual actions
@@ -403,7 +403,7 @@ modules['task'] = (function(...)
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
---                   lifetime       `ttl` and `retention`, which replace these options of the entry
+--                   lifetime       `ttl`, `merged_at` and `retention`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   permit         see limits.lua
 --                   suspended      what a workflow waits for until a message comes, see flow.lua
@@ -422,6 +422,7 @@ modules['task'] = (function(...)
 --   suspect                                see suspects.lua
 --   ready                                  when a released task had become ready
 --   max_attempts, timeout, retention, dead_letter, ttl
+--   merged_at                              when the latest call was merged into the task; `ttl` counts from then
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   traceparent                            the span that enqueued the task
@@ -447,14 +448,14 @@ function task.priority(it)
 end
 
 -- Returns the time from which the time to live of a task counts.
-function task.ttl_start(it)
+local function ttl_start(it)
   local requeued = it.options.requeued
-  return requeued and requeued[3] or ready.time(it.id)
+  return it.options.merged_at or requeued and requeued[3] or ready.time(it.id)
 end
 
 -- Returns the time after which a task must not start, or nil.
 function task.deadline(it)
-  return it.options.ttl and it.options.ttl + task.ttl_start(it)
+  return it.options.ttl and it.options.ttl + ttl_start(it)
 end
 
 -- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
@@ -490,9 +491,9 @@ function task.update(q, it)
   it.has_record = true
 end
 
--- Like `update`, after the options `ttl` and `retention` have changed. An entry cannot be changed.
+-- Like `update`, after the options `ttl`, `merged_at` and `retention` have changed. An entry cannot be changed.
 function task.update_lifetime(q, it)
-  it.record.lifetime = { ttl = it.options.ttl, retention = it.options.retention }
+  it.record.lifetime = { ttl = it.options.ttl, merged_at = it.options.merged_at, retention = it.options.retention }
   task.update(q, it)
 end
 
@@ -515,8 +516,25 @@ function task.attach(it, text)
   if not text then return end
   it.record, it.new_payload = queue.decode(text)
   it.has_record, it.payload = true, it.new_payload or it.payload
-  local lifetime = it.record.lifetime
-  if lifetime and it.options then it.options.ttl, it.options.retention = lifetime.ttl, lifetime.retention end
+  local lifetime, options = it.record.lifetime, it.options
+  if lifetime and options then
+    options.ttl, options.merged_at, options.retention = lifetime.ttl, lifetime.merged_at, lifetime.retention
+  end
+end
+
+-- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.
+function task.pruned_payload(payload)
+  return '"pruned:' .. redis.sha1hex(payload) .. '"'
+end
+
+-- Returns whether the payload of a task was pruned.
+function task.is_pruned(it)
+  return it.status == 'succeeded' and string.find(it.payload, '^"pruned:%x+"$') ~= nil
+end
+
+-- Returns whether a task has this payload, or had it before it was pruned.
+function task.has_payload(it, payload)
+  return it.payload == (task.is_pruned(it) and task.pruned_payload(payload) or payload)
 end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII.
@@ -590,13 +608,16 @@ function task.open_finished(q, id, text)
   }
 end
 
+-- Returns a finished task; nil if the task is unknown or unfinished.
+function task.find_finished(q, id)
+  local text = redis.call('HGET', finished_key(q, id), id) or redis.call('GET', q.root .. 'done:' .. id)
+  return text and task.open_finished(q, id, text)
+end
+
 -- Returns a task, with its status; nil if the task is unknown.
 function task.find(q, id)
   if not string.find(id, '^%d%-%d%d%d+%-%d+$') then return nil end
-  local it = task.find_unfinished(q, id)
-  if it then return it end
-  local text = redis.call('HGET', finished_key(q, id), id) or redis.call('GET', q.root .. 'done:' .. id)
-  return text and task.open_finished(q, id, text)
+  return task.find_unfinished(q, id) or task.find_finished(q, id)
 end
 
 -- Adds a failure to the record of a task.
@@ -652,12 +673,12 @@ local function bury(q, it)
   return redis.call('XADD', q.root .. 'dead', '*', 'id', it.id, 'name', it.name, 'failure', latest)
 end
 
--- Writes the record of a task that finishes, and returns its retention in ms.
+-- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function task.write_finished(q, it, status, result)
   local record = it.record
   local retention = retention_of(status, it.options, record)
   if it.has_record then redis.call('HDEL', q.root .. 'tasks', it.id) end
-  if retention == 0 then return 0 end
+  if retention == 0 then return 0, 0 end
   local text = cjson.encode({
     status = status, name = it.name, options = own_options(it), ended = q.now, from = it.from,
     failures = record.failures, reports = record.reports, cancel = status ~= 'succeeded' and record.cancel or nil,
@@ -665,14 +686,14 @@ function task.write_finished(q, it, status, result)
   }) .. '\n' .. it.payload .. (result or '')
   if retention ~= task.RETENTION then
     redis.call('SET', q.root .. 'done:' .. it.id, text, 'PX', retention)
-    return retention
+    return retention, #text
   end
   local key = finished_key(q, it.id)
   local fields = q.finished[key] or {}
   fields[#fields + 1] = it.id
   fields[#fields + 1] = text
   q.finished[key], q.finished_retention = fields, retention
-  return retention
+  return retention, #text
 end
 
 -- Updates the record of a finished task, which keeps its retention.
@@ -694,16 +715,136 @@ end
 
 return task
 end)()
+modules['retained'] = (function(...)
+-- retained.lua: the records of succeeded tasks that may be pruned before their retention ends. Pruning deletes a record.
+-- If the task has a key, it deletes only the payload, because duplicate calls need the rest.
+--
+--   retained   sorted set, by the end of the retention (ms): for each call that wrote such records, their size in bytes,
+--              `@` and the time of the call, and their ids, each after a space. The counter `retained` is the sum of the sizes.
+
+local queue = require('queue')
+local reports = require('reports')
+local task = require('task')
+
+-- The approximate number of tasks and of bytes after which a call stops pruning.
+local MOST_TASKS, MOST_BYTES = 1024, 4194304
+
+-- The storage overhead of a record, in bytes.
+local OVERHEAD = 64
+
+-- A task with a key keeps a payload of up to this many bytes, as `SMALL_PAYLOAD` in Rust.
+local SMALL_PAYLOAD = 256
+
+local retained = {}
+
+local function has_key(it) return it.options.idempotency_key or it.options.unique_key end
+
+-- A workflow may need the record of a task that was requeued.
+local function is_prunable(it, status)
+  return status == 'succeeded' and not it.options.requeued and (not has_key(it) or #it.payload > SMALL_PAYLOAD)
+end
+
+local function write(q)
+  for retention, batch in pairs(q.retained) do
+    local member = batch.bytes .. '@' .. q.now .. ' ' .. table.concat(batch, ' ')
+    redis.call('ZADD', q.root .. 'retained', q.now + retention, member)
+  end
+  q.retained = nil
+end
+
+-- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
+function retained.add(q, it, status, retention, size)
+  if retention == 0 or not is_prunable(it, status) then return end
+  if not q.retained then
+    q.retained = {}
+    queue.afterwards(q, function() write(q) end)
+  end
+  local batch = q.retained[retention] or { bytes = 0 }
+  local bytes = has_key(it) and #it.payload or size + OVERHEAD
+  batch[#batch + 1], batch.bytes = it.id, batch.bytes + bytes
+  q.retained[retention] = batch
+  queue.count(q, 'retained', bytes)
+end
+
+-- Removes a member of the set. Returns its size in bytes.
+local function remove(q, member)
+  local bytes = tonumber(string.match(member, '^%d+'))
+  redis.call('ZREM', q.root .. 'retained', member)
+  queue.count(q, 'retained', -bytes)
+  return bytes
+end
+
+-- Removes some members whose records have expired by themselves. Returns their size in bytes, and whether more are left.
+function retained.forget_expired(q)
+  local expired, bytes = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MOST_TASKS), 0
+  for _, member in ipairs(expired) do bytes = bytes + remove(q, member) end
+  return bytes, #expired == MOST_TASKS
+end
+
+local function prune_record(q, it)
+  if has_key(it) then
+    it.payload = task.pruned_payload(it.payload)
+    task.rewrite_finished(q, it)
+  else
+    task.forget(q, it)
+    reports.delete(q, it)
+  end
+end
+
+-- Prunes the records of a member. Returns their number.
+local function prune_member(q, member)
+  local count = 0
+  for id in string.gmatch(member, ' (%S+)') do
+    local it = task.find_finished(q, id)
+    if it and is_prunable(it, it.status) then
+      prune_record(q, it)
+      count = count + 1
+    end
+  end
+  return count
+end
+
+-- Prunes records that are at least `min_age` ms old, while all records use more than `keep` bytes. Returns their number,
+-- their size, and the size of the others.
+function retained.prune(q, keep, min_age)
+  local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0)
+  local expired, has_more = retained.forget_expired(q)
+  local tasks, freed, skipped = 0, 0, 0
+  while not has_more and total - expired - freed > keep and tasks < MOST_TASKS and freed < MOST_BYTES do
+    local member = redis.call('ZRANGE', q.root .. 'retained', skipped, skipped)[1]
+    if not member and skipped == 0 then
+      -- Another program has deleted the set.
+      queue.count(q, 'retained', expired + freed - total)
+      return tasks, expired + freed, 0
+    end
+    if not member then break end
+    local age = q.now - string.match(member, '@(%d+)') -- It is negative after the clock was set back.
+    if age >= 0 and age < min_age then
+      skipped = skipped + 1
+    else
+      tasks, freed = tasks + prune_member(q, member), freed + remove(q, member)
+    end
+  end
+  return tasks, expired + freed, math.max(0, total - expired - freed)
+end
+
+return retained
+end)()
 modules['suspects'] = (function(...)
 -- suspects.lua: reclaimed tasks that may have crashed their worker. A worker runs one of them at a time, so that a poison
 -- task cannot use up the attempts of the others.
 --
--- Suspects are the entries of the stream `p11` (see ready.lua), and have the option `suspect`. Claims do not read this
+-- Suspects are the entries of the stream `p11` (see ready.lua), and have the `suspect` option. Claims do not read this
 -- stream in order: they choose an entry, and add it to the pending list.
+--
+--   suspects_from   where the next claim continues, if the last one found no suspect that may start and stopped early
+--   reclaimed       exists for PRECEDENCE ms after a task was reclaimed that is no suspect
 
 local queue = require('queue')
 local ready = require('ready')
 local task = require('task')
+
+local CURSOR_RETENTION, PRECEDENCE = 60000, 60000
 
 local suspects = {}
 
@@ -720,11 +861,23 @@ function suspects.any_waiting(q)
   return redis.call('XLEN', stream(q)) > 0 and ready.count(q, tostring(ready.SUSPECTS)) > 0
 end
 
+-- Called when a task is reclaimed that is no suspect.
+function suspects.note_reclaimed(q)
+  redis.call('SET', q.root .. 'reclaimed', 1, 'PX', PRECEDENCE)
+end
+
+-- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
+-- They count only for a while, because a limit may keep them waiting for long.
+function suspects.others_start_first(q)
+  return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
+end
+
 -- Assigns the first waiting suspect for which `may_start` is true to a consumer. Returns its task and the fields of its
 -- entry, or nil. Examines up to BATCH waiting suspects.
 function suspects.take(q, consumer, may_start)
   if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
-  local from, left, bytes = '-', queue.BATCH, ready.BYTES
+  local cursor = q.root .. 'suspects_from'
+  local from, left, bytes = redis.call('GETDEL', cursor) or '-', queue.BATCH, ready.BYTES
   while left > 0 and bytes > 0 do
     local found = redis.call('XRANGE', stream(q), from, '+', 'COUNT', 1)[1]
     if not found then return nil end
@@ -739,6 +892,7 @@ function suspects.take(q, consumer, may_start)
     end
     from = '(' .. id
   end
+  redis.call('SET', cursor, from, 'PX', CURSOR_RETENTION)
 end
 
 return suspects
@@ -1780,7 +1934,7 @@ end
 -- Gives a waiting task the time to live of a call, from now on, and the longer of their retentions.
 local function merge_lifetime(q, holder, options)
   local own = holder.options
-  own.ttl = options.ttl and options.ttl + math.max(0, q.now - task.ttl_start(holder))
+  own.ttl, own.merged_at = options.ttl, options.ttl and q.now
   local retention = math.max(own.retention or task.RETENTION, options.retention or task.RETENTION)
   own.retention = retention ~= task.RETENTION and retention or nil
 end
@@ -1821,7 +1975,7 @@ end
 
 -- Returns the reply for an existing task. `word` is changed if that task has another payload.
 local function existing(word, holder, payload, id)
-  local is_other = holder and holder.payload ~= payload
+  local is_other = holder and not task.has_payload(holder, payload)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
@@ -1832,6 +1986,8 @@ local function resolve(q, name, payload, options, how, holder, id)
   -- A workflow that has begun is like a running task.
   local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
+  -- A workflow must get the result of exactly the call that it made.
+  if options.step or holder.options.step or holder.options.was_step then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.
   local would_expire = holder.record.due and holder.record.due == task.deadline(holder)
@@ -2127,13 +2283,16 @@ local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
+local retained = require('retained')
+local suspects = require('suspects')
 local task = require('task')
 
 local attempt = { MAX_ATTEMPTS = 5 }
 
 -- Finishes a task that has no entry any more, or whose entry the caller removes.
 function attempt.finish(q, it, status, result)
-  local retention = task.write_finished(q, it, status, result)
+  local retention, size = task.write_finished(q, it, status, result)
+  retained.add(q, it, status, retention, size)
   reports.finish(q, it, retention)
   keys.finish(q, it, status, retention)
   queue.count(q, status, 1)
@@ -2194,7 +2353,9 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     return 'cancelled'
   end
   if outcome == 'release' then
-    task.make_ready(q, it, task.priority(it), it.options.ready or ready.time(entry))
+    it.is_reclaimed = it.options.suspect -- A released suspect has not been cleared.
+    local priority = it.options.suspect and ready.SUSPECTS or task.priority(it)
+    task.make_ready(q, it, priority, it.options.ready or ready.time(entry))
     queue.event(q, 'released', it.id, it.attempt)
     return 'queued'
   end
@@ -2224,7 +2385,7 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     it.attempt, it.is_reclaimed = it.attempt + 1, true
     local is_suspect = it.options.reclaimed or it.attempt == max_attempts
     task.make_ready(q, it, is_suspect and ready.SUSPECTS or ready.FRONT)
-    q.has_reclaimed = q.has_reclaimed or not is_suspect -- This claim then starts no suspect.
+    if not is_suspect then suspects.note_reclaimed(q) end
     return 'queued'
   end
   return attempt.fail(q, it)
@@ -2242,6 +2403,7 @@ local attempt = require('attempt')
 local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
+local retained = require('retained')
 local task = require('task')
 local trim_before = require('trim_before')
 local workers = require('workers')
@@ -2291,10 +2453,11 @@ local function sweep_stream(q, priority, lease, silent, budget, lost)
   end
 end
 
--- Removes old dead letters, and the names of workers that own nothing and are gone for long. Their names are never used
--- again.
+-- Removes old dead letters, the sizes of expired records, and the names of workers that own nothing and have been gone for
+-- long. Their names are never used again.
 local function tidy(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - task.DEAD_LETTER_RETENTION) .. '-0')
+  local _, has_more = retained.forget_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
@@ -2306,7 +2469,7 @@ local function tidy(q, priorities, consumer)
       end
     end
   end
-  redis.call('SET', q.root .. 'tidy', q.now + reclaim.TIDY_INTERVAL)
+  redis.call('SET', q.root .. 'tidy', has_more and q.now or q.now + reclaim.TIDY_INTERVAL)
 end
 
 -- Ends lost attempts. Their tasks are ready or finished afterwards. Adds to `lost`, for each: task id, task name, attempt,
@@ -2435,7 +2598,7 @@ local workers = require('workers')
 local clock_steps = {}
 
 -- Keys that only space out periodic work. Without them, that work is due.
-local TIMERS = { 'sweep', 'tidy', 'watch', 'alerted', 'exchanged' }
+local TIMERS = { 'sweep', 'tidy', 'watch', 'alerted', 'exchanged', 'reclaimed' }
 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16
@@ -2586,10 +2749,11 @@ function dead.delete(q, it)
 end
 
 -- Runs a finished task again. It keeps its id, and its attempts begin at 1. `payload`: new arguments, or nil. `step`: the step
--- of a workflow that it performs, or nil. Returns `done`, `unique <id>` if another task holds its unique key, or `steps` if it
--- has steps that have not ended.
+-- of a workflow that it performs, or nil. Returns `done`, `unique <id>` if another task holds its unique key, `steps` if it
+-- has steps that have not ended, or `pruned` if its payload is gone.
 function dead.requeue(q, it, payload, step)
   local options = it.options
+  if task.is_pruned(it) then return 'pruned' end
   if flow.has_steps(q, it) then return 'steps' end
   if options.unique_key then
     local _, other = keys.holder(q, it.name, options)
@@ -2599,7 +2763,7 @@ function dead.requeue(q, it, payload, step)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + it.attempt, q.now }
   options.was_step = options.was_step or options.step ~= nil or nil
-  it.record.cancel, options.step = nil, step
+  it.record.cancel, options.merged_at, options.step = nil, nil, step
   it.attempt, it.payload = 1, payload or it.payload
   task.forget(q, it)
   dead.unlist(q, it)
@@ -2666,6 +2830,13 @@ end
 -- Returns whether a task has ended without success.
 local function has_failed(it) return it and it.ended and it.status ~= 'succeeded' end
 
+-- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
+local function fits(it, payload, options)
+  local own = it.options
+  return it.payload == payload
+    or own.group == options.group and own.idempotency_key == options.idempotency_key and own.unique_key == options.unique_key
+end
+
 -- Runs a failed task again as a step, unless it runs already. Returns the reply of an enqueue (see enqueue.lua), and whether
 -- it runs again.
 local function run_again(q, it, payload, step)
@@ -2688,14 +2859,14 @@ function steps.enqueue(q, name, priority, task_name, payload, text, how)
   local answer, is_new
   local failed = repeats and task.find(to, repeats[2])
   -- A task with corrected arguments may have another key. A workflow keeps its history.
-  if failed and (failed.payload == payload or flow.has_called(to, failed)) then
+  if failed and (failed.payload == payload or flow.has_called(to, failed) and fits(failed, payload, options)) then
     answer, is_new = run_again(to, failed, payload, step)
   else
     to = flow.queue(q, name)
     answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
     local other = not is_new and step and task.find(to, string.match(answer, '%S+$'))
     if is_same(other, step, payload) then return step, name .. ' ' .. other.id end
-    if has_failed(other) then answer, is_new = run_again(to, other, payload, step) end
+    if has_failed(other) and fits(other, payload, options) then answer, is_new = run_again(to, other, payload, step) end
   end
   if is_new then queue.notify(to) end
   if not step then return end
@@ -2969,7 +3140,7 @@ end
 local function read_suspects(q, c, accepts_suspect)
   if not suspects.any_waiting(q) then return false end
   local before = c.left
-  if accepts_suspect and c.left > 0 and not q.has_reclaimed then start_suspect(q, c) end
+  if accepts_suspect and c.left > 0 and not suspects.others_start_first(q) then start_suspect(q, c) end
   local has_more = suspects.any_waiting(q)
   -- Another worker can run the next suspect.
   c.passes_suspects = has_more and (c.left < before or c.reply[6][1] ~= nil)
@@ -3517,6 +3688,23 @@ return function(KEYS, ARGV)
   end
 
   return dead.each(q, ARGV, 6, is_deleted and 'purge_dead_letters' or 'discard', 'dead_lettered ', false, discard)
+end
+end)()
+modules['operations/prune'] = (function(...)
+-- prune.lua: prunes records of succeeded tasks, see ../retained.lua.
+-- KEYS   1 root
+-- ARGV   1 bytes to keep, 2 minimum age in ms; for a manual action also 3 target, 4 actor and 5 reason for the audit log
+-- Reply  number of pruned records, their size in bytes, size of the records that are left
+
+local queue = require('queue')
+local retained = require('retained')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1])
+  local tasks, freed, kept = retained.prune(q, tonumber(ARGV[1]), tonumber(ARGV[2]))
+  if tasks > 0 and ARGV[3] then queue.audit(q, 'prune', ARGV[3], tasks, { ARGV[4], ARGV[5] }) end
+  queue.close(q)
+  return { tasks, freed, kept }
 end
 end)()
 modules['operations/get'] = (function(...)
@@ -4550,40 +4738,51 @@ return function(KEYS, ARGV)
   return reply
 end
 end)()
+modules['operations/list_queue'] = (function(...)
+-- list_queue.lua: adds a queue to the set of queues. Unlike a plain SADD, it works on a server without free memory.
+-- KEYS   1 root, `dtq:{@fleet}:`
+-- ARGV   1 queue
+
+return function(KEYS, ARGV)
+  return redis.call('SADD', KEYS[1] .. 'queues', ARGV[1])
+end
+end)()
 redis.register_function{ function_name = 'dtq_previous_enqueue', callback = modules['operations/enqueue'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_claim', callback = modules['operations/claim'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_may_start', callback = modules['operations/may_start'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_may_start', callback = modules['operations/may_start'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_settle', callback = modules['operations/settle'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_renew', callback = modules['operations/renew'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_report', callback = modules['operations/report'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_cancel', callback = modules['operations/cancel'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_requeue', callback = modules['operations/requeue'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_discard', callback = modules['operations/discard'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_get', callback = modules['operations/get'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_find_by_key', callback = modules['operations/find_by_key'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_stats', callback = modules['operations/stats'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_list', callback = modules['operations/list'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_list_finished', callback = modules['operations/list_finished'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_prune', callback = modules['operations/prune'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_get', callback = modules['operations/get'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_find_by_key', callback = modules['operations/find_by_key'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_stats', callback = modules['operations/stats'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_list', callback = modules['operations/list'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_list_finished', callback = modules['operations/list_finished'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_begin_once', callback = modules['operations/begin_once'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_end_once', callback = modules['operations/end_once'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_advance', callback = modules['operations/advance'], flags = {  } }
-redis.register_function{ function_name = 'dtq_previous_history', callback = modules['operations/history'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_steps', callback = modules['operations/steps'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_advance', callback = modules['operations/advance'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_history', callback = modules['operations/history'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_steps', callback = modules['operations/steps'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_signal', callback = modules['operations/signal'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_pause', callback = modules['operations/pause'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_set_limits', callback = modules['operations/set_limits'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_limits', callback = modules['operations/limits'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_limits', callback = modules['operations/limits'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_beat', callback = modules['operations/beat'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_heartbeat', callback = modules['operations/heartbeat'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_farewell', callback = modules['operations/farewell'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_workers', callback = modules['operations/workers'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_workers', callback = modules['operations/workers'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_declare_schedules', callback = modules['operations/declare_schedules'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_change_schedule', callback = modules['operations/change_schedule'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_run_schedule', callback = modules['operations/run_schedule'], flags = {  } }
-redis.register_function{ function_name = 'dtq_previous_schedules', callback = modules['operations/schedules'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_oldest_ready', callback = modules['operations/oldest_ready'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_schedules', callback = modules['operations/schedules'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_oldest_ready', callback = modules['operations/oldest_ready'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_add_to_series', callback = modules['operations/add_to_series'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_series', callback = modules['operations/series'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_series', callback = modules['operations/series'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_take_sampling_turn', callback = modules['operations/take_sampling_turn'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_queue_heartbeat', callback = modules['operations/queue_heartbeat'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_exchange', callback = modules['operations/exchange'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_list_queue', callback = modules['operations/list_queue'], flags = { 'allow-oom' } }

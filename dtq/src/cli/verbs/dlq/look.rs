@@ -27,10 +27,11 @@ pub(in crate::cli) struct List {
 impl List {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
         let mut letters: Vec<DeadLetter> = Vec::new();
-        for queue in session.queues(&self.filter.queue).await? {
+        for queue in session.queues_to_list(&self.filter.queue).await? {
             // Reads one more than it shows, to find out whether there are more.
             let limit = self.limit.saturating_add(1) - letters.len();
-            letters.extend(self.filter.letters(&session.client, &queue).list(limit).await?);
+            let found = self.filter.letters(&session.client, &queue).list(limit).await;
+            letters.extend(session.unless_down(&queue, found)?.unwrap_or_default());
             if letters.len() > self.limit {
                 break;
             }
@@ -78,8 +79,9 @@ impl Group {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
         let mut table = Table::new(&HEADINGS);
         let now = session.now().await?;
-        for queue in session.queues(&self.filter.queue).await? {
-            let found = self.filter.letters(&session.client, &queue).groups().await?;
+        for queue in session.queues_to_list(&self.filter.queue).await? {
+            let found = self.filter.letters(&session.client, &queue).groups().await;
+            let Some(found) = session.unless_down(&queue, found)? else { continue };
             for group in &found.groups {
                 match self.json {
                     true => session.out.json(&objects::error_group(&queue, group))?,

@@ -24,8 +24,9 @@ pub(in crate::cli) struct List {
 impl List {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
         let mut schedules = Vec::new();
-        for queue in session.queues(&self.queue).await? {
-            schedules.extend(session.client.queue(queue).schedules().await?);
+        for queue in session.queues_to_list(&self.queue).await? {
+            let found = session.client.queue(&queue).schedules().await;
+            schedules.extend(session.unless_down(&queue, found)?.unwrap_or_default());
         }
         if self.json {
             return schedules.iter().try_for_each(|info| session.out.json(&objects::schedule(info)));

@@ -7,13 +7,16 @@ local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
+local retained = require('retained')
+local suspects = require('suspects')
 local task = require('task')
 
 local attempt = { MAX_ATTEMPTS = 5 }
 
 -- Finishes a task that has no entry any more, or whose entry the caller removes.
 function attempt.finish(q, it, status, result)
-  local retention = task.write_finished(q, it, status, result)
+  local retention, size = task.write_finished(q, it, status, result)
+  retained.add(q, it, status, retention, size)
   reports.finish(q, it, retention)
   keys.finish(q, it, status, retention)
   queue.count(q, status, 1)
@@ -74,7 +77,9 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     return 'cancelled'
   end
   if outcome == 'release' then
-    task.make_ready(q, it, task.priority(it), it.options.ready or ready.time(entry))
+    it.is_reclaimed = it.options.suspect -- A released suspect has not been cleared.
+    local priority = it.options.suspect and ready.SUSPECTS or task.priority(it)
+    task.make_ready(q, it, priority, it.options.ready or ready.time(entry))
     queue.event(q, 'released', it.id, it.attempt)
     return 'queued'
   end
@@ -104,7 +109,7 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     it.attempt, it.is_reclaimed = it.attempt + 1, true
     local is_suspect = it.options.reclaimed or it.attempt == max_attempts
     task.make_ready(q, it, is_suspect and ready.SUSPECTS or ready.FRONT)
-    q.has_reclaimed = q.has_reclaimed or not is_suspect -- This claim then starts no suspect.
+    if not is_suspect then suspects.note_reclaimed(q) end
     return 'queued'
   end
   return attempt.fail(q, it)

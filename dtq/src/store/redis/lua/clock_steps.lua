@@ -17,7 +17,7 @@ local workers = require('workers')
 local clock_steps = {}
 
 -- Keys that only space out periodic work. Without them, that work is due.
-local TIMERS = { 'sweep', 'tidy', 'watch', 'alerted', 'exchanged' }
+local TIMERS = { 'sweep', 'tidy', 'watch', 'alerted', 'exchanged', 'reclaimed' }
 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16

@@ -19,7 +19,7 @@ end
 -- Gives a waiting task the time to live of a call, from now on, and the longer of their retentions.
 local function merge_lifetime(q, holder, options)
   local own = holder.options
-  own.ttl = options.ttl and options.ttl + math.max(0, q.now - task.ttl_start(holder))
+  own.ttl, own.merged_at = options.ttl, options.ttl and q.now
   local retention = math.max(own.retention or task.RETENTION, options.retention or task.RETENTION)
   own.retention = retention ~= task.RETENTION and retention or nil
 end
@@ -60,7 +60,7 @@ end
 
 -- Returns the reply for an existing task. `word` is changed if that task has another payload.
 local function existing(word, holder, payload, id)
-  local is_other = holder and holder.payload ~= payload
+  local is_other = holder and not task.has_payload(holder, payload)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 

@@ -26,10 +26,11 @@ function dead.delete(q, it)
 end
 
 -- Runs a finished task again. It keeps its id, and its attempts begin at 1. `payload`: new arguments, or nil. `step`: the step
--- of a workflow that it performs, or nil. Returns `done`, `unique <id>` if another task holds its unique key, or `steps` if it
--- has steps that have not ended.
+-- of a workflow that it performs, or nil. Returns `done`, `unique <id>` if another task holds its unique key, `steps` if it
+-- has steps that have not ended, or `pruned` if its payload is gone.
 function dead.requeue(q, it, payload, step)
   local options = it.options
+  if task.is_pruned(it) then return 'pruned' end
   if flow.has_steps(q, it) then return 'steps' end
   if options.unique_key then
     local _, other = keys.holder(q, it.name, options)
@@ -39,7 +40,7 @@ function dead.requeue(q, it, payload, step)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + it.attempt, q.now }
   options.was_step = options.was_step or options.step ~= nil or nil
-  it.record.cancel, options.step = nil, step
+  it.record.cancel, options.merged_at, options.step = nil, nil, step
   it.attempt, it.payload = 1, payload or it.payload
   task.forget(q, it)
   dead.unlist(q, it)

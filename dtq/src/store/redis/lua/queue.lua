@@ -6,7 +6,7 @@
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
---   counters   hash: numbers of tasks by status, of retries and of missed schedule runs
+--   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see retained.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   audit      stream of manual actions

@@ -7,6 +7,7 @@ local attempt = require('attempt')
 local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
+local retained = require('retained')
 local task = require('task')
 local trim_before = require('trim_before')
 local workers = require('workers')
@@ -56,10 +57,11 @@ local function sweep_stream(q, priority, lease, silent, budget, lost)
   end
 end
 
--- Removes old dead letters, and the names of workers that own nothing and are gone for long. Their names are never used
--- again.
+-- Removes old dead letters, the sizes of expired records, and the names of workers that own nothing and have been gone for
+-- long. Their names are never used again.
 local function tidy(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - task.DEAD_LETTER_RETENTION) .. '-0')
+  local _, has_more = retained.forget_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
@@ -71,7 +73,7 @@ local function tidy(q, priorities, consumer)
       end
     end
   end
-  redis.call('SET', q.root .. 'tidy', q.now + reclaim.TIDY_INTERVAL)
+  redis.call('SET', q.root .. 'tidy', has_more and q.now or q.now + reclaim.TIDY_INTERVAL)
 end
 
 -- Ends lost attempts. Their tasks are ready or finished afterwards. Adds to `lost`, for each: task id, task name, attempt,

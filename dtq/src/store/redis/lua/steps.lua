@@ -23,6 +23,13 @@ end
 -- Returns whether a task has ended without success.
 local function has_failed(it) return it and it.ended and it.status ~= 'succeeded' end
 
+-- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
+local function fits(it, payload, options)
+  local own = it.options
+  return it.payload == payload
+    or own.group == options.group and own.idempotency_key == options.idempotency_key and own.unique_key == options.unique_key
+end
+
 -- Runs a failed task again as a step, unless it runs already. Returns the reply of an enqueue (see enqueue.lua), and whether
 -- it runs again.
 local function run_again(q, it, payload, step)
@@ -45,14 +52,14 @@ function steps.enqueue(q, name, priority, task_name, payload, text, how)
   local answer, is_new
   local failed = repeats and task.find(to, repeats[2])
   -- A task with corrected arguments may have another key. A workflow keeps its history.
-  if failed and (failed.payload == payload or flow.has_called(to, failed)) then
+  if failed and (failed.payload == payload or flow.has_called(to, failed) and fits(failed, payload, options)) then
     answer, is_new = run_again(to, failed, payload, step)
   else
     to = flow.queue(q, name)
     answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
     local other = not is_new and step and task.find(to, string.match(answer, '%S+$'))
     if is_same(other, step, payload) then return step, name .. ' ' .. other.id end
-    if has_failed(other) then answer, is_new = run_again(to, other, payload, step) end
+    if has_failed(other) and fits(other, payload, options) then answer, is_new = run_again(to, other, payload, step) end
   end
   if is_new then queue.notify(to) end
   if not step then return end

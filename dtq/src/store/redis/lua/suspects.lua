@@ -3,10 +3,15 @@
 --
 -- Suspects are the entries of the stream `p11` (see ready.lua), and have the `suspect` option. Claims do not read this
 -- stream in order: they choose an entry, and add it to the pending list.
+--
+--   suspects_from   where the next claim continues, if the last one found no suspect that may start and stopped early
+--   reclaimed       exists for PRECEDENCE ms after a task was reclaimed that is no suspect
 
 local queue = require('queue')
 local ready = require('ready')
 local task = require('task')
+
+local CURSOR_RETENTION, PRECEDENCE = 60000, 60000
 
 local suspects = {}
 
@@ -23,11 +28,23 @@ function suspects.any_waiting(q)
   return redis.call('XLEN', stream(q)) > 0 and ready.count(q, tostring(ready.SUSPECTS)) > 0
 end
 
+-- Called when a task is reclaimed that is no suspect.
+function suspects.note_reclaimed(q)
+  redis.call('SET', q.root .. 'reclaimed', 1, 'PX', PRECEDENCE)
+end
+
+-- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
+-- They count only for a while, because a limit may keep them waiting for long.
+function suspects.others_start_first(q)
+  return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
+end
+
 -- Assigns the first waiting suspect for which `may_start` is true to a consumer. Returns its task and the fields of its
 -- entry, or nil. Examines up to BATCH waiting suspects.
 function suspects.take(q, consumer, may_start)
   if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
-  local from, left, bytes = '-', queue.BATCH, ready.BYTES
+  local cursor = q.root .. 'suspects_from'
+  local from, left, bytes = redis.call('GETDEL', cursor) or '-', queue.BATCH, ready.BYTES
   while left > 0 and bytes > 0 do
     local found = redis.call('XRANGE', stream(q), from, '+', 'COUNT', 1)[1]
     if not found then return nil end
@@ -42,6 +59,7 @@ function suspects.take(q, consumer, may_start)
     end
     from = '(' .. id
   end
+  redis.call('SET', cursor, from, 'PX', CURSOR_RETENTION)
 end
 
 return suspects

@@ -9,7 +9,7 @@
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
---                   lifetime       `ttl` and `retention`, which replace these options of the entry
+--                   lifetime       `ttl`, `merged_at` and `retention`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   permit         see limits.lua
 --                   suspended      what a workflow waits for until a message comes, see flow.lua
@@ -28,6 +28,7 @@
 --   suspect                                see suspects.lua
 --   ready                                  when a released task had become ready
 --   max_attempts, timeout, retention, dead_letter, ttl
+--   merged_at                              when the latest call was merged into the task; `ttl` counts from then
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   traceparent                            the span that enqueued the task
@@ -53,14 +54,14 @@ function task.priority(it)
 end
 
 -- Returns the time from which the time to live of a task counts.
-function task.ttl_start(it)
+local function ttl_start(it)
   local requeued = it.options.requeued
-  return requeued and requeued[3] or ready.time(it.id)
+  return it.options.merged_at or requeued and requeued[3] or ready.time(it.id)
 end
 
 -- Returns the time after which a task must not start, or nil.
 function task.deadline(it)
-  return it.options.ttl and it.options.ttl + task.ttl_start(it)
+  return it.options.ttl and it.options.ttl + ttl_start(it)
 end
 
 -- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
@@ -96,9 +97,9 @@ function task.update(q, it)
   it.has_record = true
 end
 
--- Like `update`, after the options `ttl` and `retention` have changed. An entry cannot be changed.
+-- Like `update`, after the options `ttl`, `merged_at` and `retention` have changed. An entry cannot be changed.
 function task.update_lifetime(q, it)
-  it.record.lifetime = { ttl = it.options.ttl, retention = it.options.retention }
+  it.record.lifetime = { ttl = it.options.ttl, merged_at = it.options.merged_at, retention = it.options.retention }
   task.update(q, it)
 end
 
@@ -121,8 +122,25 @@ function task.attach(it, text)
   if not text then return end
   it.record, it.new_payload = queue.decode(text)
   it.has_record, it.payload = true, it.new_payload or it.payload
-  local lifetime = it.record.lifetime
-  if lifetime and it.options then it.options.ttl, it.options.retention = lifetime.ttl, lifetime.retention end
+  local lifetime, options = it.record.lifetime, it.options
+  if lifetime and options then
+    options.ttl, options.merged_at, options.retention = lifetime.ttl, lifetime.merged_at, lifetime.retention
+  end
+end
+
+-- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.
+function task.pruned_payload(payload)
+  return '"pruned:' .. redis.sha1hex(payload) .. '"'
+end
+
+-- Returns whether the payload of a task was pruned.
+function task.is_pruned(it)
+  return it.status == 'succeeded' and string.find(it.payload, '^"pruned:%x+"$') ~= nil
+end
+
+-- Returns whether a task has this payload, or had it before it was pruned.
+function task.has_payload(it, payload)
+  return it.payload == (task.is_pruned(it) and task.pruned_payload(payload) or payload)
 end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII.
@@ -196,13 +214,16 @@ function task.open_finished(q, id, text)
   }
 end
 
+-- Returns a finished task; nil if the task is unknown or unfinished.
+function task.find_finished(q, id)
+  local text = redis.call('HGET', finished_key(q, id), id) or redis.call('GET', q.root .. 'done:' .. id)
+  return text and task.open_finished(q, id, text)
+end
+
 -- Returns a task, with its status; nil if the task is unknown.
 function task.find(q, id)
   if not string.find(id, '^%d%-%d%d%d+%-%d+$') then return nil end
-  local it = task.find_unfinished(q, id)
-  if it then return it end
-  local text = redis.call('HGET', finished_key(q, id), id) or redis.call('GET', q.root .. 'done:' .. id)
-  return text and task.open_finished(q, id, text)
+  return task.find_unfinished(q, id) or task.find_finished(q, id)
 end
 
 -- Adds a failure to the record of a task.
@@ -258,12 +279,12 @@ local function bury(q, it)
   return redis.call('XADD', q.root .. 'dead', '*', 'id', it.id, 'name', it.name, 'failure', latest)
 end
 
--- Writes the record of a task that finishes, and returns its retention in ms.
+-- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function task.write_finished(q, it, status, result)
   local record = it.record
   local retention = retention_of(status, it.options, record)
   if it.has_record then redis.call('HDEL', q.root .. 'tasks', it.id) end
-  if retention == 0 then return 0 end
+  if retention == 0 then return 0, 0 end
   local text = cjson.encode({
     status = status, name = it.name, options = own_options(it), ended = q.now, from = it.from,
     failures = record.failures, reports = record.reports, cancel = status ~= 'succeeded' and record.cancel or nil,
@@ -271,14 +292,14 @@ function task.write_finished(q, it, status, result)
   }) .. '\n' .. it.payload .. (result or '')
   if retention ~= task.RETENTION then
     redis.call('SET', q.root .. 'done:' .. it.id, text, 'PX', retention)
-    return retention
+    return retention, #text
   end
   local key = finished_key(q, it.id)
   local fields = q.finished[key] or {}
   fields[#fields + 1] = it.id
   fields[#fields + 1] = text
   q.finished[key], q.finished_retention = fields, retention
-  return retention
+  return retention, #text
 end
 
 -- Updates the record of a finished task, which keeps its retention.

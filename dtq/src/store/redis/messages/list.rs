@@ -77,7 +77,9 @@ impl ListInbox {
         let first = match ending {
             Ending::Ack | Ending::Drop => None,
             Ending::Retry => Some(Step::push(def.source, copy(true))),
-            Ending::Release => Some(Step::push(def.source, copy(false))),
+            Ending::Release => {
+                Some(Step::push(def.source, message_format::value(message, &message_format::released(message))))
+            }
             Ending::Later { delay, counted } => {
                 Some(Step::delay(delayed, message_format::delayed(&[copy(*counted)]), *delay))
             }
@@ -188,11 +190,9 @@ impl ListInbox {
         let mut call = script.call_on(&[def.source, &(processing + &silent), consumers, &(deliveries + &silent)]);
         call.arg(&silent).arg(millis(idle));
         for value in left.iter().rev() {
-            // The attempt of the other consumer counts. Otherwise a value that crashes its workers would be retried
-            // forever.
             let message = self.message(value.clone());
-            call.arg(value.as_ref())
-                .arg(message_format::value(&message, &message_format::again(&message, true)).as_ref());
+            let copy = message_format::value(&message, &message_format::recovered(def, &message));
+            call.arg(value.as_ref()).arg(copy.as_ref());
         }
         let put = super::count(Some(&self.connections.eval(TIDY, script, &call).await?));
         tidied.recovered += put;
@@ -219,18 +219,13 @@ impl Inbox for ListInbox {
 
     async fn read(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
         let ListState { def, processing, delayed, .. } = &*self.shared;
-        let moved = if def.retries_in_process() {
-            Ok(())
-        } else {
-            move_due(&self.connections, delayed, def.source, "LPUSH").await
-        };
-        let found = match processing {
-            None => self.pop(max, block).await?.into_iter().map(|value| self.message(value)).collect(),
-            Some(processing) => self.take_or_wait(processing, max, block).await?,
-        };
-        // If moving delayed copies failed, available messages are still returned. Otherwise a server without free
-        // memory would never recover.
-        if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
+        if !def.retries_in_process() {
+            move_due(&self.connections, delayed, def.source, "LPUSH").await?;
+        }
+        match processing {
+            None => Ok(self.pop(max, block).await?.into_iter().map(|value| self.message(value)).collect()),
+            Some(processing) => self.take_or_wait(processing, max, block).await,
+        }
     }
 
     async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::headers;
-use crate::types::{Incoming, SubscriberDef, header};
+use crate::types::{Form, Incoming, SubscriberDef, header};
 
 /// Headers in order.
 pub(super) type Headers = Vec<(String, Bytes)>;
@@ -23,13 +23,28 @@ pub(super) fn of_entry(def: &SubscriberDef, id: String, all: Vec<(Bytes, Bytes)>
         _ => fields.iter().find(|(name, _)| name == def.payload.as_bytes()).map(|(_, value)| value.clone()),
     };
     let (source, id) = (def.source.to_owned(), Some(id));
-    Incoming { source, id, headers, fields, payload, deliveries, ..Incoming::default() }
+    let mut message = Incoming { source, id, headers, fields, payload, deliveries, ..Incoming::default() };
+    // In a claiming subscription, a repeated delivery may be an ordinary retry. See `stream/unfinished.rs`.
+    let was_lost = deliveries > 1 && def.form != Form::Claiming;
+    message.suspect = (was_lost || is_marked(&message.headers)) && is_suspect_after_loss(def, message.attempt());
+    message
 }
 
 /// Converts a value of a list or channel to a message.
 pub(super) fn of_value(source: String, raw: Bytes) -> Incoming {
     let (headers, payload) = headers::decode(&raw);
-    Incoming { source, headers, payload: Some(payload), raw, deliveries: 1, ..Incoming::default() }
+    let suspect = is_marked(&headers);
+    Incoming { source, headers, payload: Some(payload), raw, deliveries: 1, suspect, ..Incoming::default() }
+}
+
+fn is_marked(headers: &Headers) -> bool {
+    headers.iter().any(|(name, _)| name == header::SUSPECT)
+}
+
+/// Returns true if a message is a [suspect](Incoming::suspect) in this attempt, given that the previous one was lost. A
+/// message without attempts left does not run.
+pub(super) fn is_suspect_after_loss(def: &SubscriberDef, attempt: u32) -> bool {
+    (def.max_attempts.min(3)..=def.max_attempts).contains(&attempt)
 }
 
 /// Returns the name of a header, or `None` if the field is not one. A header's field is the prefix followed by a name
@@ -57,6 +72,7 @@ pub(super) fn again(message: &Incoming, counted: bool) -> Headers {
     // The server's delivery count belongs to the original entry, so the copy stores it in a header.
     let spent = message.attempt() - u32::from(!counted);
     let mut headers = message.headers.clone();
+    headers.retain(|(name, _)| name != header::SUSPECT);
     if spent > 0 {
         put(&mut headers, header::RETRIES, spent.to_string());
     }
@@ -64,11 +80,29 @@ pub(super) fn again(message: &Incoming, counted: bool) -> Headers {
     headers
 }
 
+/// Returns the headers of a copy of a message whose handler did not finish. A suspect stays one.
+pub(super) fn released(message: &Incoming) -> Headers {
+    mark(again(message, false), message.suspect)
+}
+
+/// Returns the headers of a copy of a message whose consumer is gone. Its attempt counts. Otherwise a message that
+/// crashes its workers would be retried forever.
+pub(super) fn recovered(def: &SubscriberDef, message: &Incoming) -> Headers {
+    mark(again(message, true), is_suspect_after_loss(def, message.attempt().saturating_add(1)))
+}
+
+fn mark(mut headers: Headers, is_suspect: bool) -> Headers {
+    if is_suspect {
+        put(&mut headers, header::SUSPECT, "1".into());
+    }
+    headers
+}
+
 /// Returns the headers of a dead letter.
 pub(super) fn dead(message: &Incoming, kind: &str, reason: &str) -> Headers {
     let mut headers = message.headers.clone();
     // A dead letter is a new message for its readers: it has no attempts yet, and is for every group.
-    headers.retain(|(name, _)| name != header::RETRIES && name != header::GROUP);
+    headers.retain(|(name, _)| ![header::RETRIES, header::GROUP, header::SUSPECT].contains(&name.as_str()));
     put(&mut headers, header::SOURCE, message.source.clone());
     put(&mut headers, header::KIND, kind.to_owned());
     put(&mut headers, header::REASON, reason.to_owned());
@@ -121,7 +155,6 @@ pub(super) fn parts(member: &Bytes) -> Option<Vec<Bytes>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Form;
 
     const DEF: SubscriberDef = SubscriberDef::new("s", Form::Stream, "s");
 

@@ -4,6 +4,7 @@
 //! | key | type | holds | bound | written by | drained by |
 //! |---|---|---|---|---|---|
 //! | `{orders}:delayed:<group>` (stream), `{orders}:delayed` (list) | zset | delayed copies, as netstrings: a random id, then the entry's names and values, or the value; by due time (ms) | delayed copies | settling | reading |
+//! | `{orders}:unfinished:<group>` | set | ids of repeated deliveries whose attempt has not ended (claiming), see `stream/unfinished.rs` | pending entries | reading | settling, expiry |
 //! | `{orders}:processing:<consumer>` | list | unsettled values of that consumer (reliable list) | its concurrency | reading | settling, recovery |
 //! | `{orders}:deliveries:<consumer>` | hash | the same values by the ids of their deliveries, see `lua/take.lua` | its concurrency | reading | settling, recovery, leaving |
 //! | `{orders}:consumers` | zset | consumers of a reliable list by their latest heartbeat (ms) | live consumers | reading, renewal | recovery, leaving |
@@ -21,6 +22,11 @@ pub(super) fn consumer(worker: &WorkerId) -> String {
 /// Returns the key of the delayed copies of a stream's group.
 pub(super) fn delayed_of_group(stream: &str, group: &str) -> String {
     beside(stream, &format!("delayed:{group}"))
+}
+
+/// Returns the key of a group's repeated deliveries whose attempt has not ended.
+pub(super) fn unfinished(stream: &str, group: &str) -> String {
+    beside(stream, &format!("unfinished:{group}"))
 }
 
 /// Returns the key of the delayed copies of a list.
@@ -41,6 +47,11 @@ pub(super) fn deliveries_of(list: &str) -> String {
 /// Returns the key of a list's consumers.
 pub(super) fn consumers(list: &str) -> String {
     beside(list, "consumers")
+}
+
+/// Returns a key that never exists, in the same slot as `key`.
+pub(super) fn unused(key: &str) -> String {
+    beside(key, "unused")
 }
 
 fn beside(key: &str, what: &str) -> String {

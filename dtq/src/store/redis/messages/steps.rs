@@ -5,11 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use redis::Value;
 
+use super::message_keys;
 use super::scripts::SCRIPTS;
 use crate::internal::failpoint;
 use crate::store::Result;
 use crate::store::messages::Settling;
 use crate::store::redis::connections::Connections;
+use crate::store::redis::errors::is_out_of_memory;
 
 const OPERATION: &str = "settle message";
 
@@ -129,14 +131,36 @@ async fn in_turn(connections: &Connections, steps: &[Step], taken: &mut usize) -
 }
 
 async fn alone(connections: &Connections, step: &Step) -> Result<()> {
+    let steps = std::slice::from_ref(step);
     if step.needs_script() {
-        fenced(connections, &Fence::None, std::slice::from_ref(step)).await?;
-        return Ok(());
+        return fenced(connections, &Fence::None, steps).await.map(drop);
     }
-    connections.run(OPERATION, &step.command()).await.map(drop)
+    match connections.run(OPERATION, &step.command()).await {
+        Err(error) if is_out_of_memory(&error) && !step.is_too_long() => {
+            on_full_server(connections, &Fence::None, &step.key, steps).await.map(drop)
+        }
+        sent => sent.map(drop),
+    }
 }
 
 async fn fenced(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<Settling> {
+    match (as_script(connections, fence, steps).await, steps.last()) {
+        (Err(error), Some(last)) if is_out_of_memory(&error) => {
+            on_full_server(connections, fence, &last.key, steps).await
+        }
+        (sent, _) => sent,
+    }
+}
+
+/// Runs commands that a server without free memory has rejected. A message that cannot be settled keeps its slot, so
+/// the subscriber would never drain that server. `key` is any key in the hash slot of the commands.
+async fn on_full_server(connections: &Connections, fence: &Fence, key: &str, steps: &[Step]) -> Result<Settling> {
+    // The server checks a script only at its first write, and never rejects PERSIST.
+    let first = Step::new("PERSIST", &message_keys::unused(key), []);
+    as_script(connections, fence, &[&[first], steps].concat()).await
+}
+
+async fn as_script(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<Settling> {
     let keys: Vec<&str> = fence.keys().into_iter().chain(steps.iter().map(|step| step.key.as_str())).collect();
     let script = &SCRIPTS.steps;
     let mut call = script.call_on(&keys);

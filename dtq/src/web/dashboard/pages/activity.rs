@@ -80,6 +80,7 @@ pub(super) fn describe(entry: &AuditEntry) -> String {
         AuditAction::Requeue => on_tasks("requeued"),
         AuditAction::Discard => on_tasks("discarded"),
         AuditAction::PurgeDeadLetters => on_tasks("purged"),
+        AuditAction::Prune => on_tasks("pruned the records of"),
         AuditAction::Pause => format!("paused {queue}"),
         AuditAction::Resume => format!("resumed {queue}"),
         AuditAction::SetLimits => format!("set limits of {queue} ({target})"),

@@ -37,7 +37,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let columns = html! {
         th.note colspan="2" { "Slots" } th.note colspan="2" { "Longest running" } (heads(&["Started", "Heartbeat"]))
     };
-    let kinds = [Kind::NoWorker, Kind::BlockedWorker, Kind::LongRunning, Kind::MixedVersions];
+    let kinds = [Kind::NoWorker, Kind::BlockedWorker, Kind::StalledWorker, Kind::LongRunning, Kind::MixedVersions];
     let main = html! {
         (head(workers))
         @for finding in visit.snapshot.findings.iter().filter(|finding| kinds.contains(&finding.kind)).take(5) {

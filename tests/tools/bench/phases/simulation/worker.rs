@@ -81,7 +81,7 @@ impl Simulated {
             if let Some(delivery) = claimed.deliveries.pop() {
                 self.execute(delivery).await?;
             } else if !claimed.more {
-                let timeout = claimed.next_reclaim.unwrap_or(config.poll).min(config.poll);
+                let timeout = claimed.next_upkeep.unwrap_or(config.poll).min(config.poll);
                 store.wait(Wait { queues: vec![self.queue.clone()], timeout, unknown: Vec::new() }).await?;
             }
         }
@@ -111,6 +111,7 @@ impl Simulated {
                 concurrency: 1,
                 running: is_busy.into(),
                 hanging: 0,
+                stalled: None,
                 version: String::new(),
                 longest: Vec::new(),
                 started_at: Timestamp::default(),

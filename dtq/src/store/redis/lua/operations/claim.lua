@@ -147,7 +147,7 @@ end
 local function read_suspects(q, c, accepts_suspect)
   if not suspects.any_waiting(q) then return false end
   local before = c.left
-  if accepts_suspect and c.left > 0 and not q.has_reclaimed then start_suspect(q, c) end
+  if accepts_suspect and c.left > 0 and not suspects.others_start_first(q) then start_suspect(q, c) end
   local has_more = suspects.any_waiting(q)
   -- Another worker can run the next suspect.
   c.passes_suspects = has_more and (c.left < before or c.reply[6][1] ~= nil)

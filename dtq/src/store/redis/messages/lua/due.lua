@@ -18,6 +18,8 @@ local now = redis.call('TIME')
 local due = string.format('%.0f', now[1] * 1000 + math.floor(now[2] / 1000))
 local left = {}
 local members = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', due, 'LIMIT', 0, ARGV[2])
+-- A server without free memory checks a script only at its first write, and never rejects PERSIST.
+if #members > 0 then redis.call('PERSIST', KEYS[1]) end
 for _, member in ipairs(members) do
   local sent = parts(member)
   if #sent > most_words then

@@ -50,7 +50,9 @@ impl StreamInbox {
             false => move_due(&self.connections, delayed, def.source, "XADD").await,
         };
         let found = match def.min_idle {
-            Some(idle) if def.form == Form::Claiming => self.claim(max, idle, block).await,
+            Some(idle) if def.form == Form::Claiming => {
+                Ok(self.find_suspects(self.claim(max, idle, block).await?).await)
+            }
             Some(idle) => match self.abandoned(max, idle).await? {
                 found if found.is_empty() => self.new_entries(max, block).await,
                 found => Ok(found),
@@ -60,8 +62,8 @@ impl StreamInbox {
                 found => Ok(found),
             },
         }?;
-        // If moving delayed copies failed, available messages are still returned. Otherwise a server without free
-        // memory would never recover.
+        // A server without free memory rejects copies that are too long for a script. Reading continues, so that it can
+        // recover.
         if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
     }
 

@@ -20,6 +20,8 @@ impl StreamInbox {
         create.arg("CREATE").arg(def.source).arg(def.group).arg(&from).arg("MKSTREAM");
         match self.connections.run(OPERATION, &create).await {
             Err(StoreError::Rejected { detail, .. }) if detail.contains("BUSYGROUP") => Ok(()),
+            // A server without free memory rejects the command even if the group exists, and must still be drained.
+            Err(StoreError::Refused { .. }) if self.has_group().await => Ok(()),
             Ok(_) if again => {
                 let (stream, group) = (def.source, def.group);
                 tracing::warn!(stream, group, from, "consumer group was missing and was created again");
@@ -27,6 +29,11 @@ impl StreamInbox {
             }
             made => made.map(drop),
         }
+    }
+
+    async fn has_group(&self) -> bool {
+        let def = &self.shared.def;
+        self.connections.run(OPERATION, redis::cmd("XPENDING").arg(def.source).arg(def.group)).await.is_ok()
     }
 
     /// Returns whether the group was created before, and where it starts. A group that is created again starts at its

@@ -3,6 +3,7 @@
 mod fetch;
 mod group;
 mod parked;
+mod unfinished;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU8};
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 
 use self::parked::Parked;
+use super::message_format::{Headers, again, released};
 use super::reader::Reader;
 use super::scripts::SCRIPTS;
 use super::steps;
@@ -88,8 +90,7 @@ impl StreamInbox {
 
     /// Returns a copy for another attempt. It is marked for this group, because other groups have received the
     /// original.
-    fn copy(&self, message: &Incoming, counted: bool) -> Vec<Bytes> {
-        let mut headers = message_format::again(message, counted);
+    fn copy(&self, message: &Incoming, mut headers: Headers) -> Vec<Bytes> {
         message_format::put(&mut headers, header::GROUP, self.shared.def.group.to_owned());
         message_format::entry(&self.shared.def, message, &headers)
     }
@@ -112,10 +113,11 @@ impl StreamInbox {
             Ending::Retry | Ending::Later { .. } if claiming => return Vec::new(),
             Ending::Release if claiming => return vec![self.give_back(message, id)],
             Ending::Ack | Ending::Drop => None,
-            Ending::Retry => Some(Step::append(def.source, self.copy(message, true))),
-            Ending::Release => Some(Step::append(def.source, self.copy(message, false))),
+            Ending::Retry => Some(Step::append(def.source, self.copy(message, again(message, true)))),
+            Ending::Release => Some(Step::append(def.source, self.copy(message, released(message)))),
             Ending::Later { delay, counted } => {
-                Some(Step::delay(delayed, message_format::delayed(&self.copy(message, *counted)), *delay))
+                let copy = self.copy(message, again(message, *counted));
+                Some(Step::delay(delayed, message_format::delayed(&copy), *delay))
             }
             Ending::Dead { kind, reason } => def.dead_letter.map(|stream| {
                 Step::append(
@@ -176,7 +178,8 @@ impl Inbox for StreamInbox {
 
     async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling> {
         let id = message.id.as_deref().unwrap_or_default();
-        let steps = self.steps(message, id, ending);
+        let mut steps = self.steps(message, id, ending);
+        steps.extend(self.unmark(message, id, ending));
         let settling = match steps.as_slice() {
             [] => Settling::Done,
             steps => self.send(id, ending, steps).await?,
@@ -193,7 +196,7 @@ impl Inbox for StreamInbox {
     }
 
     async fn put_back(&self, message: &Incoming, counted: bool) -> Result<()> {
-        let step = Step::append(self.shared.def.source, self.copy(message, counted));
+        let step = Step::append(self.shared.def.source, self.copy(message, again(message, counted)));
         steps::run(&self.connections, &Fence::None, &[step], &mut 0).await.map(drop)
     }
 

@@ -1,0 +1,74 @@
+//! The `queue prune` command.
+
+use bytesize::ByteSize;
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::confirm::Consent;
+use crate::cli::failure::Done;
+use crate::cli::session::Session;
+use crate::cli::settings::size;
+use crate::internal::phrases::count;
+use crate::store::Pruned;
+use crate::types::QueueName;
+
+/// The records to delete.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Prune {
+    /// Queue names [default: all]
+    #[arg(value_name = "QUEUE")]
+    queues: Vec<QueueName>,
+
+    /// Keep the newest records up to this size in each queue, such as 10MiB
+    #[arg(long, value_name = "SIZE", default_value = "0", value_parser = size)]
+    keep: u64,
+
+    /// Only show how much space the records use
+    #[arg(long)]
+    dry_run: bool,
+
+    /// The reason, for the audit log
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    reason: String,
+
+    #[command(flatten)]
+    consent: Consent,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl Prune {
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let queues = session.queues(&self.queues).await?;
+        if !self.dry_run {
+            self.confirm(&queues)?;
+        }
+        let keep = if self.dry_run { u64::MAX } else { self.keep };
+        for queue in queues {
+            let Pruned { tasks, freed, kept } = session.acting().queue(&queue).prune(keep, &self.reason).await?;
+            let object = json!({ "queue": queue, "pruned": tasks, "freed_bytes": freed, "kept_bytes": kept });
+            let (records, freed, kept) = (count(tasks, "record"), ByteSize(freed), ByteSize(kept));
+            match (self.json, self.dry_run) {
+                (true, _) => session.out.json(&object)?,
+                (false, true) => session.out.line(&format!("{queue}: {kept} can be pruned"))?,
+                (false, false) => {
+                    session.out.line(&format!("{queue}: {records} pruned, {freed} freed, {kept} kept"))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn confirm(&self, queues: &[QueueName]) -> Done {
+        let names: Vec<_> = queues.iter().map(QueueName::as_str).collect();
+        let names = if names.is_empty() { "all queues".into() } else { names.join(", ") };
+        let kept =
+            if self.keep > 0 { format!(", except the newest {} of each", ByteSize(self.keep)) } else { String::new() };
+        self.consent.ask(&format!(
+            "This deletes the records and results of succeeded tasks in {names}{kept}. Tasks with a key lose only their \
+             arguments."
+        ))
+    }
+}

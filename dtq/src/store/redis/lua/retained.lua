@@ -1,0 +1,113 @@
+-- retained.lua: the records of succeeded tasks that may be pruned before their retention ends. Pruning deletes a record.
+-- If the task has a key, it deletes only the payload, because duplicate calls need the rest.
+--
+--   retained   sorted set, by the end of the retention (ms): for each call that wrote such records, their size in bytes,
+--              `@` and the time of the call, and their ids, each after a space. The counter `retained` is the sum of the sizes.
+
+local queue = require('queue')
+local reports = require('reports')
+local task = require('task')
+
+-- The approximate number of tasks and of bytes after which a call stops pruning.
+local MOST_TASKS, MOST_BYTES = 1024, 4194304
+
+-- The storage overhead of a record, in bytes.
+local OVERHEAD = 64
+
+-- A task with a key keeps a payload of up to this many bytes, as `SMALL_PAYLOAD` in Rust.
+local SMALL_PAYLOAD = 256
+
+local retained = {}
+
+local function has_key(it) return it.options.idempotency_key or it.options.unique_key end
+
+-- A workflow may need the record of a task that was requeued.
+local function is_prunable(it, status)
+  return status == 'succeeded' and not it.options.requeued and (not has_key(it) or #it.payload > SMALL_PAYLOAD)
+end
+
+local function write(q)
+  for retention, batch in pairs(q.retained) do
+    local member = batch.bytes .. '@' .. q.now .. ' ' .. table.concat(batch, ' ')
+    redis.call('ZADD', q.root .. 'retained', q.now + retention, member)
+  end
+  q.retained = nil
+end
+
+-- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
+function retained.add(q, it, status, retention, size)
+  if retention == 0 or not is_prunable(it, status) then return end
+  if not q.retained then
+    q.retained = {}
+    queue.afterwards(q, function() write(q) end)
+  end
+  local batch = q.retained[retention] or { bytes = 0 }
+  local bytes = has_key(it) and #it.payload or size + OVERHEAD
+  batch[#batch + 1], batch.bytes = it.id, batch.bytes + bytes
+  q.retained[retention] = batch
+  queue.count(q, 'retained', bytes)
+end
+
+-- Removes a member of the set. Returns its size in bytes.
+local function remove(q, member)
+  local bytes = tonumber(string.match(member, '^%d+'))
+  redis.call('ZREM', q.root .. 'retained', member)
+  queue.count(q, 'retained', -bytes)
+  return bytes
+end
+
+-- Removes some members whose records have expired by themselves. Returns their size in bytes, and whether more are left.
+function retained.forget_expired(q)
+  local expired, bytes = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MOST_TASKS), 0
+  for _, member in ipairs(expired) do bytes = bytes + remove(q, member) end
+  return bytes, #expired == MOST_TASKS
+end
+
+local function prune_record(q, it)
+  if has_key(it) then
+    it.payload = task.pruned_payload(it.payload)
+    task.rewrite_finished(q, it)
+  else
+    task.forget(q, it)
+    reports.delete(q, it)
+  end
+end
+
+-- Prunes the records of a member. Returns their number.
+local function prune_member(q, member)
+  local count = 0
+  for id in string.gmatch(member, ' (%S+)') do
+    local it = task.find_finished(q, id)
+    if it and is_prunable(it, it.status) then
+      prune_record(q, it)
+      count = count + 1
+    end
+  end
+  return count
+end
+
+-- Prunes records that are at least `min_age` ms old, while all records use more than `keep` bytes. Returns their number,
+-- their size, and the size of the others.
+function retained.prune(q, keep, min_age)
+  local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0)
+  local expired, has_more = retained.forget_expired(q)
+  local tasks, freed, skipped = 0, 0, 0
+  while not has_more and total - expired - freed > keep and tasks < MOST_TASKS and freed < MOST_BYTES do
+    local member = redis.call('ZRANGE', q.root .. 'retained', skipped, skipped)[1]
+    if not member and skipped == 0 then
+      -- Another program has deleted the set.
+      queue.count(q, 'retained', expired + freed - total)
+      return tasks, expired + freed, 0
+    end
+    if not member then break end
+    local age = q.now - string.match(member, '@(%d+)') -- It is negative after the clock was set back.
+    if age >= 0 and age < min_age then
+      skipped = skipped + 1
+    else
+      tasks, freed = tasks + prune_member(q, member), freed + remove(q, member)
+    end
+  end
+  return tasks, expired + freed, math.max(0, total - expired - freed)
+end
+
+return retained

@@ -1,0 +1,145 @@
+//! Records of succeeded tasks that are deleted before their retention ends.
+
+use std::time::Duration;
+
+use dtq::Client;
+use dtq::store::{ActionOutcome, BATCH, Enqueued, PruneRequest, Pruned, Settlement, Verdict};
+use dtq::types::{AuditAction, Status, TaskId};
+use dtq_tests::{TaskBuilder, World, existing, on_both_stores, queue, task};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The approximate size of the record of a [`large`] task.
+const SIZE: u64 = 10_000;
+
+fn large() -> TaskBuilder {
+    task("a").payload(format!("{:?}", "x".repeat(SIZE as usize)))
+}
+
+async fn succeeded(w: &World, task: TaskBuilder) -> TaskId {
+    let delivery = w.running(task).await;
+    w.succeed(&delivery).await;
+    w.advance(Duration::from_secs(1));
+    delivery.lease.task_id
+}
+
+async fn prune(w: &World, keep: u64) -> Pruned {
+    Client::with_store(w.store()).acting_as("ann").queue("default").prune(keep, "it is full").await.unwrap()
+}
+
+async fn are_kept<const N: usize>(w: &World, ids: [&TaskId; N]) -> Vec<bool> {
+    let mut kept = Vec::new();
+    for id in ids {
+        kept.push(w.get(id).await.is_some());
+    }
+    kept
+}
+
+async fn records_go_in_the_order_in_which_their_retention_ends(w: &World) {
+    let long = succeeded(w, large().retention(600 * MINUTE)).await;
+    let (older, newer) = (succeeded(w, large()).await, succeeded(w, large()).await);
+    let short = succeeded(w, large().retention(10 * MINUTE)).await;
+    assert_eq!(prune(w, 5 * SIZE).await.tasks, 0);
+
+    let pruned = prune(w, 5 * SIZE / 2).await;
+    assert_eq!((pruned.tasks, pruned.freed / SIZE, pruned.kept / SIZE), (2, 2, 2));
+    assert_eq!(are_kept(w, [&short, &older, &newer, &long]).await, [false, false, true, true]);
+    assert_eq!(w.stats().await.succeeded, 4);
+
+    let audit = Client::with_store(w.store()).queue("default").audit(None, 10).await.unwrap();
+    let entries: Vec<_> = audit.iter().map(|entry| (entry.action, entry.tasks, entry.by.actor.as_str())).collect();
+    assert_eq!(entries, [(AuditAction::Prune, 2, "ann")]);
+}
+
+async fn tasks_with_another_status_stay(w: &World) {
+    for status in Status::ALL {
+        let name = format!("q-{status}");
+        let id = w.bring(status, task("a").queue(&name)).await.id;
+        Client::with_store(w.store()).queue(name).prune(0, "").await.unwrap();
+        assert_eq!(w.get(&id).await.is_some(), status != Status::Succeeded, "{status}");
+    }
+}
+
+async fn a_task_with_a_key_loses_only_its_payload_and_still_deduplicates(w: &World) {
+    let running = w.running(large().key("k")).await;
+    w.settle(&running, Verdict::Succeeded { result: Some("7".into()) }).await;
+    let (keyed, small) = (running.lease.task_id, succeeded(w, task("a").key("small")).await);
+    let unique = succeeded(w, large().unique("u")).await;
+    let pruned = prune(w, 0).await;
+    assert_eq!((pruned.tasks, pruned.freed / SIZE, pruned.kept), (2, 2, 0));
+    assert_eq!(prune(w, 0).await, Pruned::default());
+
+    let record = w.record(&keyed).await;
+    assert!(record.payload.starts_with(b"\"pruned:") && record.result == Some("7".into()), "{record:?}");
+    assert_eq!(w.record(&small).await.payload, task("a").build().payload);
+    assert_eq!(w.enqueue_again(large().key("k")).await, existing(&keyed));
+    let other = Enqueued::Existing { id: keyed.clone(), other_arguments: true };
+    assert_eq!(w.enqueue_again(task("a").key("k")).await, other);
+
+    let requeue = Client::with_store(w.store()).requeue([keyed, unique, small]).even_succeeded();
+    assert_eq!(requeue.send("").await.unwrap(), [ActionOutcome::Pruned, ActionOutcome::Pruned, ActionOutcome::Done]);
+}
+
+async fn a_task_that_succeeded_and_failed_after_a_requeue_stays_a_dead_letter(w: &World) {
+    let id = succeeded(w, large()).await;
+    Client::with_store(w.store()).requeue([id.clone()]).even_succeeded().send("").await.unwrap();
+    w.fail(&w.claim_one().await).await;
+    let pruned = prune(w, 0).await;
+    assert_eq!((pruned.tasks, pruned.kept, w.status(&id).await), (0, 0, Status::DeadLettered));
+}
+
+async fn expired_records_do_not_count(w: &World) {
+    let long = succeeded(w, large().retention(600 * MINUTE)).await;
+    for _ in 0..3 {
+        succeeded(w, large().retention(MINUTE)).await;
+    }
+    w.advance(2 * MINUTE);
+    let pruned = prune(w, 3 * SIZE / 2).await;
+    assert_eq!((pruned.tasks, pruned.kept / SIZE), (0, 1));
+    assert_eq!(w.status(&long).await, Status::Succeeded);
+}
+
+async fn more_records_than_one_call_deletes_are_pruned(w: &World) {
+    let count = 10 * BATCH;
+    w.enqueue_many(count, || task("a")).await;
+    for _ in 0..count / BATCH {
+        let settle = |delivery| Settlement { delivery, verdict: Verdict::Succeeded { result: None } };
+        w.store().settle(w.claim(BATCH).await.into_iter().map(settle).collect()).await.unwrap();
+    }
+    let pruned = prune(w, 0).await;
+    assert_eq!((pruned.tasks, pruned.kept), (count as u64, 0));
+    assert_eq!(w.tasks().status(Status::Succeeded).count().await.unwrap(), 0);
+}
+
+async fn new_records_that_expire_sooner_still_go_first(w: &World) {
+    let mut long = Vec::new();
+    for _ in 0..3 {
+        long.push(succeeded(w, large().retention(600 * MINUTE)).await);
+    }
+    assert_eq!(prune(w, 5 * SIZE / 2).await.tasks, 1);
+    let short = succeeded(w, large()).await;
+    assert_eq!(prune(w, 5 * SIZE / 2).await.tasks, 1);
+    assert_eq!(are_kept(w, [&long[1], &long[2], &short]).await, [true, true, false]);
+}
+
+async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
+    let old = succeeded(w, large().retention(600 * MINUTE)).await;
+    w.advance(10 * MINUTE);
+    let new = succeeded(w, large()).await;
+    let request = PruneRequest { queue: queue("default"), keep: 0, min_age: 5 * MINUTE, by: None };
+    assert_eq!(w.store().prune(request.clone()).await.unwrap().kept / SIZE, 1);
+    assert_eq!(are_kept(w, [&old, &new]).await, [false, true]);
+    w.advance(5 * MINUTE);
+    assert_eq!(w.store().prune(request).await.unwrap().tasks, 1);
+}
+
+on_both_stores! {
+    records_go_in_the_order_in_which_their_retention_ends,
+    tasks_with_another_status_stay,
+    a_task_with_a_key_loses_only_its_payload_and_still_deduplicates,
+    a_task_that_succeeded_and_failed_after_a_requeue_stays_a_dead_letter,
+    expired_records_do_not_count,
+    more_records_than_one_call_deletes_are_pruned,
+    new_records_that_expire_sooner_still_go_first,
+    records_below_the_minimum_age_stay_and_block_no_older_one,
+}

@@ -1,0 +1,33 @@
+//! A worker keeps the records of succeeded tasks within their size limit.
+
+use std::time::Duration;
+
+use dtq::types::Status;
+use dtq_tests::{Bench, World, eventually, on_both_stores};
+
+#[dtq::task]
+async fn takes_text(text: String) -> usize {
+    text.len()
+}
+
+async fn the_oldest_records_are_pruned(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker_with(Bench::config().retention_size(35_000)).await;
+    let mut handles = Vec::new();
+    for _ in 0..10 {
+        let handle = takes_text::enqueue("x".repeat(10_000)).on(&b.client).await.unwrap();
+        b.reaches(&handle, Status::Succeeded).await;
+        handles.push(handle);
+    }
+
+    // New records stay for a few seconds.
+    w.advance(Duration::from_secs(10));
+    let kept = || async { w.tasks().status(Status::Succeeded).list(10).await.unwrap() };
+    let kept = eventually("three records are left", || async { Some(kept().await).filter(|it| it.len() == 3) }).await;
+    assert!(kept.iter().any(|task| task.id == *handles[9].id()));
+    worker.stop().await;
+}
+
+on_both_stores! {
+    the_oldest_records_are_pruned,
+}
