@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
 
-PARTS=(lints features suite topologies servers oldest-rust)
+PARTS=(lints features suite swarm topologies servers oldest-rust)
 tools="$PWD/target/test-tools"
 valkey="$tools/valkey-9.1/bin/valkey-server"
 
@@ -46,6 +46,12 @@ suite() {
     cargo test --locked --workspace --features standard,web --bin bench --bin chaos
     step "failovers, chaos, browser, OpenAPI, packaging and deployment files"
     failures_last cargo test-extended --locked --no-fail-fast
+}
+
+swarm() {
+    step "random features and faults, once on each store"
+    cargo build-for-tests --bin swarm
+    target/debug/swarm --runs 4
 }
 
 topologies() {

@@ -1,0 +1,67 @@
+//! A file outside of the store, to which all processes of a run append what happens. Its order is the order of the events.
+
+use std::fs::{File, OpenOptions};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Event {
+    /// The worker has started with this id.
+    Started(String),
+    /// A handler has completed the item with this key.
+    Done(String),
+    /// A handler has received a value of the reliable list. The number identifies the delivery within its process.
+    Received(u64),
+    /// The handler is about to settle that value.
+    Settling(u64),
+    /// The server has accepted that settlement.
+    Settled(u64),
+    /// The frozen worker owns no values of the reliable list any more.
+    Recovered,
+}
+
+/// An event of a worker process.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) process: String,
+    pub(crate) event: Event,
+}
+
+/// Writes the events of one worker process.
+pub(crate) struct Ledger {
+    file: File,
+    process: String,
+}
+
+fn path(folder: &Path) -> PathBuf {
+    folder.join("ledger")
+}
+
+impl Ledger {
+    pub(crate) fn open(folder: &Path, process: &str) -> std::io::Result<Self> {
+        let file = OpenOptions::new().create(true).append(true).open(path(folder))?;
+        Ok(Self { file, process: process.to_owned() })
+    }
+
+    /// Appends an event with one write, so that lines of several processes do not mix.
+    pub(crate) fn write(&self, event: Event) {
+        let line = serde_json::json!(Entry { process: self.process.clone(), event }).to_string() + "\n";
+        if let Err(error) = (&self.file).write_all(line.as_bytes()) {
+            eprintln!("the ledger cannot be written: {error}");
+            std::process::exit(1);
+        }
+    }
+
+    pub(crate) fn done(&self, key: impl Into<String>) {
+        self.write(Event::Done(key.into()));
+    }
+}
+
+/// Returns all entries so far.
+pub(crate) fn read(folder: &Path) -> Vec<Entry> {
+    let text = std::fs::read_to_string(path(folder)).unwrap_or_default();
+    // The last line may be incomplete.
+    text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+}

@@ -1,0 +1,61 @@
+//! The worker process.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use dtq::types::QueueName;
+use dtq::{App, Client, RedisOptions, StoreError, Worker, WorkerConfig};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::handlers;
+use crate::ledger::{Event, Ledger};
+use crate::plan::{Plan, Store};
+
+pub(crate) const CONCURRENCY: usize = 32;
+
+/// The time limit of calls and the lease, unless the run uses the defaults.
+const SHORT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    folder: PathBuf,
+    /// The name of this process in the ledger
+    name: String,
+    url: String,
+    messages_url: String,
+}
+
+pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let Arguments { folder, name, url, messages_url } = arguments;
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
+    // Standard input is a pipe that ends with the parent.
+    std::thread::spawn(|| {
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        std::process::exit(1);
+    });
+    let (plan, mut terminate) = (Plan::read(folder)?, signal(SignalKind::terminate())?);
+
+    let mut app = App::new();
+    handlers::register(app.state(Ledger::open(folder, name)?), &plan.features);
+    let config = config(&plan)?.subscribe_url(if messages_url == url { "" } else { messages_url });
+    let running = Worker::new(connect(&plan, url)?, app, config)?.start().await?;
+    Ledger::open(folder, name)?.write(Event::Started(running.id().to_string()));
+    terminate.recv().await;
+    running.stop().await;
+    Ok(())
+}
+
+fn config(plan: &Plan) -> anyhow::Result<WorkerConfig> {
+    let queues = plan.queues().iter().map(|name| Ok((QueueName::new(name)?, 1)));
+    let config = WorkerConfig::new().weighted_queues(queues.collect::<anyhow::Result<Vec<_>>>()?);
+    let config = config.concurrency(CONCURRENCY).threads(4);
+    Ok(if plan.defaults { config } else { config.lease(SHORT).drain_timeout(Duration::from_millis(200)) })
+}
+
+pub(crate) fn connect(plan: &Plan, url: &str) -> Result<Client, StoreError> {
+    if plan.defaults || plan.store == Store::Sqlite {
+        return Client::connect(url);
+    }
+    Client::redis(url, RedisOptions { response_timeout: SHORT, connect_timeout: SHORT, ..RedisOptions::default() })
+}
