@@ -11,6 +11,10 @@ use super::cargo_in;
 /// by the path of dtq.
 fn beside(name: &str, dependencies: &str, main: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("beside").join(name);
+    // An earlier run may have left a store with another format.
+    if folder.exists() {
+        fs::remove_dir_all(&folder).unwrap();
+    }
     fs::create_dir_all(folder.join("src")).unwrap();
     let dtq = workspace_dir().join("dtq");
     let package = format!("[package]\nname = \"{name}\"\nversion = \"0.0.0\"\nedition = \"2024\"\n[workspace]\n");

@@ -274,7 +274,7 @@ async fn commands_on_a_healthy_queue_do_not_need_the_node_of_the_fleet() {
         &["dlq", "requeue", "--queue", name, "--yes"],
         &["schedule", "list", "--queue", name],
         &["audit", "--queue", name],
-        &["cancel", &id],
+        &["cancel", &id, "--yes"],
         &["retry", &id],
         &["queue", "prune", name, "--yes"],
         &["queue", "purge", name, "--yes"],

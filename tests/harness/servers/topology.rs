@@ -43,7 +43,7 @@ impl Topology {
                 let url = sentinels.first_sentinel().worker_url().replace("://", "+sentinel://");
                 url.replace("/?", &format!("/{}?", super::PRIMARY_NAME)) + "&sentinel_password=" + SENTINEL_PASSWORD
             }
-            Self::Cluster(cluster) => format!("redis+cluster://dtq:pw@127.0.0.1:{}", cluster.nodes()[0].port()),
+            Self::Cluster(cluster) => cluster.url().replace("://", "://dtq:pw@"),
         }
     }
 
