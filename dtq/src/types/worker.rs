@@ -71,7 +71,7 @@ pub struct WorkerInfo {
     /// The number of used slots whose plain function still runs although its attempt has ended, by a timeout or a
     /// cancellation. Such a function keeps its slot until it returns.
     pub hanging: u32,
-    /// What it fails to do if it is stalled, see [`Liveness::stalled`](crate::Liveness::stalled).
+    /// If the worker is stalled, what it cannot do. See [`Liveness::stalled`](crate::Liveness::stalled).
     pub stalled: Option<String>,
     /// The version of its program; empty if it is unknown. See [`WorkerConfig::version`](crate::WorkerConfig::version).
     pub version: String,

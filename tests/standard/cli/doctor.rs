@@ -75,8 +75,9 @@ async fn a_stalled_worker_is_found(w: &World) {
     let one = WorkerInfo { stalled: Some("run async tasks".into()), ..info("w1") };
     w.beat(one, std::time::Duration::from_secs(3600)).await;
     let ended = Desk::new(w).dtq(&["doctor"]);
-    assert!(ended.out.contains("Worker w1 is stalled. It fails to run async tasks."), "{ended:?}");
+    assert!(ended.out.contains("Worker w1 is stalled. It cannot run async tasks."), "{ended:?}");
     assert_ne!(ended.code, Some(0));
+    assert!(Desk::new(w).answer(&["workers"]).contains(", stalled"));
 }
 
 async fn workflows_that_cannot_continue_are_found(w: &World) {

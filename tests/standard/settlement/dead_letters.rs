@@ -119,9 +119,12 @@ async fn stream_dead_letter_that_cannot_be_written_keeps_its_message_pending() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_are_retried_and_dead_lettered_on_a_server_without_free_memory() {
     let idle = Duration::from_secs(600);
-    for def in [stream(), with(stream(), |def| def.min_idle = Some(idle)), reading(Form::List, KEY), reliable(idle)] {
+    let delayed = with(options(reliable(idle)), |def| def.backoff = Backoff::Fixed(Duration::from_millis(1)));
+    let fenced = with(stream(), |def| def.min_idle = Some(idle));
+    for def in [options(stream()), options(fenced), options(reading(Form::List, KEY)), options(reliable(idle)), delayed]
+    {
         let (bench, is_stream) = (Bench::new(), def.form == Form::Stream);
-        let def = with(options(def), |def| def.dead_letter = Some("dead"));
+        let def = with(def, |def| def.dead_letter = Some("dead"));
         let worker = bench.worker_of(WorkerConfig::new().concurrency(1), def).await;
         let send = |text| if is_stream { drop(bench.append(text)) } else { bench.push(text) };
         send("wait");

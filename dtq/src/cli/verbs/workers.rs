@@ -43,8 +43,9 @@ pub(super) fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
     table
 }
 
-/// Formats the number of used slots, and how many of them are blocked by hanging functions.
+/// Formats the number of used slots, how many of them are blocked by hanging functions, and a stall.
 pub(super) fn slots(worker: &WorkerInfo) -> String {
     let hanging = if worker.hanging > 0 { format!(", {} hang", worker.hanging) } else { String::new() };
-    format!("{} of {}{hanging}", worker.running, worker.concurrency)
+    let stalled = if worker.stalled.is_some() { ", stalled" } else { "" };
+    format!("{} of {}{hanging}{stalled}", worker.running, worker.concurrency)
 }

@@ -20,6 +20,8 @@ pub(crate) enum Kind {
     Unavailable,
     Unreadable,
     NoWorker,
+    /// A worker reports a stall in its heartbeat.
+    StalledWorker,
     /// Tasks are ready, but idle workers do not start them.
     Stalled,
     Failing,
@@ -35,8 +37,6 @@ pub(crate) enum Kind {
     UnknownTask,
     StuckWorkflow,
     BlockedWorker,
-    /// A worker reports a stall in its heartbeat.
-    StalledWorker,
     LongRunning,
     LateSchedule,
     Memory,
@@ -140,8 +140,8 @@ pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
         }
     }
     found.extend(of_workers::find(overview));
-    if found.iter().any(|finding| finding.kind == Kind::RejectedWrites) {
-        // Workers may be running, but cannot write their heartbeats.
+    if found.iter().any(|finding| finding.store_remedy.is_some()) {
+        // The store rejects the writes of all users, so workers may be running without a heartbeat.
         found.retain(|finding| finding.kind != Kind::NoWorker);
     }
     // Of several failing queues, the one that failed first is the likely cause.

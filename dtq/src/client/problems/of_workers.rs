@@ -28,7 +28,7 @@ fn blocked(worker: &WorkerInfo) -> Option<Finding> {
 }
 
 fn stalled(worker: &WorkerInfo) -> Option<Finding> {
-    let detail = format!("It fails to {}.", worker.stalled.as_ref()?);
+    let detail = format!("It cannot {}.", worker.stalled.as_ref()?);
     Some(Finding::new(Kind::StalledWorker, format!("Worker {} is stalled.", worker.id), detail))
 }
 

@@ -219,13 +219,17 @@ impl Inbox for ListInbox {
 
     async fn read(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
         let ListState { def, processing, delayed, .. } = &*self.shared;
-        if !def.retries_in_process() {
-            move_due(&self.connections, delayed, def.source, "LPUSH").await?;
-        }
-        match processing {
-            None => Ok(self.pop(max, block).await?.into_iter().map(|value| self.message(value)).collect()),
-            Some(processing) => self.take_or_wait(processing, max, block).await,
-        }
+        let moved = if def.retries_in_process() {
+            Ok(())
+        } else {
+            move_due(&self.connections, delayed, def.source, "LPUSH").await
+        };
+        let found = match processing {
+            None => self.pop(max, block).await?.into_iter().map(|value| self.message(value)).collect(),
+            Some(processing) => self.take_or_wait(processing, max, block).await?,
+        };
+        // A problem with the delayed copies does not block new messages.
+        if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
     }
 
     async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling> {

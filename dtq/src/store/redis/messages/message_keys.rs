@@ -49,11 +49,6 @@ pub(super) fn consumers(list: &str) -> String {
     beside(list, "consumers")
 }
 
-/// Returns a key that never exists, in the same slot as `key`.
-pub(super) fn unused(key: &str) -> String {
-    beside(key, "unused")
-}
-
 fn beside(key: &str, what: &str) -> String {
     if has_tag(key) { format!("{key}:{what}") } else { format!("{{{key}}}:{what}") }
 }

@@ -5,13 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use redis::Value;
 
-use super::message_keys;
 use super::scripts::SCRIPTS;
 use crate::internal::failpoint;
-use crate::store::Result;
 use crate::store::messages::Settling;
 use crate::store::redis::connections::Connections;
 use crate::store::redis::errors::is_out_of_memory;
+use crate::store::{Result, StoreError};
 
 const OPERATION: &str = "settle message";
 
@@ -42,6 +41,16 @@ impl Step {
     /// Adds a copy to the sorted set of delayed copies, due after `delay` by the server's clock.
     pub(super) fn delay(set: &str, member: Bytes, delay: Duration) -> Self {
         Self::new("DELAY", set, [member, delay.as_millis().to_string().into()])
+    }
+
+    /// Returns a write to the same key that changes nothing, and that a server without free memory accepts.
+    fn empty_write(&self) -> Option<Self> {
+        match self.words[0].as_ref() {
+            b"XADD" => Some(Self::new("XDEL", &self.key, ["0-0".into()])),
+            b"LPUSH" => Some(Self::new("LTRIM", &self.key, ["0".into(), "-1".into()])),
+            b"DELAY" => Some(Self::new("PERSIST", &self.key, [])),
+            _ => None,
+        }
     }
 
     /// Returns true if the command only exists as a script.
@@ -136,28 +145,32 @@ async fn alone(connections: &Connections, step: &Step) -> Result<()> {
         return fenced(connections, &Fence::None, steps).await.map(drop);
     }
     match connections.run(OPERATION, &step.command()).await {
-        Err(error) if is_out_of_memory(&error) && !step.is_too_long() => {
-            on_full_server(connections, &Fence::None, &step.key, steps).await.map(drop)
-        }
-        sent => sent.map(drop),
+        Ok(_) => Ok(()),
+        Err(error) => retry_if_full(connections, &Fence::None, steps, error).await.map(drop),
     }
 }
 
 async fn fenced(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<Settling> {
-    match (as_script(connections, fence, steps).await, steps.last()) {
-        (Err(error), Some(last)) if is_out_of_memory(&error) => {
-            on_full_server(connections, fence, &last.key, steps).await
-        }
-        (sent, _) => sent,
+    match as_script(connections, fence, steps).await {
+        Ok(settling) => Ok(settling),
+        Err(error) => retry_if_full(connections, fence, steps, error).await,
     }
 }
 
-/// Runs commands that a server without free memory has rejected. A message that cannot be settled keeps its slot, so
-/// the subscriber would never drain that server. `key` is any key in the hash slot of the commands.
-async fn on_full_server(connections: &Connections, fence: &Fence, key: &str, steps: &[Step]) -> Result<Settling> {
-    // The server checks a script only at its first write, and never rejects PERSIST.
-    let first = Step::new("PERSIST", &message_keys::unused(key), []);
-    as_script(connections, fence, &[&[first], steps].concat()).await
+/// Runs commands again that a server without free memory has rejected. A message that cannot be settled keeps its slot,
+/// so the subscriber would never drain that server.
+async fn retry_if_full(
+    connections: &Connections,
+    fence: &Fence,
+    steps: &[Step],
+    error: StoreError,
+) -> Result<Settling> {
+    let can_retry = is_out_of_memory(&error) && !steps.iter().any(Step::is_too_long);
+    match steps.first().and_then(Step::empty_write) {
+        // The server checks a script only at its first write.
+        Some(first) if can_retry => as_script(connections, fence, &[&[first], steps].concat()).await,
+        _ => Err(error),
+    }
 }
 
 async fn as_script(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<Settling> {

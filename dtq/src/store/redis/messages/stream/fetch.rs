@@ -62,8 +62,7 @@ impl StreamInbox {
                 found => Ok(found),
             },
         }?;
-        // A server without free memory rejects copies that are too long for a script. Reading continues, so that it can
-        // recover.
+        // A problem with the delayed copies does not block new messages.
         if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
     }
 
