@@ -45,10 +45,14 @@ impl Client {
         limit: usize,
         unavailable: &mut super::unavailable::Unavailable,
     ) -> Result<Vec<AuditEntry>, StoreError> {
+        // The outage of one node must not end the reads.
+        let read = async |queue: &QueueName| match self.queue(queue).audit(None, limit).await {
+            Err(error) if !self.is_node_outage(&error) => Err(error),
+            log => Ok(log),
+        };
         let mut entries = Vec::new();
-        for queue in queues {
-            let log = self.queue(queue).audit(None, limit).await;
-            entries.extend(unavailable.skip(self, queue, log)?.unwrap_or_default());
+        for (queue, log) in queues.iter().zip(super::overview::read_each(queues, read).await) {
+            entries.extend(unavailable.skip(self, queue, log?)?.unwrap_or_default());
         }
         // The sort is stable: entries of one queue with the same time stay in order.
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.at));

@@ -32,20 +32,17 @@ const REFUSALS: [(&str, &str); 13] = [
 /// Permanent errors of a server, with their remedies.
 const DENIALS: [(&str, &str); 7] = [
     ("WRONGPASS", CHECK_LOGIN),
-    (
-        "NOAUTH",
-        "it asks for a password: write :password@ or user:password@ before the first host of the URL, or add password_file=FILE",
-    ),
+    ("NOAUTH", NEEDS_PASSWORD),
     // The same error for a long command.
-    (
-        UNAUTHENTICATED,
-        "it asks for a password: write :password@ or user:password@ before the first host of the URL, or add password_file=FILE",
-    ),
+    (UNAUTHENTICATED, NEEDS_PASSWORD),
     ("NOPERM", TOO_FEW_RIGHTS),
     ("DENIED", "it accepts only local clients without a password: set one, or turn its protected mode off"),
     ("MOVED", NODE_OF_CLUSTER),
     ("CROSSSLOT", NODE_OF_CLUSTER),
 ];
+
+const NEEDS_PASSWORD: &str = "it asks for a password: write :password@ or user:password@ before the first host of the \
+                              URL, or add password_file=FILE";
 
 const CHECK_LOGIN: &str = "check the user and the password in the URL, its password_file or the credentials callback";
 
