@@ -70,7 +70,7 @@ mod redis_only {
         let pairs =
             (0..10).map(|_| b.client.enqueue_all((spawned_or_joined::enqueue(1), spawned_or_joined::enqueue(2))));
         let (others, pairs) = tokio::join!(join_all(others), join_all(pairs));
-        assert!(others.iter().all(Result::is_ok) && pairs.iter().all(Result::is_ok));
+        assert!(others.iter().all(Result::is_ok) && pairs.iter().all(Result::is_ok), "{others:?} {pairs:?}");
         let calls = monitor.seen_by(w.server());
         let of_clients = calls.iter().filter(|(who, _)| who != "lua");
         let sent: Vec<_> =

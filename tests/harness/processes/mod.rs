@@ -28,8 +28,21 @@ fn test_program(name: &str) -> PathBuf {
 }
 
 /// Sends a signal, such as `TERM`.
-pub(crate) fn send_signal(child: &Child, name: &str) {
+///
+/// # Errors
+/// When the signal cannot be sent.
+pub fn send_signal(child: &Child, name: &str) -> anyhow::Result<()> {
     // The shell has `kill` built in. A minimal system has no program of that name.
-    let status = Command::new("/bin/sh").args(["-c", &format!("kill -s {name} {}", child.id())]).status();
-    assert!(status.expect("run sh").success(), "kill -s {name} failed");
+    let command = format!("kill -s {name} {}", child.id());
+    anyhow::ensure!(Command::new("/bin/sh").args(["-c", &command]).status()?.success(), "{command} failed");
+    Ok(())
+}
+
+/// Exits when the parent is gone: standard input is a pipe to which nothing is written.
+pub fn end_with_parent() {
+    std::thread::spawn(|| {
+        // Any result means that the parent has exited.
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        std::process::exit(1);
+    });
 }

@@ -96,7 +96,7 @@ impl Program {
 
     /// Sends it a signal, such as `TERM`.
     pub fn signal(&self, name: &str) {
-        send_signal(&self.child.borrow(), name);
+        send_signal(&self.child.borrow(), name).expect("send the signal");
     }
 
     /// Kills it with signal 9.

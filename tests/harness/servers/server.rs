@@ -137,12 +137,12 @@ impl RedisServer {
 
     /// Freezes the process: connections stay open, and the server does not reply.
     pub fn pause(&self) {
-        send_signal(self.child.as_ref().expect("a running server"), "STOP");
+        send_signal(self.child.as_ref().expect("a running server"), "STOP").expect("send the signal");
     }
 
     /// Continues the process after [`pause`](Self::pause).
     pub fn resume(&self) {
-        send_signal(self.child.as_ref().expect("a running server"), "CONT");
+        send_signal(self.child.as_ref().expect("a running server"), "CONT").expect("send the signal");
     }
 
     /// Returns the server's folder.

@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use dtq_tests::Proxy;
+use dtq_tests::{Proxy, send_signal};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -116,9 +116,7 @@ impl Process {
     /// Sends a signal, such as `STOP`.
     pub(crate) fn signal(&self, name: &str) -> anyhow::Result<()> {
         let child = self.child.as_ref().context("no process to send a signal to")?;
-        let status = Command::new("kill").args(["-s", name, &child.id().to_string()]).status()?;
-        ensure!(status.success(), "kill -s {name} {} failed", self.name);
-        Ok(())
+        send_signal(child, name).with_context(|| format!("{} did not get SIG{name}", self.name))
     }
 
     /// Kills it. Returns its status if it had already exited.

@@ -16,7 +16,7 @@ use crate::args::ProducerArgs;
 use crate::ledger::{CancelAnswer, Entry, Ledger, now, read};
 use crate::plan::{Planned, Submission, submissions};
 use crate::tasks::new_task;
-use crate::worker::{connect, end_with_parent};
+use crate::worker::connect;
 
 /// Concurrent calls.
 const CALLS: usize = 16;
@@ -30,7 +30,7 @@ struct Producer {
 }
 
 pub(crate) async fn run(args: &ProducerArgs) -> anyhow::Result<()> {
-    end_with_parent();
+    dtq_tests::end_with_parent();
     let (accepted, cancelled) = noted(args)?;
     let client = connect(&args.place).await;
     let producer = Arc::new(Producer { client, ledger: args.place.open_ledger()?, accepted, cancelled });

@@ -15,7 +15,7 @@ pub(crate) const LEASE: Duration = Duration::from_secs(2);
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(args: &WorkerArgs) -> anyhow::Result<()> {
-    end_with_parent();
+    dtq_tests::end_with_parent();
     let mut terminate = signal(SignalKind::terminate())?;
     let client = connect(&args.place).await;
     let ledger = args.place.open_ledger()?;
@@ -69,15 +69,6 @@ pub(crate) fn open(url: &str, normal: bool) -> Result<Client, StoreError> {
             Client::redis(url, options)
         }
     }
-}
-
-/// Exits when the parent is gone: standard input is a pipe to which nothing is written.
-pub(crate) fn end_with_parent() {
-    std::thread::spawn(|| {
-        // Any result means that the parent has exited.
-        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
-        std::process::exit(1);
-    });
 }
 
 /// Records when this process did not run for a quarter of a lease, because it was stopped or the machine was busy.

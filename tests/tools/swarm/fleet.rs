@@ -4,7 +4,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use anyhow::ensure;
+use anyhow::Context;
+use dtq_tests::send_signal;
 
 /// The place of one worker. Its process is killed when it is dropped.
 pub(crate) struct Member {
@@ -38,9 +39,7 @@ impl Member {
 
     /// Sends a signal, such as `STOP`.
     pub(crate) fn signal(&self, signal: &str) -> anyhow::Result<()> {
-        let status = Command::new("kill").args(["-s", signal, &self.child.id().to_string()]).status()?;
-        ensure!(status.success(), "{} did not get SIG{signal}", self.name());
-        Ok(())
+        send_signal(&self.child, signal).with_context(|| format!("{} did not get SIG{signal}", self.name()))
     }
 
     pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {

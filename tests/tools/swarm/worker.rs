@@ -29,11 +29,7 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let Arguments { folder, name, url, messages_url } = arguments;
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
-    // Standard input is a pipe that ends with the parent.
-    std::thread::spawn(|| {
-        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
-        std::process::exit(1);
-    });
+    dtq_tests::end_with_parent();
     let (plan, mut terminate) = (Plan::read(folder)?, signal(SignalKind::terminate())?);
 
     let mut app = App::new();
