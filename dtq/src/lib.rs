@@ -36,6 +36,7 @@
 
 #[doc(hidden)]
 pub mod __private;
+pub mod admin;
 #[cfg(feature = "cli")]
 mod cli;
 mod client;
@@ -65,8 +66,8 @@ pub use subscriber::publisher as publish;
 
 pub use bytes::Bytes;
 pub use client::{
-    BulkReport, ByKey, Call, CallMany, Calls, Client, ClientScope, DeadLetters, EnqueueError, ErrorGroups, Handle,
-    Limits, NewSchedule, Queue, Requeue, RequeueError, ResultError, ScheduleError, ScheduleInfo, Schedules, Tasks,
+    ByKey, Call, CallMany, Calls, Client, ClientScope, EnqueueError, Handle, Limits, NewSchedule, Queue, ResultError,
+    ScheduleError, ScheduleInfo, Schedules,
 };
 pub use context::Context;
 pub use context::once::{Doing, Remembered};

@@ -1,8 +1,9 @@
 //! Helpers for limits, pauses and purges.
 
+use dtq::Client;
+use dtq::admin::Tasks;
 use dtq::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
 use dtq::types::{By, LimitChanges, QueueLimits};
-use dtq::{Client, Tasks};
 
 use crate::{DEFAULT, World, queue};
 

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use super::verbs::Verb;
-use super::verbs::completions::{Completions, named};
-use super::verbs::tasks::Tasks;
+use super::commands::Verb;
+use super::commands::completions::{Completions, named};
+use super::commands::tasks::Tasks;
 
 /// The help section for settings that only a worker reads.
 const WORKER: &str = "Worker settings";

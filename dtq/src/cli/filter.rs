@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::client::{Client, DeadLetters, Tasks};
+use crate::admin::{DeadLetters, Tasks};
+use crate::client::Client;
 use crate::internal::times::{When, duration, when};
 use crate::types::{ErrorKind, QueueName, Status, Timestamp};
 

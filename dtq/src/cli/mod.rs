@@ -1,6 +1,7 @@
 //! The command line of a program with `#[dtq::main]`, and of the command `dtq`. Both have the same commands.
 
 mod args;
+mod commands;
 mod confirm;
 mod failure;
 mod filter;
@@ -10,7 +11,6 @@ mod session;
 mod set_up;
 mod settings;
 mod systemd;
-mod verbs;
 #[cfg_attr(not(feature = "web"), path = "no_web.rs")]
 mod web;
 mod worker;
@@ -19,18 +19,18 @@ use std::process::ExitCode;
 
 use tokio::runtime::{Builder, Runtime};
 
+use crate::admin::unavailable::Unavailable;
 use crate::client::Client;
-use crate::client::unavailable::Unavailable;
 use crate::store::connect;
 use crate::task::registry::{Registry, RegistryError};
 use crate::worker::app::App;
 
 use args::{Command, ProgramArgs, StoreArgs, ToolArgs, WorkerArgs, parse_as};
+use commands::Verb;
 use failure::{Done, Failure};
 use output::{Output, note};
 use session::Session;
 use settings::{Found, Settings, Sources};
-use verbs::Verb;
 use web::Web;
 
 pub use set_up::{SetUp, setup_result};

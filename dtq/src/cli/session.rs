@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::failure::{Done, Failure};
 use super::output::{Output, note};
+use crate::admin::unavailable::{FLEET, Unavailable};
 use crate::client::Client;
-use crate::client::unavailable::{FLEET, Unavailable};
 use crate::internal::suggest;
 use crate::store::StoreError;
 use crate::task::registry::Registry;

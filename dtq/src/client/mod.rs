@@ -3,40 +3,21 @@
 
 mod actor;
 mod batching;
-mod bulk;
 mod by_key;
-#[cfg(feature = "cli")]
-pub(crate) mod by_name;
 mod call;
 mod completion;
 mod current;
-mod dead_letters;
-#[cfg(feature = "cli")]
-pub(crate) mod doctor;
 #[cfg(feature = "web")]
 pub(crate) mod enqueue_counts;
 mod errors;
 mod handle;
-mod key_arguments;
-#[cfg(feature = "cli")]
-pub(crate) mod objects;
-#[cfg(feature = "cli")]
-pub(crate) mod overview;
 mod payloads;
-#[cfg(feature = "cli")]
-pub(crate) mod problems;
 mod queue;
 mod replies;
 mod request;
 mod schedules;
-mod series;
-mod tasks;
 mod together;
-#[cfg(feature = "cli")]
-pub(crate) mod unavailable;
-#[cfg(feature = "cli")]
-pub(crate) mod unknown_tasks;
-mod validation;
+pub(crate) mod validation;
 
 use std::fmt;
 #[cfg(feature = "sqlite")]
@@ -44,18 +25,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(crate) use bulk::BulkPart;
-pub use bulk::{BulkReport, Requeue, RequeueError};
 pub use by_key::ByKey;
 pub(crate) use call::new_task;
 pub use call::{Call, CallMany};
 pub use current::ClientScope;
-pub use dead_letters::{DeadLetters, ErrorGroups};
 pub use errors::{EnqueueError, ResultError};
 pub use handle::Handle;
 pub use queue::Queue;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
-pub use tasks::Tasks;
 pub use together::Calls;
 pub use validation::Limits;
 
@@ -152,7 +129,7 @@ impl Client {
         Self { inner: self.inner.clone(), actor: actor.into().into() }
     }
 
-    fn by(&self, reason: impl Into<String>) -> By {
+    pub(crate) fn by(&self, reason: impl Into<String>) -> By {
         By::new(&*self.actor, reason)
     }
 

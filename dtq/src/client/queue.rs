@@ -1,9 +1,9 @@
-//! One queue: its tasks, dead letters, limits, keys, schedules and audit log.
+//! One queue: its counts, limits, keys, schedules and audit log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Client, DeadLetters, ScheduleInfo, Tasks};
+use super::{Client, ScheduleInfo};
 use crate::store::{AuditQuery, LimitsRequest, PauseRequest, PruneRequest, Pruned, StoreError};
 use crate::types::{
     AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, Timestamp, check_task_name,
@@ -12,7 +12,7 @@ use crate::types::{
 /// One queue: see [`Client::queue`].
 #[derive(Debug, Clone)]
 pub struct Queue {
-    pub(super) client: Client,
+    pub(crate) client: Client,
     name: Result<QueueName, NameError>,
 }
 
@@ -28,41 +28,10 @@ impl Client {
     pub fn queue(&self, name: impl AsRef<str>) -> Queue {
         Queue { client: self.clone(), name: QueueName::new(name.as_ref()) }
     }
-
-    /// Returns the latest `limit` entries of each queue's audit log, one queue after another.
-    #[cfg(feature = "web")]
-    pub(crate) async fn audit_logs(&self, queues: &[QueueName], limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
-        let read = |queue: &QueueName| self.store().audit(AuditQuery { queue: queue.clone(), before: None, limit });
-        let logs = super::overview::read_each(queues, read).await;
-        Ok(logs.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
-    }
-
-    /// Returns entries of the audit logs of some queues, newest first.
-    #[cfg(feature = "cli")]
-    pub(crate) async fn latest_actions(
-        &self,
-        queues: &[QueueName],
-        limit: usize,
-        unavailable: &mut super::unavailable::Unavailable,
-    ) -> Result<Vec<AuditEntry>, StoreError> {
-        // The outage of one node must not end the reads.
-        let read = async |queue: &QueueName| match self.queue(queue).audit(None, limit).await {
-            Err(error) if !self.is_node_outage(&error) => Err(error),
-            log => Ok(log),
-        };
-        let mut entries = Vec::new();
-        for (queue, log) in queues.iter().zip(super::overview::read_each(queues, read).await) {
-            entries.extend(unavailable.skip(self, queue, log?)?.unwrap_or_default());
-        }
-        // The sort is stable: entries of one queue with the same time stay in order.
-        entries.sort_by_key(|entry| std::cmp::Reverse(entry.at));
-        entries.truncate(limit);
-        Ok(entries)
-    }
 }
 
 impl Queue {
-    pub(super) fn name(&self) -> Result<&QueueName, StoreError> {
+    pub(crate) fn name(&self) -> Result<&QueueName, StoreError> {
         self.name.as_ref().map_err(|error| error.clone().into())
     }
 
@@ -91,18 +60,6 @@ impl Queue {
     /// Returns since when the oldest ready task of any priority is ready; `None` if no task is ready.
     pub async fn oldest_ready(&self) -> Result<Option<Timestamp>, StoreError> {
         self.client.store().oldest_ready(self.name()?).await
-    }
-
-    /// Returns the tasks of the queue. Methods of [`Tasks`] narrow the selection. Listed tasks have no payload or
-    /// result: [`Client::get`] returns the full record.
-    pub fn tasks(&self) -> Tasks {
-        Tasks::of(self.clone())
-    }
-
-    /// Returns the dead letters of the queue. Methods of [`DeadLetters`] narrow the selection. [`Client::get`] returns
-    /// the full record of one.
-    pub fn dead_letters(&self) -> DeadLetters {
-        DeadLetters::of(self.clone())
     }
 
     /// Returns the limits of the queue, their current use, and whether the queue is paused.

@@ -10,7 +10,7 @@ use crate::types::{Deferral, MAX_KEY, NewTask, OnConflict, Timestamp, Until, che
 const MAX_DEPTH: usize = 127;
 
 /// The error message for arguments that are nested more deeply.
-pub(super) const TOO_DEEP: &str = "they are nested more than 127 levels deep, and no worker could decode them";
+pub(crate) const TOO_DEEP: &str = "they are nested more than 127 levels deep, and no worker could decode them";
 
 /// Limits of what a client sends.
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ impl Limits {
 }
 
 /// Returns true when an argument in this JSON object is nested deeper than [`MAX_DEPTH`].
-pub(super) fn is_too_deep(json: &[u8]) -> bool {
+pub(crate) fn is_too_deep(json: &[u8]) -> bool {
     // Fast path: most payloads have fewer arrays and objects than that in total.
     if json.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() <= MAX_DEPTH {
         return false;

@@ -1,4 +1,4 @@
-//! The JSON form of a task's definition. `--json` prints it, workers store it, and `client/by_name.rs` reads it.
+//! The JSON form of a task's definition. `--json` prints it, workers store it, and `admin/enqueue_by_name.rs` reads it.
 
 use std::time::Duration;
 

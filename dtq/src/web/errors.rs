@@ -6,8 +6,9 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::client::by_name::KeyError;
-use crate::client::{EnqueueError, RequeueError, ScheduleError};
+use crate::admin::RequeueError;
+use crate::admin::enqueue_by_name::KeyError;
+use crate::client::{EnqueueError, ScheduleError};
 use crate::store::StoreError;
 use crate::task::registry::PayloadError;
 

@@ -25,9 +25,9 @@ use axum::routing::get;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use tokio::sync::{Mutex, Semaphore};
 
+use crate::admin::enqueue_by_name::Definition;
+use crate::admin::overview::Overview;
 use crate::client::Client;
-use crate::client::by_name::Definition;
-use crate::client::overview::Overview;
 use crate::internal::labels::Labels;
 use crate::store::StoreError;
 use crate::task::registry::Registry;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 
 use super::Site;
-use crate::client::overview::{Effort, Overview};
-use crate::client::problems::{self, Finding};
+use crate::admin::diagnostics::{self, Finding};
+use crate::admin::overview::{Effort, Overview};
 use crate::internal::lock;
 use crate::store::StoreError;
 
@@ -34,7 +34,7 @@ impl Site {
     pub(super) async fn snapshot(&self) -> Result<Arc<Snapshot>, StoreError> {
         let read = async {
             let overview = self.overview().await?;
-            let findings = problems::find(&self.client, &overview).await?;
+            let findings = diagnostics::find(&self.client, &overview).await?;
             Ok(Arc::new(Snapshot { overview, findings }))
         };
         self.snapshots.get((), Box::pin(read)).await

@@ -53,7 +53,7 @@ fn queues(queue: &dtq::Queue, span: Span) {
     assert_send!(queue.series(span), queue.task_series("", span), queue.task_counts());
 }
 
-fn listings(tasks: &dtq::Tasks, letters: &dtq::DeadLetters) {
+fn listings(tasks: &dtq::admin::Tasks, letters: &dtq::admin::DeadLetters) {
     assert_send!(tasks.page(None, 1), tasks.list(1), tasks.count(), tasks.cancel(""));
     assert_send!(letters.page(None, 1), letters.list(1), letters.groups());
     assert_send!(letters.requeue(""), letters.discard(""), letters.purge(""));

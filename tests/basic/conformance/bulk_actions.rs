@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use dtq::admin::{BulkReport, RequeueError};
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Verdict};
 use dtq::types::{AuditAction, AuditEntry, ErrorKind, Failure, Status, TaskId};
-use dtq::{BulkReport, Client, Limits, RequeueError};
+use dtq::{Client, Limits};
 use dtq_tests::{DEFAULT, World, on_both_stores, queue, task, unknown_id, want};
 
 fn client(w: &World) -> Client {
@@ -189,7 +190,7 @@ async fn letters_are_grouped_by_what_they_share(w: &World) {
 
 async fn groups_take_a_bounded_place(w: &World) {
     let surplus = 30;
-    let ids = w.enqueue_many(dtq::DeadLetters::GROUPS + surplus, || task("t")).await;
+    let ids = w.enqueue_many(dtq::admin::DeadLetters::GROUPS + surplus, || task("t")).await;
     let mut n = 0;
     while n < ids.len() {
         let held = w.claim(BATCH).await;
@@ -203,7 +204,7 @@ async fn groups_take_a_bounded_place(w: &World) {
         w.store().settle(settlements).await.expect("settle");
     }
     let found = client(w).queue(DEFAULT).dead_letters().groups().await.expect("groups");
-    assert_eq!((found.groups.len(), found.others), (dtq::DeadLetters::GROUPS, surplus as u64));
+    assert_eq!((found.groups.len(), found.others), (dtq::admin::DeadLetters::GROUPS, surplus as u64));
 }
 
 async fn a_step_returns_an_outcome_for_each_kind_of_target(w: &World) {

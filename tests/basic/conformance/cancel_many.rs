@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use dtq::Client;
+use dtq::admin::BulkReport;
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, Renewed, TaskAction};
 use dtq::types::{AuditAction, EventKind, Status, Timestamp};
-use dtq::{BulkReport, Client};
 use dtq_tests::{DEFAULT, World, on_both_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dtq::BulkReport;
+use dtq::admin::BulkReport;
 use dtq::store::Renewed;
 use dtq::types::{ErrorKind, EventKind, LimitChanges, QueueStats, Status, TaskId};
 use dtq_tests::{DEFAULT, RETENTION, World, on_both_stores, promptly, task, want};

@@ -50,6 +50,8 @@ const WRONG: &[(&str, &str)] = &[
     ("task/registry.rs", "use crate::subscriber::Message;"),
     ("client/mod.rs", "use crate::worker::Worker;"),
     ("client/mod.rs", "use crate::Task;"),
+    ("client/queue.rs", "use crate::admin::Tasks;"),
+    ("admin/overview.rs", "use crate::web::Web;"),
     ("store/redis/claim.rs", "use crate::store::sqlite::SqliteStore;"),
     ("store/sqlite/claim.rs", "use redis::Client;"),
     ("client/mod.rs", "use ::redis::Client;"),

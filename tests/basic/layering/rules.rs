@@ -26,6 +26,7 @@ const LAYERS: &[&[&str]] = &[
     &["schedule"],
     &["store"],
     &["task", "context", "client", "workflow"],
+    &["admin"],
     &["subscriber", "worker"],
     &["web"],
     &["testing", "cli"],

@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 
 use super::fields::Fields;
-use crate::client::by_name::{Definition, NamedCall};
+use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::internal::times::duration;
 use crate::types::{Deferral, NewTask, QueueName, check_task_name};
 use crate::web::Site;

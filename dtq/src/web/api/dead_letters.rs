@@ -10,8 +10,8 @@ use serde_json::json;
 use super::fields::Fields;
 use super::filters;
 use super::lists::{Paging, Position, of_list, page_at, to_list, with_unavailable};
-use crate::client::objects;
-use crate::client::unavailable::Unavailable;
+use crate::admin::unavailable::Unavailable;
+use crate::admin::views;
 use crate::web::extract::{Reply, Shared};
 
 pub(super) async fn list(State(site): Shared, params: Fields) -> Reply {
@@ -23,7 +23,7 @@ pub(super) async fn list(State(site): Shared, params: Fields) -> Reply {
         let found = letters.page(at.within.clone(), paging.limit).await;
         match unavailable.skip(client, &at.queue, found).map_err(|error| of_list(error, at.within.as_ref()))? {
             Some(found) => {
-                let items: Vec<_> = found.letters.iter().map(objects::dead_letter).collect();
+                let items: Vec<_> = found.letters.iter().map(views::dead_letter).collect();
                 return Ok(page_at(&items, at.after(found.next), found.now, &unavailable));
             }
             None => next = at.after(None),
@@ -45,7 +45,7 @@ pub(super) async fn groups(State(site): Shared, params: Fields) -> Reply {
         others += found.others;
     }
     groups.sort_by_key(|(_, group)| Reverse(group.last_at));
-    let items: Vec<_> = groups.iter().map(|(queue, group)| objects::error_group(queue, group)).collect();
+    let items: Vec<_> = groups.iter().map(|(queue, group)| views::error_group(queue, group)).collect();
     let page = json!({ "items": items, "next": null, "now": now, "others": others });
     Ok(Json(with_unavailable(page, &unavailable)).into_response())
 }

@@ -15,7 +15,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::lists::{chosen, limit, of_list};
 use super::waits::{waiting, waits};
-use crate::client::{Client, objects};
+use crate::admin::views;
+use crate::client::Client;
 use crate::store::{EventQuery, StoreError};
 use crate::types::{Event, EventCursor};
 use crate::web::Site;
@@ -60,7 +61,7 @@ pub(super) async fn list(State(site): Shared, headers: HeaderMap, Params(it): Pa
         let headers = [("content-type", STREAM), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
         return Ok((headers, follow(&site, reader, first)).into_response());
     }
-    let items: Vec<_> = first.events.iter().map(objects::event).collect();
+    let items: Vec<_> = first.events.iter().map(views::event).collect();
     Ok(Json(json!({ "items": items, "next": first.next.as_str(), "gap": first.gap })).into_response())
 }
 
@@ -115,7 +116,7 @@ impl Page {
     /// Formats the page as server-sent events. The last one has the position as its id.
     fn text(&self) -> String {
         let gap = if self.gap { "event: gap\ndata: {}\n\n" } else { "" };
-        let events: Vec<_> = self.events.iter().map(|event| format!("data: {}\n", objects::event(event))).collect();
+        let events: Vec<_> = self.events.iter().map(|event| format!("data: {}\n", views::event(event))).collect();
         format!("{gap}{}id: {}\n\n", events.join("\n"), self.next.as_str())
     }
 }

@@ -7,8 +7,9 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::lists::{limit, page, partial_page, to_list};
-use crate::client::unavailable::Unavailable;
-use crate::client::{doctor, objects};
+use crate::admin::diagnostics::doctor;
+use crate::admin::unavailable::Unavailable;
+use crate::admin::views;
 use crate::task::registry::Registry;
 use crate::types::AuditEntry;
 use crate::web::extract::{Params, Reply, Shared};
@@ -27,7 +28,7 @@ pub(super) async fn status(State(site): Shared, Extension(access): Extension<Acc
 }
 
 pub(super) async fn workers(State(site): Shared) -> Reply {
-    Ok(page(&site.client.workers().await?.iter().map(objects::worker).collect::<Vec<_>>(), None))
+    Ok(page(&site.client.workers().await?.iter().map(views::worker).collect::<Vec<_>>(), None))
 }
 
 /// The definitions that workers have stored. Those of this program replace them.
@@ -61,11 +62,11 @@ pub(super) async fn audit(
     if access.role() == Role::Read {
         entries.iter_mut().filter(is_filter).for_each(|entry| entry.target = "tasks".into());
     }
-    Ok(partial_page(&entries.iter().map(objects::audit_entry).collect::<Vec<_>>(), &unavailable))
+    Ok(partial_page(&entries.iter().map(views::audit_entry).collect::<Vec<_>>(), &unavailable))
 }
 
 pub(super) async fn doctor(State(site): Shared) -> Reply {
     let _alone = site.reads_much.lock().await;
     let found = doctor::report(&site.client, None, "dtq").await;
-    Ok(page(&found.iter().map(objects::check).collect::<Vec<_>>(), None))
+    Ok(page(&found.iter().map(views::check).collect::<Vec<_>>(), None))
 }

@@ -6,8 +6,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::fields::Fields;
+use crate::admin::unavailable::Unavailable;
 use crate::client::Client;
-use crate::client::unavailable::Unavailable;
 use crate::store::StoreError;
 use crate::types::{QueueName, Timestamp};
 use crate::web::errors::HttpError;

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::body::Body;
 use super::fields::{Fields, invalid};
 use super::lists::partial_page;
-use crate::client::objects;
-use crate::client::unavailable::Unavailable;
+use crate::admin::unavailable::Unavailable;
+use crate::admin::views;
 use crate::types::{Limit, LimitChanges, QueueName, Rate, Status};
 use crate::web::errors::HttpError;
 use crate::web::extract::{OneQueue, Part, Reply, Shared};
@@ -22,7 +22,7 @@ pub(super) async fn list(State(site): Shared) -> Reply {
     let (mut items, mut unavailable) = (Vec::new(), Unavailable::default());
     for queue in unavailable.queues(&site.client).await? {
         let stats = site.client.queue(&queue).stats().await;
-        items.extend(unavailable.skip(&site.client, &queue, stats)?.map(|stats| objects::queue(&queue, &stats)));
+        items.extend(unavailable.skip(&site.client, &queue, stats)?.map(|stats| views::queue(&queue, &stats)));
     }
     Ok(partial_page(&items, &unavailable))
 }
@@ -31,8 +31,8 @@ pub(super) async fn one(State(site): Shared, Part(it): Part<OneQueue>) -> Reply 
     let name = it.name()?;
     must_exist(&site, &name).await?;
     let queue = site.client.queue(&name);
-    let mut object = objects::queue(&name, &queue.stats().await?);
-    object["limits"] = objects::limits(&name, &queue.limits().await?);
+    let mut object = views::queue(&name, &queue.stats().await?);
+    object["limits"] = views::limits(&name, &queue.limits().await?);
     let next = queue.tasks().status(Status::Queued).list(1).await?.pop();
     object["next_ready"] = next.map(|task| json!({ "id": task.id, "enqueued_at": task.enqueued_at })).into();
     Ok(Json(object).into_response())
@@ -77,7 +77,7 @@ pub(super) async fn set_limits(
     if !changes.is_empty() {
         queue.set_limits(changes, reason).await?;
     }
-    Ok(Json(objects::limits(&name, &queue.limits().await?)).into_response())
+    Ok(Json(views::limits(&name, &queue.limits().await?)).into_response())
 }
 
 fn changes(it: &mut Fields) -> Result<LimitChanges, HttpError> {

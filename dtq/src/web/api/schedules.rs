@@ -10,8 +10,9 @@ use super::body::Body;
 use super::calls;
 use super::fields::{Fields, invalid, missing};
 use super::lists::{chosen, page};
-use crate::client::by_name::NamedCall;
-use crate::client::{NewSchedule, ScheduleError, ScheduleInfo, Schedules, objects};
+use crate::admin::enqueue_by_name::NamedCall;
+use crate::admin::views;
+use crate::client::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
 use crate::internal::suggest;
 use crate::internal::times::duration;
 use crate::schedule::Timetable;
@@ -125,7 +126,7 @@ fn object(info: &mut ScheduleInfo, role: Role) -> impl Serialize {
     if role == Role::Read {
         info.schedule.spec.payload = "null".into();
     }
-    objects::schedule(info)
+    views::schedule(info)
 }
 
 /// Returns the schedule of a call, with the times in the remaining fields.

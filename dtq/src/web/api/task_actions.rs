@@ -10,7 +10,7 @@ use serde_json::json;
 use super::body::{self, Body};
 use super::calls;
 use super::fields::Fields;
-use crate::client::objects;
+use crate::admin::views;
 use crate::store::{ActionOutcome, CancelOutcome};
 use crate::web::Access;
 use crate::web::errors::HttpError;
@@ -29,7 +29,7 @@ pub(super) async fn cancel(
         CancelOutcome::Requested => StatusCode::ACCEPTED,
         CancelOutcome::Cancelled | CancelOutcome::AlreadyFinished(_) => StatusCode::OK,
     };
-    Ok((status, Json(objects::cancellation(&id, outcome))).into_response())
+    Ok((status, Json(views::cancellation(&id, outcome))).into_response())
 }
 
 pub(super) async fn requeue(
@@ -51,7 +51,7 @@ pub(super) async fn requeue(
         requeue = requeue.even_succeeded();
     }
     let outcome = requeue.send(reason).await?.pop().unwrap_or(ActionOutcome::NotFound);
-    let name = objects::outcome(&outcome);
+    let name = views::outcome(&outcome);
     let status = match outcome {
         ActionOutcome::Done => return Ok(Json(json!({ "id": id, "outcome": name })).into_response()),
         ActionOutcome::NotFound => return Err(HttpError::no_task()),

@@ -11,9 +11,10 @@ use super::fields::Fields;
 use super::filters;
 use super::lists::{Paging, Position, chosen, of_list, page_at};
 use super::waits::{waiting, waits};
-use crate::client::unavailable::Unavailable;
-use crate::client::unknown_tasks::waits_for_worker;
-use crate::client::{Client, objects};
+use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
+use crate::admin::unavailable::Unavailable;
+use crate::admin::views;
+use crate::client::Client;
 use crate::store::TaskQuery;
 use crate::types::{ListOrder, Record, Status, TaskId, TaskSummary, Timestamp, raw_json};
 use crate::web::errors::HttpError;
@@ -69,7 +70,7 @@ async fn listed(
     unavailable: &Unavailable,
 ) -> Reply {
     let workers = client.workers_if_available().await?;
-    let object = |task| objects::task(task, waits_for_worker(&workers, task));
+    let object = |task| views::task(task, waits_for_worker(&workers, task));
     Ok(page_at(&tasks.iter().map(object).collect::<Vec<_>>(), next, now, unavailable))
 }
 
@@ -102,7 +103,7 @@ pub(super) async fn one(
         (record.result, record.checkpoint, record.log) = (None, None, Vec::new());
     }
     let steps = site.client.steps(&id).await?;
-    Ok(Json(objects::record(&record, &steps)).into_response())
+    Ok(Json(views::record(&record, &steps)).into_response())
 }
 
 pub(super) async fn result(State(site): Shared, Part(it): Part<OneTask>, Params(wait): Params<TaskWait>) -> Reply {

@@ -2,7 +2,7 @@
 
 use super::fields::parse;
 use super::parts::status_word;
-use crate::client::overview::{Overview, QueueState};
+use crate::admin::overview::{Overview, QueueState};
 use crate::internal::times::duration;
 use crate::types::{QueueName, QueueStats, Status, TaskFilter, Timestamp};
 use crate::web::errors::HttpError;

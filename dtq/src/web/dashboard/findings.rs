@@ -6,8 +6,8 @@ use super::fields::{queue_link, task_link, tasks_link};
 use super::forms::{Form, pause_or_resume, requeue_all};
 use super::parts::{Tone, fact, next, sentence};
 use super::visit::Visit;
-use crate::client::problems::incident::Incident;
-use crate::client::problems::{Finding, Kind};
+use crate::admin::diagnostics::incident::Incident;
+use crate::admin::diagnostics::{Finding, Kind};
 use crate::internal::phrases::minute;
 
 pub(super) fn tone(finding: &Finding) -> Tone {

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use super::visit::Visit;
-use crate::client::overview::QueueState;
-use crate::client::problems::incident::Incident;
+use crate::admin::diagnostics::incident::Incident;
+use crate::admin::overview::QueueState;
 use crate::internal::phrases::{count, minute, number, time_of_day};
 use crate::types::QueueName;
 

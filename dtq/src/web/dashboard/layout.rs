@@ -6,7 +6,7 @@ use bytes::Bytes;
 use maud::{DOCTYPE, Markup, html};
 
 use super::parts::{Tone, sentence};
-use crate::client::overview::{Overview, QueueState};
+use crate::admin::overview::{Overview, QueueState};
 use crate::internal::phrases::{number, percent, time_of_day};
 use crate::store::StoreError;
 use crate::web::errors::HttpError;

@@ -6,8 +6,8 @@ use maud::{Markup, html};
 
 use super::charts::{self, Bars, Path, Row};
 use super::visit::Visit;
-use crate::client::problems::Finding;
-use crate::client::problems::incident::span_since;
+use crate::admin::diagnostics::Finding;
+use crate::admin::diagnostics::incident::span_since;
 use crate::internal::phrases::{date, time_of_day};
 use crate::types::{Point, Span, Timestamp};
 use crate::web::errors::HttpError;

@@ -9,9 +9,9 @@ use bytes::Bytes;
 
 use super::fields::{Fields, link};
 use super::layout::Page;
+use crate::admin::diagnostics::Finding;
+use crate::admin::overview::{Overview, QueueState};
 use crate::client::Client;
-use crate::client::overview::{Overview, QueueState};
-use crate::client::problems::Finding;
 use crate::types::{QueueName, Timestamp};
 use crate::web::errors::HttpError;
 use crate::web::snapshot::Snapshot;

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 
 use super::text::Metrics;
-use crate::client::overview::{Overview, QueueState, read_each};
+use crate::admin::overview::{Overview, QueueState, read_each};
 use crate::internal::labels::Labels;
 use crate::internal::lock;
 use crate::store::StoreError;

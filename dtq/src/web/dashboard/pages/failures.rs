@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 
-use crate::client::overview::{QueueState, read_each};
-use crate::client::problems::Kind;
+use crate::admin::diagnostics::Kind;
+use crate::admin::overview::{QueueState, read_each};
 use crate::internal::phrases::{count, minute, number, percent, time_of_day};
 use crate::store::StoreError;
 use crate::types::{DeadLetter, ErrorGroup, Span, Timestamp};

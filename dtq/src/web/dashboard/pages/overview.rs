@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use maud::{Markup, html};
 
-use crate::client::overview::{QueueState, read_each};
-use crate::client::problems::Kind;
+use crate::admin::diagnostics::Kind;
+use crate::admin::overview::{QueueState, read_each};
 use crate::internal::phrases::{count, count_are, duration, number};
 use crate::store::StoreError;
 use crate::types::{Point, Span};

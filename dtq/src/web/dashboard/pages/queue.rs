@@ -6,7 +6,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 
 use super::{activity, overview};
-use crate::client::overview::QueueState;
+use crate::admin::overview::QueueState;
 use crate::internal::phrases::{count, duration, number, percent, time_of_day};
 use crate::store::StoreError;
 use crate::types::{Counts, Point, QueueName, Sample, Span};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 
+use crate::admin::diagnostics::Kind;
+use crate::admin::overview::read_each;
 use crate::client::ScheduleInfo;
-use crate::client::overview::read_each;
-use crate::client::problems::Kind;
 use crate::internal::phrases::{count, count_are, duration, minute, number};
 use crate::schedule::Timetable;
 use crate::store::StoreError;

@@ -3,7 +3,7 @@
 use axum::response::{IntoResponse, Redirect, Response};
 
 use super::tasks::table;
-use crate::client::overview::read_each;
+use crate::admin::overview::read_each;
 use crate::types::{MAX_KEY, TaskId, TaskSummary};
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
 use crate::web::dashboard::filter::Filter;

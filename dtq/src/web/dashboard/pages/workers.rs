@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use crate::client::problems::Kind;
+use crate::admin::diagnostics::Kind;
 use crate::internal::phrases::{count, count_are};
 use crate::types::{QueueName, WorkerInfo};
 use crate::web::dashboard::charts::Row;

@@ -1,0 +1,186 @@
+//! The report of `doctor`: all problems with their remedies, and what is in order.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use crate::admin::diagnostics::{self, Finding, Kind};
+use crate::admin::overview::{Effort, Overview};
+use crate::client::Client;
+use crate::internal::clock::Clock;
+use crate::internal::times::span;
+use crate::store::{Description, StoreError};
+use crate::task::registry::Registry;
+use crate::types::{Timestamp, WorkerInfo};
+
+/// Clock differences above this limit are reported.
+const SKEW: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Level {
+    /// No problem.
+    Ok,
+    /// Information.
+    Note,
+    /// A problem, with a remedy.
+    Finding,
+}
+
+impl Level {
+    /// Returns the word of the level.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Note => "note",
+            Self::Finding => "wrong",
+        }
+    }
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct CheckResult {
+    pub(crate) level: Level,
+    pub(crate) check: &'static str,
+    pub(crate) says: String,
+    pub(crate) remedy: Option<String>,
+}
+
+impl CheckResult {
+    fn ok(check: &'static str, says: impl Into<String>) -> Self {
+        Self { level: Level::Ok, check, says: says.into(), remedy: None }
+    }
+
+    fn note(check: &'static str, says: impl Into<String>) -> Self {
+        Self { level: Level::Note, ..Self::ok(check, says) }
+    }
+
+    fn finding(check: &'static str, says: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { level: Level::Finding, remedy: Some(remedy.into()), ..Self::ok(check, says) }
+    }
+}
+
+/// Runs all checks. `registry` has the tasks of the program, and `program` is the name of the command in remedies.
+pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program: &str) -> Vec<CheckResult> {
+    match check_all(client, registry, program).await {
+        Ok(results) => results,
+        // The server is loading its data, for example.
+        Err(StoreError::Refused { detail, remedy, .. }) => {
+            let says = format!("The store rejects all calls: {detail}");
+            vec![CheckResult::finding("store", says, remedy.trim_start_matches("; "))]
+        }
+        Err(error) => {
+            let remedy = "check the server and the URL; all other checks were skipped";
+            vec![CheckResult::finding("store", error.to_string(), remedy)]
+        }
+    }
+}
+
+async fn check_all(
+    client: &Client,
+    registry: Option<&Registry>,
+    program: &str,
+) -> Result<Vec<CheckResult>, StoreError> {
+    let began = Instant::now();
+    let overview = Overview::read(client, Effort::Full).await?;
+    let Overview { store, address, latency, workers, queues, .. } = &overview;
+    let mut results = vec![
+        CheckResult::ok("store", format!("{address} answers within {:.1} ms", latency.as_secs_f64() * 1000.0)),
+        CheckResult::ok("version", format!("{} {}", store.product, store.version)),
+        clock(store.now, Clock::System.now(), began.elapsed()),
+    ];
+    results.extend(settings(store));
+    results.push(match workers.len() {
+        0 if overview.fleet_error.is_some() => CheckResult::note("workers", "their list cannot be read"),
+        0 => CheckResult::note("workers", "no worker is alive"),
+        count => CheckResult::ok("workers", format!("{count} alive")),
+    });
+    results.extend(workers.iter().filter_map(hanging));
+    let findings = diagnostics::find(client, &overview).await?;
+    results.extend(findings.iter().map(|finding| problem(finding, program)));
+    results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
+        let (count, queue) = (queue.stats.dead_letters, &queue.name);
+        let says = format!("{count} in queue {queue:?}: `{program} dlq group --queue {queue}` shows their errors");
+        CheckResult::note("dead letters", says)
+    }));
+    let fine = queues.iter().filter(|queue| findings.iter().all(|it| it.queue.as_ref() != Some(&queue.name))).count();
+    results.extend((fine > 0).then(|| CheckResult::ok("queues", format!("{fine} with nothing wrong"))));
+    results.extend(registry.and_then(|registry| undeployed(registry, workers)));
+    Ok(results)
+}
+
+fn problem(finding: &Finding, program: &str) -> CheckResult {
+    let check = match finding.kind {
+        Kind::RejectedWrites => "writes",
+        Kind::Unavailable | Kind::Unreadable | Kind::Memory => "store",
+        Kind::Settings => "settings",
+        Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
+        Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
+        Kind::StuckWorkflow => "workflows",
+        Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
+        Kind::LateSchedule => "schedules",
+    };
+    let mut says = format!("{} {}", finding.headline, finding.detail);
+    if let Some(incident) = &finding.incident {
+        let (start, cause, change) = (incident.start, incident.cause.as_ref(), incident.change.as_ref());
+        says.extend(cause.map(|it| format!(" Cause: {:?} ({}), such as {}.", it.error, it.tasks, it.latest)));
+        says.extend(change.map(|it| format!(" It began {} {} {}.", it.distance(start), it.subject, it.rest)));
+    }
+    CheckResult::finding(check, says, finding.remedy(program))
+}
+
+/// Compares the clocks of the store and of this machine. Only log lines use the clock of this machine.
+fn clock(there: Timestamp, here: Timestamp, took: Duration) -> CheckResult {
+    let (ahead, behind) = (there.since(here), here.since(there).saturating_sub(took));
+    match ahead.max(behind) {
+        skew if skew <= SKEW => CheckResult::ok("clock", "the store's clock and this machine's agree"),
+        skew => CheckResult::note(
+            "clock",
+            format!(
+                "the store's clock is {} {} this machine's; only log lines use this machine's clock",
+                span(skew),
+                if ahead > behind { "ahead of" } else { "behind" }
+            ),
+        ),
+    }
+}
+
+fn settings(store: &Description) -> Option<CheckResult> {
+    let settings: Vec<_> = store.settings.iter().map(|(name, value)| format!("{name} {value}")).collect();
+    (!settings.is_empty()).then(|| CheckResult::ok("settings", settings.join(", ")))
+}
+
+/// Reports a worker with some slots that are blocked by hanging functions.
+fn hanging(worker: &WorkerInfo) -> Option<CheckResult> {
+    let WorkerInfo { id, hanging, concurrency, .. } = worker;
+    (1..*concurrency).contains(hanging).then(|| {
+        let by = "functions that still run after their attempt ended; its log names them";
+        CheckResult::note("workers", format!("{hanging} of {concurrency} slots of worker {id} are blocked by {by}"))
+    })
+}
+
+/// Reports tasks of this program that no live worker has, if workers report their tasks.
+fn undeployed(registry: &Registry, workers: &[WorkerInfo]) -> Option<CheckResult> {
+    let known: BTreeSet<&str> = workers.iter().flat_map(|worker| &worker.tasks).map(String::as_str).collect();
+    let own = registry.iter().map(|task| task.def.name);
+    let missing: Vec<_> = own.filter(|name| !known.contains(name)).collect();
+    (!known.is_empty() && !missing.is_empty()).then(|| {
+        CheckResult::note("tasks", format!("this program has tasks that no live worker has: {}", missing.join(", ")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clocks_that_differ_are_a_note_and_no_more() {
+        let at = Timestamp::from_millis;
+        let took = Duration::from_secs(3);
+        assert_eq!(clock(at(10_000), at(9_000), took).level, Level::Ok);
+        assert_eq!(clock(at(10_000), at(14_000), took).level, Level::Ok, "the answer took its time");
+        let ahead = clock(at(100_000), at(10_000), took);
+        assert_eq!((ahead.level, ahead.says.contains("1m 30s ahead of")), (Level::Note, true), "{ahead:?}");
+        let behind = clock(at(10_000), at(103_000), took);
+        assert!(behind.says.contains("1m 30s behind"), "{behind:?}");
+    }
+}

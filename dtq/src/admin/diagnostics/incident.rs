@@ -1,0 +1,308 @@
+//! Finds out when a queue began to fail, with which error, and what changed before.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::admin::overview::{Overview, QueueState};
+use crate::client::{Client, Queue};
+use crate::internal::phrases::{count, duration, percent};
+use crate::store::StoreError;
+use crate::types::{Counts, DeadLetter, ErrorGroup, ErrorKind, Failure, Point, Span, Status, TaskId, Timestamp};
+
+/// A queue fails if, within `WINDOW`, `FAILURES` attempts and `SHARE` percent of all attempts fail.
+const WINDOW: Duration = Duration::from_secs(5 * 60);
+pub(super) const FAILURES: u64 = 5;
+pub(super) const SHARE: u64 = 20;
+
+/// So many successes end an incident early, after a whole minute with few failures.
+const RECOVERY: u64 = 10;
+
+/// A time without failures that does not end an incident.
+const GAP: Duration = Duration::from_secs(3 * 60);
+
+/// How long before the start a change counts as a possible cause.
+const SUSPECT: Duration = Duration::from_secs(15 * 60);
+
+/// How much later than its end an attempt may be counted.
+const COUNTED_WITHIN: Duration = Duration::from_secs(15);
+
+/// The number of dead letters, and of manual actions, that are read.
+const EXAMINED: usize = 200;
+
+/// The number of retries that are read. They are fewer, because Redis reads them with their payloads.
+const RETRIES: usize = 25;
+
+/// A time in which many attempts of a queue failed.
+#[derive(Debug, Clone)]
+pub(crate) struct Incident {
+    pub(crate) start: Timestamp,
+    /// `None` while it lasts.
+    pub(crate) end: Option<Timestamp>,
+    /// The number of failed attempts.
+    pub(super) failures: u64,
+    /// The number of dead letters since the start.
+    pub(crate) dead_letters: u64,
+    /// Dead letters up to this age are those since the start.
+    pub(crate) age: Duration,
+    pub(crate) cause: Option<Cause>,
+    /// The last change before the start.
+    pub(crate) change: Option<Change>,
+}
+
+/// The most frequent error of some failed tasks.
+#[derive(Debug, Clone)]
+pub(crate) struct Cause {
+    /// The message, with `#` for each number.
+    pub(crate) error: String,
+    /// The tasks with this error, such as `281 charge, 12 refund`.
+    pub(crate) tasks: String,
+    /// The latest of them.
+    pub(crate) latest: TaskId,
+    /// A kind of error that most of the failed tasks have, such as `94 % timeouts`.
+    pub(super) main_kind: Option<String>,
+}
+
+/// A new version or a manual action.
+#[derive(Debug, Clone)]
+pub(crate) struct Change {
+    at: Timestamp,
+    /// Such as `version 1.8.0`.
+    pub(crate) subject: String,
+    /// Such as `started on 6 workers`.
+    pub(crate) rest: String,
+    pub(crate) is_version: bool,
+}
+
+impl Change {
+    /// Formats the time from the change to the start of an incident, such as `2 min after`.
+    pub(crate) fn distance(&self, start: Timestamp) -> String {
+        match start.since(self.at) {
+            time if time.as_secs() < 60 => "right after".into(),
+            time => format!("{} after", duration(time)),
+        }
+    }
+}
+
+/// A task whose last attempt failed: its id, its name and the error.
+type FailedTask = (TaskId, String, Failure);
+
+/// Returns the incident that lasts, or one of the last 8 hours that left dead letters.
+pub(super) async fn find(
+    client: &Client,
+    overview: &Overview,
+    state: &QueueState,
+) -> Result<Option<Incident>, StoreError> {
+    let queue = client.queue(&state.name);
+    let Some(period) = latest_period(&queue, state).await? else { return Ok(None) };
+    let Period { start, end, lasts, counts, .. } = extend_start(&queue, period).await?;
+    let from = start.minus(COUNTED_WITHIN);
+    let mut letters = queue.dead_letters().newest_first().page(None, EXAMINED).await?.letters;
+    letters.retain(|letter| letter.at >= from);
+    let dead_letters = match letters.len() {
+        EXAMINED => many_dead_letters(&queue, state, from, &counts).await?,
+        all => all as u64,
+    };
+    letters.retain(|letter| lasts || letter.at <= end.plus(WINDOW));
+    if !lasts && letters.is_empty() {
+        return Ok(None);
+    }
+    let cause = cause(&failed_tasks(&queue, letters, lasts).await?);
+    let change = last_change(&queue, overview, start).await?;
+    let (end, age) = (Some(end).filter(|_| !lasts), overview.now().since(from));
+    Ok(Some(Incident { start, end, failures: counts.failures(), dead_letters, age, cause, change }))
+}
+
+/// Returns the number of dead letters since an instant, without reading them. It is an estimate if there are many older ones.
+async fn many_dead_letters(
+    queue: &Queue,
+    state: &QueueState,
+    from: Timestamp,
+    counts: &Counts,
+) -> Result<u64, StoreError> {
+    let oldest = queue.dead_letters().page(None, EXAMINED).await?.letters;
+    let older = oldest.iter().filter(|letter| letter.at < from).count();
+    let others = state.stats.dead_letters.saturating_sub(older as u64);
+    Ok(if older < EXAMINED { others } else { others.min(counts.failed) })
+}
+
+/// Returns the tasks that show the cause: dead letters, and while there are few of them, retries.
+async fn failed_tasks(queue: &Queue, letters: Vec<DeadLetter>, lasts: bool) -> Result<Vec<FailedTask>, StoreError> {
+    let mut failed: Vec<_> = letters.into_iter().map(|letter| (letter.id, letter.task, letter.failure)).collect();
+    if lasts && failed.len() < RETRIES {
+        // Retries that are due wait at the end of the queue.
+        let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
+        let tasks = retries.page(None, RETRIES).await?.tasks;
+        failed.extend(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.failure?))));
+    }
+    Ok(failed)
+}
+
+/// The failing points of one series.
+struct Period {
+    span: Span,
+    start: Timestamp,
+    end: Timestamp,
+    /// True if it reaches the last five minutes, and the queue has not recovered since.
+    lasts: bool,
+    /// True if it reaches the beginning of the series.
+    may_start_earlier: bool,
+    counts: Counts,
+}
+
+impl Period {
+    fn latest(points: &[Point], span: Span) -> Option<Self> {
+        let (first, last) = latest_run(points, span.step())?.into_inner();
+        let later = &points[last + 1..];
+        let has_recovered =
+            later.len() > 1 && later.iter().map(|point| point.counts.succeeded).sum::<u64>() >= RECOVERY;
+        Some(Self {
+            span,
+            start: points[first].at,
+            end: points[last].at.plus(span.step()),
+            lasts: span == Span::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_recovered,
+            may_start_earlier: first <= steps(GAP, span.step()),
+            counts: points[first..=last].iter().map(|point| &point.counts).sum(),
+        })
+    }
+}
+
+async fn latest_period(queue: &Queue, state: &QueueState) -> Result<Option<Period>, StoreError> {
+    let recent = Period::latest(&state.minutes, Span::Hour);
+    if recent.is_some() || state.stats.dead_letters == 0 {
+        return Ok(recent);
+    }
+    Ok(Period::latest(&queue.series(Span::EightHours).await?, Span::EightHours))
+}
+
+/// Reads longer series until one contains the start.
+async fn extend_start(queue: &Queue, mut period: Period) -> Result<Period, StoreError> {
+    for span in Span::ALL {
+        if span > period.span && period.may_start_earlier {
+            // Sums over longer steps can hide a short period, and show another one.
+            let longer = Period::latest(&queue.series(span).await?, span);
+            let Some(longer) = longer.filter(|it| (it.start..=it.end).contains(&period.start)) else { break };
+            period = Period { end: period.end, lasts: period.lasts, ..longer };
+        }
+    }
+    Ok(period)
+}
+
+fn steps(time: Duration, step: Duration) -> usize {
+    (time.as_secs() / step.as_secs()) as usize
+}
+
+/// Returns the first and the last point of the latest incident.
+fn latest_run(points: &[Point], step: Duration) -> Option<RangeInclusive<usize>> {
+    let have_failures = |points: &[Point], at_least: u64| {
+        let failures = points.iter().map(|point| point.counts.failures()).sum();
+        failures >= at_least && percent(failures, points.iter().map(|point| point.counts.attempts()).sum()) >= SHARE
+    };
+    let is_failing = |at: &usize| have_failures(&points[*at..=*at], 1);
+    let width = steps(WINDOW, step).max(1);
+    let window = points.windows(width).rposition(|window| have_failures(window, FAILURES))?;
+    let (mut first, last) = ((window..window + width).find(is_failing)?, (window..window + width).rfind(is_failing)?);
+    while let Some(earlier) = (first.saturating_sub(steps(GAP, step) + 1)..first).find(is_failing) {
+        first = earlier;
+    }
+    Some(first..=last)
+}
+
+/// Returns the most frequent error. `failed` has the latest task first.
+fn cause(failed: &[FailedTask]) -> Option<Cause> {
+    let errors: Vec<_> = failed.iter().map(|(.., failure)| ErrorGroup::shared(&failure.message)).collect();
+    let (error, with_error) = *by_frequency(&errors).first()?;
+    let mut alike = failed.iter().zip(&errors).filter(|(_, its)| *its == error).map(|(task, _)| task).peekable();
+    let latest = alike.peek()?.0.clone();
+    let names = by_frequency(alike.map(|(_, name, _)| name));
+    let mut tasks = names.iter().take(3).map(|(name, tasks)| format!("{tasks} {name}")).collect::<Vec<_>>().join(", ");
+    if failed.len() >= RETRIES {
+        tasks = format!("in the latest {}: {tasks}", failed.len());
+    }
+    let kinds = by_frequency(failed.iter().filter_map(|(.., failure)| plural(failure.kind)));
+    let kinds = kinds.into_iter().chain([("with the same error", with_error)]);
+    let mut shares = kinds.map(|(kind, tasks)| (kind, percent(tasks, failed.len() as u64)));
+    let main_kind = shares.find(|(_, share)| *share > 50).map(|(kind, share)| format!("{share} % {kind}"));
+    Some(Cause { error: error.clone(), tasks, latest, main_kind })
+}
+
+/// Counts equal items. Returns the most frequent first.
+fn by_frequency<T: Ord>(items: impl IntoIterator<Item = T>) -> Vec<(T, u64)> {
+    let mut counts = BTreeMap::new();
+    items.into_iter().for_each(|item| *counts.entry(item).or_default() += 1);
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    counts
+}
+
+/// Returns the word for errors of a kind that points to a cause.
+fn plural(kind: ErrorKind) -> Option<&'static str> {
+    match kind {
+        ErrorKind::Timeout => Some("timeouts"),
+        ErrorKind::Panic => Some("panics"),
+        ErrorKind::WorkerLost => Some("from workers that died"),
+        ErrorKind::Undecodable => Some("undecodable arguments"),
+        _ => None,
+    }
+}
+
+async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Result<Option<Change>, StoreError> {
+    let actions = queue.audit(None, EXAMINED).await?.into_iter().map(|entry| Change {
+        at: entry.at,
+        subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
+        rest: format!("by {}", entry.by.actor),
+        is_version: false,
+    });
+    let versions = overview.versions.iter().map(|version| Change {
+        at: version.since,
+        subject: format!("version {}", version.name),
+        rest: match overview.workers.iter().filter(|worker| worker.version == version.name).count() {
+            0 => "started, which no longer runs".into(),
+            workers => format!("started on {}", count(workers as u64, "worker")),
+        },
+        is_version: true,
+    });
+    // The start is rounded down to a step of its span. A version within that step may be the cause, while a manual action
+    // there is more likely a response.
+    let step = span_since(start, overview.now()).step();
+    let before = actions.filter(|it| it.at < start).chain(versions.filter(|it| it.at < start.plus(step)));
+    Ok(before.filter(|change| start.since(change.at) <= SUSPECT).max_by_key(|change| change.at))
+}
+
+/// Returns the shortest span that contains an instant.
+pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> Span {
+    Span::ALL.into_iter().find(|span| steps(now.since(at), span.step()) < span.points()).unwrap_or(Span::Week)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each digit is a minute with ten attempts, of which so many failed.
+    fn run(minutes: &str) -> Option<RangeInclusive<usize>> {
+        let point = |digit: u8| {
+            let retried = u64::from(digit - b'0');
+            let counts = Counts { retried, succeeded: 10 - retried, ..Counts::default() };
+            Point { at: Timestamp::default(), counts, sample: None }
+        };
+        latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), Span::Hour.step())
+    }
+
+    #[test]
+    fn few_failures_are_no_incident() {
+        assert_eq!([run("0000000"), run("1111111"), run("0009000")], [None, None, None]);
+    }
+
+    #[test]
+    fn an_incident_starts_in_its_first_failing_minute() {
+        assert_eq!(run("0112999999"), Some(3..=9));
+        assert_eq!(run("0099900000000"), Some(2..=4));
+    }
+
+    #[test]
+    fn three_good_minutes_do_not_end_an_incident_and_four_do() {
+        assert_eq!(run("0990009999"), Some(1..=9));
+        assert_eq!(run("09900009999"), Some(7..=10));
+    }
+}

@@ -1,0 +1,157 @@
+//! Finds the problems of a store, its queues and its workers. `doctor` and the dashboard show the same ones.
+//! docs/operations.md has a section for each kind.
+
+pub(crate) mod doctor;
+pub(crate) mod incident;
+mod of_queues;
+mod of_store;
+mod of_workers;
+pub(crate) mod unknown_tasks;
+
+use crate::admin::overview::{Overview, read_each};
+use crate::client::Client;
+use crate::store::StoreError;
+use crate::types::QueueName;
+use incident::Incident;
+
+/// The kinds of problems, the most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    RejectedWrites,
+    /// One queue of a cluster has an outage.
+    Unavailable,
+    Unreadable,
+    NoWorker,
+    /// A worker reports a stall in its heartbeat.
+    StalledWorker,
+    /// Tasks are ready, but idle workers do not start them.
+    Stalled,
+    Failing,
+    /// One task name fails in a queue that works otherwise.
+    FailingTask,
+    Expiring,
+    Behind,
+    Paused,
+    /// The concurrency limit of a queue is zero.
+    Stopped,
+    /// A queue failed earlier, and dead letters are left.
+    Failed,
+    UnknownTask,
+    StuckWorkflow,
+    BlockedWorker,
+    LongRunning,
+    LateSchedule,
+    Memory,
+    Settings,
+    MixedVersions,
+}
+
+/// A problem that a check found.
+#[derive(Debug, Clone)]
+pub(crate) struct Finding {
+    pub(crate) kind: Kind,
+    pub(crate) queue: Option<QueueName>,
+    /// The task name, if the problem concerns only one.
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "it selects a link of the dashboard"))]
+    pub(crate) task: Option<String>,
+    /// What is wrong, such as `mails has been paused since 01:12`.
+    pub(crate) headline: String,
+    /// The text that follows the headline.
+    pub(crate) detail: String,
+    /// The remedy that the store's error names, for [`Kind::RejectedWrites`].
+    store_remedy: Option<&'static str>,
+    /// The cause and the start, for [`Kind::Failing`] and [`Kind::Failed`].
+    pub(crate) incident: Option<Incident>,
+}
+
+impl Finding {
+    fn new(kind: Kind, headline: impl Into<String>, detail: impl Into<String>) -> Self {
+        Self {
+            kind,
+            queue: None,
+            task: None,
+            headline: headline.into(),
+            detail: detail.into(),
+            store_remedy: None,
+            incident: None,
+        }
+    }
+
+    fn in_queue(self, queue: &QueueName) -> Self {
+        Self { queue: Some(queue.clone()), ..self }
+    }
+
+    /// Returns what to do. `program` is the name of the command.
+    pub(crate) fn remedy(&self, program: &str) -> String {
+        let queue = self.queue.as_ref().map_or("", QueueName::as_str);
+        match self.kind {
+            Kind::RejectedWrites => {
+                self.store_remedy.unwrap_or("repair the store: no task can be enqueued or executed until then").into()
+            }
+            Kind::Unavailable => "check its node with CLUSTER NODES; workers continue when the queue is back".into(),
+            Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
+            Kind::NoWorker => format!("start a worker with --queues {queue}"),
+            Kind::Stalled => "check the log of these workers for store errors, then restart them".into(),
+            Kind::Failing => {
+                let change = self.incident.as_ref().and_then(|incident| incident.change.as_ref());
+                let suspect = change.filter(|change| change.is_version);
+                let roll_back = suspect.map(|version| format!("roll {} back or ", version.subject)).unwrap_or_default();
+                format!("pause the queue, {roll_back}remove the cause, then resume it and requeue its dead letters")
+            }
+            Kind::FailingTask => "correct the task, then requeue its dead letters".into(),
+            Kind::Expiring | Kind::Behind => "start more workers, or raise the limits of the queue".into(),
+            Kind::Paused => format!("{program} queue resume {queue}"),
+            Kind::Stopped => format!("{program} queue limits {queue} --concurrency N"),
+            Kind::Failed => {
+                let minutes = self.incident.as_ref().map_or(0, |incident| incident.age.as_secs().div_ceil(60));
+                format!("{program} dlq requeue --queue {queue} --newer-than {minutes}m")
+            }
+            Kind::UnknownTask => {
+                "start a worker whose program has them; if a task was renamed, add the old name to its `aliases`".into()
+            }
+            Kind::StuckWorkflow => {
+                "correct the program: workers try again, at most ten minutes apart, and nothing is lost".into()
+            }
+            Kind::BlockedWorker => {
+                "restart it, and set a time limit for the operations of these functions; its log names them".into()
+            }
+            Kind::StalledWorker => "restart it, and check whether async handlers block their thread".into(),
+            Kind::LongRunning => "cancel the tasks if they hang, and give their function a `timeout`".into(),
+            Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
+            Kind::Memory => {
+                format!(
+                    "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise maxmemory"
+                )
+            }
+            Kind::Settings => "see docs/guarantee.md, and docs/topologies.md for several servers".into(),
+            Kind::MixedVersions => "finish the deployment, or roll it back".into(),
+        }
+    }
+}
+
+/// Returns all problems, the most urgent first. Returns an error if the store does not reply.
+pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Finding>, StoreError> {
+    let mut found = of_store::find(client, overview).await?;
+    found.extend(overview.unreadable.iter().map(|(queue, error)| unreadable(queue, error)));
+    let of_queues = read_each(&overview.queues, |queue| of_queues::find(client, overview, queue)).await;
+    for (queue, findings) in overview.queues.iter().zip(of_queues) {
+        match findings {
+            Ok(findings) => found.extend(findings),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) => found.push(unreadable(&queue.name, &error)),
+        }
+    }
+    found.extend(of_workers::find(overview));
+    if found.iter().any(|finding| finding.store_remedy.is_some()) {
+        // The store rejects the writes of all users, so workers may be running without a heartbeat.
+        found.retain(|finding| finding.kind != Kind::NoWorker);
+    }
+    // Of several failing queues, the one that failed first is the likely cause.
+    found.sort_by_key(|finding| (finding.kind, finding.incident.as_ref().map(|incident| incident.start)));
+    Ok(found)
+}
+
+fn unreadable(queue: &QueueName, error: &StoreError) -> Finding {
+    let kind = if error.is_transient() { Kind::Unavailable } else { Kind::Unreadable };
+    Finding::new(kind, format!("{queue} cannot be read."), error.to_string()).in_queue(queue)
+}

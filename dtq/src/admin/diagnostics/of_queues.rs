@@ -1,0 +1,228 @@
+//! Problems of one queue, its tasks and its schedules.
+
+use std::time::Duration;
+
+use super::incident::{self, FAILURES, Incident, SHARE};
+use super::{Finding, Kind};
+use crate::admin::overview::{Overview, QueueState};
+use crate::client::Client;
+use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
+use crate::store::StoreError;
+use crate::types::{
+    By, Counts, Limit, Missed, Point, QueueLimits, Span, Status, TaskLimit, TaskSummary, Timestamp, WorkerInfo,
+    attempt_limit,
+};
+
+/// Shorter waits and attempts are never reported.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The number of minutes that the checks examine.
+const RECENT: usize = 5;
+
+/// An attempt is reported if it takes this many times as long as 95 % of the attempts of its task.
+const TIMES_AS_LONG: u32 = 10;
+
+/// Fewer attempts do not show how long a task usually takes.
+const ENOUGH_ATTEMPTS: u64 = 10;
+
+/// The number of failed attempts after which a workflow is reported. An outage of the store causes fewer.
+const STUCK_AFTER: u32 = 3;
+
+pub(super) async fn find(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Vec<Finding>, StoreError> {
+    let now = overview.now();
+    let incident = incident::find(client, overview, queue).await?.map(|incident| failure(queue, incident, now));
+    let failure = if incident.is_some() { incident } else { failing_task(client, queue).await? };
+    let found =
+        [no_worker(overview, queue), failure, expiring(queue), paused(queue, now), stopped(queue), unknown(queue, now)];
+    let mut found: Vec<_> = found.into_iter().flatten().collect();
+    let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
+    let explains_backlog = |finding: &Finding| match finding.kind {
+        Kind::Failed | Kind::FailingTask => false,
+        Kind::UnknownTask => 2 * unknown_tasks >= overview.checked_tasks.min(queue.stats.queued as usize),
+        _ => true,
+    };
+    if !found.iter().any(explains_backlog) {
+        found.extend(stalled(overview, queue).or_else(|| behind(queue)));
+    }
+    found.extend(stuck_workflows(client, overview, queue).await?);
+    found.extend(long_running(client, overview, queue).await?);
+    found.extend(late_schedules(queue, now));
+    Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
+}
+
+fn waiting(tasks: u64) -> String {
+    format!("{} waiting.", count_are(tasks, "task"))
+}
+
+fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
+    let (name, tasks) = (&queue.name, queue.stats.unfinished());
+    let is_unread = overview.fleet_error.is_none() && !overview.workers.iter().any(|it| it.queues.contains(name));
+    (tasks > 0 && is_unread).then(|| Finding::new(Kind::NoWorker, format!("No worker reads {name}."), waiting(tasks)))
+}
+
+/// Reports ready tasks that wait beside idle workers, while no task of the queue runs and no limit explains it.
+fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
+    let oldest = queue.oldest.filter(|oldest| *oldest > PATIENCE)?;
+    // Short tasks may not be running at the instant of the check.
+    let has_run_lately = queue.minutes.iter().rev().take(2).any(|point| point.counts.attempts() > 0);
+    if queue.stats.running > 0 || has_run_lately || may_wait_for_limit(&queue.limits, overview.now()) {
+        return None;
+    }
+
+    let is_idle = |worker: &&WorkerInfo| {
+        worker.queues.contains(&queue.name) && worker.running == 0 && overview.now().since(worker.started_at) > PATIENCE
+    };
+    let idle: Vec<_> = overview.workers.iter().filter(is_idle).collect();
+    let (name, example) = (&queue.name, &idle.first()?.id);
+    let (oldest, workers) = (duration(oldest), count_are(idle.len() as u64, "worker"));
+    let detail = format!("The oldest has waited {oldest}, although {workers} idle, such as {example}.");
+    Some(Finding::new(Kind::Stalled, format!("Tasks in {name} do not start."), detail))
+}
+
+/// Returns true if a limit can keep tasks waiting although none is running.
+fn may_wait_for_limit(limits: &QueueLimits, now: Timestamp) -> bool {
+    let is_limited = |task: &TaskLimit| {
+        let is_held = task.held_until.is_some_and(|until| until > now);
+        is_held || task.limit() == Limit::AtMost(0) || task.rate() != Limit::Unlimited || task.groups.is_some()
+    };
+    limits.rate.is_some() || limits.tasks.iter().any(is_limited)
+}
+
+fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
+    let (name, start, stats) = (&queue.name, minute(incident.start, now), &queue.stats);
+    let finding = if let Some(end) = incident.end {
+        let left = format!("{} left.", count_are(incident.dead_letters, "dead letter"));
+        Finding::new(Kind::Failed, format!("{name} failed from {start} to {}.", minute(end, now)), left)
+    } else {
+        let damage = match (incident.dead_letters, stats.retrying) {
+            (letters @ 1.., _) => count(letters, "dead letter"),
+            (0, 0) => count(incident.failures, "failed attempt"),
+            (0, retrying) => count(retrying, "retrying task"),
+        };
+        let share = incident.cause.as_ref().and_then(|cause| cause.main_kind.as_ref());
+        let detail = share.map_or_else(|| format!("{damage}."), |share| format!("{damage}, {share}."));
+        Finding::new(Kind::Failing, format!("{name} has been failing since {start}."), detail)
+    };
+    Finding { incident: Some(incident), ..finding }
+}
+
+fn recent(queue: &QueueState) -> &[Point] {
+    &queue.minutes[queue.minutes.len().saturating_sub(RECENT)..]
+}
+
+/// Reports the task name with the most failures, among those whose attempts mostly fail.
+async fn failing_task(client: &Client, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+    if recent(queue).iter().map(|point| point.counts.failures()).sum::<u64>() < FAILURES {
+        return Ok(None);
+    }
+    let (time, tasks) = client.queue(&queue.name).task_counts().await?;
+    let failing = tasks.into_iter().filter(|(_, it)| it.failures() >= FAILURES && 2 * it.failures() > it.attempts());
+    Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
+        let headline = format!("The task {task} is failing in {}.", queue.name);
+        let (failures, attempts) = (number(counts.failures()), number(counts.attempts()));
+        let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
+        Finding { task: Some(task), ..Finding::new(Kind::FailingTask, headline, detail) }
+    }))
+}
+
+/// Reports a queue that loses tasks by their time to live. Its wait cannot grow, so it never falls behind.
+fn expiring(queue: &QueueState) -> Option<Finding> {
+    let expired = queue.stats.expired.saturating_sub(recent(queue).iter().find_map(|point| point.sample)?.expired);
+    let others: u64 = recent(queue).iter().map(|point| point.counts.succeeded + point.counts.failed).sum();
+    (expired >= FAILURES && percent(expired, expired + others) >= SHARE).then(|| {
+        let detail = format!("{} did not start in time in the last {RECENT} min.", count(expired, "task"));
+        Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
+    })
+}
+
+fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
+    let pause = queue.limits.paused.as_ref()?;
+    let By { actor, reason } = &pause.by;
+    let reason = if reason.is_empty() { String::new() } else { format!(": “{reason}”") };
+    let headline = format!("{} has been paused since {}", queue.name, minute(pause.since, now));
+    Some(Finding::new(Kind::Paused, headline, format!("by {actor}{reason}. {}", waiting(queue.waiting()))))
+}
+
+fn stopped(queue: &QueueState) -> Option<Finding> {
+    (queue.limits.concurrency == Some(0) && queue.stats.queued > 0).then(|| {
+        let headline = format!("The concurrency limit of {} is 0.", queue.name);
+        Finding::new(Kind::Stopped, headline, waiting(queue.stats.queued))
+    })
+}
+
+fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
+    let task = queue.unknown.first()?.task.clone();
+    let headline = format!("No worker knows the task {task}.");
+    let names = queue.unknown.iter().map(|tasks| tasks.line(now)).collect::<Vec<_>>().join(", ");
+    let detail = format!("Of the next tasks in {}, no live worker has {names}.", queue.name);
+    Some(Finding { task: Some(task), ..Finding::new(Kind::UnknownTask, headline, detail) })
+}
+
+/// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.
+fn behind(queue: &QueueState) -> Option<Finding> {
+    let oldest = queue.oldest.filter(|oldest| *oldest > PATIENCE)?;
+    // One minute may lack its sample.
+    let before = queue.minutes.iter().rev().skip(RECENT).take(2).find_map(|point| point.sample)?;
+    (before.ready > 0 && oldest > before.oldest + PATIENCE / 2 && queue.stats.queued >= before.ready).then(|| {
+        let detail = format!("The oldest task has waited {}.", duration(oldest));
+        Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)
+    })
+}
+
+/// Reports workflows whose attempts fail again and again. They never become dead letters.
+async fn stuck_workflows(
+    client: &Client,
+    overview: &Overview,
+    queue: &QueueState,
+) -> Result<Option<Finding>, StoreError> {
+    if queue.stats.retrying == 0 {
+        return Ok(None);
+    }
+    let retrying = client.queue(&queue.name).tasks().status(Status::Retrying);
+    let mut tasks = retrying.page(None, overview.checked_tasks).await?.tasks;
+    tasks.retain(|task| attempt_limit(task.max_attempts).is_none() && task.attempt >= STUCK_AFTER);
+    Ok(tasks.first().map(|TaskSummary { id, task, failure, .. }| {
+        let headline = format!("{} in {} cannot continue,", count(tasks.len() as u64, "workflow"), queue.name);
+        let error = failure.as_ref().map(ToString::to_string).unwrap_or_default();
+        Finding::new(Kind::StuckWorkflow, headline, format!("such as {task} {id}: {error}"))
+    }))
+}
+
+/// Reports the first task name whose attempts run much longer than on the last day.
+async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+    let mut running = Vec::new();
+    for task in overview.workers.iter().flat_map(|worker| &worker.longest) {
+        let time = overview.now().since(task.since);
+        if time > PATIENCE && *task.id.queue() == queue.name {
+            running.push((task.task.as_str(), time));
+        }
+    }
+    running.sort();
+    let by_name: Vec<_> = running.chunk_by(|one, other| one.0 == other.0).collect();
+    for attempts in by_name {
+        let name = attempts[0].0;
+        let day = client.queue(&queue.name).task_series(name, Span::Day).await?.iter().map(|point| &point.counts).sum();
+        let Some(usual) = usual_duration(&day) else { continue };
+        let long = &attempts[attempts.partition_point(|(_, time)| *time <= usual * TIMES_AS_LONG)..];
+        let Some((_, shortest)) = long.first() else { continue };
+        let (tasks, have) = (count(long.len() as u64, "task"), if long.len() == 1 { "has" } else { "have" });
+        let headline = format!("{tasks} in {} {have} been running for over {}.", queue.name, duration(*shortest));
+        let detail = format!("{name} usually takes up to {}.", duration(usual));
+        return Ok(Some(Finding::new(Kind::LongRunning, headline, detail)));
+    }
+    Ok(None)
+}
+
+/// Returns the time within which 95 % of the attempts ended. The mean stands in for times beyond the last bucket.
+fn usual_duration(counts: &Counts) -> Option<Duration> {
+    let times = &counts.durations;
+    times.quantile(0.95).max(times.mean()).filter(|_| times.count() >= ENOUGH_ATTEMPTS)
+}
+
+fn late_schedules(queue: &QueueState, now: Timestamp) -> impl Iterator<Item = Finding> {
+    queue.schedules.iter().filter(|_| queue.limits.paused.is_none()).filter_map(move |info| {
+        let due = info.next.filter(|due| now.since(*due) > Missed::LATE)?;
+        let headline = format!("The schedule {} is {} late.", info.schedule.spec.id.name(), duration(now.since(due)));
+        Some(Finding::new(Kind::LateSchedule, headline, format!("It was due at {}.", minute(due, now))))
+    })
+}

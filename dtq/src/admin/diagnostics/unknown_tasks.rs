@@ -1,0 +1,76 @@
+//! Finds waiting tasks that no live worker of their queue has.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::admin::Tasks;
+use crate::client::Client;
+use crate::internal::times::span;
+use crate::store::StoreError;
+use crate::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, WorkerInfo};
+
+/// Unfinished tasks with the same name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct UnknownTasks {
+    pub(crate) task: String,
+    pub(crate) count: usize,
+    /// When the oldest of them was enqueued.
+    oldest: Timestamp,
+}
+
+impl UnknownTasks {
+    /// Returns how long ago the oldest task was enqueued.
+    fn age(&self, now: Timestamp) -> Duration {
+        now.since(self.oldest)
+    }
+
+    /// Formats the tasks as `resize (3, oldest 2h)`.
+    pub(crate) fn line(&self, now: Timestamp) -> String {
+        format!("{} ({}, oldest {})", self.task, self.count, span(self.age(now)))
+    }
+
+    pub(crate) fn shape(&self, now: Timestamp) -> Value {
+        let age = u64::try_from(self.age(now).as_millis()).unwrap_or(u64::MAX);
+        json!({ "task": self.task, "count": self.count, "oldest_ms": age })
+    }
+}
+
+/// Returns true when live workers read the queue and none of them has a task with this name.
+pub(crate) fn is_unknown(workers: &[WorkerInfo], queue: &QueueName, task: &str) -> bool {
+    let mut readers = workers.iter().filter(|worker| worker.queues.contains(queue)).peekable();
+    readers.peek().is_some() && readers.all(|worker| !worker.may_know(task))
+}
+
+/// Returns true when an unfinished task needs another worker than the live ones of its queue.
+pub(crate) fn waits_for_worker(workers: &[WorkerInfo], task: &TaskSummary) -> bool {
+    !task.status.is_terminal() && is_unknown(workers, task.id.queue(), &task.task)
+}
+
+/// Returns the unknown tasks among the next `most` tasks of a queue, by name.
+pub(crate) async fn find(
+    client: &Client,
+    queue: &QueueName,
+    stats: &QueueStats,
+    workers: &[WorkerInfo],
+    most: usize,
+) -> Result<Vec<UnknownTasks>, StoreError> {
+    // Skips the listing when no worker reads the queue, or when one does not report its task names.
+    if stats.unfinished() == stats.running || !is_unknown(workers, queue, "") {
+        return Ok(Vec::new());
+    }
+    let waiting = [Status::Queued, Status::Retrying, Status::Pending];
+    let waiting = waiting.into_iter().fold(client.queue(queue).tasks(), Tasks::status).list(most).await?;
+    Ok(by_name(waiting.into_iter().filter(|task| is_unknown(workers, queue, &task.task))))
+}
+
+fn by_name(tasks: impl Iterator<Item = TaskSummary>) -> Vec<UnknownTasks> {
+    let mut names: BTreeMap<String, (usize, Timestamp)> = BTreeMap::new();
+    for task in tasks {
+        let (count, oldest) = names.entry(task.task).or_insert((0, task.enqueued_at));
+        *count += 1;
+        *oldest = task.enqueued_at.min(*oldest);
+    }
+    names.into_iter().map(|(task, (count, oldest))| UnknownTasks { task, count, oldest }).collect()
+}

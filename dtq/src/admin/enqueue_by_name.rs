@@ -1,0 +1,196 @@
+//! Calls of a task by its name, with arguments as JSON: from the command line and from the HTTP API.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::client::{Client, EnqueueError, new_task};
+use crate::internal::suggest;
+use crate::store::StoreError;
+use crate::task::payload_check::{self, PayloadError};
+use crate::task::registry::{Keys, Registration, Registry};
+use crate::types::{Deferral, NewTask, Policy, Priority, QueueName, WorkerInfo};
+
+/// The arguments in messages about a task whose arguments are unknown.
+pub(crate) const EXAMPLE: &str = r#"{"order": 17}"#;
+
+/// A call. Missing options have the values of the task.
+#[derive(Debug, Default)]
+pub(crate) struct NamedCall {
+    pub(crate) task: String,
+    pub(crate) payload: String,
+    pub(crate) queue: Option<String>,
+    pub(crate) priority: Option<u8>,
+    pub(crate) max_attempts: Option<u32>,
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) deferral: Deferral,
+}
+
+/// What a program knows about a task name.
+pub(crate) enum Definition<'a> {
+    /// The program has the task function.
+    Own(&'a Registration),
+    /// A worker has stored the definition.
+    Stored(Box<Stored>),
+    /// The task gets default options.
+    Unknown,
+}
+
+/// The fields of a stored definition that a call needs. `task/definition_json.rs` writes them.
+#[derive(Deserialize)]
+pub(crate) struct Stored {
+    name: String,
+    aliases: Vec<String>,
+    queue: String,
+    priority: u8,
+    max_attempts: u32,
+    timeout_ms: Option<u64>,
+    retention_ms: u64,
+    ttl_ms: Option<u64>,
+    dead_letter: bool,
+    workflow: bool,
+    idempotency_key: Option<String>,
+    unique: Option<String>,
+    group: Option<String>,
+    arguments: Vec<String>,
+    argument_aliases: Vec<String>,
+}
+
+impl Stored {
+    fn policy(&self) -> Policy {
+        Policy {
+            max_attempts: self.max_attempts,
+            timeout: self.timeout_ms.map(Duration::from_millis),
+            retention: Duration::from_millis(self.retention_ms),
+            dead_letter: self.dead_letter,
+            ttl: self.ttl_ms.map(Duration::from_millis),
+        }
+    }
+}
+
+/// A key of a call cannot be built.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    /// A key contains the `Display` text of arguments, which their JSON does not determine.
+    #[error(
+        "only a program with the task function can build {option} = {template:?}: enqueue the task through that program, or \
+         set the option in the call"
+    )]
+    NeedsFunction { option: &'static str, template: String },
+    #[error("the tasks of a schedule cannot have the option `{0}`: schedule a task that enqueues this one")]
+    InSchedule(&'static str),
+    #[error(transparent)]
+    Payload(PayloadError),
+}
+
+impl<'a> Definition<'a> {
+    /// Finds a task in the program, or else in the store.
+    pub(crate) async fn find(client: &Client, own: Option<&'a Registry>, task: &str) -> Result<Self, StoreError> {
+        if let Some(task) = own.and_then(|registry| registry.get(task)) {
+            return Ok(Self::Own(task));
+        }
+        let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else { return Ok(Self::Unknown) };
+        serde_json::from_str(&text).map(Self::Stored).map_err(|error| StoreError::Corrupt {
+            operation: "definitions",
+            store: client.store().address().to_owned(),
+            detail: format!("the definition of {task:?}: {error}"),
+        })
+    }
+
+    /// Checks the arguments: their names if the task is known, and their types if the program has it.
+    pub(crate) fn check_payload(&self, payload: &[u8]) -> Result<(), PayloadError> {
+        match self {
+            Self::Own(task) => task.check_payload(payload),
+            Self::Stored(it) => {
+                payload_check::check_names(payload, &texts(&it.arguments), &texts(&it.argument_aliases))
+            }
+            Self::Unknown => payload_check::object(payload, EXAMPLE).map(drop),
+        }
+    }
+
+    /// Returns whether the task is a workflow, if that is known.
+    pub(crate) fn is_workflow(&self) -> Option<bool> {
+        match self {
+            Self::Own(task) => Some(task.def.workflow),
+            Self::Stored(it) => Some(it.workflow),
+            Self::Unknown => None,
+        }
+    }
+
+    /// Returns the task of a call, without keys.
+    pub(crate) fn new_task(&self, call: NamedCall) -> Result<NewTask, EnqueueError> {
+        let (queue, priority, policy) = match self {
+            Self::Own(Registration { def, .. }) => (def.queue, def.priority, def.policy()),
+            Self::Stored(it) => (it.queue.as_str(), it.priority, it.policy()),
+            Self::Unknown => (QueueName::DEFAULT, Priority::default().level(), Policy::DEFAULT),
+        };
+        let is_workflow = self.is_workflow() == Some(true);
+        let max_attempts = if is_workflow { u32::MAX } else { call.max_attempts.unwrap_or(policy.max_attempts) };
+        let policy = Policy { max_attempts, ttl: call.ttl.or(policy.ttl), ..policy };
+        let (queue, priority) = (call.queue.as_deref().unwrap_or(queue), call.priority.unwrap_or(priority));
+        let task = new_task(&call.task, queue, priority, policy, call.payload)?;
+        Ok(NewTask { deferral: call.deferral, aliases: self.other_names(&call.task), ..task })
+    }
+
+    /// Returns the name and the aliases of the task, except the one that a call uses.
+    fn other_names(&self, used: &str) -> Vec<String> {
+        let names = match self {
+            Self::Own(Registration { def, .. }) => def.names().collect(),
+            Self::Stored(stored) => [vec![stored.name.as_str()], texts(&stored.aliases)].concat(),
+            Self::Unknown => Vec::new(),
+        };
+        names.into_iter().filter(|name| *name != used).map(str::to_owned).collect()
+    }
+
+    /// Returns the options that give a task its keys, each with its template, in the order of [`Keys`].
+    fn templates(&self) -> [(&'static str, Option<&str>); 3] {
+        let (idempotency, unique, group) = match self {
+            Self::Own(Registration { def, .. }) => (def.idempotency_key, def.unique, def.group),
+            Self::Stored(it) => (it.idempotency_key.as_deref(), it.unique.as_deref(), it.group.as_deref()),
+            Self::Unknown => (None, None, None),
+        };
+        [("idempotency_key", idempotency), ("unique", unique), ("group", group)]
+    }
+
+    /// Adds the group to the task of a schedule, which can have no other key.
+    pub(crate) fn scheduled(&self, task: NewTask, group: Option<String>) -> Result<NewTask, KeyError> {
+        match self.templates() {
+            [(option, Some(_)), _, _] | [_, (option, Some(_)), _] => Err(KeyError::InSchedule(option)),
+            _ => self.with_keys(task, (None, None, group)),
+        }
+    }
+
+    /// Adds the keys to a task. Given keys replace those of the templates.
+    pub(crate) fn with_keys(&self, task: NewTask, given: Keys) -> Result<NewTask, KeyError> {
+        let built = match self {
+            Self::Own(own) => {
+                (own.keys)(&task.payload).map_err(PayloadError::Undecodable).map_err(KeyError::Payload)?
+            }
+            _ => Keys::default(),
+        };
+        let (idempotency, unique, group) = (given.0.or(built.0), given.1.or(built.1), given.2.or(built.2));
+        let missing = [idempotency.is_none(), unique.is_none(), group.is_none()];
+        for ((option, template), is_missing) in self.templates().into_iter().zip(missing) {
+            if let Some(template) = template.filter(|_| is_missing) {
+                return Err(KeyError::NeedsFunction { option, template: template.to_owned() });
+            }
+        }
+        Ok(idempotency.into_iter().fold(NewTask { unique, group, ..task }, NewTask::idempotent))
+    }
+}
+
+/// Returns a sentence about a task name that is not among the names of the live workers, if there are any.
+pub(crate) fn no_worker_has(workers: &[WorkerInfo], task: &str) -> Option<String> {
+    let mut known: Vec<_> = workers.iter().flat_map(|worker| texts(&worker.tasks)).collect();
+    known.sort_unstable();
+    known.dedup();
+    if known.is_empty() || known.contains(&task) {
+        return None;
+    }
+    let meant = suggest::nearest(task, &known).map(|name| format!(" Did you mean {name:?}?")).unwrap_or_default();
+    Some(format!(" No live worker has a task with this name.{meant}"))
+}
+
+fn texts(all: &[String]) -> Vec<&str> {
+    all.iter().map(String::as_str).collect()
+}

@@ -1,0 +1,75 @@
+//! The arguments from which a task builds its keys and its group. A requeue must not change them, because the stored task
+//! keeps its keys and its group.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::admin::RequeueError;
+use crate::client::Client;
+use crate::task::registration::Registration;
+use crate::task::{definition_json, linked};
+use crate::types::Record;
+
+/// The fields of a task's definition that name these arguments. `task/definition_json.rs` writes them.
+#[derive(Deserialize)]
+struct Templates {
+    idempotency_key: Option<String>,
+    unique: Option<String>,
+    group: Option<String>,
+    argument_aliases: Vec<String>,
+}
+
+impl Templates {
+    /// Returns the first argument in a template whose value differs.
+    fn changed_argument<'t>(&self, template: &'t str, old: &Value, new: &Value) -> Option<&'t str> {
+        let differs = |argument: &&str| match (old.get(argument), new.get(argument)) {
+            // The argument may be stored under any of the aliases.
+            (None, None) => self.argument_aliases.iter().any(|alias| old.get(alias) != new.get(alias)),
+            (old, new) => old != new,
+        };
+        template.split(['{', '}']).skip(1).step_by(2).find(differs)
+    }
+}
+
+/// Returns whether the idempotency key, the unique key and the group of a task certainly stay valid.
+fn still_valid(function: Option<&Registration>, task: &Record, payload: &[u8]) -> [bool; 3] {
+    let keys_of = |payload| function.and_then(|function| (function.keys)(payload).ok()).unwrap_or_default();
+    let (idempotency, unique, group) = keys_of(payload);
+    [
+        task.idempotency_key.is_none() || task.idempotency_key == idempotency.map(|new| new.key),
+        task.unique_key.is_none() || task.unique_key == unique.map(|new| new.key),
+        group.is_some() && group == keys_of(&task.payload).2,
+    ]
+}
+
+/// Returns an error if new arguments would give a task another key or group.
+///
+/// A program with the task function computes the keys. Any other program compares the arguments in the templates that a
+/// worker has stored. Without either, nothing is known about the keys, and the arguments are accepted.
+pub(super) async fn check_unchanged(client: &Client, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
+    let name = task.task.as_str();
+    let function = linked::tasks().find(|function| function.def.has_name(name));
+    let definition = match &function {
+        Some(function) => Some(definition_json::object(&function.def).to_string()),
+        None => client.store().definitions(Some(name)).await?.remove(name),
+    };
+    let Some(templates) = definition.and_then(|json| serde_json::from_str::<Templates>(&json).ok()) else {
+        return Ok(());
+    };
+
+    let old = serde_json::from_slice(&task.payload).unwrap_or_default();
+    let new = serde_json::from_slice(payload).unwrap_or_default();
+    let parts = [
+        ("idempotency key", &templates.idempotency_key),
+        ("unique key", &templates.unique),
+        ("group", &templates.group),
+    ];
+    for ((part, template), is_valid) in parts.into_iter().zip(still_valid(function.as_ref(), task, payload)) {
+        if let Some(template) = template.as_deref().filter(|_| !is_valid)
+            && let Some(argument) = templates.changed_argument(template, &old, &new)
+        {
+            return Err(RequeueError::ChangesKey { id: task.id.clone(), part, argument: argument.to_owned() });
+        }
+    }
+    Ok(())
+}

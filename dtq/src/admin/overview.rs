@@ -1,0 +1,184 @@
+//! The state of all queues and workers at one time.
+
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use crate::admin::diagnostics::unknown_tasks;
+use crate::admin::diagnostics::unknown_tasks::UnknownTasks;
+use crate::admin::unavailable::{FLEET, Unavailable};
+use crate::admin::views;
+use crate::client::{Client, ScheduleInfo};
+use crate::store::{Description, StoreError};
+use crate::types::{Point, QueueLimits, QueueName, QueueStats, Span, Timestamp, Version, WorkerInfo};
+
+/// The number of queues that are read at the same time.
+const AT_ONCE: usize = 32;
+
+/// How many tasks the checks of a queue read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effort {
+    /// 1,000 of each queue, for a command that runs once.
+    Full,
+    /// About 200 of all queues together, for a view that is refreshed.
+    Light,
+}
+
+/// All queues and workers of a store.
+pub(crate) struct Overview {
+    pub(crate) store: Description,
+    /// The address of the store, without its password.
+    pub(crate) address: String,
+    /// How long the store took to describe itself.
+    pub(crate) latency: Duration,
+    /// Sorted by name.
+    pub(crate) queues: Vec<QueueState>,
+    /// The queues whose data is damaged. They are not in `queues`.
+    pub(crate) unreadable: Vec<(QueueName, StoreError)>,
+    /// Set if the node with the lists of queues and workers is down. There are then no workers and versions, and the other
+    /// queues of that node are missing.
+    pub(crate) fleet_error: Option<StoreError>,
+    pub(crate) workers: Vec<WorkerInfo>,
+    /// Oldest first.
+    pub(crate) versions: Vec<Version>,
+    pub(super) effort: Effort,
+    /// The number of tasks that a check reads in each queue.
+    pub(super) checked_tasks: usize,
+}
+
+/// One queue.
+pub(crate) struct QueueState {
+    pub(crate) name: QueueName,
+    pub(crate) stats: QueueStats,
+    pub(crate) limits: QueueLimits,
+    /// How long the oldest ready task has waited; `None` if no task is ready.
+    pub(crate) oldest: Option<Duration>,
+    /// The last hour.
+    pub(crate) minutes: Vec<Point>,
+    pub(crate) schedules: Vec<ScheduleInfo>,
+    /// The next tasks that no live worker has.
+    pub(crate) unknown: Vec<UnknownTasks>,
+}
+
+impl QueueState {
+    /// Returns the number of ready, delayed and retrying tasks.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.stats.unfinished() - self.stats.running
+    }
+
+    /// Returns the attempts of the last complete minute.
+    #[cfg(feature = "web")]
+    pub(crate) fn last_minute(&self) -> crate::types::Counts {
+        self.minutes.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default()
+    }
+}
+
+impl Overview {
+    /// Reads the state from the store.
+    pub(crate) async fn read(client: &Client, effort: Effort) -> Result<Self, StoreError> {
+        let mut unavailable = Unavailable::default();
+        let names = unavailable.queues(client).await?;
+        let fleet_error = unavailable.0.pop().map(|(_, error)| error);
+        let (workers, versions) = match fleet_error {
+            None => (client.workers().await?, client.versions().await?),
+            Some(_) => Default::default(),
+        };
+        let began = Instant::now();
+        let mut overview = Self {
+            store: client.store().describe().await?,
+            latency: began.elapsed(),
+            address: client.store().address().to_owned(),
+            queues: Vec::new(),
+            unreadable: Vec::new(),
+            fleet_error,
+            workers,
+            versions,
+            effort,
+            checked_tasks: match effort {
+                Effort::Full => 1000,
+                Effort::Light => (200 / names.len().max(1)).clamp(1, 100),
+            },
+        };
+        // On a cluster, the outage of a queue does not hide the others.
+        let is_outage = |error: &StoreError| error.is_transient() && !client.is_node_outage(error);
+        let keep = |state| match state {
+            Err(error) if is_outage(&error) => Err(error),
+            state => Ok(state),
+        };
+        let states = read_each(&names, |name| overview.read_queue(client, name).map(keep)).await;
+        for (name, state) in names.into_iter().zip(states) {
+            match state? {
+                Ok(state) => overview.queues.push(state),
+                Err(error) => overview.unreadable.push((name, error)),
+            }
+        }
+        Ok(overview)
+    }
+
+    async fn read_queue(&self, client: &Client, name: &QueueName) -> Result<QueueState, StoreError> {
+        let queue = client.queue(name);
+        // A queue with damaged charts can still be operated.
+        let minutes = async {
+            queue.series(Span::Hour).await.or_else(|it| if it.is_transient() { Err(it) } else { Ok(Vec::new()) })
+        };
+        let (stats, limits, minutes, schedules) =
+            tokio::try_join!(queue.stats(), queue.limits(), minutes, queue.schedules())?;
+        let ready_at = if stats.queued > 0 { queue.oldest_ready().await? } else { None };
+        let oldest = ready_at.map(|at| self.now().since(at));
+        let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.checked_tasks).await?;
+        Ok(QueueState { name: name.clone(), stats, limits, oldest, minutes, schedules, unknown })
+    }
+
+    /// Returns what could not be read: queues, and [`FLEET`].
+    pub(crate) fn missing(&self) -> impl Iterator<Item = (&str, &StoreError)> {
+        let queues = self.unreadable.iter().map(|(queue, error)| (queue.as_str(), error));
+        self.fleet_error.iter().map(|error| (FLEET, error)).chain(queues)
+    }
+
+    /// Returns when the state was read, by the store's clock.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.store.now
+    }
+
+    /// Returns the bytes of memory that the store uses, and its limit, if it has one.
+    pub(crate) fn memory(&self) -> Option<(u64, u64)> {
+        let setting = |name| self.store.settings.iter().find(|(key, _)| *key == name)?.1.parse::<u64>().ok();
+        setting("used_memory").zip(setting("maxmemory").filter(|limit| *limit > 0))
+    }
+
+    /// Returns the JSON object.
+    pub(crate) fn object(&self) -> Value {
+        let queue = |it: &QueueState| {
+            let mut queue = views::queue(&it.name, &it.stats);
+            queue["next_waits_ms"] = it.oldest.map(|wait| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)).into();
+            queue["unknown_tasks"] = it.unknown.iter().map(|tasks| tasks.shape(self.now())).collect();
+            queue
+        };
+        json!({
+            "store": { "address": self.address, "product": self.store.product, "version": self.store.version },
+            "at": self.now(),
+            "queues": self.queues.iter().map(queue).collect::<Vec<_>>(),
+            "unavailable": self.missing().map(|(name, _)| name).collect::<Vec<_>>(),
+            "workers": self.workers.iter().map(views::worker).collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// Calls `read` for each item, several at the same time. Returns the results in order. They end early if the store does not
+/// reply.
+pub(crate) async fn read_each<'a, I, T, F: Future<Output = Result<T, StoreError>>>(
+    items: &'a [I],
+    read: impl Fn(&'a I) -> F,
+) -> Vec<Result<T, StoreError>> {
+    let mut results = Vec::with_capacity(items.len());
+    for items in items.chunks(AT_ONCE) {
+        let reads: Vec<_> = items.iter().map(&read).collect();
+        results.extend(join_all(reads).await);
+        if matches!(results.last(), Some(Err(error)) if error.is_transient()) {
+            break;
+        }
+    }
+    results
+}

@@ -1,0 +1,53 @@
+//! The command `audit`: lists administrative actions.
+
+use clap::Args;
+
+use crate::admin::views;
+use crate::cli::failure::Done;
+use crate::cli::output::{Table, instant, number, prose, word};
+use crate::cli::session::Session;
+use crate::types::QueueName;
+
+/// The entries to list.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Audit {
+    /// Only this queue; can be repeated [default: all]
+    #[arg(long, value_name = "QUEUE")]
+    queue: Vec<QueueName>,
+
+    /// The maximum number of entries
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    limit: usize,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl Audit {
+    /// Lists the entries, newest first.
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let queues = session.queues_to_list(&self.queue).await?;
+        let entries = session.client.latest_actions(&queues, self.limit, &mut session.unavailable).await?;
+        if self.json {
+            return entries.iter().try_for_each(|entry| session.out.json(&views::audit_entry(entry)));
+        }
+        let now = session.now().await?;
+        let headings =
+            [word("when"), word("queue"), word("action"), number("tasks"), word("by"), word("target"), prose("reason")];
+        let mut table = Table::new(&headings);
+        for entry in &entries {
+            table.row([
+                instant(entry.at, now).into(),
+                (&entry.queue).into(),
+                entry.action.into(),
+                // A pause or a limit changes no tasks.
+                if entry.tasks > 0 { entry.tasks.to_string() } else { String::new() }.into(),
+                (&entry.by.actor).into(),
+                (&entry.target).into(),
+                (&entry.by.reason).into(),
+            ]);
+        }
+        session.out.table(&table, "the audit log is empty")
+    }
+}

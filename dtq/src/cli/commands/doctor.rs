@@ -1,0 +1,46 @@
+//! The command `doctor`: finds problems and suggests remedies.
+
+use clap::Args;
+
+use crate::admin::diagnostics::doctor;
+use crate::admin::diagnostics::doctor::{CheckResult, Level};
+use crate::admin::views;
+use crate::cli::failure::{Done, Failure, exit};
+use crate::cli::session::Session;
+
+/// Output options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Doctor {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    /// Print only problems
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+impl Doctor {
+    /// Runs all checks. The exit code is 1 when there is a problem.
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let results = doctor::report(&session.client, session.registry.as_ref(), session.program).await;
+        for result in results.iter().filter(|result| !self.quiet || result.level == Level::Finding) {
+            self.print(session, result)?;
+        }
+        let found = results.iter().filter(|result| result.level == Level::Finding).count();
+        match found {
+            0 => Ok(()),
+            _ => Err(Failure::silent(exit::FAILURE)),
+        }
+    }
+
+    fn print(&self, session: &mut Session, result: &CheckResult) -> Done {
+        if self.json {
+            return session.out.json(&views::check(result));
+        }
+        let CheckResult { level, check, says, remedy } = result;
+        let word = if *level == Level::Finding { "WRONG" } else { level.as_str() };
+        session.out.line(&format!("{word:<5}  {check:<12}  {says}"))?;
+        remedy.as_ref().map_or(Ok(()), |remedy| session.out.line(&format!("{:21}-> {remedy}", "")))
+    }
+}

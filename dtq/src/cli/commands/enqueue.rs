@@ -1,0 +1,185 @@
+//! The command `enqueue`: enqueues one task by name. If the program has the task, its arguments are checked first.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::admin::enqueue_by_name::{Definition, EXAMPLE, NamedCall, no_worker_has};
+use crate::cli::failure::{Done, Failure};
+use crate::cli::output::note;
+use crate::cli::session::{Session, unknown};
+use crate::client::EnqueueError;
+use crate::internal::times::{duration, utc};
+use crate::task::registration::Registration;
+use crate::task::registry::Registry;
+use crate::types::{Deferral, Idempotency, NewTask, Timestamp, Unique};
+
+/// Options of a call. Missing options have the values of the task.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct CallArgs {
+    /// The name of the task, as `tasks` lists it
+    pub(in crate::cli) task: String,
+
+    /// The arguments as a JSON object by name; - reads them from standard input
+    #[arg(value_name = "JSON", default_value = "{}")]
+    payload: String,
+
+    /// Read the arguments from this file; a command line is limited to 128 KiB
+    #[arg(long, value_name = "FILE", conflicts_with = "payload")]
+    payload_file: Option<PathBuf>,
+
+    /// Additional arguments, which are reported as an error.
+    #[arg(hide = true, value_name = "STRAY")]
+    stray: Vec<String>,
+
+    /// Use this queue [default: the task's]
+    #[arg(long, value_name = "NAME")]
+    queue: Option<String>,
+
+    /// The priority, from 0 (last) to 9 (first) [default: the task's]
+    #[arg(long, value_name = "0..9")]
+    priority: Option<u8>,
+
+    /// The group with which the task takes turns [default: the task's]
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+
+    /// The maximum number of attempts [default: the task's]
+    #[arg(long, value_name = "N")]
+    max_attempts: Option<u32>,
+}
+
+/// The task to enqueue.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Enqueue {
+    #[command(flatten)]
+    pub(in crate::cli) call: CallArgs,
+
+    /// Delay the task, for example by 10m
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    delay: Option<Duration>,
+
+    /// Delay the task until an instant, such as 2026-05-01T08:00:00Z; a past instant means at once
+    #[arg(long, value_name = "TIME", value_parser = utc, conflicts_with = "delay")]
+    at: Option<Timestamp>,
+
+    /// The time to live: the task expires when it has not started by then, such as 1h [default: the task's]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    ttl: Option<Duration>,
+
+    /// The idempotency key: repeated calls return the same task [default: the task's]
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
+
+    /// The unique key: the call is skipped while an unfinished task has it [default: the task's]
+    #[arg(long, value_name = "KEY")]
+    unique: Option<String>,
+
+    /// Print a JSON object instead of the id
+    #[arg(long)]
+    json: bool,
+}
+
+impl Enqueue {
+    /// Enqueues the task and prints its id.
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let (definition, call) = self.call.checked(session).await?;
+        let call = NamedCall { ttl: self.ttl, deferral: self.deferral(), ..call };
+        let task = definition.new_task(call).map_err(Failure::usage)?;
+        let idempotency = self.idempotency_key.as_deref().map(Idempotency::from);
+        let keys = (idempotency, self.unique.as_deref().map(Unique::from), self.call.group.clone());
+        let task = definition.with_keys(task, keys).map_err(|error| self.call.refused(error))?;
+        let results = session.client.enqueue_raw(vec![task]).await;
+        let handles: Result<Vec<_>, _> = results.and_then(|results| results.into_iter().collect());
+        let handles = handles.map_err(|error| match error {
+            EnqueueError::Store { .. }
+            | EnqueueError::InProgress { .. }
+            | EnqueueError::Unique { .. }
+            | EnqueueError::QueueFull { .. } => Failure::work(error),
+            // The client rejected the task before sending it.
+            error => Failure::usage(error),
+        })?;
+        for handle in handles {
+            let id = handle.id();
+            match self.json {
+                true => session.out.json(&json!({
+                    "id": id, "task": self.call.task, "queue": id.queue(), "created": !handle.is_duplicate(),
+                    "other_arguments": handle.has_other_arguments(),
+                }))?,
+                false => session.out.line(&id.to_string())?,
+            }
+            if handle.is_duplicate() && !self.json {
+                let other = if handle.has_other_arguments() { ", with other arguments" } else { "" };
+                let status = handle.status().await?.map(|status| format!(" and is {status}")).unwrap_or_default();
+                note(&format!("no new task was created: this one has the same key{status}{other}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn deferral(&self) -> Deferral {
+        let at = self.at.map_or(Deferral::None, Deferral::At);
+        self.delay.map_or(at, Deferral::After)
+    }
+}
+
+impl CallArgs {
+    /// Returns the arguments, from the command line, a file or standard input.
+    fn payload(&self) -> Done<String> {
+        let (read, place) = match &self.payload_file {
+            Some(path) => (std::fs::read_to_string(path), path.display().to_string()),
+            None if self.payload == "-" => (std::io::read_to_string(std::io::stdin()), "standard input".to_owned()),
+            None => return Ok(self.payload.clone()),
+        };
+        let text = read.map_err(|error| self.refused(format!("its arguments cannot be read from {place}: {error}")))?;
+        Ok(text.trim().to_owned())
+    }
+
+    /// Returns the task of the call, for a schedule.
+    pub(super) async fn scheduled(&self, session: &Session) -> Done<NewTask> {
+        let (definition, call) = self.checked(session).await?;
+        let task = definition.new_task(call).map_err(Failure::usage)?;
+        definition.scheduled(task, self.group.clone()).map_err(|error| self.refused(error))
+    }
+
+    /// Returns the definition of the task, and the call with checked arguments.
+    async fn checked<'a>(&self, session: &'a Session) -> Done<(Definition<'a>, NamedCall)> {
+        match &session.registry {
+            Some(registry) => self.one_object(&self.registration(registry)?.example())?,
+            None => self.one_object(EXAMPLE)?,
+        }
+        let (task, payload) = (self.task.clone(), self.payload()?);
+        let definition = Definition::find(&session.client, session.registry.as_ref(), &task).await?;
+        definition.check_payload(payload.as_bytes()).map_err(|error| self.refused(error))?;
+        if matches!(definition, Definition::Unknown) {
+            let doubt = no_worker_has(&session.client.workers().await?, &task).unwrap_or_default();
+            note(&format!(
+                "{task}: sent by name, with default options: {} does not have this task and cannot check its arguments.{doubt}",
+                session.program
+            ));
+        }
+        let (queue, priority, max_attempts) = (self.queue.clone(), self.priority, self.max_attempts);
+        Ok((definition, NamedCall { task, payload, queue, priority, max_attempts, ..NamedCall::default() }))
+    }
+
+    /// Returns an error when there are several arguments, because the shell has split an unquoted JSON object.
+    fn one_object(&self, example: &str) -> Done {
+        match self.stray.is_empty() {
+            true => Ok(()),
+            false => Err(self.refused(format!("its arguments are one JSON object, in quotes: '{example}'"))),
+        }
+    }
+
+    fn registration<'a>(&self, registry: &'a Registry) -> Done<&'a Registration> {
+        registry.get(&self.task).ok_or_else(|| {
+            let known: Vec<_> = registry.iter().map(|task| task.def.name).collect();
+            unknown("task", &self.task, &known, "The command `tasks` lists them")
+        })
+    }
+
+    fn refused(&self, error: impl ToString) -> Failure {
+        Failure::usage(format!("task {:?}: {}", self.task, error.to_string()))
+    }
+}

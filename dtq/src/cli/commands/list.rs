@@ -1,0 +1,104 @@
+//! The command `list`: lists tasks by status, queue, name and time.
+
+use clap::Args;
+
+use super::get::{of_most, paint, precedes_attempt};
+use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
+use crate::admin::views;
+use crate::cli::failure::Done;
+use crate::cli::filter::TaskArgs;
+use crate::cli::output::{Cell, Table, ago, note, prose, relative, word};
+use crate::cli::session::Session;
+use crate::types::{Status, TaskSummary, Timestamp};
+
+/// The tasks to list.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct List {
+    #[command(flatten)]
+    filter: TaskArgs,
+
+    /// List the newest tasks first
+    #[arg(long)]
+    newest_first: bool,
+
+    /// The maximum number of tasks
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    limit: usize,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl List {
+    /// Lists the tasks queue by queue.
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let now = session.now().await?;
+        let mut tasks: Vec<TaskSummary> = Vec::new();
+        for queue in session.queues_to_list(&self.filter.queue).await? {
+            let wanted = self.filter.tasks(&session.client, &queue, now);
+            let wanted = if self.newest_first { wanted.newest_first() } else { wanted };
+            // Reads one more than it shows, to find out whether there are more.
+            let found = wanted.list(self.limit.saturating_add(1) - tasks.len()).await;
+            tasks.extend(session.unless_down(&queue, found)?.unwrap_or_default());
+            if tasks.len() > self.limit {
+                break;
+            }
+        }
+        let more = tasks.len() > self.limit;
+        tasks.truncate(self.limit);
+        let workers = session.client.workers_if_available().await?;
+        let unknown = |task: &TaskSummary| waits_for_worker(&workers, task);
+        match self.json {
+            true => tasks.iter().try_for_each(|task| session.out.json(&views::task(task, unknown(task))))?,
+            false => session.out.table(&table(&tasks, now, unknown), "no task matches")?,
+        }
+        if let (true, Some(name)) = (tasks.is_empty(), &self.filter.task) {
+            session.warn_about_task(name).await?;
+        }
+        if more {
+            note(&format!("only the first {} are shown: raise --limit to see more", self.limit));
+        }
+        Ok(())
+    }
+}
+
+fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -> bool) -> Table {
+    let headings =
+        [word("id"), word("task"), word("status"), word("attempts"), word("enqueued"), word("next"), prose("error")];
+    let mut table = Table::new(&headings);
+    for task in tasks {
+        let waits_for = task.waits_for.as_deref().unwrap_or_default();
+        let next = match (task.due_at, task.finished_at) {
+            _ if unknown(task) => "no live worker has it".to_owned(),
+            (Some(due), _) if waits_for.is_empty() => format!("due {}", relative(due, now)),
+            (Some(due), _) => format!("waits for {waits_for}, or until {}", relative(due, now)),
+            _ if !waits_for.is_empty() => format!("waits for {waits_for}"),
+            (None, Some(finished)) => format!("ended {}", ago(finished, now)),
+            (None, None) if task.cancel_requested => "cancellation requested".to_owned(),
+            (None, None) => String::new(),
+        };
+        // Errors of earlier attempts are not shown for a task that succeeded.
+        let failure = task.failure.as_ref().filter(|_| task.status != Status::Succeeded);
+        table.row([
+            (&task.id).into(),
+            (&task.task).into(),
+            Cell::painted(task.status, paint(task.status)),
+            attempts(task).into(),
+            ago(task.enqueued_at, now).into(),
+            next.into(),
+            failure.map(ToString::to_string).unwrap_or_default().into(),
+        ]);
+    }
+    table
+}
+
+/// Formats the number of started attempts and the maximum. For a cancelled task, a listing does not show whether the
+/// last attempt started.
+fn attempts(task: &TaskSummary) -> String {
+    let begun = match task.status {
+        Status::Cancelled => return String::new(),
+        status => task.attempt.saturating_sub(u32::from(precedes_attempt(status))),
+    };
+    of_most(begun, task.max_attempts)
+}

@@ -1,0 +1,179 @@
+//! The command `queue`: lists and manages queues.
+
+mod limits;
+mod pause;
+mod prune;
+mod purge;
+
+use clap::{Args, Subcommand};
+
+use crate::admin::views;
+use crate::cli::failure::Done;
+use crate::cli::output::{Cell, Paint, Table, escape, instant, number, span, word};
+use crate::cli::session::Session;
+use crate::types::{By, Pause, QueueLimits, QueueName, QueueStats, Status, Timestamp};
+
+/// Commands for queues.
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum QueueVerb {
+    /// List all queues with their counts
+    List(List),
+    /// Show all counts of queues
+    Stats(Stats),
+    /// Pause queues: no more tasks start, and running tasks finish
+    Pause(pause::Pause),
+    /// Resume paused queues
+    Resume(pause::Pause),
+    /// Cancel the waiting tasks of a queue, after a confirmation
+    Purge(purge::Purge),
+    /// Delete the records of succeeded tasks to free space, after a confirmation
+    Prune(prune::Prune),
+    /// Show or change the limits of a queue
+    Limits(limits::Limits),
+}
+
+/// Output options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct List {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+/// The queues to show.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Stats {
+    /// Queue names [default: all]
+    #[arg(value_name = "QUEUE")]
+    queues: Vec<QueueName>,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl QueueVerb {
+    /// Returns true for commands that can be used before the first task is enqueued, and so before the store exists.
+    pub(in crate::cli) fn creates(&self) -> bool {
+        match self {
+            Self::Pause(_) => true,
+            Self::Limits(limits) => !limits.changes().is_empty(),
+            _ => false,
+        }
+    }
+
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        match self {
+            Self::List(verb) => verb.run(session).await,
+            Self::Stats(verb) => verb.run(session).await,
+            Self::Pause(verb) => verb.run(session, true).await,
+            Self::Resume(verb) => verb.run(session, false).await,
+            Self::Purge(verb) => verb.run(session).await,
+            Self::Prune(verb) => verb.run(session).await,
+            Self::Limits(verb) => verb.run(session).await,
+        }
+    }
+}
+
+impl List {
+    async fn run(&self, session: &mut Session) -> Done {
+        let counts = session.counts(&[]).await?;
+        if self.json {
+            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::queue(queue, stats)));
+        }
+        session.out.table(&table(&counts), "no queue ever held a task")?;
+        let now = session.now().await?;
+        for (queue, _) in &counts {
+            let limits = session.client.queue(queue).limits().await?;
+            print_pauses(session, queue, &limits, now)?;
+        }
+        Ok(())
+    }
+}
+
+/// Prints why tasks wait: a line if the queue is paused, and one for each task whose calls a service refuses.
+pub(super) fn print_pauses(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> Done {
+    if let Some(pause) = &limits.paused {
+        session.out.line(&format!("{queue:?} is paused {}", since(pause, now)))?;
+    }
+    print_held(session, queue, limits, now)
+}
+
+fn print_held(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> Done {
+    for task in &limits.tasks {
+        if let Some(until) = task.held_until.filter(|until| *until > now) {
+            let (name, left) = (escape(&task.task), span(until.since(now)));
+            let line =
+                format!("no {name} starts in {queue:?} for {left}: a service refused a call; `queue resume` ends this");
+            session.out.line(&line)?;
+        }
+    }
+    Ok(())
+}
+
+/// Formats a pause as `since 2026-11-30 13:22:16Z (3m ago) by ann: the bank is down`.
+fn since(pause: &Pause, now: Timestamp) -> String {
+    let By { actor, reason } = &pause.by;
+    let reason = if reason.is_empty() { String::new() } else { format!(": {}", escape(reason)) };
+    format!("since {} by {}{reason}", instant(pause.since, now), escape(actor))
+}
+
+pub(super) fn dead_letters(stats: &QueueStats) -> Cell {
+    Cell::painted(stats.dead_letters, if stats.dead_letters > 0 { Paint::Bad } else { Paint::Plain })
+}
+
+/// Formats queues as a table.
+fn table(counts: &[(QueueName, QueueStats)]) -> Table {
+    let mut table = Table::new(&[
+        word("queue"),
+        number("ready"),
+        number("running"),
+        number("delayed"),
+        number("retrying"),
+        number("succeeded"),
+        number("failed"),
+        number("dead letters"),
+    ]);
+    for (queue, stats) in counts {
+        table.row([
+            queue.into(),
+            stats.queued.into(),
+            stats.running.into(),
+            stats.pending.into(),
+            stats.retrying.into(),
+            stats.succeeded.into(),
+            Cell::painted(stats.failed, if stats.failed > 0 { Paint::Bad } else { Paint::Plain }),
+            dead_letters(stats),
+        ]);
+    }
+    table
+}
+
+impl Stats {
+    async fn run(&self, session: &mut Session) -> Done {
+        let counts = session.counts(&self.queues).await?;
+        if self.json {
+            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::queue(queue, stats)));
+        }
+        for (place, (queue, stats)) in counts.iter().enumerate() {
+            session.out.write(if place > 0 { "\n" } else { "" })?;
+            let mut rows = vec![("queue", Cell::from(queue))];
+            rows.extend(
+                Status::ALL.map(|status| (status.as_str(), count(status, stats.of(status), stats.dead_letters).into())),
+            );
+            rows.push(("retries", format!("{} ever", stats.retries).into()));
+            session.out.sheet(&rows)?;
+        }
+        Ok(())
+    }
+}
+
+/// Formats a count: `3` for tasks with this status now, `24 ever` for all tasks that ended with it since the queue was
+/// created.
+fn count(status: Status, count: u64, dead_letters: u64) -> String {
+    match status {
+        Status::DeadLettered => format!("{count} ever, {dead_letters} now"),
+        status if status.is_terminal() => format!("{count} ever"),
+        _ => count.to_string(),
+    }
+}

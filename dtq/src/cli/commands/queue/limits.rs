@@ -1,0 +1,188 @@
+//! The command `queue limits`.
+
+use clap::Args;
+
+use crate::admin::views;
+use crate::cli::failure::Done;
+use crate::cli::output::{Cell, Paint, Table, escape, number, span, word};
+use crate::cli::session::Session;
+use crate::types::{Limit, LimitChanges, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup};
+
+/// The limits to show or to change.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Limits {
+    /// The queue
+    #[arg(value_name = "QUEUE")]
+    queue: QueueName,
+
+    /// The depth limit: the maximum number of ready and delayed tasks; none removes it
+    #[arg(long, value_name = "N|none", value_parser = limit)]
+    depth: Option<Limit>,
+
+    /// The maximum number of tasks of the queue that run at once, across all workers; none removes it
+    #[arg(long, value_name = "N|none", value_parser = limit)]
+    concurrency: Option<Limit>,
+
+    /// The maximum number of tasks with this name that run at once; `declared` restores the workers' limit; can be
+    /// repeated
+    #[arg(long, value_name = "NAME=N|none|declared", value_parser = task_limit)]
+    task: Vec<(String, Option<Limit>)>,
+
+    /// How often tasks may start, such as `100/m`, or `100/m,5` to let 5 start at once; `charge=100/m` is for the tasks with
+    /// one name; can be repeated
+    #[arg(long, value_name = "[NAME=]RATE|none|declared", value_parser = task_rate)]
+    rate: Vec<(String, Option<Limit<Rate>>)>,
+
+    /// The reason, for the audit log
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    reason: String,
+
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+fn limit(text: &str) -> Result<Limit, String> {
+    match text {
+        "none" => Ok(Limit::Unlimited),
+        number => number.parse().map(Limit::AtMost).map_err(|_| "write a whole number, or none".into()),
+    }
+}
+
+fn task_limit(text: &str) -> Result<(String, Option<Limit>), String> {
+    let (name, bound) = text.split_once('=').ok_or("write NAME=N, NAME=none or NAME=declared")?;
+    let bound = if bound == "declared" { None } else { Some(limit(bound)?) };
+    Ok((name.to_owned(), bound))
+}
+
+/// Parses a rate and its task name, which is empty for that of the queue.
+fn task_rate(text: &str) -> Result<(String, Option<Limit<Rate>>), String> {
+    let (name, rate) = text.split_once('=').unwrap_or(("", text));
+    let rate = match rate {
+        "declared" if !name.is_empty() => None,
+        "none" => Some(Limit::Unlimited),
+        rate => Some(Limit::AtMost(rate.parse()?)),
+    };
+    Ok((name.to_owned(), rate))
+}
+
+impl Limits {
+    /// Changes the given limits, and prints all limits of the queue.
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let changes = self.changes();
+        session.warn_about_queues(std::slice::from_ref(&self.queue)).await?;
+        let names = self.task.iter().map(|(name, _)| name).chain(self.rate.iter().map(|(name, _)| name));
+        for name in names.filter(|name| !name.is_empty()) {
+            session.warn_about_task(name).await?;
+        }
+        if !changes.is_empty() {
+            session.acting().queue(&self.queue).set_limits(changes, &*self.reason).await?;
+        }
+        let limits = session.client.queue(&self.queue).limits().await?;
+        match self.json {
+            true => session.out.json(&views::limits(&self.queue, &limits)),
+            false => {
+                let now = session.now().await?;
+                show(session, &self.queue, &limits, now)
+            }
+        }
+    }
+
+    pub(in crate::cli) fn changes(&self) -> LimitChanges {
+        let mut changes = LimitChanges::new();
+        changes = match self.depth {
+            Some(Limit::AtMost(most)) => changes.depth(most),
+            Some(Limit::Unlimited) => changes.no_depth(),
+            None => changes,
+        };
+        changes = match self.concurrency {
+            Some(Limit::AtMost(most)) => changes.concurrency(most),
+            Some(Limit::Unlimited) => changes.no_concurrency(),
+            None => changes,
+        };
+        let changes = self.task.iter().fold(changes, |changes, (name, limit)| match limit {
+            Some(Limit::AtMost(most)) => changes.task(name, *most),
+            Some(Limit::Unlimited) => changes.no_task(name),
+            None => changes.task_as_declared(name),
+        });
+        self.rate.iter().fold(changes, |changes, (name, rate)| match rate {
+            Some(Limit::AtMost(rate)) if name.is_empty() => changes.rate(*rate),
+            _ if name.is_empty() => changes.no_rate(),
+            Some(Limit::AtMost(rate)) => changes.task_rate(name, *rate),
+            Some(Limit::Unlimited) => changes.no_task_rate(name),
+            None => changes.task_rate_as_declared(name),
+        })
+    }
+}
+
+fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> Done {
+    let of = |count: u64, bound: Option<u32>| match bound {
+        Some(bound) => format!("{count} of {bound}"),
+        None => format!("{count}, no limit"),
+    };
+    let paused = match &limits.paused {
+        None => Cell::from("no"),
+        Some(pause) => Cell::painted(super::since(pause, now), Paint::Busy),
+    };
+    let mut rows = vec![
+        ("queue", queue.into()),
+        ("paused", paused),
+        ("depth", of(limits.depth, limits.max_depth).into()),
+        ("running", of(limits.running, limits.concurrency).into()),
+    ];
+    rows.extend(limits.rate.map(|rate| ("rate", rate.to_string().into())));
+    session.out.sheet(&rows)?;
+    if limits.tasks.is_empty() {
+        return Ok(());
+    }
+    let headings = [
+        word("task"),
+        number("running"),
+        number("limit"),
+        number("declared"),
+        number("set"),
+        number("rate"),
+        number("waiting"),
+    ];
+    let mut table = Table::new(&headings);
+    for task in &limits.tasks {
+        table.row([
+            (&task.task).into(),
+            task.running.into(),
+            task.limit().into(),
+            task.declared.map(|bound| bound.to_string()).unwrap_or_default().into(),
+            task.set.map(|bound| bound.to_string()).unwrap_or_default().into(),
+            task.rate().bound().map(|rate| rate.to_string()).unwrap_or_default().into(),
+            task.held_back.into(),
+        ]);
+    }
+    session.out.write("\n")?;
+    session.out.table(&table, "")?;
+    super::print_held(session, queue, limits, now)?;
+    limits.tasks.iter().filter(|task| task.waiting_groups > 0).try_for_each(|task| show_groups(session, task, now))
+}
+
+/// Prints the groups of a task with the most waiting tasks.
+fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> Done {
+    let mut table = Table::new(&[word("group"), number("waiting"), word("held for")]);
+    for WaitingGroup { group, waiting, held_until } in &task.busiest_groups {
+        let held = held_until.map(|until| span(until.since(now))).unwrap_or_default();
+        table.row([group.into(), (*waiting).into(), held.into()]);
+    }
+    session.out.write(&format!("\n{} has {} groups with waiting tasks\n", escape(&task.task), task.waiting_groups))?;
+    session.out.table(&table, "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_are_numbers_or_words() {
+        assert_eq!(limit("7"), Ok(Limit::AtMost(7)));
+        assert_eq!(limit("none"), Ok(Limit::Unlimited));
+        assert_eq!(task_limit("charge=declared"), Ok(("charge".into(), None)));
+        assert_eq!(task_limit("billing:charge=0"), Ok(("billing:charge".into(), Some(Limit::AtMost(0)))));
+        assert!(limit("-1").is_err() && limit("many").is_err() && task_limit("charge").is_err());
+    }
+}

@@ -1,0 +1,71 @@
+//! The command `schedule list`.
+
+use clap::Args;
+
+use crate::admin::views;
+use crate::cli::failure::Done;
+use crate::cli::output::{Cell, Paint, Table, ago, instant, number, prose, word};
+use crate::cli::session::Session;
+use crate::client::ScheduleInfo;
+use crate::types::{QueueName, Timestamp};
+
+/// The schedules to list.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct List {
+    /// Only this queue; can be repeated [default: all]
+    #[arg(long, value_name = "QUEUE")]
+    queue: Vec<QueueName>,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl List {
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let mut schedules = Vec::new();
+        for queue in session.queues_to_list(&self.queue).await? {
+            let found = session.client.queue(&queue).schedules().await;
+            schedules.extend(session.unless_down(&queue, found)?.unwrap_or_default());
+        }
+        if self.json {
+            return schedules.iter().try_for_each(|info| session.out.json(&views::schedule(info)));
+        }
+        let table = table(&schedules, session.now().await?);
+        session.out.table(&table, "there is no schedule")
+    }
+}
+
+fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
+    let headings = [
+        word("schedule"),
+        word("task"),
+        word("next"),
+        word("last"),
+        number("tasks"),
+        number("skipped"),
+        word("from"),
+        prose("runs"),
+    ];
+    let mut table = Table::new(&headings);
+    for info in schedules {
+        let (schedule, spec) = (&info.schedule, &info.schedule.spec);
+        let next = match info.next {
+            _ if schedule.paused => Cell::painted("paused", Paint::Busy),
+            _ if !schedule.declared => Cell::painted("not declared", Paint::Busy),
+            Some(next) => instant(next, now).into(),
+            None => "never".into(),
+        };
+        table.row([
+            (&spec.id).into(),
+            (&spec.task).into(),
+            next,
+            schedule.last.map(|last| ago(last, now)).unwrap_or_default().into(),
+            schedule.enqueued.into(),
+            schedule.skipped.into(),
+            views::origin(schedule.origin).into(),
+            (&info.words).into(),
+        ]);
+    }
+    table
+}

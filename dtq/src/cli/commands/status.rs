@@ -1,0 +1,145 @@
+//! The command `status`: shows queues and workers on one screen.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::{queue, workers};
+use crate::admin::overview::{Effort, Overview, QueueState};
+use crate::admin::unavailable::FLEET;
+use crate::cli::failure::{Done, Failure};
+use crate::cli::output::{Table, ago, number, prose, span, word};
+use crate::cli::session::Session;
+use crate::internal::signals::Signals;
+use crate::internal::times::{absolute, duration};
+use crate::types::{QueueName, Timestamp, WorkerInfo};
+
+/// Output options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Status {
+    /// Refresh the output until Ctrl-C
+    #[arg(long, short)]
+    watch: bool,
+
+    /// The time between two refreshes
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration, requires = "watch")]
+    every: Duration,
+
+    /// Print one JSON object per refresh
+    #[arg(long)]
+    json: bool,
+}
+
+impl Status {
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        if !self.watch {
+            return self.show(session).await;
+        }
+        let mut signals = Signals::listen().map_err(Failure::work)?;
+        let mut refreshes = tokio::time::interval(self.every.max(Duration::from_millis(100)));
+        loop {
+            tokio::select! {
+                _ = refreshes.tick() => {
+                    if session.out.is_terminal() && !self.json {
+                        // Clears the screen.
+                        session.out.write("\x1b[H\x1b[2J")?;
+                    }
+                    self.show(session).await?;
+                }
+                () = signals.next() => return Ok(()),
+            }
+        }
+    }
+
+    async fn show(&self, session: &mut Session) -> Done {
+        let it = Overview::read(&session.client, Effort::Light).await?;
+        if self.json {
+            session.out.json(&it.object())?;
+        } else {
+            Self::print(session, &it)?;
+            for (name, error) in it.missing() {
+                let what =
+                    if name == FLEET { "the lists of queues and workers".into() } else { format!("queue {name}") };
+                session.out.line(&format!("{what} cannot be read: {error}"))?;
+            }
+        }
+        match it.missing().next() {
+            Some((_, error)) if !self.watch => Err(error.clone().into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn print(session: &mut Session, it: &Overview) -> Done {
+        let Overview { store, address, queues, workers, .. } = it;
+        let (running, slots) = (sum(workers, |it| it.running), sum(workers, |it| it.concurrency));
+        session.out.line(&format!("{} {} at {address}, {}", store.product, store.version, absolute(store.now)))?;
+        session.out.write("\n")?;
+        match queues.is_empty() && it.missing().next().is_none() {
+            true => session.out.line("no queue ever held a task")?,
+            false => {
+                session.out.table(&queue_table(queues), "")?;
+                for QueueState { name: queue, limits, unknown: tasks, .. } in queues {
+                    queue::print_pauses(session, queue, limits, store.now)?;
+                    if tasks.is_empty() {
+                        continue;
+                    }
+                    let names = tasks.iter().map(|tasks| tasks.line(store.now)).collect::<Vec<_>>().join(", ");
+                    session.out.line(&format!("{queue}: no live worker has {names}"))?;
+                }
+            }
+        }
+        session.out.write("\n")?;
+        match workers.is_empty() {
+            true if it.fleet_error.is_some() => Ok(()),
+            true => session.out.line("no worker is alive"),
+            false => {
+                let fleet = if workers.len() == 1 { "1 worker".into() } else { format!("{} workers", workers.len()) };
+                session.out.line(&format!("{fleet}, {running} of {slots} slots busy"))?;
+                session.out.table(&table(workers, store.now), "")
+            }
+        }
+    }
+}
+
+fn queue_table(queues: &[QueueState]) -> Table {
+    let mut table = Table::new(&[
+        word("queue"),
+        number("ready"),
+        number("oldest"),
+        number("running"),
+        number("delayed"),
+        number("retrying"),
+        number("dead letters"),
+    ]);
+    for QueueState { name, stats, oldest, .. } in queues {
+        table.row([
+            name.into(),
+            stats.queued.into(),
+            oldest.map(span).unwrap_or_default().into(),
+            stats.running.into(),
+            stats.pending.into(),
+            stats.retrying.into(),
+            queue::dead_letters(stats),
+        ]);
+    }
+    table
+}
+
+fn sum(workers: &[WorkerInfo], number: impl Fn(&WorkerInfo) -> u32) -> u64 {
+    workers.iter().map(|worker| u64::from(number(worker))).sum()
+}
+
+/// Formats workers as a short table.
+fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
+    let mut table = Table::new(&[word("worker"), word("running"), word("seen"), prose("queues")]);
+    for worker in workers {
+        let queues: Vec<_> = worker.queues.iter().map(QueueName::as_str).collect();
+        table.row([
+            (&worker.id).into(),
+            workers::slots(worker).into(),
+            ago(worker.seen_at, now).into(),
+            queues.join(", ").into(),
+        ]);
+    }
+    table
+}

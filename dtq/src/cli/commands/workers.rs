@@ -1,0 +1,51 @@
+//! The command `workers`: lists live workers.
+
+use crate::admin::views;
+use crate::cli::failure::Done;
+use crate::cli::output::{Table, ago, instant, prose, word};
+use crate::cli::session::Session;
+use crate::types::{QueueName, Timestamp, WorkerInfo};
+use clap::Args;
+
+/// Output options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Workers {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl Workers {
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let workers = session.client.workers().await?;
+        if self.json {
+            return workers.iter().try_for_each(|worker| session.out.json(&views::worker(worker)));
+        }
+        let table = table(&workers, session.now().await?);
+        session.out.table(&table, "no worker is alive")
+    }
+}
+
+/// Formats workers as a table.
+pub(super) fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
+    let headings = [word("worker"), word("running"), word("started"), word("seen"), prose("queues"), prose("tasks")];
+    let mut table = Table::new(&headings);
+    for worker in workers {
+        table.row([
+            (&worker.id).into(),
+            slots(worker).into(),
+            instant(worker.started_at, now).into(),
+            ago(worker.seen_at, now).into(),
+            worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(", ").into(),
+            worker.tasks.join(", ").into(),
+        ]);
+    }
+    table
+}
+
+/// Formats the number of used slots, how many of them are blocked by hanging functions, and a stall.
+pub(super) fn slots(worker: &WorkerInfo) -> String {
+    let hanging = if worker.hanging > 0 { format!(", {} hang", worker.hanging) } else { String::new() };
+    let stalled = if worker.stalled.is_some() { ", stalled" } else { "" };
+    format!("{} of {}{hanging}{stalled}", worker.running, worker.concurrency)
+}
