@@ -8,99 +8,99 @@ use crate::types::QueueName;
 
 /// Builds key names with one prefix.
 #[derive(Debug, Clone)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     prefix: String,
 }
 
 impl Keys {
     /// Creates the names with `prefix`. The caller rejects braces in it, because they would change the hash tag.
-    pub(super) fn new(prefix: &str) -> Self {
+    pub(crate) fn new(prefix: &str) -> Self {
         Self { prefix: prefix.to_owned() }
     }
 
     /// Returns the root of a queue's keys, from which the Lua library builds the others.
-    pub(super) fn root(&self, queue: &QueueName) -> String {
+    pub(crate) fn root(&self, queue: &QueueName) -> String {
         format!("{}:{{{queue}}}:", self.prefix)
     }
 
     /// Returns the root of the keys that belong to no queue.
-    pub(super) fn fleet(&self) -> String {
+    pub(crate) fn fleet(&self) -> String {
         format!("{}:{{@fleet}}:", self.prefix)
     }
 
     /// Returns the key of the set of all queues.
-    pub(super) fn queues(&self) -> String {
+    pub(crate) fn queues(&self) -> String {
         self.fleet() + "queues"
     }
 
     /// Returns the key of the starts of versions.
-    pub(super) fn versions(&self) -> String {
+    pub(crate) fn versions(&self) -> String {
         self.fleet() + "versions"
     }
 
     /// Returns the key of the hash with the definitions of tasks.
-    pub(super) fn definitions(&self) -> String {
+    pub(crate) fn definitions(&self) -> String {
         self.fleet() + "definitions"
     }
 
     /// Returns the key of the workers' event log.
-    pub(super) fn fleet_events(&self) -> String {
+    pub(crate) fn fleet_events(&self) -> String {
         self.fleet() + "events"
     }
 
     /// Returns the key of the queue's event log.
-    pub(super) fn events(&self, queue: &QueueName) -> String {
+    pub(crate) fn events(&self, queue: &QueueName) -> String {
         self.root(queue) + "events"
     }
 
     /// Returns the key of the queue's running tasks whose cancellation was requested.
-    pub(super) fn cancelled(&self, queue: &QueueName) -> String {
+    pub(crate) fn cancelled(&self, queue: &QueueName) -> String {
         self.root(queue) + "cancelled"
     }
 
     /// Returns the key of the queue's audit log.
-    pub(super) fn audit(&self, queue: &QueueName) -> String {
+    pub(crate) fn audit(&self, queue: &QueueName) -> String {
         self.root(queue) + "audit"
     }
 
     /// Returns the key of the queue's first due time.
-    pub(super) fn next(&self, queue: &QueueName) -> String {
+    pub(crate) fn next(&self, queue: &QueueName) -> String {
         self.root(queue) + "next"
     }
 
     /// Returns the key of the queue's dead letters.
-    pub(super) fn dead(&self, queue: &QueueName) -> String {
+    pub(crate) fn dead(&self, queue: &QueueName) -> String {
         self.root(queue) + "dead"
     }
 
     /// Returns the key of the notification for idle workers of a queue.
-    pub(super) fn wake(&self, queue: &QueueName) -> String {
+    pub(crate) fn wake(&self, queue: &QueueName) -> String {
         self.root(queue) + "wake"
     }
 
     /// Returns the key of the notification for tasks that some workers of a queue do not know.
-    pub(super) fn others(&self, queue: &QueueName) -> String {
+    pub(crate) fn others(&self, queue: &QueueName) -> String {
         self.root(queue) + "others"
     }
 
     /// Returns a key that exists once the queue has held a task.
-    pub(super) fn priorities(&self, queue: &QueueName) -> String {
+    pub(crate) fn priorities(&self, queue: &QueueName) -> String {
         self.root(queue) + "priorities"
     }
 
     /// Returns a pattern for the [`priorities`](Self::priorities) of all queues.
-    pub(super) fn all_priorities(&self) -> String {
+    pub(crate) fn all_priorities(&self) -> String {
         literal(&self.prefix) + ":{*}:priorities"
     }
 
     /// Returns a pattern for the keys that store a queue's finished tasks.
-    pub(super) fn finished(&self, queue: &QueueName) -> String {
+    pub(crate) fn finished(&self, queue: &QueueName) -> String {
         literal(&self.root(queue)) + "done:*"
     }
 }
 
 /// Returns the queue of a key.
-pub(super) fn queue_of(key: &str) -> Option<QueueName> {
+pub(crate) fn queue_of(key: &str) -> Option<QueueName> {
     QueueName::new(key.split_once('{')?.1.split_once('}')?.0).ok()
 }
 

@@ -7,18 +7,18 @@ use crate::types::{Lease, TaskId, Timestamp, WorkerId};
 
 /// A parsed token. Each attempt has its own stream entry, and the lease is current as long as that entry exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Token<'a> {
+pub(crate) struct Token<'a> {
     /// The id of the stream entry.
-    pub(super) entry: &'a str,
+    pub(crate) entry: &'a str,
     /// The id of the task within its queue, as written by [`task_format::place`].
-    pub(super) task: &'a str,
-    pub(super) attempt: u32,
-    pub(super) started: Timestamp,
-    pub(super) worker: &'a str,
+    pub(crate) task: &'a str,
+    pub(crate) attempt: u32,
+    pub(crate) started: Timestamp,
+    pub(crate) worker: &'a str,
 }
 
 impl<'a> Token<'a> {
-    pub(super) fn write(&self) -> String {
+    pub(crate) fn write(&self) -> String {
         let Self { entry, task, attempt, started, worker } = self;
         // `=` means that the task's id is the id of its first entry.
         let task = if task == entry { "=" } else { task };
@@ -26,7 +26,7 @@ impl<'a> Token<'a> {
     }
 
     /// Parses the token of a lease. Returns `None` if this store did not create it.
-    pub(super) fn of(lease: &'a Lease) -> Option<Self> {
+    pub(crate) fn of(lease: &'a Lease) -> Option<Self> {
         let mut parts = lease.token.splitn(5, ' ');
         let mut next = || parts.next();
         let (entry, task) = (next()?, next()?);
@@ -43,7 +43,7 @@ fn is_of(id: &TaskId, place: &str) -> bool {
 
 /// Returns a worker's consumer name. It contains the length of the lease, which other workers use to find expired
 /// leases.
-pub(super) fn consumer(worker: &WorkerId, lease: Duration) -> String {
+pub(crate) fn consumer(worker: &WorkerId, lease: Duration) -> String {
     // With zero, every running task would count as lost.
     format!("{worker}~{}", task_format::millis(lease).max(1))
 }

@@ -11,7 +11,7 @@ use redis::{Arg, Cmd};
 use super::script::Script;
 
 /// An operation of the library.
-pub(super) struct Function {
+pub(crate) struct Function {
     name: String,
     operation: &'static str,
     code: &'static str,
@@ -71,9 +71,9 @@ const READ_ONLY: [&str; 13] = [
 macro_rules! operations {
     ($($name:ident)+) => {
         /// The library with its operations.
-        pub(super) struct Library {
+        pub(crate) struct Library {
             text: Text,
-            $(pub(super) $name: Function,)+
+            $(pub(crate) $name: Function,)+
         }
 
         const OPERATIONS: &[(&str, &str)] =
@@ -106,7 +106,7 @@ operations! {
 }
 
 /// The library of this version.
-pub(super) static LIBRARY: LazyLock<Library> = LazyLock::new(Library::build);
+pub(crate) static LIBRARY: LazyLock<Library> = LazyLock::new(Library::build);
 
 /// Lua code joined from several files.
 #[derive(Default)]
@@ -182,14 +182,14 @@ fn script(name: &str, code: &str) -> Script {
 
 impl Library {
     /// Returns the command that loads the library.
-    pub(super) fn load(&self) -> Cmd {
+    pub(crate) fn load(&self) -> Cmd {
         let mut command = redis::cmd("FUNCTION");
         command.arg("LOAD").arg(&self.text.code);
         command
     }
 
     /// Replaces line numbers of the joined code in an error message with files and lines.
-    pub(super) fn name_lines(&self, message: &str) -> String {
+    pub(crate) fn name_lines(&self, message: &str) -> String {
         const MARK: &str = "user_function:";
         let mut named = String::with_capacity(message.len());
         let mut rest = message;
@@ -211,12 +211,12 @@ const BYTES: usize = 512;
 
 impl Function {
     /// Starts a call on the keys under `root`.
-    pub(super) fn call(&self, root: &str) -> Cmd {
+    pub(crate) fn call(&self, root: &str) -> Cmd {
         self.call_with(root, 0)
     }
 
     /// Begins a call with payloads of so many bytes.
-    pub(super) fn call_with(&self, root: &str, bytes: usize) -> Cmd {
+    pub(crate) fn call_with(&self, root: &str, bytes: usize) -> Cmd {
         // The command does not grow bit by bit.
         let mut command = Cmd::with_capacity(ARGUMENTS, BYTES + bytes);
         command.arg("FCALL").arg(&self.name).arg(1).arg(root);
@@ -224,7 +224,7 @@ impl Function {
     }
 
     /// Converts a function call to a call for a server without functions.
-    pub(super) fn as_script(&self, call: &Cmd) -> Cmd {
+    pub(crate) fn as_script(&self, call: &Cmd) -> Cmd {
         let mut command = Cmd::with_capacity(ARGUMENTS, BYTES);
         command.arg("EVALSHA").arg(self.script().hash());
         for argument in call.args_iter().skip(2) {
@@ -236,7 +236,7 @@ impl Function {
     }
 
     /// Returns the script that [`Function::as_script`] calls.
-    pub(super) fn script(&self) -> &Script {
+    pub(crate) fn script(&self) -> &Script {
         self.script.get_or_init(|| script(self.operation, self.code))
     }
 }

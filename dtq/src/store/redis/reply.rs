@@ -4,7 +4,7 @@ use bytes::Bytes;
 use redis::Value;
 
 /// Returns the elements of an array.
-pub(super) fn list(value: Value) -> Option<Vec<Value>> {
+pub(crate) fn list(value: Value) -> Option<Vec<Value>> {
     match value {
         Value::Array(items) => Some(items),
         _ => None,
@@ -12,12 +12,12 @@ pub(super) fn list(value: Value) -> Option<Vec<Value>> {
 }
 
 /// Returns the elements of an array, or no elements for nil.
-pub(super) fn list_or_nil(value: Value) -> Option<Vec<Value>> {
+pub(crate) fn list_or_nil(value: Value) -> Option<Vec<Value>> {
     if matches!(value, Value::Nil) { Some(Vec::new()) } else { list(value) }
 }
 
 /// Returns an integer.
-pub(super) fn int(value: &Value) -> Option<i64> {
+pub(crate) fn int(value: &Value) -> Option<i64> {
     match value {
         Value::Int(number) => Some(*number),
         _ => None,
@@ -25,7 +25,7 @@ pub(super) fn int(value: &Value) -> Option<i64> {
 }
 
 /// Returns a binary string.
-pub(super) fn bytes(value: Value) -> Option<Bytes> {
+pub(crate) fn bytes(value: Value) -> Option<Bytes> {
     match value {
         Value::BulkString(bytes) => Some(bytes.into()),
         _ => None,
@@ -33,7 +33,7 @@ pub(super) fn bytes(value: Value) -> Option<Bytes> {
 }
 
 /// Returns a UTF-8 string.
-pub(super) fn text(value: Value) -> Option<String> {
+pub(crate) fn text(value: Value) -> Option<String> {
     match value {
         Value::BulkString(bytes) => String::from_utf8(bytes).ok(),
         Value::SimpleString(text) => Some(text),
@@ -42,12 +42,12 @@ pub(super) fn text(value: Value) -> Option<String> {
 }
 
 /// Returns a string that another program may have written. Bytes that are not UTF-8 are replaced.
-pub(super) fn lossy_text(value: Value) -> Option<String> {
+pub(crate) fn lossy_text(value: Value) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes(value)?).into_owned())
 }
 
 /// Returns a stream entry: its id and its fields in order.
-pub(super) fn entry(value: Value) -> Option<(String, Vec<(String, Bytes)>)> {
+pub(crate) fn entry(value: Value) -> Option<(String, Vec<(String, Bytes)>)> {
     let mut parts = list(value)?.into_iter();
     let id = text(parts.next()?)?;
     let mut fields = Vec::new();
@@ -59,16 +59,16 @@ pub(super) fn entry(value: Value) -> Option<(String, Vec<(String, Bytes)>)> {
 }
 
 /// Returns the value of a field as text. Bytes that are not UTF-8 are replaced.
-pub(super) fn field(fields: &[(String, Bytes)], name: &str) -> Option<String> {
+pub(crate) fn field(fields: &[(String, Bytes)], name: &str) -> Option<String> {
     let (_, value) = fields.iter().find(|(key, _)| key == name)?;
     Some(String::from_utf8_lossy(value).into_owned())
 }
 
 /// A stream entry whose field names may be binary: its id, its fields in order, and any values after the fields.
-pub(super) type Entry = (String, Vec<(Bytes, Bytes)>, Vec<Value>);
+pub(crate) type Entry = (String, Vec<(Bytes, Bytes)>, Vec<Value>);
 
 /// Parses such an entry. The inner `None` is an entry that was deleted while it was pending.
-pub(super) fn any_entry(value: Value) -> Option<Option<Entry>> {
+pub(crate) fn any_entry(value: Value) -> Option<Option<Entry>> {
     let mut parts = list(value)?.into_iter();
     let id = text(parts.next()?)?;
     let Some(fields) = parts.next().filter(|fields| !matches!(fields, Value::Nil)) else { return Some(None) };
@@ -81,6 +81,6 @@ pub(super) fn any_entry(value: Value) -> Option<Option<Entry>> {
 }
 
 /// Returns the elements of an array of strings.
-pub(super) fn texts(value: Value) -> Option<Vec<String>> {
+pub(crate) fn texts(value: Value) -> Option<Vec<String>> {
     list(value)?.into_iter().map(text).collect()
 }

@@ -3,24 +3,24 @@
 use redis::{Arg, Cmd};
 
 /// A Lua script.
-pub(super) struct Script {
+pub(crate) struct Script {
     text: String,
     hash: String,
 }
 
 impl Script {
-    pub(super) fn new(text: String) -> Self {
+    pub(crate) fn new(text: String) -> Self {
         let hash = redis::Script::new(&text).get_hash().to_owned();
         Self { text, hash }
     }
 
     /// Returns the hash that identifies the script on a server.
-    pub(super) fn hash(&self) -> &str {
+    pub(crate) fn hash(&self) -> &str {
         &self.hash
     }
 
     /// Starts a call on these keys.
-    pub(super) fn call_on(&self, keys: &[&str]) -> Cmd {
+    pub(crate) fn call_on(&self, keys: &[&str]) -> Cmd {
         let mut command = redis::cmd("EVALSHA");
         command.arg(&self.hash).arg(keys.len()).arg(keys);
         command
@@ -28,7 +28,7 @@ impl Script {
 
     /// Returns the same call with the text instead of the hash. The server cannot lose the script between loading and
     /// calling it.
-    pub(super) fn with_text(&self, call: &Cmd) -> Cmd {
+    pub(crate) fn with_text(&self, call: &Cmd) -> Cmd {
         let mut command = redis::cmd("EVAL");
         command.arg(&self.text);
         for argument in call.args_iter().skip(2) {

@@ -22,47 +22,47 @@ const MAX_ATTEMPTS: u32 = 5;
 const RETENTION: u64 = 3_600_000;
 
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.
-pub(super) fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     let millis = duration.as_nanos().div_ceil(1_000_000);
     u64::try_from(millis).unwrap_or(LONGEST).min(LONGEST)
 }
 
 /// Converts to an instant that can be stored.
-pub(super) fn instant(at: Timestamp) -> i64 {
+pub(crate) fn instant(at: Timestamp) -> i64 {
     at.as_millis().clamp(0, LAST)
 }
 
 /// Returns the part of an id that identifies the task within its queue, such as `5-1796025140123-7`.
-pub(super) fn place(id: &TaskId) -> String {
+pub(crate) fn place(id: &TaskId) -> String {
     format!("{}-{}-{}", id.priority().level(), id.time(), id.number())
 }
 
 /// Parses that part of an id.
-pub(super) fn task_id(queue: &QueueName, place: &str) -> Option<TaskId> {
+pub(crate) fn task_id(queue: &QueueName, place: &str) -> Option<TaskId> {
     let mut parts = place.splitn(3, '-');
     let priority = Priority::new(parts.next()?.parse().ok()?).ok()?;
     Some(TaskId::new(queue.clone(), priority, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
 /// Returns the time in the id of a stream entry.
-pub(super) fn entry_time(id: &str) -> Option<Timestamp> {
+pub(crate) fn entry_time(id: &str) -> Option<Timestamp> {
     id.split('-').next()?.parse().ok().map(Timestamp::from_millis)
 }
 
 /// The options of a task. Fields with default values are left out. Times are in milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Options {
+pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) id: Option<String>,
+    pub(crate) id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     attempt: Option<u32>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) reclaimed: bool,
+    pub(crate) reclaimed: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) suspect: bool,
+    pub(crate) suspect: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) checkpoint: bool,
+    pub(crate) checkpoint: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     ready: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,7 +98,7 @@ pub(super) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) traceparent: Option<String>,
+    pub(crate) traceparent: Option<String>,
 }
 
 /// The queue and the id of the workflow, the number of the call, and for one of many tasks its position and their number.
@@ -153,20 +153,20 @@ impl Options {
     }
 
     /// Parses the options. Returns `None` if the text is invalid.
-    pub(super) fn read(text: &[u8]) -> Option<Self> {
+    pub(crate) fn read(text: &[u8]) -> Option<Self> {
         if text.is_empty() { Some(Self::default()) } else { serde_json::from_slice(text).ok() }
     }
 
-    pub(super) fn attempt(&self) -> u32 {
+    pub(crate) fn attempt(&self) -> u32 {
         self.attempt.unwrap_or(1)
     }
 
     /// Returns when the task at this stream entry became ready.
-    pub(super) fn ready_at(&self, entry: &str) -> Option<Timestamp> {
+    pub(crate) fn ready_at(&self, entry: &str) -> Option<Timestamp> {
         self.ready.or_else(|| entry.split('-').nth(1)?.parse().ok()).map(Timestamp::from_millis)
     }
 
-    pub(super) fn policy(&self) -> Policy {
+    pub(crate) fn policy(&self) -> Policy {
         Policy {
             max_attempts: self.max_attempts.unwrap_or(MAX_ATTEMPTS),
             timeout: self.timeout.map(Duration::from_millis),
@@ -177,7 +177,7 @@ impl Options {
     }
 
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
-    pub(super) fn expires_at(&self, enqueued_at: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn expires_at(&self, enqueued_at: Timestamp) -> Option<Timestamp> {
         let requeued_at = self.requeued().map(|requeued| requeued.at);
         let began = self.merged_at.map(Timestamp::from_millis).or(requeued_at).unwrap_or(enqueued_at);
         self.ttl.map(|ttl| began.plus(Duration::from_millis(ttl)))
@@ -190,7 +190,7 @@ impl Options {
 }
 
 /// Returns the options of a new task.
-pub(super) fn options(task: &NewTask) -> String {
+pub(crate) fn options(task: &NewTask) -> String {
     let options = Options::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
     Options {
         aliases: if task.has_keys() { task.aliases.clone() } else { Vec::new() },
@@ -220,13 +220,13 @@ struct How {
 }
 
 /// Serializes the delay and the conflict rule of a new task. Returns an empty string if there are none.
-pub(super) fn how(task: &NewTask) -> String {
+pub(crate) fn how(task: &NewTask) -> String {
     let how = how_of(task);
     if how == How::default() { String::new() } else { json(&how) }
 }
 
 /// The same for a task that a workflow in the queue `caller` enqueues on a cluster.
-pub(super) fn how_on_cluster(task: &NewTask, caller: &QueueName) -> String {
+pub(crate) fn how_on_cluster(task: &NewTask, caller: &QueueName) -> String {
     let how = how_of(task);
     // If a deployment changed the queue of a failed step, one call cannot use both queues. The step is a new task then.
     let repeats = how.repeats.filter(|(queue, _)| queue == task.queue.as_str());
@@ -256,7 +256,7 @@ fn how_of(task: &NewTask) -> How {
 }
 
 /// Serializes to JSON. Cannot fail: the values only contain text and numbers.
-pub(super) fn json(value: &impl Serialize) -> String {
+pub(crate) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
@@ -276,7 +276,7 @@ impl From<Ended> for Attempt {
 }
 
 /// Parses a failed attempt.
-pub(super) fn failure(text: &str) -> Option<Attempt> {
+pub(crate) fn failure(text: &str) -> Option<Attempt> {
     serde_json::from_str::<Ended>(text).ok().map(Attempt::from)
 }
 
@@ -333,17 +333,17 @@ impl Parts {
 }
 
 /// Returns when a task was enqueued.
-pub(super) fn enqueued_at(id: &TaskId) -> Timestamp {
+pub(crate) fn enqueued_at(id: &TaskId) -> Timestamp {
     Timestamp::from_millis(i64::try_from(id.time()).unwrap_or(i64::MAX))
 }
 
 /// Parses the name of a status.
-pub(super) fn status(name: &str) -> Option<Status> {
+pub(crate) fn status(name: &str) -> Option<Status> {
     Status::ALL.into_iter().find(|status| status.as_str() == name)
 }
 
 /// Parses the reply of `lua/operations/get.lua`, except for the reported data.
-pub(super) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> Option<Record> {
+pub(crate) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> Option<Record> {
     let parts = Parts {
         status: status(&reply::text(values.next()?)?)?,
         name: reply::lossy_text(values.next()?)?,
@@ -365,7 +365,7 @@ struct Listed {
 }
 
 /// Parses a summary. Also returns the task's retention.
-pub(super) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
+pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
     let mut lines = text.splitn(2, |byte| *byte == b'\n');
     let Listed { status: name, name: task, options, record: known, ready } =
         serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).ok()?;

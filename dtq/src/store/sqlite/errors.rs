@@ -6,7 +6,7 @@ use crate::store::StoreError;
 
 /// The error of a job.
 #[derive(Debug)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     /// An error of SQLite.
     Sql(Error),
     /// Stored data that this version never writes.
@@ -18,7 +18,7 @@ pub(super) enum Fault {
 const MOVED: &str = "the file was deleted, moved or replaced while it was open; put it back, or restart this process";
 
 /// The result of a job.
-pub(super) type Outcome<T> = Result<T, Fault>;
+pub(crate) type Outcome<T> = Result<T, Fault>;
 
 impl From<Error> for Fault {
     fn from(error: Error) -> Self {
@@ -28,7 +28,7 @@ impl From<Error> for Fault {
 
 impl Fault {
     /// Converts to the error that the caller of `operation` gets.
-    pub(super) fn to_error(&self, operation: &'static str, store: &str) -> StoreError {
+    pub(crate) fn to_error(&self, operation: &'static str, store: &str) -> StoreError {
         match self {
             Self::Sql(error) => from_sqlite(error, operation, store),
             Self::Data(detail) => corrupt(operation, store, detail.clone()),
@@ -37,7 +37,7 @@ impl Fault {
     }
 
     /// Converts to the error of a store that cannot be opened. Only a busy store or a full disk is transient.
-    pub(super) fn to_open_error(&self, store: &str) -> StoreError {
+    pub(crate) fn to_open_error(&self, store: &str) -> StoreError {
         let error = self.to_error("open", store);
         if matches!(&error, StoreError::Refused { .. }) && !self.is(ErrorCode::ReadOnly) {
             return error;
@@ -92,10 +92,10 @@ fn refused(operation: &'static str, store: &str, detail: String, remedy: &'stati
     StoreError::Refused { operation, store: store.to_owned(), detail, remedy }
 }
 
-pub(super) fn corrupt(operation: &'static str, store: &str, detail: String) -> StoreError {
+pub(crate) fn corrupt(operation: &'static str, store: &str, detail: String) -> StoreError {
     StoreError::Corrupt { operation, store: store.to_owned(), detail }
 }
 
-pub(super) fn unusable(store: &str, detail: String) -> StoreError {
+pub(crate) fn unusable(store: &str, detail: String) -> StoreError {
     StoreError::Unusable { store: store.to_owned(), detail }
 }

@@ -8,19 +8,19 @@ use crate::types::WorkerId;
 /// A parsed token. Grants are numbered per queue, and a number is never reused by any process. The row distinguishes
 /// the tasks of one claim. The worker's digest identifies the owner of the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Token {
-    pub(super) row: i64,
-    pub(super) grant: i64,
+pub(crate) struct Token {
+    pub(crate) row: i64,
+    pub(crate) grant: i64,
     worker: u64,
 }
 
 impl Token {
-    pub(super) fn new(row: i64, grant: i64, worker: &WorkerId) -> Self {
+    pub(crate) fn new(row: i64, grant: i64, worker: &WorkerId) -> Self {
         Self { row, grant, worker: digest(worker) }
     }
 
     /// Returns true if the lease belongs to this worker.
-    pub(super) fn belongs_to(&self, worker: &WorkerId) -> bool {
+    pub(crate) fn belongs_to(&self, worker: &WorkerId) -> bool {
         self.worker == digest(worker)
     }
 }

@@ -11,7 +11,7 @@ const APPLICATION: i64 = 0x6474_7100;
 const VERSION: i64 = 13;
 
 /// Creates the tables in a new file.
-pub(super) fn create(conn: &mut Connection) -> Outcome<()> {
+pub(crate) fn create(conn: &mut Connection) -> Outcome<()> {
     let tx = conn.transaction_with_behavior(TransactionBehavior::Immediate)?;
     if check(&tx)? {
         return Ok(());
@@ -24,7 +24,7 @@ pub(super) fn create(conn: &mut Connection) -> Outcome<()> {
 
 /// Returns true if the file has the tables, and false if it is new. Returns an error if it belongs
 /// to another program or another version of dtq.
-pub(super) fn check(conn: &Connection) -> Outcome<bool> {
+pub(crate) fn check(conn: &Connection) -> Outcome<bool> {
     let (application, version) = (number(conn, "application_id")?, number(conn, "user_version")?);
     let tables: i64 = conn.query_row("SELECT count(*) FROM sqlite_schema", (), |row| row.get(0))?;
     match (application, version) {

@@ -25,28 +25,28 @@ macro_rules! head_and_body {
         concat!($crate::store::sqlite::task_format::head!(), ", name, payload, grp, traceparent")
     };
 }
-pub(super) use {head, head_and_body};
+pub(crate) use {head, head_and_body};
 
 /// The number of columns in [`head!`].
-pub(super) const HEAD: usize = 20;
+pub(crate) const HEAD: usize = 20;
 
 /// The number of columns in [`head_and_body!`].
-pub(super) const HEAD_AND_BODY: usize = HEAD + 4;
+pub(crate) const HEAD_AND_BODY: usize = HEAD + 4;
 
 /// A bit in the key of a queued task that was skipped because its name may not start. It is higher than all other bits,
 /// so skipped tasks sort last.
-pub(super) const PARKED: i64 = 1 << 46;
+pub(crate) const PARKED: i64 = 1 << 46;
 
 /// The id of a task without its queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct LocalId {
-    pub(super) seq: i64,
-    pub(super) priority: Priority,
-    pub(super) enqueued_at: Timestamp,
+pub(crate) struct LocalId {
+    pub(crate) seq: i64,
+    pub(crate) priority: Priority,
+    pub(crate) enqueued_at: Timestamp,
 }
 
 impl LocalId {
-    pub(super) fn of(id: &TaskId) -> Self {
+    pub(crate) fn of(id: &TaskId) -> Self {
         // Larger numbers match no row.
         let number = |number| i64::try_from(number).unwrap_or(i64::MAX);
         let enqueued_at = Timestamp::from_millis(number(id.time()));
@@ -54,7 +54,7 @@ impl LocalId {
     }
 
     /// Reads the columns seq, priority and enqueued_at, starting at column `first`.
-    pub(super) fn read(row: &Row<'_>, first: usize) -> rusqlite::Result<Self> {
+    pub(crate) fn read(row: &Row<'_>, first: usize) -> rusqlite::Result<Self> {
         Ok(Self {
             seq: row.get(first)?,
             priority: priority_of(row.get(first + 1)?, first + 1)?,
@@ -62,7 +62,7 @@ impl LocalId {
         })
     }
 
-    pub(super) fn in_queue(self, queue: &QueueName) -> TaskId {
+    pub(crate) fn in_queue(self, queue: &QueueName) -> TaskId {
         let number = |number| u64::try_from(number).unwrap_or(0);
         TaskId::new(queue.clone(), self.priority, number(self.enqueued_at.as_millis()), number(self.seq))
     }
@@ -70,7 +70,7 @@ impl LocalId {
 
 /// The keys of a task, as stored in its row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Keyed {
+pub(crate) enum Keyed {
     No = 0,
     Yes = 2,
     /// One of the keys is released when the task starts.
@@ -78,7 +78,7 @@ pub(super) enum Keyed {
 }
 
 impl Keyed {
-    pub(super) fn of(task: &NewTask) -> Self {
+    pub(crate) fn of(task: &NewTask) -> Self {
         match (&task.idempotency, &task.unique) {
             (None, None) => Self::No,
             (_, Some(Unique { until: Until::Started, .. })) => Self::UntilStarted,
@@ -86,7 +86,7 @@ impl Keyed {
         }
     }
 
-    pub(super) fn read(code: i64) -> Self {
+    pub(crate) fn read(code: i64) -> Self {
         match code {
             0 => Self::No,
             3 => Self::UntilStarted,
@@ -97,70 +97,70 @@ impl Keyed {
 
 /// Which rows the task has in `notes` and `log`. Tasks without reports then need no query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct StoredReports(pub(super) i64);
+pub(crate) struct StoredReports(pub(crate) i64);
 
 impl StoredReports {
     const NOTES: i64 = 1;
     const LOG: i64 = 2;
     const CHECKPOINT: i64 = 4;
     /// The task is a workflow with rows in `flows`, `entries` and `messages`.
-    pub(super) const WORKFLOW: i64 = 8;
+    pub(crate) const WORKFLOW: i64 = 8;
     /// The workflow is suspended: a message resumes it.
-    pub(super) const SUSPENDED: i64 = 16;
+    pub(crate) const SUSPENDED: i64 = 16;
     /// The task is a step of a workflow, with a row in `steps`.
-    pub(super) const STEP: i64 = 32;
+    pub(crate) const STEP: i64 = 32;
 
     /// A service refused a call of the task. Then it has rows in `attempts`, although its attempt number has not increased.
-    pub(super) const REFUSED: i64 = 64;
+    pub(crate) const REFUSED: i64 = 64;
     /// The last worker was lost. This is cleared when the attempt ends.
-    pub(super) const RECLAIMED: i64 = 128;
+    pub(crate) const RECLAIMED: i64 = 128;
     /// The reclaimed task is a suspect, see `suspects.rs`. This is cleared with [`Self::RECLAIMED`].
-    pub(super) const SUSPECT: i64 = 256;
+    pub(crate) const SUSPECT: i64 = 256;
     /// The bits that apply to one attempt.
-    pub(super) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT;
+    pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT;
 
     /// Decodes the stored bits.
-    pub(super) const fn read(bits: i64) -> Self {
+    pub(crate) const fn read(bits: i64) -> Self {
         Self(bits)
     }
 
-    pub(super) const fn has_checkpoint(self) -> bool {
+    pub(crate) const fn has_checkpoint(self) -> bool {
         self.0 & Self::CHECKPOINT != 0
     }
 
-    pub(super) const fn is_workflow(self) -> bool {
+    pub(crate) const fn is_workflow(self) -> bool {
         self.0 & Self::WORKFLOW != 0
     }
 
-    pub(super) const fn is_suspended(self) -> bool {
+    pub(crate) const fn is_suspended(self) -> bool {
         self.0 & Self::SUSPENDED != 0
     }
 
-    pub(super) const fn is_step(self) -> bool {
+    pub(crate) const fn is_step(self) -> bool {
         self.0 & Self::STEP != 0
     }
 
-    pub(super) const fn was_refused(self) -> bool {
+    pub(crate) const fn was_refused(self) -> bool {
         self.0 & Self::REFUSED != 0
     }
 
-    pub(super) const fn was_reclaimed(self) -> bool {
+    pub(crate) const fn was_reclaimed(self) -> bool {
         self.0 & Self::RECLAIMED != 0
     }
 
-    pub(super) const fn is_suspect(self) -> bool {
+    pub(crate) const fn is_suspect(self) -> bool {
         self.0 & Self::SUSPECT != 0
     }
 
-    pub(super) const fn has_notes(self) -> bool {
+    pub(crate) const fn has_notes(self) -> bool {
         self.0 & Self::NOTES != 0
     }
 
-    pub(super) const fn has_log(self) -> bool {
+    pub(crate) const fn has_log(self) -> bool {
         self.0 & Self::LOG != 0
     }
 
-    pub(super) fn with(self, report: &Report) -> Self {
+    pub(crate) fn with(self, report: &Report) -> Self {
         // The number of log lines is stored in `notes`.
         let log = if report.lines.is_empty() { 0 } else { Self::LOG };
         let checkpoint = if report.checkpoint.is_some() { Self::CHECKPOINT } else { 0 };
@@ -170,44 +170,44 @@ impl StoredReports {
 
 /// The status of a task, and its policy.
 #[derive(Debug)]
-pub(super) struct Head {
-    pub(super) seq: i64,
-    pub(super) status: Status,
+pub(crate) struct Head {
+    pub(crate) seq: i64,
+    pub(crate) status: Status,
     /// True for a discarded dead letter.
-    pub(super) discarded: bool,
-    pub(super) key: i64,
-    pub(super) token: i64,
-    pub(super) settled: i64,
-    pub(super) attempt: u32,
-    pub(super) priority: Priority,
+    pub(crate) discarded: bool,
+    pub(crate) key: i64,
+    pub(crate) token: i64,
+    pub(crate) settled: i64,
+    pub(crate) attempt: u32,
+    pub(crate) priority: Priority,
     /// When the latest attempt began. For a queued task, when it became ready.
-    pub(super) started_at: Timestamp,
-    pub(super) enqueued_at: Timestamp,
-    pub(super) policy: Policy,
-    pub(super) cancel_reason: Option<String>,
+    pub(crate) started_at: Timestamp,
+    pub(crate) enqueued_at: Timestamp,
+    pub(crate) policy: Policy,
+    pub(crate) cancel_reason: Option<String>,
     /// The worker of the latest grant.
-    pub(super) worker: i64,
+    pub(crate) worker: i64,
     /// The keys of the task.
-    pub(super) keyed: Keyed,
+    pub(crate) keyed: Keyed,
     /// What the attempts of the task have reported.
-    pub(super) noted: StoredReports,
+    pub(crate) noted: StoredReports,
     /// When the task was last requeued by hand; the epoch if never.
-    pub(super) requeued_at: Timestamp,
+    pub(crate) requeued_at: Timestamp,
     /// When the latest call was merged into the task, unless it was requeued since.
-    pub(super) merged_at: Option<Timestamp>,
+    pub(crate) merged_at: Option<Timestamp>,
 }
 
 /// The name, payload, group and trace of a task.
-pub(super) struct Body {
-    pub(super) name: String,
-    pub(super) payload: Bytes,
-    pub(super) group: Option<String>,
+pub(crate) struct Body {
+    pub(crate) name: String,
+    pub(crate) payload: Bytes,
+    pub(crate) group: Option<String>,
     traceparent: Option<String>,
 }
 
 impl Head {
     /// Reads the columns of [`head!`].
-    pub(super) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+    pub(crate) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         Ok(Self {
             seq: row.get(0)?,
             status: status_of(row.get(1)?, 1)?,
@@ -229,53 +229,53 @@ impl Head {
         })
     }
 
-    pub(super) fn id(&self) -> LocalId {
+    pub(crate) fn id(&self) -> LocalId {
         LocalId { seq: self.seq, priority: self.priority, enqueued_at: self.enqueued_at }
     }
 
     /// Returns the priority at which the task becomes ready again. Workflows that have begun end before others begin.
-    pub(super) fn ready_priority(&self) -> Priority {
+    pub(crate) fn ready_priority(&self) -> Priority {
         if self.noted.is_workflow() { self.priority.raised() } else { self.priority }
     }
 
     /// Returns when a queued task became ready.
-    pub(super) fn ready_at(&self) -> Timestamp {
+    pub(crate) fn ready_at(&self) -> Timestamp {
         self.started_at.max(self.requeued_at)
     }
 
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
-    pub(super) fn expires_at(&self) -> Option<Timestamp> {
+    pub(crate) fn expires_at(&self) -> Option<Timestamp> {
         let began = self.merged_at.unwrap_or(self.enqueued_at.max(self.requeued_at));
         self.policy.ttl.map(|ttl| began.plus(ttl))
     }
 
     /// Returns true if the time to live has ended. A reclaimed task does not expire.
-    pub(super) fn expired(&self, now: Timestamp) -> bool {
+    pub(crate) fn expired(&self, now: Timestamp) -> bool {
         !self.noted.was_reclaimed() && self.expires_at().is_some_and(|end| end <= now)
     }
 
     /// Returns true if the task was requeued by hand.
-    pub(super) fn was_requeued(&self) -> bool {
+    pub(crate) fn was_requeued(&self) -> bool {
         self.requeued_at != Timestamp::default()
     }
 
     /// Returns true if the task is queued and was skipped.
-    pub(super) fn is_parked(&self) -> bool {
+    pub(crate) fn is_parked(&self) -> bool {
         self.status == Status::Queued && self.key >= PARKED
     }
 
     /// Returns the key that determines the order; for a skipped task, the key that it had before.
-    pub(super) fn place(&self) -> i64 {
+    pub(crate) fn place(&self) -> i64 {
         if self.is_parked() { self.key & !PARKED } else { self.key }
     }
 
     /// Returns true if the task is finished and its retention is over. Callers then treat it as deleted.
-    pub(super) fn is_forgotten(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_forgotten(&self, now: Timestamp) -> bool {
         self.status.is_terminal() && self.key <= now.as_millis()
     }
 
     /// Returns true if the lease is the task's current lease.
-    pub(super) fn held_by(&self, lease: &Lease, token: &Token) -> bool {
+    pub(crate) fn held_by(&self, lease: &Lease, token: &Token) -> bool {
         self.status == Status::Running && self.attempt == lease.attempt && self.token == token.grant
     }
 }
@@ -292,21 +292,21 @@ fn read_policy(row: &Row<'_>) -> rusqlite::Result<Policy> {
 
 impl Body {
     /// Reads the columns after [`head!`].
-    pub(super) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+    pub(crate) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         let payload = Bytes::copy_from_slice(row.get_ref(HEAD + 1)?.as_blob()?);
         Ok(Self { name: row.get(HEAD)?, payload, group: row.get(HEAD + 2)?, traceparent: row.get(HEAD + 3)? })
     }
 }
 
 /// A grant of one task to one worker.
-pub(super) struct Grant<'a> {
-    pub(super) worker: &'a WorkerId,
-    pub(super) number: i64,
-    pub(super) at: Timestamp,
+pub(crate) struct Grant<'a> {
+    pub(crate) worker: &'a WorkerId,
+    pub(crate) number: i64,
+    pub(crate) at: Timestamp,
 }
 
 /// Returns the delivery of a claimed task.
-pub(super) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -> Delivery {
+pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -> Delivery {
     let token = Token::new(head.seq, grant.number, grant.worker);
     let reclaimed = head.noted.was_reclaimed();
     Delivery {
@@ -331,16 +331,16 @@ const TURN_BITS: u32 = 42;
 
 /// Returns the key of a ready task, which sorts by priority and then by turn. It fits in six bytes while turns are
 /// below 2^42.
-pub(super) fn place(priority: Priority, turn: i64) -> i64 {
+pub(crate) fn place(priority: Priority, turn: i64) -> i64 {
     let band = i64::from(10_u8.saturating_sub(priority.level()));
     (band << TURN_BITS) | turn
 }
 
 /// The bits of the number in a place.
-pub(super) const TURN_MASK: i64 = (1 << TURN_BITS) - 1;
+pub(crate) const TURN_MASK: i64 = (1 << TURN_BITS) - 1;
 
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.
-pub(super) fn millis(duration: Duration) -> i64 {
+pub(crate) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
 }
 
@@ -349,7 +349,7 @@ fn duration(millis: i64) -> Duration {
 }
 
 /// Returns the stored code of a status. Codes begin at 2, because SQLite stores 0 and 1 in another width.
-pub(super) const fn status_code(status: Status) -> i64 {
+pub(crate) const fn status_code(status: Status) -> i64 {
     match status {
         Status::Pending => 2,
         Status::Queued => 3,
@@ -365,15 +365,15 @@ pub(super) const fn status_code(status: Status) -> i64 {
 
 /// The code of a discarded dead letter. Its status is still dead-lettered, but it is outside the index range of the
 /// list.
-pub(super) const DISCARDED: i64 = 11;
+pub(crate) const DISCARDED: i64 = 11;
 
-pub(super) fn status_of(code: i64, column: usize) -> rusqlite::Result<Status> {
+pub(crate) fn status_of(code: i64, column: usize) -> rusqlite::Result<Status> {
     let code = if code == DISCARDED { status_code(Status::DeadLettered) } else { code };
     let known = Status::ALL.into_iter().find(|&status| status_code(status) == code);
     known.ok_or_else(|| unknown(column, "a status", code))
 }
 
-pub(super) fn priority_of(level: u8, column: usize) -> rusqlite::Result<Priority> {
+pub(crate) fn priority_of(level: u8, column: usize) -> rusqlite::Result<Priority> {
     Priority::new(level).map_err(|_| unknown(column, "a priority", level.into()))
 }
 
@@ -382,10 +382,10 @@ fn unknown(column: usize, what: &str, code: i64) -> rusqlite::Error {
 }
 
 /// The code of an unsettled grant.
-pub(super) const OPEN: i64 = 2;
+pub(crate) const OPEN: i64 = 2;
 
 /// Returns the stored code of a verdict.
-pub(super) const fn verdict_code(verdict: &Verdict) -> i64 {
+pub(crate) const fn verdict_code(verdict: &Verdict) -> i64 {
     match verdict {
         Verdict::Succeeded { .. } => 3,
         Verdict::Retry { .. } => 4,

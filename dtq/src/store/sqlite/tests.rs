@@ -7,23 +7,27 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use uuid::Uuid;
 
+use super::engine::waiters;
 use super::errors::Fault;
+use super::operations::enqueue;
 use super::*;
 use crate::internal::clock::{Clock, ManualClock};
 use crate::store::{CancelOutcome, CancelRequest, Verdict};
+use crate::store::{Claim, DeadLetterQuery, Enqueued, EventQuery, Settled, Settlement, Store, Wait};
 use crate::types::{By, Delivery, ErrorKind, EventCursor, EventKind, Failure, Policy, Priority, Status, Timestamp};
+use crate::types::{NewTask, QueueName, TaskId, WorkerId};
 
 /// A directory that is removed at the end of its test.
-pub(super) struct Scratch(PathBuf);
+pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let dir = std::env::temp_dir().join(format!("dtq-sqlite-{}", Uuid::new_v4().simple()));
         std::fs::create_dir(&dir).unwrap();
         Self(dir)
     }
 
-    pub(super) fn file(&self) -> PathBuf {
+    pub(crate) fn file(&self) -> PathBuf {
         self.0.join("tasks.db")
     }
 

@@ -16,7 +16,7 @@ use super::steps::{Fence, Step};
 use super::{message_format, message_keys, millis, move_due};
 use crate::internal::lock;
 use crate::store::messages::{Ending, Inbox, Settling, Tidied};
-use crate::store::redis::connections::Connections;
+use crate::store::redis::connection::server::Connections;
 use crate::store::redis::reply;
 use crate::store::{BATCH, Result};
 use crate::types::{Form, Incoming, SubscriberDef, WorkerId};

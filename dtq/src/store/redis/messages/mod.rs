@@ -22,7 +22,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use redis::{Pipeline, Value};
 
-use super::connections::Connections;
+use super::connection::server::Connections;
 use super::reply;
 use crate::store::messages::{Broker, Inbox, Outgoing, Published};
 use crate::store::{BATCH, Result};

@@ -5,7 +5,7 @@ use redis::{Cmd, Pipeline, Value};
 
 use super::headers;
 use crate::store::messages::{Body, Destination, Outgoing, Published};
-use crate::store::redis::connections::Connections;
+use crate::store::redis::connection::server::Connections;
 use crate::store::redis::reply;
 use crate::store::{Result, StoreError};
 

@@ -11,8 +11,8 @@ use tokio::sync::mpsc;
 
 use super::message_format;
 use crate::store::messages::{Ending, Inbox, Settling, Tidied};
-use crate::store::redis::connection::Connection;
-use crate::store::redis::connections::Connections;
+use crate::store::redis::connection::server::Connections;
+use crate::store::redis::connection::socket::Connection;
 use crate::store::redis::reply;
 use crate::store::{Result, StoreError};
 use crate::types::{Form, Incoming, SubscriberDef};

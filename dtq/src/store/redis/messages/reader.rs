@@ -5,8 +5,8 @@ use std::time::Duration;
 use redis::{Cmd, Value};
 
 use crate::store::Result;
-use crate::store::redis::connection::Connection;
-use crate::store::redis::connections::Connections;
+use crate::store::redis::connection::server::Connections;
+use crate::store::redis::connection::socket::Connection;
 
 /// A connection for commands that block. It is opened when first used, and again after a failure.
 #[derive(Debug, Default)]

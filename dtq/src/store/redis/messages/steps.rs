@@ -8,8 +8,8 @@ use redis::Value;
 use super::scripts::SCRIPTS;
 use crate::internal::failpoint;
 use crate::store::messages::Settling;
-use crate::store::redis::connections::Connections;
-use crate::store::redis::errors::is_out_of_memory;
+use crate::store::redis::connection::errors::is_out_of_memory;
+use crate::store::redis::connection::server::Connections;
 use crate::store::{Result, StoreError};
 
 const OPERATION: &str = "settle message";

@@ -24,7 +24,7 @@ use super::unsettled::Unsettled;
 use super::{message_format, message_keys, millis};
 use crate::internal::lock;
 use crate::store::messages::{Ending, Inbox, Settling, Tidied};
-use crate::store::redis::connections::Connections;
+use crate::store::redis::connection::server::Connections;
 use crate::store::redis::reply;
 use crate::store::{BATCH, Result};
 use crate::types::{Form, Incoming, SubscriberDef, WorkerId, header};

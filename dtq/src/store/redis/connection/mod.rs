@@ -1,0 +1,17 @@
+//! Connections to a single server, to the primary that Sentinel names, or to the nodes of a cluster.
+//!
+//! A command goes from `router.rs` to one `server.rs`, which `cluster.rs` or `sentinels.rs` choose. `socket.rs` is one
+//! connection to that server.
+
+pub(super) mod address;
+mod cluster;
+pub(super) mod credentials;
+pub(super) mod errors;
+pub(super) mod router;
+mod sentinels;
+pub(super) mod server;
+mod slots;
+pub(super) mod socket;
+#[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
+mod tls;
+pub(super) mod url;

@@ -1,0 +1,20 @@
+//! Replaces `tls.rs` if the feature `tls` is disabled.
+
+use redis::RedisResult;
+use tokio::net::TcpStream;
+
+/// Has no value.
+#[derive(Clone)]
+pub(crate) enum Tls {}
+
+impl Tls {
+    pub(crate) fn new<'a>(_option: impl Fn(&str) -> Option<&'a str>) -> Result<Self, String> {
+        Err("this program was built without TLS: add the feature \"tls\" to dtq in Cargo.toml, as in \
+             features = [\"tls\"]"
+            .to_owned())
+    }
+
+    pub(crate) async fn encrypt(&self, _host: &str, _stream: TcpStream) -> RedisResult<(TcpStream, &'static str)> {
+        match *self {}
+    }
+}

@@ -1,0 +1,95 @@
+//! Manual actions on many tasks in one transition.
+
+use redis::Cmd;
+
+use crate::store::redis::RedisStore;
+use crate::store::redis::library::{Function, LIBRARY};
+use crate::store::redis::reply;
+use crate::store::redis::task_format;
+use crate::store::{ActionOutcome, ActionRequest, BATCH, RequeueFrom, Result, TaskAction};
+use crate::types::{ErrorKind, Failure, QueueName, Status};
+
+pub(super) async fn act(store: &RedisStore, request: &ActionRequest) -> Result<Vec<ActionOutcome>> {
+    let mut answers = Vec::with_capacity(request.targets.len());
+    while let Some(rest @ [_, ..]) = request.targets.get(answers.len()..) {
+        // A call handles fewer targets if their payloads are large, but at least one.
+        let targets = rest[..rest.len().min(BATCH)].to_vec();
+        answers.extend(step(store, &ActionRequest { targets, ..request.clone() }).await?);
+    }
+    Ok(answers)
+}
+
+async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutcome>> {
+    let operation = step.action.audited_as().as_str();
+    let (function, call) = match &step.action {
+        TaskAction::Cancel { statuses } => (&LIBRARY.cancel, cancel_call(store, step, statuses)),
+        TaskAction::Requeue { from, payload } => {
+            let (statuses, discarded) = match from {
+                RequeueFrom::DeadLetters => ("dead_lettered ", 0),
+                RequeueFrom::Unsuccessful => ("dead_lettered failed cancelled expired ", 1),
+                RequeueFrom::Finished => ("dead_lettered failed cancelled expired succeeded ", 1),
+            };
+            let mut call = begin(store, &LIBRARY.requeue, step);
+            call.arg(statuses)
+                .arg(discarded)
+                .arg(u8::from(payload.is_some()))
+                .arg(payload.as_deref().unwrap_or_default());
+            (&LIBRARY.requeue, with_targets(call, step))
+        }
+        TaskAction::Discard | TaskAction::Purge => {
+            let mut call = begin(store, &LIBRARY.discard, step);
+            call.arg(u8::from(step.action == TaskAction::Purge));
+            (&LIBRARY.discard, with_targets(call, step))
+        }
+    };
+    let answers = reply::texts(store.router.call(operation, function, &call).await?);
+    let answers = answers.and_then(|answers| answers.iter().map(|answer| outcome(&step.queue, answer)).collect());
+    answers
+        .filter(|answers: &Vec<_>| !answers.is_empty())
+        .ok_or_else(|| store.router.corrupt(operation, "an unexpected reply"))
+}
+
+/// Starts a call with the fields of the audit log.
+fn begin(store: &RedisStore, function: &Function, step: &ActionRequest) -> Cmd {
+    let mut call = function.call(&store.keys.root(&step.queue));
+    call.arg(store.router.options().event_log).arg(&step.description).arg(&step.by.actor).arg(&step.by.reason);
+    call
+}
+
+fn with_targets(mut call: Cmd, step: &ActionRequest) -> Cmd {
+    for target in &step.targets {
+        call.arg(task_format::place(&target.id));
+        match target.finished_at {
+            Some(at) => call.arg(at.as_millis()),
+            None => call.arg(""),
+        };
+    }
+    call
+}
+
+fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status]) -> Cmd {
+    // The reason is stored as a failure of each task, so it has the same maximum length.
+    let reason = Failure::new(ErrorKind::Cancelled, step.by.reason.as_str()).message;
+    let mut call = begin(store, &LIBRARY.cancel, step);
+    call.arg(reason).arg(statuses.iter().map(|status| format!("{status} ")).collect::<String>());
+    for target in &step.targets {
+        call.arg(task_format::place(&target.id));
+    }
+    call
+}
+
+fn outcome(queue: &QueueName, answer: &str) -> Option<ActionOutcome> {
+    if let Some(holder) = answer.strip_prefix("unique ") {
+        return Some(ActionOutcome::KeyHeld(task_format::task_id(queue, holder)?));
+    }
+    Some(match answer {
+        "done" => ActionOutcome::Done,
+        "requested" | "requested_before" => ActionOutcome::Requested,
+        "not_found" => ActionOutcome::NotFound,
+        "changed" => ActionOutcome::Changed,
+        "discarded" => ActionOutcome::Discarded,
+        "pruned" => ActionOutcome::Pruned,
+        "steps" => ActionOutcome::HasSteps,
+        status => ActionOutcome::Unfit(task_format::status(status)?),
+    })
+}

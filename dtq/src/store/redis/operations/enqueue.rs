@@ -1,0 +1,165 @@
+//! Stores new tasks.
+
+use std::sync::Mutex;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use redis::Value;
+use uuid::Uuid;
+
+use super::calls::{self, Call, Item};
+use crate::internal::lock;
+use crate::store::redis::RedisStore;
+use crate::store::redis::connection::errors::is_out_of_memory;
+use crate::store::redis::library::LIBRARY;
+use crate::store::redis::reply;
+use crate::store::redis::task_format;
+use crate::store::{Enqueued, Full, Refusal, Result, StoreError};
+use crate::types::{NewTask, QueueName};
+
+const OPERATION: &str = "enqueue";
+/// The maximum number of concurrent calls.
+const CONCURRENT_CALLS: usize = 4;
+
+/// Numbers the calls, so that the server detects a repeated one. A sender has at most one call in progress.
+#[derive(Debug)]
+pub(super) struct Sender {
+    name: String,
+    calls: u64,
+}
+
+/// Senders without a call in progress.
+#[derive(Debug, Default)]
+pub(crate) struct Senders(Mutex<Vec<Sender>>);
+
+impl Senders {
+    fn take(&self) -> Sender {
+        let idle = lock(&self.0).pop();
+        idle.unwrap_or_else(|| Sender { name: Uuid::new_v4().simple().to_string(), calls: 0 })
+    }
+
+    fn give_back(&self, sender: Sender) {
+        lock(&self.0).push(sender);
+    }
+}
+
+/// Repeats a call once on a new connection if its connection broke. The call must be safe to apply twice.
+pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
+    match call().await {
+        Err(StoreError::Unreachable { sent: true, .. }) => call().await.map_err(partly),
+        reply => reply,
+    }
+}
+
+/// Returns the error of a call that may have been applied in part.
+fn partly(error: StoreError) -> StoreError {
+    StoreError::Partly(Box::new(error))
+}
+
+pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<Vec<Enqueued>> {
+    let items = tasks.iter().enumerate();
+    let calls = calls::split(items.map(|(index, task)| Item {
+        index,
+        queue: &task.queue,
+        once: None,
+        bytes: task.payload.len(),
+    }));
+    for call in &calls {
+        list_queue_once(store, call.queue).await?;
+    }
+    let mut replies: Vec<Option<Enqueued>> = tasks.iter().map(|_| None).collect();
+    // The calls are sent in order on one connection, without waiting for replies. Only the first call is awaited,
+    // because it may have to load the library. Two calls that both load the library could be applied in the wrong
+    // order.
+    let (mut next, mut in_progress) = (calls.iter(), FuturesOrdered::new());
+    let mut limit = 1;
+    loop {
+        let free = limit - in_progress.len();
+        in_progress.extend(next.by_ref().take(free).map(|call| send(store, &tasks, call)));
+        let Some(answered) = in_progress.next().await else { break };
+        // If a later call fails, earlier ones were already applied.
+        let answered = if limit == 1 { answered? } else { answered.map_err(partly)? };
+        limit = CONCURRENT_CALLS;
+        for (index, reply) in answered {
+            replies[index] = Some(reply);
+        }
+    }
+    drop(in_progress);
+    let all: Option<Vec<_>> = replies.into_iter().collect();
+    all.ok_or_else(|| store.router.corrupt(OPERATION, "a reply is missing"))
+}
+
+/// Adds a queue to the set of queues, unless this store has done so.
+pub(super) async fn list_queue_once(store: &RedisStore, queue: &QueueName) -> Result<()> {
+    if lock(&store.listed).contains(queue) {
+        return Ok(());
+    }
+    repeat_once(|| list_queue(store, queue)).await
+}
+
+/// Adds the queue to the set of queues before its first task, so that every queue with tasks is listed.
+pub(super) async fn list_queue(store: &RedisStore, queue: &QueueName) -> Result<()> {
+    let mut command = redis::cmd("SADD");
+    command.arg(store.keys.queues()).arg(queue.as_str());
+    match store.router.run(OPERATION, &command).await {
+        Ok(_) => {}
+        // Workflows must still start their steps on a full server, and its queues must still be paused and limited.
+        Err(error) if is_out_of_memory(&error) => {
+            let mut call = LIBRARY.list_queue.call(&store.keys.fleet());
+            store.router.call(OPERATION, &LIBRARY.list_queue, call.arg(queue.as_str())).await?;
+        }
+        // The set may be on another node, whose outage must not stop a queue that was listed before.
+        Err(error) if store.router.is_cluster() && error.is_transient() && has_held_tasks(store, queue).await? => {}
+        Err(error) => return Err(error),
+    }
+    lock(&store.listed).insert(queue.clone());
+    Ok(())
+}
+
+async fn has_held_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
+    let exists = store.router.run(OPERATION, redis::cmd("EXISTS").arg(store.keys.priorities(queue))).await?;
+    Ok(reply::int(&exists) == Some(1))
+}
+
+async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<Vec<(usize, Enqueued)>> {
+    // After an error the sender is not reused, because the server may still receive its call.
+    let mut sender = store.senders.take();
+    sender.calls += 1;
+    let mut command = LIBRARY.enqueue.call_with(&store.keys.root(call.queue), call.bytes);
+    command.arg(store.router.options().event_log).arg(&sender.name).arg(sender.calls);
+    for &index in &call.items {
+        let task = &tasks[index];
+        command.arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
+        command.arg(task_format::options(task)).arg(task_format::how(task));
+    }
+    let answer = repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await?;
+    store.senders.give_back(sender);
+    let unexpected = || store.router.corrupt(OPERATION, "an unexpected reply");
+    let mut values = reply::list(answer).ok_or_else(unexpected)?.into_iter();
+    if values.next().and_then(reply::text).as_deref() == Some("1") {
+        // This is the queue's first task, or the server's data was deleted.
+        list_queue(store, call.queue).await.map_err(partly)?;
+    }
+    let replies: Option<Vec<_>> = values.map(|value| read(call.queue, value)).collect();
+    Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())
+}
+
+fn read(queue: &QueueName, value: Value) -> Option<Enqueued> {
+    let text = reply::text(value)?;
+    let Some((word, rest)) = text.split_once(' ') else {
+        return Some(Enqueued::New(task_format::task_id(queue, &text)?));
+    };
+    if word == "full" {
+        let (depth, limit) = rest.split_once(' ')?;
+        let full = Full { queue: queue.clone(), depth: depth.parse().ok()?, limit: limit.parse().ok()? };
+        return Some(Enqueued::Refused(Refusal::Full(full)));
+    }
+    let id = task_format::task_id(queue, rest)?;
+    let (word, other_arguments) = word.strip_suffix("_other").map_or((word, false), |word| (word, true));
+    Some(match word {
+        "existing" => Enqueued::Existing { id, other_arguments },
+        "in_progress" => Enqueued::Refused(Refusal::InProgress { id, other_arguments }),
+        "unique" => Enqueued::Refused(Refusal::Unique(id)),
+        _ => return None,
+    })
+}

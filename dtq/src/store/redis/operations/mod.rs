@@ -1,0 +1,265 @@
+//! The store contract on Redis. Each operation builds a call of its function in `lua/operations/` and parses the reply.
+
+mod actions;
+mod audit;
+mod calls;
+mod cancellations;
+mod claim;
+mod dead_letters;
+mod definitions;
+pub(super) mod enqueue;
+mod events;
+pub(super) mod exchange;
+mod inspect;
+mod listing;
+mod may_start;
+mod once;
+mod probe;
+mod pruning;
+mod queues;
+mod renew;
+mod reports;
+mod schedules;
+mod series;
+mod settle;
+pub(super) mod wait;
+mod workers;
+mod workflows;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::runtime::Handle;
+
+use super::{RedisStore, messages};
+use crate::store::{
+    ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed, ClusterStore,
+    DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
+    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, PruneRequest, Pruned,
+    Renewal, Renewed, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules,
+    SeriesQuery, Settled, Settlement, Signal, Store, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
+};
+use crate::types::{
+    AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
+    WorkerId, WorkerInfo,
+};
+
+#[async_trait]
+impl ClusterStore for RedisStore {
+    async fn queue_heartbeat(&self, queue: &QueueName, owner: Option<&WorkerId>, ttl: Duration) -> Result<Timestamp> {
+        workers::queue_heartbeat(self, queue, owner, ttl).await
+    }
+
+    async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
+        inspect::reachable_queues(self).await
+    }
+}
+
+#[async_trait]
+impl Store for RedisStore {
+    fn address(&self) -> &str {
+        self.router.url().address.as_str()
+    }
+
+    async fn probe(&self) -> Result<Vec<Warning>> {
+        probe::probe(self).await
+    }
+
+    async fn describe(&self) -> Result<Description> {
+        probe::describe(self).await
+    }
+
+    fn broker(&self) -> Option<Arc<dyn crate::store::messages::Broker>> {
+        Some(Arc::new(messages::RedisBroker::on(self.router.only_server()?.clone())))
+    }
+
+    fn cluster(&self) -> Option<&dyn ClusterStore> {
+        self.router.is_cluster().then_some(self)
+    }
+
+    async fn dedicated(&self) -> Result<Arc<dyn Store>> {
+        Ok(Arc::new(Self::on(self.router.url().clone(), self.router.options().clone(), Some(Handle::current()))))
+    }
+
+    async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<Enqueued>> {
+        enqueue::enqueue(self, tasks).await
+    }
+
+    async fn claim(&self, claim: Claim) -> Result<Claimed> {
+        claim::claim(self, &claim).await
+    }
+
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
+        may_start::may_start(self, &deliveries).await
+    }
+
+    async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<Settled>> {
+        settle::settle(self, settlements).await
+    }
+
+    async fn renew(&self, renewal: Renewal) -> Result<Vec<Renewed>> {
+        renew::renew(self, &renewal).await
+    }
+
+    async fn wait(&self, wait: Wait) -> Result<()> {
+        self.waiting.wait(wait).await
+    }
+
+    async fn cancellations(&self, query: CancellationQuery) -> Result<Cancellations> {
+        cancellations::cancellations(self, &query).await
+    }
+
+    async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
+        reports::report(self, &reports).await
+    }
+
+    async fn begin_once(&self, request: OnceRequest) -> Result<OnceState> {
+        once::begin(self, &request).await
+    }
+
+    async fn end_once(&self, end: OnceEnd) -> Result<bool> {
+        once::end(self, &end).await
+    }
+
+    async fn history(&self, workflow: &TaskId) -> Result<History> {
+        workflows::history(self, workflow).await
+    }
+
+    async fn advance(&self, advance: Advance) -> Result<bool> {
+        workflows::advance(self, &advance).await
+    }
+
+    async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
+        workflows::unfinished_steps(self, workflow).await
+    }
+
+    async fn signal(&self, signal: Signal) -> Result<bool> {
+        workflows::signal(self, &signal).await
+    }
+
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
+        inspect::find_by_key(self, queue, key).await
+    }
+
+    async fn declare_schedules(&self, declaration: Declaration) -> Result<Declared> {
+        schedules::declare(self, &declaration).await
+    }
+
+    async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome> {
+        schedules::change(self, &request).await
+    }
+
+    async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome> {
+        schedules::run_schedule(self, &run).await
+    }
+
+    async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
+        schedules::list(self, queue).await
+    }
+
+    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
+        inspect::get(self, id).await
+    }
+
+    async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage> {
+        dead_letters::dead_letters(self, &query).await
+    }
+
+    async fn act(&self, request: ActionRequest) -> Result<Vec<ActionOutcome>> {
+        actions::act(self, &request).await
+    }
+
+    async fn prune(&self, request: PruneRequest) -> Result<Pruned> {
+        pruning::prune(self, &request).await
+    }
+
+    async fn default_retention_size(&self, queue: &QueueName) -> Result<u64> {
+        pruning::default_retention_size(self, queue).await
+    }
+
+    async fn list(&self, query: TaskQuery) -> Result<TaskPage> {
+        listing::list(self, &query).await
+    }
+
+    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
+        inspect::stats(self, queue).await
+    }
+
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
+        inspect::oldest_ready(self, queue).await
+    }
+
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
+        inspect::next_due(self, queue).await
+    }
+
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
+        series::add(self, queue, &measurement).await
+    }
+
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
+        series::read(self, &query).await
+    }
+
+    async fn take_sampling_turn(&self) -> Result<Option<Timestamp>> {
+        series::take_sampling_turn(self).await
+    }
+
+    async fn pause(&self, request: PauseRequest) -> Result<bool> {
+        queues::pause(self, &request).await
+    }
+
+    async fn set_limits(&self, request: LimitsRequest) -> Result<()> {
+        queues::set_limits(self, &request).await
+    }
+
+    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
+        queues::declare_limits(self, &declaration).await
+    }
+
+    async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {
+        queues::limits(self, queue).await
+    }
+
+    async fn queues(&self) -> Result<Vec<QueueName>> {
+        inspect::queues(self).await
+    }
+
+    async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
+        audit::audit(self, &query).await
+    }
+
+    async fn events(&self, query: EventQuery) -> Result<EventPage> {
+        events::events(self, &query).await
+    }
+
+    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool> {
+        events::has_gap(self, query).await
+    }
+
+    async fn define(&self, definitions: BTreeMap<String, String>) -> Result<()> {
+        definitions::define(self, &definitions).await
+    }
+
+    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
+        definitions::read(self, name).await
+    }
+
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
+        workers::heartbeat(self, &heartbeat).await
+    }
+
+    async fn farewell(&self, worker: &WorkerId) -> Result<()> {
+        workers::farewell(self, worker).await
+    }
+
+    async fn versions(&self) -> Result<Vec<Version>> {
+        workers::versions(self).await
+    }
+
+    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
+        workers::workers(self).await
+    }
+}

@@ -1,0 +1,38 @@
+//! Prunes the records of succeeded tasks.
+
+use super::probe;
+use crate::store::redis::RedisStore;
+use crate::store::redis::library::LIBRARY;
+use crate::store::redis::{reply, task_format};
+use crate::store::{PruneRequest, Pruned, RETENTION_SIZE, Result, StoreError};
+use crate::types::QueueName;
+
+const OPERATION: &str = "prune";
+
+pub(super) async fn prune(store: &RedisStore, request: &PruneRequest) -> Result<Pruned> {
+    let mut call = LIBRARY.prune.call(&store.keys.root(&request.queue));
+    call.arg(request.keep).arg(task_format::millis(request.min_age));
+    if let Some(by) = &request.by {
+        call.arg(request.description()).arg(&by.actor).arg(&by.reason);
+    }
+    let answer = store.router.call(OPERATION, &LIBRARY.prune, &call).await?;
+    let (tasks, freed, kept) =
+        redis::from_redis_value(answer).map_err(|_| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+    Ok(Pruned { tasks, freed, kept })
+}
+
+/// Derives the size from the memory of the queue's server.
+pub(super) async fn default_retention_size(store: &RedisStore, queue: &QueueName) -> Result<u64> {
+    let info = match store.router.run_at(OPERATION, &store.keys.root(queue), redis::cmd("INFO").arg("memory")).await {
+        // The user may not run INFO. Any other cause also fails the next call.
+        Err(StoreError::Unusable { .. }) => String::new(),
+        answer => reply::text(answer?).unwrap_or_default(),
+    };
+    let (used, limit) = probe::memory(&info);
+    Ok(match limit {
+        0 => RETENTION_SIZE,
+        // Unfinished tasks and the records of other queues need the rest.
+        _ if used > limit / 5 * 4 => limit / 100,
+        _ => limit / 10,
+    })
+}

@@ -1,0 +1,158 @@
+//! Pauses and limits queues.
+
+use std::collections::BTreeMap;
+
+use redis::Value;
+use serde::Deserialize;
+
+use super::enqueue::list_queue;
+use super::inspect;
+use crate::store::redis::RedisStore;
+use crate::store::redis::library::LIBRARY;
+use crate::store::redis::reply;
+use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest, Result};
+use crate::types::{By, GroupLimits, Limit, Pause, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup};
+
+pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<bool> {
+    const OPERATION: &str = "pause";
+    list_queue(store, &request.queue).await?;
+    let mut call = LIBRARY.pause.call(&store.keys.root(&request.queue));
+    call.arg(if request.pause { "pause" } else { "resume" }).arg(request.queue.as_str());
+    call.arg(&request.by.actor).arg(&request.by.reason);
+    let answer = store.router.call(OPERATION, &LIBRARY.pause, &call).await?;
+    Ok(matches!(answer, Value::Int(1)))
+}
+
+/// A changed limit: field, task name and value; see `lua/operations/set_limits.lua`.
+type Change = (&'static str, String, String);
+
+/// Formats a limit for the call; `None` removes it.
+fn written<T: Copy>(limit: Option<Limit<T>>, write: impl Fn(T) -> String) -> String {
+    limit.map_or_else(String::new, |limit| limit.bound().map_or_else(|| "-1".to_owned(), write))
+}
+
+pub(super) async fn set_limits(store: &RedisStore, request: &LimitsRequest) -> Result<()> {
+    list_queue(store, &request.queue).await?;
+    let changes = &request.changes;
+    let number = |number: u32| number.to_string();
+    // An empty value removes the limit.
+    let bound = |limit: Limit| limit.bound().map_or_else(String::new, number);
+    let of_queue = [
+        ("depth", changes.depth.map(bound)),
+        ("concurrency", changes.concurrency.map(bound)),
+        ("rate", changes.rate.map(|rate| rate.bound().map_or_else(String::new, Rate::write))),
+    ];
+    let of_queue = of_queue.into_iter().filter_map(|(field, value)| Some((field, String::new(), value?)));
+    let of_tasks = changes.tasks.iter().map(|(task, limit)| ("set", task.clone(), written(*limit, number)));
+    let rates = changes.rates.iter().map(|(task, rate)| ("set_rate", task.clone(), written(*rate, Rate::write)));
+    let changes_of = of_queue.chain(of_tasks).chain(rates);
+    change(store, &request.queue, Some((&changes.to_string(), &request.by)), changes_of).await
+}
+
+pub(super) async fn declare_limits(store: &RedisStore, declaration: &LimitsDeclaration) -> Result<()> {
+    let limits = declaration.tasks.iter().flat_map(|(task, DeclaredLimits { concurrency, rate, groups })| {
+        let concurrency = concurrency.map_or_else(String::new, |limit| limit.to_string());
+        let rate = rate.map_or_else(String::new, Rate::write);
+        let groups = groups.map_or_else(String::new, GroupLimits::write);
+        [
+            ("declared", task.clone(), concurrency),
+            ("declared_rate", task.clone(), rate),
+            ("groups", task.clone(), groups),
+        ]
+    });
+    change(store, &declaration.queue, None, limits).await
+}
+
+async fn change(
+    store: &RedisStore,
+    queue: &QueueName,
+    audit: Option<(&str, &By)>,
+    changes: impl Iterator<Item = Change>,
+) -> Result<()> {
+    let mut call = LIBRARY.set_limits.call(&store.keys.root(queue));
+    match audit {
+        Some((words, by)) => call.arg(words).arg(&by.actor).arg(&by.reason),
+        None => call.arg("").arg("").arg(""),
+    };
+    for (field, task, value) in changes {
+        call.arg(field).arg(task).arg(value);
+    }
+    store.router.call("set_limits", &LIBRARY.set_limits, &call).await.map(drop)
+}
+
+pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<QueueLimits> {
+    const OPERATION: &str = "limits";
+    let mut call = LIBRARY.limits.call(&store.keys.root(queue));
+    call.arg(WaitingGroup::LISTED);
+    let answer = store.router.call(OPERATION, &LIBRARY.limits, &call).await?;
+    let detail = || format!("the limits of {queue:?} cannot be read");
+    let mut limits = read(answer).ok_or_else(|| store.router.corrupt(OPERATION, detail()))?;
+    let stats = inspect::stats(store, queue).await?;
+    limits.depth = stats.pending + stats.queued + stats.retrying;
+    limits.running = stats.running;
+    Ok(limits)
+}
+
+/// The stored limits, see `lua/limits.lua`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Stored {
+    /// Time, actor and reason.
+    paused: Option<(i64, String, String)>,
+    depth: Option<u32>,
+    concurrency: Option<u32>,
+    rate: Option<[u32; 3]>,
+    declared: BTreeMap<String, u32>,
+    set: BTreeMap<String, i64>,
+    declared_rate: BTreeMap<String, [u32; 3]>,
+    /// The parts of a rate, or -1.
+    set_rate: BTreeMap<String, serde_json::Value>,
+    held: BTreeMap<String, i64>,
+    groups: BTreeMap<String, [u32; 4]>,
+}
+
+fn read(answer: Value) -> Option<QueueLimits> {
+    let mut values = reply::list(answer)?.into_iter();
+    let stored: Stored = serde_json::from_slice(&reply::bytes(values.next()?)?).ok()?;
+    let mut limits = QueueLimits {
+        paused: stored
+            .paused
+            .map(|(since, actor, reason)| Pause { since: Timestamp::from_millis(since), by: By { actor, reason } }),
+        max_depth: stored.depth,
+        concurrency: stored.concurrency,
+        rate: stored.rate.map(Rate::of_parts),
+        ..QueueLimits::default()
+    };
+    let count = |value: Option<Value>| u64::try_from(reply::int(&value?)?).ok();
+    while let Some(task) = values.next() {
+        let task = reply::text(task)?;
+        limits.tasks.push(TaskLimit {
+            declared: stored.declared.get(&task).copied(),
+            set: stored.set.get(&task).map(|&limit| u32::try_from(limit).map_or(Limit::Unlimited, Limit::AtMost)),
+            declared_rate: stored.declared_rate.get(&task).copied().map(Rate::of_parts),
+            set_rate: stored.set_rate.get(&task).map(|rate| {
+                let parts = serde_json::from_value(rate.clone());
+                parts.map_or(Limit::Unlimited, |parts| Limit::AtMost(Rate::of_parts(parts)))
+            }),
+            groups: stored.groups.get(&task).copied().map(GroupLimits::read),
+            held_until: stored.held.get(&task).copied().map(Timestamp::from_millis),
+            running: count(values.next())?,
+            held_back: count(values.next())?,
+            waiting_groups: count(values.next())?,
+            busiest_groups: groups(reply::list(values.next()?)?)?,
+            task,
+        });
+    }
+    limits.tasks.sort_by(|a, b| a.task.cmp(&b.task));
+    Some(limits)
+}
+
+fn groups(values: Vec<Value>) -> Option<Vec<WaitingGroup>> {
+    let (mut values, mut groups) = (values.into_iter(), Vec::new());
+    while let Some(group) = values.next() {
+        let waiting = u64::try_from(reply::int(&values.next()?)?).ok()?;
+        let held_until = Some(reply::int(&values.next()?)?).filter(|time| *time > 0).map(Timestamp::from_millis);
+        groups.push(WaitingGroup { group: reply::text(group)?, waiting, held_until });
+    }
+    Some(groups)
+}

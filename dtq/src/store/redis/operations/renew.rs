@@ -1,0 +1,38 @@
+//! Renews leases.
+
+use super::calls::{self, Call, Item};
+use crate::store::redis::RedisStore;
+use crate::store::redis::lease_token;
+use crate::store::redis::lease_token::Token;
+use crate::store::redis::library::LIBRARY;
+use crate::store::redis::reply;
+use crate::store::{Renewal, Renewed, Result};
+
+const OPERATION: &str = "renew";
+
+pub(super) async fn renew(store: &RedisStore, renewal: &Renewal) -> Result<Vec<Renewed>> {
+    let consumer = lease_token::consumer(&renewal.worker, renewal.lease);
+    let mut answers = vec![Renewed::Lost; renewal.leases.len()];
+    let items = renewal.leases.iter().enumerate().filter_map(|(index, lease)| {
+        Token::of(lease).filter(|token| token.worker == renewal.worker.as_str())?;
+        Some(Item { index, queue: lease.task_id.queue(), once: None, bytes: 0 })
+    });
+    for Call { queue, items, .. } in calls::split(items) {
+        let mut call = LIBRARY.renew.call(&store.keys.root(queue));
+        call.arg(&consumer);
+        for token in items.iter().filter_map(|&index| Token::of(&renewal.leases[index])) {
+            call.arg(token.entry).arg(token.task).arg(token.started.as_millis());
+        }
+        let answer = store.router.call(OPERATION, &LIBRARY.renew, &call).await?;
+        let renewed = reply::texts(answer).filter(|answers| answers.len() == items.len());
+        let renewed = renewed.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+        for (index, answer) in items.into_iter().zip(renewed) {
+            answers[index] = match answer.strip_prefix("cancel ") {
+                Some(reason) => Renewed::CancelRequested(reason.to_owned()),
+                None if answer == "held" => Renewed::Held,
+                None => Renewed::Lost,
+            };
+        }
+    }
+    Ok(answers)
+}

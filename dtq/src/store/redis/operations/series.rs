@@ -1,0 +1,64 @@
+//! Writes and reads time series. `lua/series.lua` describes their keys.
+
+use redis::{Cmd, Value};
+
+use crate::store::point_text::{self, Addition};
+use crate::store::redis::RedisStore;
+use crate::store::redis::library::LIBRARY;
+use crate::store::redis::reply;
+use crate::store::redis::task_format;
+use crate::store::{BATCH, Measurement, Result, SeriesOf, SeriesQuery, StoredPoints};
+use crate::types::{QueueName, Span, Timestamp};
+
+pub(super) async fn add(store: &RedisStore, queue: &QueueName, measurement: &Measurement) -> Result<()> {
+    for additions in point_text::additions(measurement).chunks(BATCH) {
+        let mut call = LIBRARY.add_to_series.call(&store.keys.root(queue));
+        call.arg(point_text::MAXIMA);
+        for Addition { task, span, numbers } in additions {
+            with_span(&mut call, *span).arg(task).arg(task_format::json(numbers));
+        }
+        store.router.call("add_to_series", &LIBRARY.add_to_series, &call).await?;
+    }
+    Ok(())
+}
+
+fn with_span(call: &mut Cmd, span: Span) -> &mut Cmd {
+    call.arg(span.as_str()).arg(task_format::millis(span.step())).arg(span.points())
+}
+
+pub(super) async fn read(store: &RedisStore, query: &SeriesQuery) -> Result<StoredPoints> {
+    const OPERATION: &str = "series";
+    let task = match &query.of {
+        SeriesOf::Queue => Some(""),
+        SeriesOf::Task(name) => Some(name.as_str()),
+        SeriesOf::EachTask => None,
+    };
+    let mut call = LIBRARY.series.call(&store.keys.root(&query.queue));
+    with_span(&mut call, query.span).arg(query.steps).arg(task);
+    points(query, store.router.call(OPERATION, &LIBRARY.series, &call).await?)
+        .ok_or_else(|| store.router.corrupt(OPERATION, format!("the series of {:?} cannot be read", query.queue)))
+}
+
+fn points(query: &SeriesQuery, answer: Value) -> Option<StoredPoints> {
+    let mut values = reply::list(answer)?.into_iter();
+    let now = Timestamp::from_millis(reply::int(&values.next()?)?);
+    let mut points = Vec::new();
+    while let (Some(task), Some(series)) = (values.next(), values.next()) {
+        let task = reply::text(task)?;
+        // A damaged point counts as missing.
+        let point = |text: String| {
+            let (at, numbers) = text.split_once(' ')?;
+            let at =
+                Some(Timestamp::from_millis(at.parse().ok()?)).filter(|at| (query.start(now)..=now).contains(at))?;
+            Some((task.clone(), point_text::read(at, numbers)?))
+        };
+        points.extend(reply::list(series)?.into_iter().filter_map(reply::text).filter_map(point));
+    }
+    Some(StoredPoints { points, now })
+}
+
+pub(super) async fn take_sampling_turn(store: &RedisStore) -> Result<Option<Timestamp>> {
+    let call = LIBRARY.take_sampling_turn.call(&store.keys.fleet());
+    let answer = store.router.call("take_sampling_turn", &LIBRARY.take_sampling_turn, &call).await?;
+    Ok(reply::int(&answer).map(Timestamp::from_millis))
+}

@@ -1,0 +1,149 @@
+//! Registers workers and their heartbeats.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use redis::Value;
+use serde::{Deserialize, Serialize};
+
+use crate::store::redis::RedisStore;
+use crate::store::redis::library::LIBRARY;
+use crate::store::redis::reply;
+use crate::store::redis::task_format;
+use crate::store::{Heartbeat, Result};
+use crate::types::{QueueName, RunningTask, Timestamp, Version, WorkerId, WorkerInfo};
+
+const HEARTBEAT: &str = "heartbeat";
+
+/// The stored data of a worker.
+#[derive(Serialize, Deserialize)]
+struct About {
+    concurrency: u32,
+    running: u32,
+    hanging: u32,
+    stalled: Option<String>,
+    queues: Vec<String>,
+    tasks: Vec<String>,
+    #[serde(default)]
+    version: String,
+    #[serde(default)]
+    longest: Vec<RunningTask>,
+}
+
+pub(super) async fn heartbeat(store: &RedisStore, heartbeat: &Heartbeat) -> Result<Timestamp> {
+    // The heartbeats are sent concurrently. Otherwise many queues would delay them, and an error in one queue would
+    // stop those of the others.
+    let beats = heartbeat.holding.iter().map(|queue| beat(store, queue, heartbeat));
+    let (beats, present) = join(join_all(beats), present(store, &heartbeat.worker, heartbeat.ttl)).await;
+    beats.into_iter().collect::<Result<()>>()?;
+    present
+}
+
+/// Sends a heartbeat to a queue in which the worker owns tasks.
+async fn beat(store: &RedisStore, queue: &QueueName, heartbeat: &Heartbeat) -> Result<()> {
+    let mut call = LIBRARY.beat.call(&store.keys.root(queue));
+    call.arg(heartbeat.worker.id.as_str()).arg(task_format::millis(heartbeat.ttl).max(1));
+    store.router.call(HEARTBEAT, &LIBRARY.beat, &call).await.map(drop)
+}
+
+/// Sends a heartbeat to a queue of a cluster, and starts the exchanges with its peers. Returns the time of its node.
+pub(super) async fn queue_heartbeat(
+    store: &RedisStore,
+    queue: &QueueName,
+    owner: Option<&WorkerId>,
+    ttl: Duration,
+) -> Result<Timestamp> {
+    let mut call = LIBRARY.queue_heartbeat.call(&store.keys.root(queue));
+    call.arg(task_format::millis(ttl).max(1)).arg(owner.map(WorkerId::as_str));
+    let answer = store.router.call(HEARTBEAT, &LIBRARY.queue_heartbeat, &call).await?;
+    let (now, peers): (i64, Vec<String>) =
+        redis::from_redis_value(answer).map_err(|_| store.router.corrupt(HEARTBEAT, "an unexpected reply"))?;
+    for peer in peers.iter().filter_map(|name| QueueName::new(name).ok()) {
+        store.exchanges.start(queue, &peer);
+    }
+    Ok(Timestamp::from_millis(now))
+}
+
+/// Adds a worker to the list of workers. Returns the server's time.
+async fn present(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Result<Timestamp> {
+    let about = About {
+        concurrency: worker.concurrency,
+        running: worker.running,
+        hanging: worker.hanging,
+        stalled: worker.stalled.clone(),
+        queues: worker.queues.iter().map(ToString::to_string).collect(),
+        tasks: worker.tasks.clone(),
+        version: worker.version.clone(),
+        longest: worker.longest.clone(),
+    };
+    let mut call = LIBRARY.heartbeat.call(&store.keys.fleet());
+    call.arg(store.router.options().event_log)
+        .arg(worker.id.as_str())
+        .arg(task_format::millis(ttl))
+        .arg(task_format::json(&about))
+        .arg(&worker.version)
+        .arg(Version::KEPT);
+    let answer = store.router.call(HEARTBEAT, &LIBRARY.heartbeat, &call).await?;
+    let now = reply::int(&answer).ok_or_else(|| store.router.corrupt(HEARTBEAT, "an unexpected reply"))?;
+    Ok(Timestamp::from_millis(now))
+}
+
+pub(super) async fn farewell(store: &RedisStore, worker: &WorkerId) -> Result<()> {
+    let mut call = LIBRARY.farewell.call(&store.keys.fleet());
+    call.arg(store.router.options().event_log).arg(worker.as_str());
+    store.router.call("farewell", &LIBRARY.farewell, &call).await.map(drop)
+}
+
+pub(super) async fn workers(store: &RedisStore) -> Result<Vec<WorkerInfo>> {
+    const OPERATION: &str = "workers";
+    let call = LIBRARY.workers.call(&store.keys.fleet());
+    let answer = store.router.call(OPERATION, &LIBRARY.workers, &call).await?;
+    let mut workers =
+        read(answer).ok_or_else(|| store.router.corrupt(OPERATION, "the list of workers cannot be read"))?;
+    workers.sort_by(|a, b| (a.started_at, a.id.as_str()).cmp(&(b.started_at, b.id.as_str())));
+    Ok(workers)
+}
+
+pub(super) async fn versions(store: &RedisStore) -> Result<Vec<Version>> {
+    const OPERATION: &str = "versions";
+    let mut command = redis::cmd("LRANGE");
+    command.arg(store.keys.versions()).arg(0).arg(-1);
+    let version = |text: &String| {
+        let (since, name) = text.split_once(' ')?;
+        Some(Version { name: name.to_owned(), since: Timestamp::from_millis(since.parse().ok()?) })
+    };
+    reply::texts(store.router.run(OPERATION, &command).await?)
+        .and_then(|texts| texts.iter().map(version).collect())
+        .ok_or_else(|| store.router.corrupt(OPERATION, "the list of versions cannot be read"))
+}
+
+fn read(answer: Value) -> Option<Vec<WorkerInfo>> {
+    let mut values = reply::texts(answer)?.into_iter();
+    let mut workers = Vec::with_capacity(values.len() / 2);
+    while let (Some(id), Some(text)) = (values.next(), values.next()) {
+        workers.push(worker(id, &text)?);
+    }
+    Some(workers)
+}
+
+fn worker(id: String, text: &str) -> Option<WorkerInfo> {
+    let mut parts = text.splitn(3, ' ');
+    let mut time = || parts.next()?.parse().ok().map(Timestamp::from_millis);
+    let (started_at, seen_at) = (time()?, time()?);
+    let About { concurrency, running, hanging, stalled, queues, tasks, version, longest } =
+        serde_json::from_str(parts.next()?).ok()?;
+    let queues = queues.iter().map(|name| QueueName::new(name).ok()).collect::<Option<_>>()?;
+    Some(WorkerInfo {
+        id: WorkerId::named(id),
+        queues,
+        tasks,
+        concurrency,
+        running,
+        hanging,
+        stalled,
+        version,
+        longest,
+        started_at,
+        seen_at,
+    })
+}

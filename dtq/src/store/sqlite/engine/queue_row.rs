@@ -1,0 +1,287 @@
+//! The row of a queue. It is read once per transaction, updated in memory, and written back once.
+
+use rusqlite::{Connection, OptionalExtension, Row, params};
+
+use super::event_log;
+use super::notifications::Notifications;
+use super::waiters::Wake;
+use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::limits::rate_at;
+use crate::store::sqlite::task_format::LocalId;
+use crate::types::{EventKind, QueueName, QueueStats, Rate, Status, Timestamp};
+
+/// The first number that a queue assigns. SQLite stores numbers from here to 2^47 in six bytes, so the columns keep
+/// their width.
+const FIRST_TURN: i64 = 1 << 31;
+
+/// A queue within a transaction.
+pub(crate) struct Queue {
+    pub(crate) id: i64,
+    pub(crate) name: QueueName,
+    pub(crate) paused: bool,
+    pub(crate) max_depth: Option<u32>,
+    pub(crate) concurrency: Option<u32>,
+    pub(crate) rate: Option<Rate>,
+    /// Until when the starts so far use up the rate, in microseconds.
+    pub(crate) used_until: i64,
+    /// True if a task name has its own limit or has skipped tasks.
+    pub(crate) by_name: bool,
+    counts: QueueStats,
+    turn: i64,
+    last_dead: i64,
+    retained: u64,
+    prune_from: i64,
+    /// When a schedule of the queue must be checked next.
+    schedules_at: Option<i64>,
+    batch: Vec<u8>,
+    events: u32,
+    changed: bool,
+    pub(crate) wakes: Notifications,
+}
+
+impl Queue {
+    /// Reads the queue with this name.
+    pub(crate) fn load(conn: &Connection, name: &QueueName) -> Outcome<Option<Self>> {
+        let sql = "SELECT id, turn, last_dead, pending, queued, running, retrying, succeeded, failed, dead_lettered,
+                   cancelled, expired, retries, dead_letters, schedules_at, paused_at IS NOT NULL, max_depth,
+                   concurrency, by_name, rate, used_until, retained, prune_from FROM queues WHERE name = ?1";
+        let read = |row: &Row<'_>| {
+            let queue = Self::new(row.get(0)?, name.clone(), row.get(1)?, row.get(2)?);
+            Ok(Self {
+                counts: read_counts(row, 3)?,
+                schedules_at: row.get(14)?,
+                paused: row.get(15)?,
+                max_depth: row.get(16)?,
+                concurrency: row.get(17)?,
+                by_name: row.get(18)?,
+                rate: rate_at(row, 19)?,
+                used_until: row.get(20)?,
+                retained: row.get::<_, i64>(21)?.unsigned_abs(),
+                prune_from: row.get(22)?,
+                ..queue
+            })
+        };
+        Ok(conn.prepare_cached(sql)?.query_row([name.as_str()], read).optional()?)
+    }
+
+    /// Creates the queue with this name.
+    pub(crate) fn create(conn: &Connection, name: &QueueName) -> Outcome<Self> {
+        let mut insert = conn.prepare_cached("INSERT INTO queues (name, turn, last_dead) VALUES (?1, ?2, 0)")?;
+        let id = insert.insert(params![name.as_str(), FIRST_TURN])?;
+        Ok(Self::new(id, name.clone(), FIRST_TURN, 0))
+    }
+
+    fn new(id: i64, name: QueueName, turn: i64, last_dead: i64) -> Self {
+        let counts = QueueStats::default();
+        Self {
+            id,
+            name,
+            paused: false,
+            max_depth: None,
+            concurrency: None,
+            rate: None,
+            used_until: 0,
+            by_name: false,
+            counts,
+            turn,
+            last_dead,
+            retained: 0,
+            prune_from: 0,
+            schedules_at: None,
+            batch: Vec::new(),
+            events: 0,
+            changed: false,
+            wakes: Notifications::default(),
+        }
+    }
+
+    /// Returns the number of ready, delayed and retrying tasks.
+    pub(crate) fn depth(&self) -> u64 {
+        self.counts.pending + self.counts.queued + self.counts.retrying
+    }
+
+    /// Counts tasks that start towards the rate.
+    pub(crate) fn count_starts(&mut self, conn: &Connection, now: Timestamp, count: usize) -> Outcome<()> {
+        if let Some(rate) = self.rate.filter(|_| count > 0) {
+            self.used_until = rate.start(self.used_until, now, u64::try_from(count).unwrap_or(u64::MAX));
+            conn.prepare_cached("UPDATE queues SET used_until = ?2 WHERE id = ?1")?
+                .execute([self.id, self.used_until])?;
+        }
+        Ok(())
+    }
+
+    /// Returns how many more tasks the concurrency limit permits; `None` means no limit.
+    pub(crate) fn left(&self) -> Option<u64> {
+        self.concurrency.map(|most| u64::from(most).saturating_sub(self.counts.running))
+    }
+
+    /// Returns true if the end of a running task permits another one to start.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.by_name || self.concurrency.is_some()
+    }
+
+    /// Returns the size of the records that may be pruned, in bytes.
+    pub(crate) fn retained(&self) -> u64 {
+        self.retained
+    }
+
+    pub(crate) fn set_retained(&mut self, bytes: u64) {
+        self.changed |= std::mem::replace(&mut self.retained, bytes) != bytes;
+    }
+
+    /// Returns a key that precedes or equals the keys of all records that may be pruned.
+    pub(crate) fn prune_from(&self) -> i64 {
+        self.prune_from
+    }
+
+    pub(crate) fn set_prune_from(&mut self, key: i64) {
+        self.changed |= std::mem::replace(&mut self.prune_from, key) != key;
+    }
+
+    /// Writes the row if it changed.
+    pub(crate) fn save(&mut self, conn: &Connection) -> Outcome<()> {
+        if !std::mem::take(&mut self.changed) {
+            return Ok(());
+        }
+        let sql = "UPDATE queues SET turn = ?2, last_dead = ?3, pending = ?4, queued = ?5, running = ?6, retrying = ?7,
+                   succeeded = ?8, failed = ?9, dead_lettered = ?10, cancelled = ?11, expired = ?12, retries = ?13,
+                   schedules_at = ?14, dead_letters = ?15, retained = ?16, prune_from = ?17 WHERE id = ?1";
+        let c = &self.counts;
+        conn.prepare_cached(sql)?.execute(params![
+            self.id,
+            self.turn,
+            self.last_dead,
+            stored(c.pending),
+            stored(c.queued),
+            stored(c.running),
+            stored(c.retrying),
+            stored(c.succeeded),
+            stored(c.failed),
+            stored(c.dead_lettered),
+            stored(c.cancelled),
+            stored(c.expired),
+            stored(c.retries),
+            self.schedules_at,
+            stored(c.dead_letters),
+            stored(self.retained),
+            self.prune_from,
+        ])?;
+        Ok(())
+    }
+
+    /// Returns when a schedule of the queue must be checked next.
+    pub(crate) fn schedules_at(&self) -> Option<i64> {
+        self.schedules_at
+    }
+
+    /// Sets when a schedule of the queue must be checked next.
+    pub(crate) fn set_schedules_at(&mut self, schedules_at: Option<i64>) {
+        self.changed |= self.schedules_at != schedules_at;
+        self.schedules_at = schedules_at;
+    }
+
+    /// Returns the next number, which is used for the order of ready tasks and for grants.
+    pub(crate) fn next_turn(&mut self) -> i64 {
+        self.changed = true;
+        self.turn += 1;
+        self.turn
+    }
+
+    /// Returns the key of the next dead letter. Keys strictly increase, so that a key can be the position of a page.
+    pub(crate) fn next_dead(&mut self, forget_at: i64) -> i64 {
+        self.changed = true;
+        self.last_dead = forget_at.max(self.last_dead.saturating_add(1));
+        self.last_dead
+    }
+
+    /// Updates the counts for a change of status. `from` is `None` for a new task.
+    pub(crate) fn moved(&mut self, from: Option<Status>, to: Status) {
+        self.changed = true;
+        if let Some(from) = from {
+            let count = self.count(from);
+            *count = count.saturating_sub(1);
+        }
+        *self.count(to) += 1;
+        let makes_room = from == Some(Status::Running) && to != Status::Running && self.is_limited();
+        if to == Status::Queued || makes_room {
+            self.wakes.one();
+        }
+        if to == Status::Retrying {
+            self.counts.retries += 1;
+        }
+        if to == Status::DeadLettered {
+            self.counts.dead_letters += 1;
+        }
+    }
+
+    /// Updates the counts for a dead letter that is requeued, discarded or deleted.
+    pub(crate) fn dead_letter_removed(&mut self) {
+        self.changed = true;
+        self.counts.dead_letters = self.counts.dead_letters.saturating_sub(1);
+    }
+
+    /// Returns the number of running tasks.
+    pub(crate) fn running(&self) -> u64 {
+        self.counts.running
+    }
+
+    fn count(&mut self, status: Status) -> &mut u64 {
+        let counts = &mut self.counts;
+        match status {
+            Status::Pending => &mut counts.pending,
+            Status::Queued => &mut counts.queued,
+            Status::Running => &mut counts.running,
+            Status::Retrying => &mut counts.retrying,
+            Status::Succeeded => &mut counts.succeeded,
+            Status::Failed => &mut counts.failed,
+            Status::DeadLettered => &mut counts.dead_lettered,
+            Status::Cancelled => &mut counts.cancelled,
+            Status::Expired => &mut counts.expired,
+        }
+    }
+
+    /// Returns the calls to wake after all changes are written.
+    pub(crate) fn take_wake(&mut self, conn: &Connection) -> Outcome<Option<Wake>> {
+        let may_start = !self.paused && self.left() != Some(0);
+        // Tasks that this transaction claimed are no longer counted as queued.
+        let ready = if may_start { self.counts.queued } else { 0 };
+        std::mem::take(&mut self.wakes).of(conn, self.id, ready)
+    }
+
+    /// Records an event. The events of a transaction are written together.
+    pub(crate) fn event(&mut self, kind: EventKind, attempt: u32, id: LocalId) {
+        self.events += 1;
+        event_log::encode(&mut self.batch, kind, attempt, id);
+    }
+
+    /// Returns the recorded events and their number.
+    pub(crate) fn take_events(&mut self) -> Option<(Vec<u8>, u32)> {
+        let count = std::mem::take(&mut self.events);
+        (count > 0).then(|| (std::mem::take(&mut self.batch), count))
+    }
+}
+
+/// Reads the eleven counts, starting at column `first`.
+pub(crate) fn read_counts(row: &Row<'_>, first: usize) -> rusqlite::Result<QueueStats> {
+    Ok(QueueStats {
+        pending: count(row, first)?,
+        queued: count(row, first + 1)?,
+        running: count(row, first + 2)?,
+        retrying: count(row, first + 3)?,
+        succeeded: count(row, first + 4)?,
+        failed: count(row, first + 5)?,
+        dead_lettered: count(row, first + 6)?,
+        cancelled: count(row, first + 7)?,
+        expired: count(row, first + 8)?,
+        retries: count(row, first + 9)?,
+        dead_letters: count(row, first + 10)?,
+    })
+}
+
+fn count(row: &Row<'_>, column: usize) -> rusqlite::Result<u64> {
+    Ok(u64::try_from(row.get::<_, i64>(column)?).unwrap_or(0))
+}
+
+fn stored(count: u64) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}

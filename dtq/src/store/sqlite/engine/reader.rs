@@ -1,0 +1,47 @@
+//! The thread that owns the read connection, so that reads do not wait for writes.
+
+use std::sync::mpsc::{Sender, channel};
+
+use rusqlite::Connection;
+
+use super::opening::Opening;
+use crate::internal::clock::Clock;
+use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::types::Timestamp;
+
+/// A consistent snapshot of the database for a read job.
+pub(crate) struct View<'c> {
+    pub(crate) conn: &'c Connection,
+    pub(crate) now: Timestamp,
+}
+
+/// A read job. It sends its own reply, even if the file could not be opened.
+pub(crate) type Reading = Box<dyn FnOnce(Result<&Reader, &Fault>) + Send>;
+
+/// The state of the reader thread.
+pub(crate) struct Reader {
+    pub(crate) conn: Connection,
+    pub(crate) clock: Clock,
+}
+
+impl Reader {
+    /// Starts the thread. It ends when the last sender is dropped.
+    pub(crate) fn spawn(opening: Opening, clock: Clock) -> std::io::Result<Sender<Reading>> {
+        let (sender, jobs) = channel::<Reading>();
+        let serve = move || {
+            let Some((database, first)) = opening.first_call(&jobs, |job, fault| job(Err(fault))) else { return };
+            let reader = Self { conn: database.conn, clock };
+            std::iter::once(first).chain(jobs).for_each(|job| job(Ok(&reader)));
+        };
+        std::thread::Builder::new().name("dtq-sqlite-read".into()).spawn(serve)?;
+        Ok(sender)
+    }
+
+    /// Runs `work` on one snapshot of the database.
+    pub(crate) fn view<T>(&self, work: impl FnOnce(&View<'_>) -> Outcome<T>) -> Outcome<T> {
+        let snapshot = self.conn.unchecked_transaction()?;
+        let value = work(&View { conn: &self.conn, now: self.clock.now() })?;
+        snapshot.commit()?;
+        Ok(value)
+    }
+}

@@ -1,0 +1,129 @@
+//! A write transaction. Each queue is read once and written back once.
+
+use std::collections::HashMap;
+
+use rusqlite::Connection;
+
+use super::event_log;
+use super::queue_row::Queue;
+use super::reader::View;
+use super::waiters::Changes;
+use crate::store::sqlite::errors::Outcome;
+use crate::types::{EventKind, QueueName, Timestamp};
+
+/// The state of the periodic work of this process. The maps are by queue id.
+#[derive(Default)]
+pub(crate) struct Sweeps {
+    /// When rows whose retention is over are deleted next.
+    pub(crate) forgotten: HashMap<i64, Timestamp>,
+    /// When the tasks of workers that are gone are reclaimed next.
+    pub(crate) silent: HashMap<i64, Timestamp>,
+    /// True if the file has shrunk since the last checkpoint.
+    pub(crate) has_shrunk: bool,
+    /// When the time is recorded next, see `clock_steps.rs`.
+    pub(crate) clock: Timestamp,
+    /// The time of the latest transaction.
+    latest: Timestamp,
+}
+
+impl Sweeps {
+    /// Makes all sweeps due if the clock was set back.
+    fn follow_clock(&mut self, now: Timestamp) {
+        if now < self.latest {
+            *self = Self::default();
+        }
+        self.latest = now;
+    }
+}
+
+/// A running transaction.
+pub(crate) struct Txn<'c> {
+    pub(crate) conn: &'c Connection,
+    pub(crate) now: Timestamp,
+    event_log: u64,
+    pub(crate) sweeps: &'c mut Sweeps,
+    queues: Vec<Queue>,
+    changes: Changes,
+}
+
+/// A transaction on one queue.
+pub(crate) struct Step<'t> {
+    pub(crate) conn: &'t Connection,
+    pub(crate) now: Timestamp,
+    pub(crate) queue: &'t mut Queue,
+    pub(crate) sweeps: &'t mut Sweeps,
+    pub(crate) changes: &'t mut Changes,
+}
+
+impl<'c> Txn<'c> {
+    pub(crate) fn new(conn: &'c Connection, now: Timestamp, event_log: u64, sweeps: &'c mut Sweeps) -> Self {
+        sweeps.follow_clock(now);
+        Self { conn, now, event_log, sweeps, queues: Vec::new(), changes: Changes::default() }
+    }
+
+    /// Returns access to a queue, or `None` if it does not exist.
+    pub(crate) fn step(&mut self, name: &QueueName) -> Outcome<Option<Step<'_>>> {
+        let place = match self.queues.iter().position(|queue| queue.name == *name) {
+            Some(place) => place,
+            None => match Queue::load(self.conn, name)? {
+                Some(queue) => self.keep(queue),
+                None => return Ok(None),
+            },
+        };
+        Ok(Some(self.at(place)))
+    }
+
+    /// Returns access to a queue, and creates it if it does not exist.
+    pub(crate) fn step_or_new(&mut self, name: &QueueName) -> Outcome<Step<'_>> {
+        // Looked up twice, because the borrow of a `Step` would extend over the other branch.
+        if self.step(name)?.is_none() {
+            let queue = Queue::create(self.conn, name)?;
+            self.keep(queue);
+        }
+        let place = self.queues.iter().position(|queue| queue.name == *name).unwrap_or_default();
+        Ok(self.at(place))
+    }
+
+    fn keep(&mut self, queue: Queue) -> usize {
+        self.queues.push(queue);
+        self.queues.len() - 1
+    }
+
+    fn at(&mut self, place: usize) -> Step<'_> {
+        let (conn, now) = (self.conn, self.now);
+        Step { conn, now, queue: &mut self.queues[place], sweeps: self.sweeps, changes: &mut self.changes }
+    }
+
+    /// Returns the state within the transaction, for read jobs that share this connection.
+    pub(crate) fn view(&mut self) -> Outcome<View<'c>> {
+        self.flush()?;
+        Ok(View { conn: self.conn, now: self.now })
+    }
+
+    /// Writes a worker event.
+    pub(crate) fn worker_event(&mut self, kind: EventKind, worker: &str) -> Outcome<()> {
+        self.changes.events = true;
+        let batch = event_log::encode_worker(kind, worker);
+        event_log::append(self.conn, self.now, None, &batch, 1, self.event_log)
+    }
+
+    /// Writes the changed queues and their events.
+    pub(crate) fn flush(&mut self) -> Outcome<()> {
+        for queue in &mut self.queues {
+            queue.save(self.conn)?;
+            if let Some((batch, count)) = queue.take_events() {
+                self.changes.events = true;
+                event_log::append(self.conn, self.now, Some(queue.id), &batch, count, self.event_log)?;
+            }
+            if let Some(wake) = queue.take_wake(self.conn)? {
+                self.changes.queues.push((queue.name.clone(), wake));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what waiting calls must be notified of after the commit.
+    pub(crate) fn into_changes(self) -> Changes {
+        self.changes
+    }
+}

@@ -1,0 +1,184 @@
+//! `enqueue`: stores new tasks.
+
+use std::time::Duration;
+
+use rusqlite::params;
+
+use super::task_keys::Kind;
+use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::task_format::Keyed;
+use crate::store::sqlite::task_format::{Head, LocalId, OPEN, millis, place, status_code};
+use crate::store::{Enqueued, Full, Refusal};
+use crate::types::{Deferral, EventKind, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
+
+const INSERT: &str =
+    "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
+        enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, traceparent)
+    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17)";
+
+/// Stores tasks of any number of queues.
+pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> Outcome<Vec<Enqueued>> {
+    tasks.iter().map(|task| enqueue(&mut txn.step_or_new(&task.queue)?, task)).collect()
+}
+
+/// Stores a task, unless another task has one of its keys or the queue is full.
+fn enqueue(step: &mut Step<'_>, task: &NewTask) -> Outcome<Enqueued> {
+    step.sweep_expired()?;
+    if task.has_keys()
+        && let Some(reply) = task_of_key(step, task)?
+    {
+        return Ok(reply);
+    }
+    let depth = step.queue.depth();
+    match step.queue.max_depth {
+        Some(limit) if depth >= limit.into() => {
+            let full = Full { queue: task.queue.clone(), depth, limit };
+            Ok(Enqueued::Refused(Refusal::Full(full)))
+        }
+        _ => Ok(Enqueued::New(insert(step, task)?)),
+    }
+}
+
+/// Returns the reply for a task if another task has one of its keys.
+pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option<Enqueued>> {
+    if let Some(idempotency) = &task.idempotency
+        && let Some((holder, Some(head))) = step.holder_for(task, Kind::Idempotency, &idempotency.key)?
+    {
+        let (id, other_arguments) = (holder.task.in_queue(&task.queue), step.differs(holder.task, &task.payload)?);
+        return Ok(Some(if head.status.is_terminal() {
+            Enqueued::Existing { id, other_arguments }
+        } else {
+            Enqueued::Refused(Refusal::InProgress { id, other_arguments })
+        }));
+    }
+    let Some(unique) = &task.unique else { return Ok(None) };
+    let Some((holder, head)) = step.holder_for(task, Kind::Unique, &unique.key)? else {
+        return Ok(None);
+    };
+    let head = head.filter(|head| !head.status.is_terminal());
+    if head.is_none() && !holder.is_for_a_period() {
+        return Ok(None);
+    }
+    // A workflow that has begun is like a running task.
+    let waiting = head.filter(|head| head.status != Status::Running && !head.noted.is_workflow());
+    // A workflow must get the result of exactly the call that it made.
+    let changeable = waiting.filter(|head| task.step.is_none() && !head.noted.is_step());
+    let id = holder.task.in_queue(&task.queue);
+    match (unique.on_conflict, changeable) {
+        (OnConflict::Skip, _) => {}
+        (rule @ (OnConflict::Replace | OnConflict::Reschedule | OnConflict::Debounce { .. }), Some(head)) => {
+            merge(step, head, task, rule)?;
+        }
+        _ => return Ok(Some(Enqueued::Refused(Refusal::Unique(id)))),
+    }
+    Ok(Some(Enqueued::Existing { id, other_arguments: step.differs(holder.task, &task.payload)? }))
+}
+
+/// Merges a call into the waiting task that holds its unique key.
+fn merge(step: &mut Step<'_>, mut head: Head, call: &NewTask, rule: OnConflict) -> Outcome<()> {
+    let is_queued = head.status == Status::Queued;
+    // A task that would expire before it is due has no due time to keep.
+    let would_expire = !is_queued && head.expires_at() == Some(Timestamp::from_millis(head.key));
+    let replaces = rule != OnConflict::Reschedule;
+    let reschedules = rule != OnConflict::Replace || would_expire;
+    let latest = match rule {
+        OnConflict::Debounce { max_wait, .. } => head.enqueued_at.plus(max_wait),
+        _ => Timestamp::MAX,
+    };
+    let due = due(call.deferral(), step.now).map(|due| due.min(latest)).filter(|due| *due > step.now);
+
+    // The group changes last, because a parked task is found by its group.
+    merge_lifetime(step, &mut head, &call.policy)?;
+    if reschedules && (due.is_some() || !is_queued) {
+        step.reschedule(&head, due.unwrap_or(step.now))?;
+        step.record_delay(head.seq, due.map_or(Some(Duration::ZERO), |_| delay(call.deferral())))?;
+    } else if !is_queued {
+        step.set_due(&head, Timestamp::from_millis(head.key))?;
+    } else if replaces && has_other_group(step, &head, call)? {
+        step.make_ready(&head, head.attempt, head.settled, step.now)?;
+    }
+    if replaces {
+        let sql = "UPDATE tasks SET payload = ?2, grp = ?3 WHERE seq = ?1";
+        step.prepare(sql)?.execute(params![head.seq, &call.payload[..], call.group])?;
+    }
+    step.assign_merged_key(head.id(), call)
+}
+
+/// Gives a task the time to live of a call, from now on, and the longer of their retentions.
+fn merge_lifetime(step: &Step<'_>, head: &mut Head, call: &Policy) -> Outcome<()> {
+    (head.policy.ttl, head.merged_at) = (call.ttl, Some(step.now));
+    head.policy.retention = head.policy.retention.max(call.retention);
+    let sql = "UPDATE tasks SET ttl_ms = ?2, merged_at = ?3, retention_ms = ?4 WHERE seq = ?1";
+    let values = params![head.seq, call.ttl.map(millis), step.now.as_millis(), millis(head.policy.retention)];
+    step.prepare(sql)?.execute(values)?;
+    Ok(())
+}
+
+/// Returns true if a task is in another group than a call.
+pub(super) fn has_other_group(step: &Step<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+    let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND grp IS NOT ?2";
+    Ok(step.prepare(sql)?.exists(params![head.seq, call.group])?)
+}
+
+/// Stores a task and its keys.
+pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
+    let turn = step.queue.next_turn();
+    // A task that expires before it is due is checked at its expiry.
+    let limit = task.policy.ttl.map(|ttl| step.now.plus(ttl));
+    let due = due(task.deferral(), step.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
+    let (status, key) = match due {
+        Some(due) => (Status::Pending, due.as_millis()),
+        None => (Status::Queued, place(task.priority, turn)),
+    };
+    let (policy, keyed) = (&task.policy, Keyed::of(task));
+    let seq = step.prepare(INSERT)?.insert(params![
+        step.queue.id,
+        status_code(status),
+        key,
+        turn, // a placeholder of the same stored width; no grant yet
+        OPEN,
+        task.priority.level(),
+        step.now.as_millis(),
+        policy.max_attempts,
+        policy.timeout.map(millis),
+        millis(policy.retention),
+        policy.dead_letter,
+        policy.ttl.map(millis),
+        task.task,
+        &task.payload[..],
+        keyed as i64,
+        task.group,
+        task.traceparent,
+    ])?;
+    let id = LocalId { seq, priority: task.priority, enqueued_at: step.now };
+    if keyed != Keyed::No {
+        step.assign_keys(id, task)?;
+    }
+    step.queue.moved(None, status);
+    step.queue.event(EventKind::Queued, 1, id);
+    if status == Status::Pending {
+        step.record_delay(seq, delay(task.deferral()))?;
+        step.queue.wakes.due_at(key);
+    }
+    Ok(id.in_queue(&task.queue))
+}
+
+/// Returns the length of the delay, or `None` if the task waits for an instant.
+fn delay(deferral: Deferral) -> Option<Duration> {
+    match deferral {
+        Deferral::None => Some(Duration::ZERO),
+        Deferral::After(delay) => Some(delay),
+        Deferral::At(_) => None,
+    }
+}
+
+/// Returns the time at which the task becomes ready, or `None` for immediately.
+fn due(deferral: Deferral, now: Timestamp) -> Option<Timestamp> {
+    let due = match deferral {
+        Deferral::None => return None,
+        Deferral::After(delay) => Timestamp::from_millis(now.as_millis().saturating_add(millis(delay))),
+        Deferral::At(at) => at,
+    };
+    (due > now).then_some(due)
+}

@@ -1,0 +1,158 @@
+//! `get`, `stats`, `queues`: read-only queries.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rusqlite::{OptionalExtension, Row, params};
+
+use super::reports;
+use super::reports::Reports;
+use super::task_keys;
+use super::workflows;
+use crate::store::sqlite::engine::queue_row::read_counts;
+use crate::store::sqlite::engine::reader::View;
+use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::task_format::{
+    Body, HEAD_AND_BODY, Head, LocalId, TURN_MASK, head, head_and_body, status_code,
+};
+use crate::types::{Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, Requeued, Status, TaskId, Timestamp};
+
+/// The columns that only the record of a task needs.
+struct Tail {
+    finished_at: Timestamp,
+    result: Option<Bytes>,
+    requeues: u32,
+    earlier: u32,
+    discarded_at: Option<Timestamp>,
+}
+
+/// Returns the record of a task.
+pub(super) fn get(view: &View<'_>, id: &TaskId) -> Outcome<Option<Record>> {
+    let sql = concat!(
+        "SELECT ",
+        head_and_body!(),
+        ", finished_at, result, requeues, earlier, discarded_at FROM tasks WHERE seq = ?1 AND queue = (SELECT id FROM queues WHERE name = ?2)"
+    );
+    let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, Tail::read(row)?));
+    let local = LocalId::of(id);
+    let found = view.conn.prepare_cached(sql)?.query_row(params![local.seq, id.queue().as_str()], read);
+    match found.optional()? {
+        Some((head, body, tail)) if head.id() == local && !head.is_forgotten(view.now) => {
+            let attempts = attempts(view, head.seq)?;
+            let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
+            let notes = reports::of_task(view, &head)?;
+            let waits_for = workflows::waits_for(view, &head)?;
+            let record = record(id.clone(), head, body, tail, attempts, notes);
+            Ok(Some(Record { idempotency_key, unique_key, waits_for, ..record }))
+        }
+        _ => Ok(None),
+    }
+}
+
+impl Tail {
+    fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+        let result = row.get_ref(HEAD_AND_BODY + 1)?.as_blob_or_null()?.map(Bytes::copy_from_slice);
+        Ok(Self {
+            finished_at: Timestamp::from_millis(row.get(HEAD_AND_BODY)?),
+            result,
+            requeues: row.get(HEAD_AND_BODY + 2)?,
+            earlier: row.get(HEAD_AND_BODY + 3)?,
+            discarded_at: row.get::<_, Option<i64>>(HEAD_AND_BODY + 4)?.map(Timestamp::from_millis),
+        })
+    }
+}
+
+fn record(id: TaskId, head: Head, body: Body, tail: Tail, attempts: Vec<Attempt>, notes: Reports) -> Record {
+    let waiting = matches!(head.status, Status::Pending | Status::Retrying);
+    let Tail { requeues, earlier, discarded_at, .. } = tail;
+    Record {
+        requeued: head.was_requeued().then_some(Requeued { times: requeues, attempts: earlier, at: head.requeued_at }),
+        discarded_at,
+        id,
+        task: body.name,
+        status: head.status,
+        attempt: head.attempt,
+        priority: head.priority,
+        policy: head.policy,
+        payload: body.payload,
+        result: tail.result,
+        enqueued_at: head.enqueued_at,
+        due_at: waiting
+            .then(|| Timestamp::from_millis(head.key))
+            .filter(|due| !head.noted.is_suspended() || *due < Timestamp::NEVER),
+        waits_for: None,
+        finished_at: head.status.is_terminal().then_some(tail.finished_at),
+        attempts,
+        cancel_requested: head.status == Status::Running && head.cancel_reason.is_some(),
+        idempotency_key: None,
+        unique_key: None,
+        progress: notes.progress,
+        log: notes.log,
+        checkpoint: notes.checkpoint,
+    }
+}
+
+fn attempts(view: &View<'_>, seq: i64) -> Outcome<Vec<Attempt>> {
+    let sql = "SELECT number, started_at, ended_at, kind, message FROM attempts WHERE task = ?1 ORDER BY n";
+    let read = |row: &Row<'_>| {
+        Ok(Attempt {
+            number: row.get(0)?,
+            started_at: Timestamp::from_millis(row.get(1)?),
+            ended_at: Timestamp::from_millis(row.get(2)?),
+            failure: read_failure(row, 3)?,
+        })
+    };
+    Ok(view.conn.prepare_cached(sql)?.query_map([seq], read)?.collect::<rusqlite::Result<_>>()?)
+}
+
+pub(super) fn read_failure(row: &Row<'_>, first: usize) -> rusqlite::Result<Failure> {
+    let kind: String = row.get(first)?;
+    Ok(Failure { kind: ErrorKind::from_name(&kind), message: row.get(first + 1)? })
+}
+
+/// Returns the counts of a queue. Each transition updates them, so this reads one row.
+pub(super) fn stats(view: &View<'_>, queue: &QueueName) -> Outcome<QueueStats> {
+    let sql =
+        "SELECT pending, queued, running, retrying, succeeded, failed, dead_lettered, cancelled, expired, retries,
+               dead_letters FROM queues WHERE name = ?1";
+    let counts = view.conn.prepare_cached(sql)?.query_row([queue.as_str()], |row| read_counts(row, 0)).optional()?;
+    Ok(counts.unwrap_or_default())
+}
+
+/// Returns since when the oldest ready task is ready. Reads the first task and the first skipped task of each priority.
+pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Timestamp>> {
+    let mut first = view.conn.prepare_cached(concat!(
+        "SELECT ",
+        head!(),
+        " FROM tasks WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2 AND key > ?3
+          ORDER BY key LIMIT 1"
+    ))?;
+    let (mut times, mut after, status) = (Vec::new(), 0, status_code(Status::Queued));
+    while let Some(head) = first.query_row(params![queue.as_str(), status, after], Head::read).optional()? {
+        times.push(head.ready_at());
+        after = head.key | TURN_MASK;
+    }
+    Ok(times.into_iter().min())
+}
+
+/// Returns the time until the first task or schedule is due.
+pub(super) fn next_due(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Duration>> {
+    let sql = "SELECT schedules_at, (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?2),
+               (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?3) FROM queues WHERE name = ?1";
+    let params = params![queue.as_str(), status_code(Status::Pending), status_code(Status::Retrying)];
+    let first =
+        |row: &Row<'_>| Ok([row.get::<_, Option<i64>>(0)?, row.get(1)?, row.get(2)?].into_iter().flatten().min());
+    let due = view.conn.prepare_cached(sql)?.query_row(params, first).optional()?.flatten();
+    Ok(due.map(|due| Timestamp::from_millis(due).since(view.now)))
+}
+
+/// Returns all queues, sorted by name.
+pub(super) fn queues(view: &View<'_>) -> Outcome<Vec<QueueName>> {
+    let mut names = view.conn.prepare_cached("SELECT name FROM queues ORDER BY name")?;
+    let names = names.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
+    names.iter().map(|name| queue_name(name)).collect()
+}
+
+pub(super) fn queue_name(name: &str) -> Outcome<QueueName> {
+    QueueName::new(name).map_err(|error| Fault::Data(error.to_string()))
+}

@@ -1,0 +1,265 @@
+//! The store contract on SQLite. Each operation is a function that runs in a write transaction or on a read-only view.
+
+mod actions;
+mod audit;
+mod cancellations;
+mod claim;
+mod cleanup;
+pub(super) mod clock_steps;
+mod dead_letters;
+mod definitions;
+pub(super) mod deliveries;
+pub(super) mod enqueue;
+mod events;
+mod inspect;
+mod listing;
+mod may_start;
+mod once;
+mod probe;
+mod pruning;
+mod queues;
+mod reclaim;
+mod redelivery;
+mod renew;
+mod reports;
+mod schedule_changes;
+mod schedule_runs;
+mod schedules;
+mod series;
+mod settle;
+mod suspects;
+mod task_keys;
+pub(super) mod transitions;
+mod wait;
+mod workers;
+mod workflows;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use super::SqliteStore;
+use crate::store::{
+    ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed,
+    DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
+    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, PruneRequest, Pruned,
+    Renewal, Renewed, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules,
+    SeriesQuery, Settled, Settlement, Signal, Store, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
+};
+use crate::types::{
+    AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
+    WorkerId, WorkerInfo,
+};
+
+#[async_trait]
+impl Store for SqliteStore {
+    fn address(&self) -> &str {
+        &self.inner.name
+    }
+
+    async fn probe(&self) -> Result<Vec<Warning>> {
+        self.check_settings().await
+    }
+
+    async fn describe(&self) -> Result<Description> {
+        self.describe_settings().await
+    }
+
+    async fn dedicated(&self) -> Result<Arc<dyn Store>> {
+        // All I/O already runs on the store's own threads.
+        Ok(Arc::new(self.clone()))
+    }
+
+    async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<Enqueued>> {
+        self.write_batches("enqueue", tasks, enqueue::run).await
+    }
+
+    async fn claim(&self, claim: Claim) -> Result<Claimed> {
+        self.write("claim", move |txn| claim::run(txn, &claim)).await
+    }
+
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
+        self.write_batches("may_start", deliveries, may_start::run).await
+    }
+
+    async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<Settled>> {
+        self.write_batches("settle", settlements, settle::run).await
+    }
+
+    async fn renew(&self, renewal: Renewal) -> Result<Vec<Renewed>> {
+        let Renewal { worker, leases, lease } = renewal;
+        self.write_batches("renew", leases, move |txn, leases| renew::run(txn, &worker, leases, lease)).await
+    }
+
+    async fn wait(&self, wait: Wait) -> Result<()> {
+        self.wait_for_work(wait).await
+    }
+
+    async fn cancellations(&self, query: CancellationQuery) -> Result<Cancellations> {
+        self.await_cancellations(query).await
+    }
+
+    async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
+        self.write_batches("report", reports, reports::run).await
+    }
+
+    async fn begin_once(&self, request: OnceRequest) -> Result<OnceState> {
+        self.write("begin_once", move |txn| once::begin(txn, &request)).await
+    }
+
+    async fn end_once(&self, end: OnceEnd) -> Result<bool> {
+        self.write("end_once", move |txn| once::end(txn, &end)).await
+    }
+
+    async fn history(&self, workflow: &TaskId) -> Result<History> {
+        let workflow = workflow.clone();
+        self.read("history", move |view| workflows::history(view, &workflow)).await
+    }
+
+    async fn advance(&self, advance: Advance) -> Result<bool> {
+        self.write("advance", move |txn| workflows::advance(txn, &advance)).await
+    }
+
+    async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
+        let workflow = workflow.clone();
+        self.read("unfinished_steps", move |view| workflows::unfinished_steps(view, &workflow)).await
+    }
+
+    async fn signal(&self, signal: Signal) -> Result<bool> {
+        self.write("signal", move |txn| workflows::signal(txn, &signal)).await
+    }
+
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
+        let (queue, key) = (queue.clone(), key.to_owned());
+        self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await
+    }
+
+    async fn declare_schedules(&self, declaration: Declaration) -> Result<Declared> {
+        self.write("declare_schedules", move |txn| schedule_changes::declare(txn, &declaration)).await
+    }
+
+    async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome> {
+        self.write("change_schedule", move |txn| schedule_changes::change(txn, &request)).await
+    }
+
+    async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome> {
+        self.write("run_schedule", move |txn| schedule_runs::run_schedule(txn, &run)).await
+    }
+
+    async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
+        let queue = queue.clone();
+        self.read("schedules", move |view| schedules::list(view, &queue)).await
+    }
+
+    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
+        let id = id.clone();
+        self.read("get", move |view| inspect::get(view, &id)).await
+    }
+
+    async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage> {
+        self.read("dead_letters", move |view| dead_letters::list(view, &query)).await
+    }
+
+    async fn act(&self, mut request: ActionRequest) -> Result<Vec<ActionOutcome>> {
+        let (operation, targets) = (request.action.audited_as().as_str(), std::mem::take(&mut request.targets));
+        self.write_batches(operation, targets, move |txn, targets| actions::act(txn, &request, targets)).await
+    }
+
+    async fn prune(&self, request: PruneRequest) -> Result<Pruned> {
+        self.write("prune", move |txn| pruning::run(txn, &request)).await
+    }
+
+    async fn list(&self, query: TaskQuery) -> Result<TaskPage> {
+        self.read("list", move |view| listing::list(view, &query)).await
+    }
+
+    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
+        let queue = queue.clone();
+        self.read("stats", move |view| inspect::stats(view, &queue)).await
+    }
+
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
+        let queue = queue.clone();
+        self.read("oldest_ready", move |view| inspect::oldest_ready(view, &queue)).await
+    }
+
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
+        let queue = queue.clone();
+        self.read("next_due", move |view| inspect::next_due(view, &queue)).await
+    }
+
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
+        let queue = queue.clone();
+        self.write("add_to_series", move |txn| series::add(txn, &queue, &measurement)).await
+    }
+
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
+        self.read("series", move |view| series::read(view, &query)).await
+    }
+
+    async fn take_sampling_turn(&self) -> Result<Option<Timestamp>> {
+        self.write("take_sampling_turn", series::take_sampling_turn).await
+    }
+
+    async fn pause(&self, request: PauseRequest) -> Result<bool> {
+        self.write("pause", move |txn| queues::pause(txn, &request)).await
+    }
+
+    async fn set_limits(&self, request: LimitsRequest) -> Result<()> {
+        self.write("set_limits", move |txn| queues::set(txn, &request)).await
+    }
+
+    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
+        self.write("declare_limits", move |txn| queues::declare(txn, &declaration)).await
+    }
+
+    async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {
+        let queue = queue.clone();
+        self.read("limits", move |view| queues::limits(view, &queue)).await
+    }
+
+    async fn queues(&self) -> Result<Vec<QueueName>> {
+        self.read("queues", inspect::queues).await
+    }
+
+    async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
+        self.read("audit", move |view| audit::list(view, &query)).await
+    }
+
+    async fn events(&self, query: EventQuery) -> Result<EventPage> {
+        self.read_events(query).await
+    }
+
+    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool> {
+        let after = query.after.clone();
+        self.read("events", move |view| events::has_gap(view, &after)).await
+    }
+
+    async fn define(&self, definitions: BTreeMap<String, String>) -> Result<()> {
+        self.write("define", move |txn| definitions::define(txn, &definitions)).await
+    }
+
+    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
+        let name = name.map(str::to_owned);
+        self.read("definitions", move |view| definitions::read(view, name.as_deref())).await
+    }
+
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
+        self.write("heartbeat", move |txn| workers::heartbeat(txn, &heartbeat)).await
+    }
+
+    async fn farewell(&self, worker: &WorkerId) -> Result<()> {
+        let worker = worker.clone();
+        self.write("farewell", move |txn| workers::farewell(txn, &worker)).await
+    }
+
+    async fn versions(&self) -> Result<Vec<Version>> {
+        self.read("versions", workers::versions).await
+    }
+
+    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
+        self.read("workers", workers::workers).await
+    }
+}

@@ -1,0 +1,208 @@
+//! The stored rows of schedules.
+
+use bytes::Bytes;
+use rusqlite::{Connection, OptionalExtension, Row, params};
+
+use crate::store::sqlite::engine::reader::View;
+use crate::store::sqlite::engine::transaction::Step;
+use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::{Schedules, schedule_text};
+use crate::types::{Origin, QueueName, Schedule, ScheduleId, TaskId, Timestamp};
+
+/// The columns that [`StoredSchedule::read`] reads.
+const COLUMNS: &str =
+    "seq, name, spec, payload, in_code, revision, paused, left_at, stamp, declared_until, since, next_at,
+    look_at, last_at, last_task, enqueued, skipped";
+
+/// The row of a schedule. Instants are milliseconds.
+#[derive(Debug, Clone)]
+pub(super) struct StoredSchedule {
+    /// `None` if the schedule is not stored yet.
+    pub(super) seq: Option<i64>,
+    pub(super) name: String,
+    pub(super) spec: String,
+    pub(super) payload: Bytes,
+    pub(super) in_code: bool,
+    pub(super) revision: i64,
+    pub(super) paused: bool,
+    pub(super) left_at: Option<i64>,
+    pub(super) stamp: i64,
+    pub(super) declared_until: i64,
+    pub(super) since: i64,
+    pub(super) next_at: Option<i64>,
+    pub(super) look_at: Option<i64>,
+    pub(super) last_at: Option<i64>,
+    pub(super) last_task: Option<TaskId>,
+    pub(super) enqueued: i64,
+    pub(super) skipped: i64,
+}
+
+impl StoredSchedule {
+    /// Creates an empty schedule. Its revision was never used before, because a worker may still compute a run of a
+    /// removed schedule with the same name.
+    pub(super) fn new(name: &str, now: Timestamp) -> Self {
+        Self {
+            seq: None,
+            name: name.to_owned(),
+            spec: String::new(),
+            payload: Bytes::new(),
+            in_code: false,
+            revision: now.as_millis(),
+            paused: false,
+            left_at: None,
+            stamp: 0,
+            declared_until: 0,
+            since: 0,
+            next_at: None,
+            look_at: None,
+            last_at: None,
+            last_task: None,
+            enqueued: 0,
+            skipped: 0,
+        }
+    }
+
+    fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+        let last_task: Option<String> = row.get(14)?;
+        Ok(Self {
+            seq: Some(row.get(0)?),
+            name: row.get(1)?,
+            spec: row.get(2)?,
+            payload: Bytes::copy_from_slice(row.get_ref(3)?.as_blob()?),
+            in_code: row.get(4)?,
+            revision: row.get(5)?,
+            paused: row.get(6)?,
+            left_at: row.get(7)?,
+            stamp: row.get(8)?,
+            declared_until: row.get(9)?,
+            since: row.get(10)?,
+            next_at: row.get(11)?,
+            look_at: row.get(12)?,
+            last_at: row.get(13)?,
+            last_task: last_task.and_then(|id| id.parse().ok()),
+            enqueued: row.get(15)?,
+            skipped: row.get(16)?,
+        })
+    }
+
+    /// Returns true if a worker currently declares the schedule in code.
+    pub(super) fn declared(&self, now: Timestamp) -> bool {
+        self.in_code && now.as_millis() < self.declared_until
+    }
+
+    /// Starts a changed or resumed schedule again. The next worker that claims computes the next run.
+    pub(super) fn restart(&mut self, now: Timestamp) {
+        self.revision += 1;
+        self.since = now.as_millis();
+        self.next_at = None;
+        self.look_at = (!self.paused).then_some(self.since);
+    }
+
+    /// Returns the schedule, or an error if this version does not support its stored form.
+    pub(super) fn schedule(&self, queue: &QueueName, now: Timestamp) -> Outcome<Schedule> {
+        let id = ScheduleId::new(queue.clone(), &self.name).ok();
+        let spec = id.and_then(|id| schedule_text::read(id, &self.spec, self.payload.clone()));
+        let spec = spec.ok_or_else(|| Fault::Data(format!("the schedule {:?} cannot be read", self.name)))?;
+        let number = |number| u64::try_from(number).unwrap_or(0);
+        Ok(Schedule {
+            spec,
+            origin: if self.in_code { Origin::Code } else { Origin::Client },
+            revision: number(self.revision),
+            paused: self.paused,
+            declared: !self.in_code || (self.left_at.is_none() && self.declared(now)),
+            since: Timestamp::from_millis(self.since),
+            next: self.next_at.map(Timestamp::from_millis),
+            last: self.last_at.map(Timestamp::from_millis),
+            last_task: self.last_task.clone(),
+            enqueued: number(self.enqueued),
+            skipped: number(self.skipped),
+        })
+    }
+}
+
+impl Step<'_> {
+    /// Returns the schedule with this name.
+    pub(super) fn stored_schedule(&self, name: &str) -> Outcome<Option<StoredSchedule>> {
+        let sql = format!("SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND name = ?2");
+        Ok(self.prepare(&sql)?.query_row(params![self.queue.id, name], StoredSchedule::read).optional()?)
+    }
+
+    /// Returns up to `most` schedules that must be checked now.
+    pub(super) fn due_schedules(&self, most: i64) -> Outcome<Vec<StoredSchedule>> {
+        let sql =
+            format!("SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND look_at <= ?2 ORDER BY look_at LIMIT ?3");
+        let params = params![self.queue.id, self.now.as_millis(), most];
+        Ok(self.prepare(&sql)?.query_map(params, StoredSchedule::read)?.collect::<rusqlite::Result<_>>()?)
+    }
+
+    /// Returns the number of schedules in the queue.
+    pub(super) fn count_schedules(&self) -> Outcome<i64> {
+        Ok(self
+            .prepare("SELECT count(*) FROM schedules WHERE queue = ?1")?
+            .query_row([self.queue.id], |row| row.get(0))?)
+    }
+
+    /// Inserts or updates a schedule.
+    pub(super) fn save_schedule(&mut self, stored: &StoredSchedule) -> Outcome<()> {
+        let sql =
+            "INSERT OR REPLACE INTO schedules (seq, queue, name, spec, payload, in_code, revision, paused, left_at,
+                       stamp, declared_until, since, next_at, look_at, last_at, last_task, enqueued, skipped)
+                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18)";
+        self.prepare(sql)?.execute(params![
+            stored.seq,
+            self.queue.id,
+            stored.name,
+            stored.spec,
+            &stored.payload[..],
+            stored.in_code,
+            stored.revision,
+            stored.paused,
+            stored.left_at,
+            stored.stamp,
+            stored.declared_until,
+            stored.since,
+            stored.next_at,
+            stored.look_at,
+            stored.last_at,
+            stored.last_task.as_ref().map(ToString::to_string),
+            stored.enqueued,
+            stored.skipped,
+        ])?;
+        self.update_next_check()
+    }
+
+    /// Deletes a schedule.
+    pub(super) fn delete_schedule(&mut self, stored: &StoredSchedule) -> Outcome<()> {
+        self.prepare("DELETE FROM schedules WHERE seq = ?1")?.execute([stored.seq])?;
+        self.update_next_check()
+    }
+
+    /// Updates the queue's next check of schedules. Wakes waiting calls if it is earlier than before.
+    pub(super) fn update_next_check(&mut self) -> Outcome<()> {
+        let sql = "SELECT min(look_at) FROM schedules WHERE queue = ?1";
+        let first: Option<i64> = self.prepare(sql)?.query_row([self.queue.id], |row| row.get(0))?;
+        if first.is_some_and(|first| self.queue.schedules_at().is_none_or(|known| first < known)) {
+            self.queue.wakes.all();
+        }
+        self.queue.set_schedules_at(first);
+        Ok(())
+    }
+}
+
+/// Returns the schedules of a queue.
+pub(super) fn list(view: &View<'_>, queue: &QueueName) -> Outcome<Schedules> {
+    let schedules = stored_schedules(view.conn, queue)?
+        .iter()
+        .map(|stored| stored.schedule(queue, view.now))
+        .collect::<Outcome<_>>()?;
+    Ok(Schedules { now: view.now, schedules })
+}
+
+fn stored_schedules(conn: &Connection, queue: &QueueName) -> Outcome<Vec<StoredSchedule>> {
+    let sql =
+        format!("SELECT {COLUMNS} FROM schedules WHERE queue = (SELECT id FROM queues WHERE name = ?1) ORDER BY name");
+    Ok(conn
+        .prepare_cached(&sql)?
+        .query_map([queue.as_str()], StoredSchedule::read)?
+        .collect::<rusqlite::Result<_>>()?)
+}

@@ -1,0 +1,141 @@
+//! `wait`: waits until a queue may have tasks to claim.
+
+use std::future::Future;
+use std::time::Duration;
+
+use rusqlite::{OptionalExtension, Row};
+use tokio::time::Instant;
+
+use crate::internal::clock::Clock;
+use crate::store::sqlite::SqliteStore;
+use crate::store::sqlite::engine::reader::View;
+use crate::store::sqlite::engine::waiters::Woken;
+use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::limits::{TaskLimits, rate_at};
+use crate::store::sqlite::task_format::{PARKED, status_code};
+use crate::store::{Result, Wait};
+use crate::types::{QueueName, Status, Timestamp};
+
+/// How often to check a clock that a test sets by hand, because it sends no notification.
+const MANUAL_CLOCK_POLL: Duration = Duration::from_millis(5);
+
+impl SqliteStore {
+    /// Returns as soon as one of the queues has something to claim: a ready task, a due task or an expired lease.
+    pub(super) async fn wait_for_work(&self, wait: Wait) -> Result<()> {
+        let _watcher = self.watch();
+        let deadline = Deadline::after(wait.timeout);
+        loop {
+            // Registered before the query, so that a later commit wakes this call.
+            let listener = self.inner.signals.listen(&wait.queues);
+            let wait = wait.clone();
+            let Some(sleep) = self.read("wait", move |view| until_work(view, &wait)).await? else {
+                return Ok(());
+            };
+            if deadline.passed() {
+                return Ok(());
+            }
+            let clock_poll = matches!(self.inner.options.clock, Clock::Manual(_)).then_some(MANUAL_CLOCK_POLL);
+            let woken = deadline.wait_for(listener.notified(), sleep.into_iter().chain(clock_poll).min()).await;
+            if woken == Some(Woken::Task) {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Returns `None` if there is something to claim, or else the time until the next task or schedule is due.
+fn until_work(view: &View<'_>, wait: &Wait) -> Outcome<Option<Option<Duration>>> {
+    let mut next: Option<i64> = None;
+    // Nothing can be claimed from a paused queue.
+    for state in wait.queues.iter().filter_map(|queue| QueueState::read(view, queue).transpose()) {
+        let state = state?;
+        if state.paused {
+            continue;
+        }
+        let start = state.next_start(view, &wait.unknown)?;
+        let first = state.schedules_at.into_iter().chain(start).min();
+        if first.is_some_and(|time| time <= view.now.as_millis()) {
+            return Ok(None);
+        }
+        next = next.into_iter().chain(first).min();
+        for status in [Status::Pending, Status::Retrying, Status::Running] {
+            match first_key(view, state.id, status)? {
+                Some(key) if key <= view.now.as_millis() => return Ok(None),
+                key => next = next.into_iter().chain(key).min(),
+            }
+        }
+    }
+    Ok(Some(next.map(|next| Timestamp::from_millis(next).since(view.now))))
+}
+
+/// The state of a queue that determines whether a task may start.
+struct QueueState {
+    id: i64,
+    paused: bool,
+    /// True if the concurrency limit is reached.
+    exhausted: bool,
+    by_name: bool,
+    /// When the rate permits the next start.
+    starts_at: Timestamp,
+    /// When a schedule of the queue must be checked next.
+    schedules_at: Option<i64>,
+}
+
+impl QueueState {
+    /// Returns `None` if the queue does not exist.
+    fn read(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Self>> {
+        let sql =
+            "SELECT id, paused_at IS NOT NULL, coalesce(running >= concurrency, 0), by_name, schedules_at, rate, used_until
+                   FROM queues WHERE name = ?1";
+        let read = |row: &Row<'_>| {
+            let (id, paused, exhausted, by_name) = (row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?);
+            let (rate, used_until) = (rate_at(row, 5)?, row.get(6)?);
+            let starts_at = rate.map(|rate| rate.next_start(used_until, view.now)).unwrap_or_default();
+            Ok(Self { id, paused, exhausted, by_name, starts_at, schedules_at: row.get(4)? })
+        };
+        Ok(view.conn.prepare_cached(sql)?.query_row([queue.as_str()], read).optional()?)
+    }
+
+    /// Returns when a ready task may start on a worker that does not know the names `unknown`.
+    fn next_start(&self, view: &View<'_>, unknown: &[String]) -> Outcome<Option<i64>> {
+        if self.exhausted {
+            return Ok(None);
+        }
+        if first_key(view, self.id, Status::Queued)?.is_some_and(|key| key < PARKED) {
+            return Ok(Some(self.starts_at.as_millis()));
+        }
+        if !self.by_name {
+            return Ok(None);
+        }
+        let limits = TaskLimits::load(view.conn, view.now, self.id, unknown)?;
+        Ok(limits.next_start().map(|time| time.max(self.starts_at).as_millis()))
+    }
+}
+
+fn first_key(view: &View<'_>, queue: i64, status: Status) -> Outcome<Option<i64>> {
+    let sql = "SELECT min(key) FROM tasks WHERE queue = ?1 AND status = ?2";
+    Ok(view.conn.prepare_cached(sql)?.query_row([queue, status_code(status)], |row| row.get(0))?)
+}
+
+/// The deadline of a waiting call, by tokio's clock, so that tests can pause it.
+pub(super) struct Deadline {
+    since: Instant,
+    timeout: Duration,
+}
+
+impl Deadline {
+    pub(super) fn after(timeout: Duration) -> Self {
+        Self { since: Instant::now(), timeout }
+    }
+
+    pub(super) fn passed(&self) -> bool {
+        self.since.elapsed() >= self.timeout
+    }
+
+    /// Waits for `notified` until the deadline, or for `at_most`. Returns `None` if the time has passed.
+    pub(super) async fn wait_for<T>(&self, notified: impl Future<Output = T>, at_most: Option<Duration>) -> Option<T> {
+        let left = self.timeout.saturating_sub(self.since.elapsed());
+        let sleep = at_most.map_or(left, |at_most| at_most.min(left));
+        tokio::time::timeout(sleep, notified).await.ok()
+    }
+}

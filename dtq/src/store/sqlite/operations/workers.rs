@@ -1,0 +1,137 @@
+//! `heartbeat`, `farewell`, `workers`: the registered workers.
+
+use std::time::Duration;
+
+use rusqlite::{Connection, OptionalExtension, Row, params};
+
+use super::inspect::queue_name;
+use crate::store::Heartbeat;
+use crate::store::sqlite::engine::reader::View;
+use crate::store::sqlite::engine::transaction::Txn;
+use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::task_format::millis;
+use crate::types::{EventKind, QueueName, Timestamp, Version, WorkerId, WorkerInfo};
+
+/// How long the row of a worker that is gone is kept. It is longer than any lease, so all its tasks were reclaimed
+/// before.
+const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
+
+/// Stores a heartbeat and returns its time. Sets the worker's start if no earlier heartbeat is current.
+pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> Outcome<Timestamp> {
+    let Heartbeat { worker, ttl, .. } = heartbeat;
+    let now = txn.now.as_millis();
+    forget(txn.conn, now)?;
+    let seq = alive(txn.conn, txn.now, &worker.id, *ttl)?;
+    let known = "SELECT started_at FROM workers WHERE seq = ?1 AND expires_at > ?2";
+    let known = txn.conn.prepare_cached(known)?.query_row([seq, now], |row| row.get::<_, Option<i64>>(0)).optional()?;
+    let started_at = known.flatten();
+    if started_at.is_none() && !worker.version.is_empty() {
+        note_version(txn, seq, &worker.version)?;
+    }
+    let queues = worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
+    let expires_at = now.saturating_add(millis(*ttl));
+    let sql = "UPDATE workers SET queues = ?2, concurrency = ?3, running = ?4, started_at = ?5, seen_at = ?6,
+               expires_at = ?7, tasks = ?8, hanging = ?9, version = ?10, longest = ?11, stalled = ?12
+               WHERE seq = ?1";
+    let since = started_at.unwrap_or(now);
+    let tasks = worker.tasks.join(",");
+    let WorkerInfo { concurrency, running, hanging, version, stalled, .. } = worker;
+    let longest = serde_json::json!(worker.longest).to_string();
+    let params =
+        params![seq, queues, concurrency, running, since, now, expires_at, tasks, hanging, version, longest, stalled];
+    txn.conn.prepare_cached(sql)?.execute(params)?;
+    if started_at.is_none() {
+        txn.worker_event(EventKind::WorkerStarted, worker.id.as_str())?;
+    }
+    Ok(txn.now)
+}
+
+/// Records the start of a worker's version, unless it is the latest one, or this worker or a live one has reported it.
+fn note_version(txn: &Txn<'_>, worker: i64, version: &str) -> Outcome<()> {
+    let sql = "INSERT INTO versions (name, since) SELECT ?1, ?2
+               WHERE ?1 IS NOT (SELECT name FROM versions ORDER BY seq DESC LIMIT 1)
+               AND NOT EXISTS (SELECT 1 FROM workers WHERE version = ?1 AND (expires_at > ?2 OR seq = ?3))";
+    txn.conn.prepare_cached(sql)?.execute(params![version, txn.now.as_millis(), worker])?;
+    let sql = "DELETE FROM versions WHERE seq <= (SELECT max(seq) FROM versions) - ?1";
+    txn.conn.prepare_cached(sql)?.execute([i64::try_from(Version::KEPT).unwrap_or(i64::MAX)])?;
+    Ok(())
+}
+
+/// Returns the starts of versions, oldest first.
+pub(super) fn versions(view: &View<'_>) -> Outcome<Vec<Version>> {
+    let mut statement = view.conn.prepare_cached("SELECT name, since FROM versions ORDER BY seq")?;
+    let read = |row: &Row<'_>| Ok(Version { name: row.get(0)?, since: Timestamp::from_millis(row.get(1)?) });
+    Ok(statement.query_map((), read)?.collect::<rusqlite::Result<_>>()?)
+}
+
+fn forget(conn: &Connection, now: i64) -> Outcome<()> {
+    let sql = "DELETE FROM workers WHERE silent_at <= ?1";
+    conn.prepare_cached(sql)?.execute([now.saturating_sub(millis(REMEMBERED))])?;
+    Ok(())
+}
+
+/// Extends the heartbeat timeout of a worker and returns its row number.
+pub(super) fn alive(conn: &Connection, now: Timestamp, worker: &WorkerId, heartbeat_timeout: Duration) -> Outcome<i64> {
+    let silent_at = now.as_millis().saturating_add(millis(heartbeat_timeout));
+    let find = "SELECT seq, silent_at FROM workers WHERE id = ?1";
+    let read = |row: &Row<'_>| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?));
+    let found = conn.prepare_cached(find)?.query_row([worker.as_str()], read).optional()?;
+    match found {
+        // Skips the write if the timeout would hardly change. Busy workers claim a thousand times a second.
+        Some((seq, until)) if until >= silent_at.saturating_sub(millis(heartbeat_timeout / 16)) => Ok(seq),
+        Some((seq, _)) => {
+            let sql = "UPDATE workers SET silent_at = ?2, timeout_ms = ?3 WHERE seq = ?1";
+            conn.prepare_cached(sql)?.execute([seq, silent_at, millis(heartbeat_timeout)])?;
+            Ok(seq)
+        }
+        None => {
+            let sql =
+                "INSERT INTO workers (id, queues, concurrency, running, seen_at, expires_at, silent_at, timeout_ms)
+                       VALUES (?1, '', 0, 0, 0, 0, ?2, ?3)";
+            Ok(conn.prepare_cached(sql)?.insert(params![worker.as_str(), silent_at, millis(heartbeat_timeout)])?)
+        }
+    }
+}
+
+/// Removes a heartbeat. The row is kept, because the worker may still own tasks until its heartbeat timeout.
+pub(super) fn farewell(txn: &mut Txn<'_>, worker: &WorkerId) -> Outcome<()> {
+    let now = txn.now.as_millis();
+    let sql = "UPDATE workers SET started_at = NULL, expires_at = 0
+               WHERE id = ?1 AND started_at IS NOT NULL AND expires_at > ?2";
+    let lived = txn.conn.prepare_cached(sql)?.execute(params![worker.as_str(), now])? > 0;
+    if lived { txn.worker_event(EventKind::WorkerStopped, worker.as_str()) } else { Ok(()) }
+}
+
+/// Returns the workers with a current heartbeat, sorted by start time. After the clock was set back, a heartbeat may be
+/// in the future. It counts only if it is less than its timeout ahead.
+pub(super) fn workers(view: &View<'_>) -> Outcome<Vec<WorkerInfo>> {
+    let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging, version, longest, stalled
+               FROM workers WHERE started_at IS NOT NULL AND expires_at > ?1 AND seen_at - ?1 < expires_at - seen_at
+               ORDER BY started_at, id";
+    let mut read = view.conn.prepare_cached(sql)?;
+    let mut rows = read.query([view.now.as_millis()])?;
+    let mut workers = Vec::new();
+    while let Some(row) = rows.next()? {
+        workers.push(info(row)?);
+    }
+    Ok(workers)
+}
+
+fn info(row: &Row<'_>) -> Outcome<WorkerInfo> {
+    let queues: String = row.get(1)?;
+    let tasks: String = row.get(6)?;
+    Ok(WorkerInfo {
+        id: WorkerId::named(row.get::<_, String>(0)?),
+        queues: queues.split(',').filter(|name| !name.is_empty()).map(queue_name).collect::<Outcome<_>>()?,
+        tasks: tasks.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
+        concurrency: row.get(2)?,
+        running: row.get(3)?,
+        hanging: row.get(7)?,
+        stalled: row.get(10)?,
+        version: row.get(8)?,
+        longest: serde_json::from_str(&row.get::<_, String>(9)?)
+            .map_err(|error| Fault::Data(format!("a heartbeat cannot be read: {error}")))?,
+        started_at: Timestamp::from_millis(row.get(4)?),
+        seen_at: Timestamp::from_millis(row.get(5)?),
+    })
+}

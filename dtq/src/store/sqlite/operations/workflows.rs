@@ -1,0 +1,327 @@
+//! Workflows: their history, and their steps.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rusqlite::{OptionalExtension, Row, params};
+use serde_json::value::RawValue;
+
+use super::actions;
+use super::enqueue;
+use super::settle::find;
+use super::task_keys;
+use super::transitions::TaskEnd;
+use crate::internal::codec;
+use crate::store::sqlite::engine::reader::View;
+use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::waiters::Wake;
+use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::task_format::{Head, LocalId, StoredReports, status_code, status_of};
+use crate::store::{Advance, Enqueued, History, Message, Refusal, Signal, Suspension};
+use crate::types::{EventKind, NewTask, QueueName, Status, StepOf, TaskId, Timestamp};
+
+/// Returns the history of a workflow.
+pub(super) fn history(view: &View<'_>, workflow: &TaskId) -> Outcome<History> {
+    let seq = LocalId::of(workflow).seq;
+    let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, Option<i64>>(1)?));
+    let sql = "SELECT cancel_reason, (SELECT wakes FROM flows WHERE task = seq) FROM tasks WHERE seq = ?1";
+    let Some((cancel, wakes)) = view.conn.prepare_cached(sql)?.query_row([seq], read).optional()? else {
+        return Ok(History::default());
+    };
+    let entry = |row: &Row<'_>| Ok(Bytes::copy_from_slice(row.get_ref(0)?.as_blob()?));
+    let mut entries = view.conn.prepare_cached("SELECT entry FROM entries WHERE task = ?1 ORDER BY n")?;
+    let entries = entries.query_map([seq], entry)?.collect::<rusqlite::Result<_>>()?;
+    let message = |row: &Row<'_>| {
+        let message = serde_json::from_slice(row.get_ref(1)?.as_blob()?);
+        let unreadable =
+            |error| rusqlite::Error::FromSqlConversionFailure(1, rusqlite::types::Type::Blob, Box::new(error));
+        Ok((Timestamp::from_millis(row.get(0)?), message.map_err(unreadable)?))
+    };
+    let mut messages = view.conn.prepare_cached("SELECT at, message FROM messages WHERE task = ?1 ORDER BY n")?;
+    let messages = messages.query_map([seq], message)?.collect::<rusqlite::Result<_>>()?;
+    Ok(History { cancel, entries, messages, wakes: number(wakes.unwrap_or(0)) })
+}
+
+/// Returns what a suspended workflow waits for.
+pub(super) fn waits_for(view: &View<'_>, head: &Head) -> Outcome<Option<String>> {
+    if !head.noted.is_suspended() {
+        return Ok(None);
+    }
+    let sql = "SELECT waits FROM flows WHERE task = ?1";
+    Ok(view.conn.prepare_cached(sql)?.query_row([head.seq], |row| row.get(0)).optional()?.flatten())
+}
+
+fn number(stored: i64) -> u64 {
+    u64::try_from(stored).unwrap_or(0)
+}
+
+/// Stores what an attempt has done, and enqueues the steps.
+pub(super) fn advance(txn: &mut Txn<'_>, advance: &Advance) -> Outcome<bool> {
+    let Some(step) = txn.step(advance.lease.task_id.queue())? else { return Ok(false) };
+    let Some((head, _)) = find(&step, &advance.lease)?.filter(|(head, token)| head.held_by(&advance.lease, token))
+    else {
+        return Ok(false);
+    };
+    step.begin_workflow(&head)?;
+    let count = "SELECT count(*) FROM entries WHERE task = ?1";
+    let known: i64 = step.prepare(count)?.query_row([head.seq], |row| row.get(0))?;
+    if known > i64::try_from(advance.known).unwrap_or(i64::MAX) {
+        return Ok(true);
+    }
+    for (n, entry) in (known..).zip(&advance.entries) {
+        let insert = "INSERT INTO entries (task, n, entry) VALUES (?1, ?2, ?3)";
+        step.prepare(insert)?.execute(params![head.seq, n, &entry[..]])?;
+    }
+    for task in &advance.steps {
+        perform(txn, &head, task)?;
+    }
+    Ok(true)
+}
+
+/// Enqueues a step, or runs a failed task again.
+fn perform(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> Outcome<()> {
+    if let Some(failed) = task.step.as_ref().and_then(|of| of.repeats.as_ref())
+        && let Some(mut step) = txn.step(failed.queue())?
+        && let Some(head) = step.known(failed)?
+        // A task with corrected arguments may have another key. A workflow keeps its history.
+        && (!step.differs(head.id(), &task.payload)? || step.has_called(&head)? && fits(&step, &head, task)?)
+    {
+        return run_again(&mut step, workflow, task, &head);
+    }
+    let mut step = txn.step_or_new(&task.queue)?;
+    let (id, why) = match enqueue::task_of_key(&mut step, task)? {
+        Some(Enqueued::Existing { id, other_arguments }) => {
+            (id, other_arguments.then_some("has its key and other arguments"))
+        }
+        Some(Enqueued::Refused(Refusal::InProgress { id, .. } | Refusal::Unique(id))) => (id, None),
+        _ => {
+            let seq = LocalId::of(&enqueue::insert(&mut step, task)?).seq;
+            return step.begin_step(seq, workflow.seq, task.step.as_ref());
+        }
+    };
+    match step.known(&id)?.filter(|head| task.step.is_some() && has_failed(head)) {
+        Some(head) if fits(&step, &head, task)? => run_again(&mut step, workflow, task, &head),
+        _ => end_as(&mut step, workflow, task, id, why),
+    }
+}
+
+/// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
+fn fits(step: &Step<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+    if !step.differs(head.id(), &call.payload)? {
+        return Ok(true);
+    }
+    let (idempotency, unique) = task_keys::of_task(&View { conn: step.conn, now: step.now }, head)?;
+    Ok(idempotency.as_ref() == call.idempotency.as_ref().map(|idempotency| &idempotency.key)
+        && unique.as_ref() == call.unique.as_ref().map(|unique| &unique.key)
+        && !enqueue::has_other_group(step, head, call)?)
+}
+
+/// Returns true if a task has ended without success.
+fn has_failed(head: &Head) -> bool {
+    head.status.is_terminal() && head.status != Status::Succeeded
+}
+
+/// Runs a failed task again as a step, unless it runs already.
+fn run_again(step: &mut Step<'_>, workflow: &Head, task: &NewTask, head: &Head) -> Outcome<()> {
+    let queue = step.queue.name.clone();
+    let other = if has_failed(head) { step.holder_of_unique(head)? } else { Some(head.id()) };
+    if has_failed(head) && step.has_steps(head.seq)? {
+        return end_as(step, workflow, task, head.id().in_queue(&queue), Some("has steps that have not ended"));
+    }
+    if let Some(other) = other {
+        return end_as(step, workflow, task, other.in_queue(&queue), None);
+    }
+    actions::requeue(step, head, Some(&task.payload))?;
+    step.begin_step(head.seq, workflow.seq, task.step.as_ref())
+}
+
+/// Ends a step that another task does. `why`: why its end would not count.
+fn end_as(step: &mut Step<'_>, workflow: &Head, task: &NewTask, id: TaskId, why: Option<&str>) -> Outcome<()> {
+    let Some(StepOf { number, part, .. }) = &task.step else { return Ok(()) };
+    let sql = "SELECT status, result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
+               FROM tasks WHERE seq = ?1";
+    let read = |row: &Row<'_>| Ok((status_of(row.get(0)?, 0)?, row.get(1)?, row.get::<_, Option<String>>(2)?));
+    let found = step.prepare(sql)?.query_row([LocalId::of(&id).seq], read).optional()?;
+    let end = match (found.filter(|(status, ..)| status.is_terminal()), why) {
+        (Some((status, result, message)), None) => {
+            StepEnd { id, is_other: true, status, result, message: message.unwrap_or_default() }
+        }
+        (found, why) => {
+            let why = found.and(why).unwrap_or("has not ended");
+            let message = format!("not enqueued, because task {id} {why}");
+            StepEnd { id, is_other: true, status: Status::Failed, result: None, message }
+        }
+    };
+    step.send(workflow.seq, &end.message(*number, part.map(|(part, _)| part))?, true)
+}
+
+/// Returns the unfinished steps of a workflow.
+pub(super) fn unfinished_steps(view: &View<'_>, workflow: &TaskId) -> Outcome<Vec<(u32, TaskId)>> {
+    let sql = "SELECT steps.number, queues.name, seq, priority, enqueued_at FROM steps JOIN tasks ON seq = task
+               JOIN queues ON queues.id = queue WHERE workflow = ?1 ORDER BY number, part";
+    let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, String>(1)?, LocalId::read(row, 2)?));
+    let mut steps = view.conn.prepare_cached(sql)?;
+    let steps = steps.query_map([LocalId::of(workflow).seq], read)?.collect::<rusqlite::Result<Vec<_>>>()?;
+    // A stored name is valid.
+    Ok(steps
+        .into_iter()
+        .filter_map(|(number, queue, id)| Some((number, id.in_queue(&QueueName::new(&queue).ok()?))))
+        .collect())
+}
+
+/// Sends a signal. A call to this store has one reply, so it is never repeated.
+pub(super) fn signal(txn: &mut Txn<'_>, signal: &Signal) -> Outcome<bool> {
+    let Some(mut step) = txn.step(signal.workflow.queue())? else { return Ok(false) };
+    let Some(head) = step.known(&signal.workflow)?.filter(|head| !head.status.is_terminal()) else { return Ok(false) };
+    step.begin_workflow(&head)?;
+    step.send(head.seq, &signal.message, true)?;
+    Ok(true)
+}
+
+/// How the task of a step ended.
+struct StepEnd {
+    id: TaskId,
+    /// This is another task, which has a key of the step.
+    is_other: bool,
+    status: Status,
+    /// JSON.
+    result: Option<Vec<u8>>,
+    /// The latest error message.
+    message: String,
+}
+
+impl StepEnd {
+    /// Returns the text of the [`Message`]. `part`: the position of one of many tasks.
+    fn message(self, number: u32, part: Option<u32>) -> Outcome<Bytes> {
+        let unreadable = |error: String| Fault::Data(format!("the result of {}: {error}", self.id));
+        let message = if self.status == Status::Succeeded {
+            let json = self.result.unwrap_or_else(|| b"null".to_vec());
+            let json = codec::decode::<Box<RawValue>>(&json).map_err(unreadable)?;
+            Message::Ended(number, part, json)
+        } else {
+            let kind = if self.is_other { Message::Refused } else { Message::Failed };
+            kind(number, part, self.id.clone(), self.status.to_string(), self.message)
+        };
+        codec::encode(&message).map_err(Fault::Data)
+    }
+}
+
+impl Step<'_> {
+    /// Creates the rows of a workflow.
+    pub(super) fn begin_workflow(&self, head: &Head) -> Outcome<()> {
+        let new = self.prepare("INSERT OR IGNORE INTO flows (task, wakes) VALUES (?1, 0)")?.execute([head.seq])? > 0;
+        if new {
+            self.note(head.seq, StoredReports::WORKFLOW)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the step of a workflow that a task performs.
+    fn begin_step(&self, seq: i64, workflow: i64, of: Option<&StepOf>) -> Outcome<()> {
+        let Some(StepOf { number, part, .. }) = of else { return Ok(()) };
+        let insert = "INSERT INTO steps (task, workflow, number, part) VALUES (?1, ?2, ?3, ?4)";
+        self.prepare(insert)?.execute(params![seq, workflow, number, part.map(|(part, _)| part)])?;
+        self.note(seq, StoredReports::STEP)
+    }
+
+    /// Returns true if a workflow has unfinished steps.
+    pub(super) fn has_steps(&self, workflow: i64) -> Outcome<bool> {
+        Ok(self.prepare("SELECT 1 FROM steps WHERE workflow = ?1")?.exists([workflow])?)
+    }
+
+    /// Suspends a workflow, unless a message came that it has not read, or its cancellation was requested.
+    pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> Outcome<Status> {
+        let sql = "SELECT wakes FROM flows WHERE task = ?1";
+        let wakes: i64 = self.prepare(sql)?.query_row([head.seq], |row| row.get(0))?;
+        let waits = number(wakes) == suspension.seen && head.cancel_reason.is_none();
+        let due = if waits { suspension.until.unwrap_or(Timestamp::NEVER).min(Timestamp::NEVER) } else { self.now };
+        // It has made progress, so the next failure is the first.
+        self.reopen(head, Status::Pending, due.as_millis(), 1, settled, head.started_at)?;
+        self.prepare("UPDATE tasks SET ttl_ms = NULL WHERE seq = ?1")?.execute([head.seq])?;
+        if waits {
+            self.note(head.seq, StoredReports::SUSPENDED)?;
+            let sql = "UPDATE flows SET waits = ?2 WHERE task = ?1";
+            self.prepare(sql)?.execute(params![head.seq, suspension.waits_for])?;
+        } else {
+            self.record_delay(head.seq, Some(Duration::ZERO))?;
+        }
+        self.queue.event(EventKind::RetryScheduled, 1, head.id());
+        Ok(Status::Pending)
+    }
+
+    /// Called when a suspended workflow is due: the time has come for which it waits.
+    pub(super) fn end_timer(&mut self, head: &Head) -> Outcome<()> {
+        self.send(head.seq, br#""timer""#, false)?;
+        self.prepare("UPDATE tasks SET noted = noted & ~?2 WHERE seq = ?1")?
+            .execute([head.seq, StoredReports::SUSPENDED])?;
+        Ok(())
+    }
+
+    /// Returns true for a workflow that may have steps. Any task may have messages.
+    pub(super) fn has_called(&self, head: &Head) -> Outcome<bool> {
+        Ok(head.noted.is_workflow() && self.prepare("SELECT 1 FROM entries WHERE task = ?1")?.exists([head.seq])?)
+    }
+
+    /// Makes a waiting workflow ready whose cancellation was requested, because it has to cancel its steps.
+    pub(super) fn resume_to_cancel(&mut self, head: &Head) -> Outcome<()> {
+        if matches!(head.status, Status::Pending | Status::Retrying) {
+            let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, noted = noted & ~?3 WHERE seq = ?1";
+            let now = self.now.as_millis();
+            self.prepare(sql)?.execute([head.seq, now, StoredReports::SUSPENDED])?;
+            self.queue.wakes.due_at(now);
+        }
+        Ok(())
+    }
+
+    /// Makes a suspended workflow ready. Changes no other task.
+    fn resume(&mut self, seq: i64) -> Outcome<()> {
+        let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, noted = noted & ~?3
+                   WHERE seq = ?1 AND status = ?4 AND noted & ?3 <> 0 RETURNING queue";
+        let (now, pending) = (self.now.as_millis(), status_code(Status::Pending));
+        let resumed = self
+            .prepare(sql)?
+            .query_row(params![seq, now, StoredReports::SUSPENDED, pending], |row| row.get::<_, i64>(0));
+        match resumed.optional()? {
+            Some(queue) if queue == self.queue.id => self.queue.wakes.due_at(now),
+            Some(queue) => {
+                let name = "SELECT name FROM queues WHERE id = ?1";
+                let name: String = self.prepare(name)?.query_row([queue], |row| row.get(0))?;
+                self.changes.queues.extend(QueueName::new(&name).map(|name| (name, Wake::All)));
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Sends a message to a workflow, unless its record is deleted. `resumes`: it is a reason to resume.
+    pub(super) fn send(&mut self, workflow: i64, message: &[u8], resumes: bool) -> Outcome<()> {
+        if !self.prepare("SELECT 1 FROM tasks WHERE seq = ?1")?.exists([workflow])? {
+            return Ok(());
+        }
+        let sql = "INSERT INTO messages (task, n, at, message) SELECT ?1, coalesce(max(n), 0) + 1, ?2, ?3 FROM messages WHERE task = ?1";
+        self.prepare(sql)?.execute(params![workflow, self.now.as_millis(), message])?;
+        if resumes {
+            self.prepare("UPDATE flows SET wakes = wakes + 1 WHERE task = ?1")?.execute([workflow])?;
+            self.resume(workflow)?;
+        }
+        Ok(())
+    }
+
+    /// Tells the workflow of a step how the step ended.
+    pub(super) fn end_step(&mut self, head: &Head, ending: &TaskEnd<'_>) -> Outcome<()> {
+        let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
+        let step = "DELETE FROM steps WHERE task = ?1 RETURNING workflow, number, part";
+        let step: Option<(i64, u32, Option<u32>)> = self.prepare(step)?.query_row([head.seq], read).optional()?;
+        let Some((workflow, number, part)) = step else { return Ok(()) };
+        let end = StepEnd {
+            id: head.id().in_queue(&self.queue.name),
+            is_other: false,
+            status: ending.status,
+            result: ending.result.map(<[u8]>::to_vec),
+            message: ending.failure.as_ref().map(|failure| failure.message.clone()).unwrap_or_default(),
+        };
+        let others = "SELECT 1 FROM steps WHERE workflow = ?1 AND number = ?2";
+        let is_last = !self.prepare(others)?.exists(params![workflow, number])?;
+        self.send(workflow, &end.message(number, part)?, is_last)
+    }
+}
