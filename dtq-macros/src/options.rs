@@ -60,8 +60,8 @@ fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mut Errors) -
         "cron" => schedule(value, errors).map(some),
         // The worker checks the name when it starts, because only the library has the database of time zones.
         "tz" => text("the name of a time zone such as \"Europe/Berlin\"", errors),
-        "missed" => word("Missed", &["skip", "once", "all"], errors),
-        "overlap" => word("Overlap", &["allow", "skip"], errors),
+        "missed" => word("MissedRunPolicy", &["skip", "once", "all"], errors),
+        "overlap" => word("OverlapPolicy", &["allow", "skip"], errors),
         // Only subscribers have the following options.
         "min_idle" => time(100, errors).map(some),
         "delayed_retry" => word("DelayedRetry", &["durable_zset", "in_process"], errors).map(some),
@@ -72,7 +72,7 @@ fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mut Errors) -
         "payload" => text("the field of the payload, such as \"data\"", errors),
         "headers" => text("what the names of headers begin with, such as \"h:\"", errors),
         "trim" => values::boolean(value, errors),
-        "back_to" => text("the channel that copies go to, such as \"news.again\"", errors).map(some),
+        "retry_to" => text("the channel that copies go to, such as \"news.again\"", errors).map(some),
         "ordered_by" => values::template(value, errors).map(|(template, _)| some(template)),
         other => {
             errors.at(value, format!("`{other}` has no meaning here"));
@@ -109,10 +109,10 @@ fn start(value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<Tok
     const WANTED: &str = "\"beginning\", \"new\", or the id of an entry such as \"1526919030474-0\"";
     let text = values::string(value, WANTED, errors)?;
     match text.value().as_str() {
-        "beginning" => Some(quote!(#private::Start::Beginning)),
-        "new" => Some(quote!(#private::Start::New)),
+        "beginning" => Some(quote!(#private::StartPosition::Beginning)),
+        "new" => Some(quote!(#private::StartPosition::New)),
         id if id.split('-').count() <= 2 && id.split('-').all(|part| part.parse::<u64>().is_ok()) => {
-            Some(quote!(#private::Start::After(#text)))
+            Some(quote!(#private::StartPosition::After(#text)))
         }
         _ => {
             errors.at(text, format!("write {WANTED}"));

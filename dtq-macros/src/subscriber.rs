@@ -35,7 +35,7 @@ const OPTIONS: &Known = &[
     ("payload", "payload = \"data\""),
     ("headers", "headers = \"x-\""),
     ("trim", "trim = true"),
-    ("back_to", "back_to = \"news.again\""),
+    ("retry_to", "retry_to = \"news.again\""),
     ("name", "name = \"orders\""),
     ("max_attempts retries max_retries max_deliver", "max_attempts = 5"),
     ("timeout", "timeout = \"30s\""),
@@ -110,8 +110,8 @@ fn expand(
             #structure
             #calm
             impl #private::Subscriber for #ident {
-                const DEF: #private::SubscriberDef = #new(#name, #private::Form::List, "");
-                async fn handler(_: #private::Message) -> #private::Ended { ::core::unreachable!() }
+                const DEF: #private::SubscriberDef = #new(#name, #private::SubscriptionForm::List, "");
+                async fn handler(_: #private::Message) -> #private::AttemptOutcome { ::core::unreachable!() }
             }
         };
     };
@@ -120,7 +120,8 @@ fn expand(
         params::states(params, private),
         handler(sig, params, permanent_if, private),
     );
-    let (asks, blocking) = (function::item_of_output(sig, quote!(#private::Settles), "ASKS"), sig.asyncness.is_none());
+    let (needs_ack, blocking) =
+        (function::item_of_output(sig, quote!(#private::SubscriberOutput), "NEEDS_ACK"), sig.asyncness.is_none());
     let valid = quote!(#private::check_subscriber(&<#ident as #private::Subscriber>::DEF));
     // The location of errors that concern several options.
     let valid = function::placed(valid, key.span());
@@ -129,9 +130,9 @@ fn expand(
         #calm
         impl #private::Subscriber for #ident {
             const DEF: #private::SubscriberDef = {
-                let mut def = #new(#name, #private::Form::#form, #source);
+                let mut def = #new(#name, #private::SubscriptionForm::#form, #source);
                 #def
-                def.asks = #asks;
+                def.needs_ack = #needs_ack;
                 def.blocking = #blocking;
                 def
             };
@@ -156,9 +157,9 @@ fn handler(sig: &Signature, params: &[Param], permanent_if: Option<&Path>, priva
         }
     });
     let call = params::call(sig, params, "of_message", private, |_| quote!(__payload));
-    let outcome = function::outcome(sig, quote!(#private::Settles), permanent_if, private);
+    let outcome = function::outcome(sig, quote!(#private::SubscriberOutput), permanent_if, private);
     // The location of the error when the function's future is not `Send`.
     let (moved, place) = (function::moved(private.clone(), sig.ident.span()), function::at(sig.ident.span()));
-    let head = quote_spanned!(place=> async fn handler(__ctx: #moved::Message) -> #moved::Ended);
+    let head = quote_spanned!(place=> async fn handler(__ctx: #moved::Message) -> #moved::AttemptOutcome);
     quote!(#head { #payload #call #outcome })
 }

@@ -227,7 +227,7 @@ impl Task {
         let each = params::arguments(&self.params).find(|argument| argument.each)?;
         let (name, aliases) = (each.name(), &each.aliases);
         let each = quote!(&[#name #(, #aliases)*]);
-        let batch = quote!(#private::Batch { size: #size, wait: #private::millis(#wait), each: #each });
+        let batch = quote!(#private::BatchOptions::new(#size, #private::millis(#wait), #each));
         Some(set(&entry.key, &some(batch)))
     }
 
@@ -431,8 +431,8 @@ impl Task {
         let docs = format!("Finds the task `{name}` with this idempotency key: await the lookup for its handle.");
         quote! {
             #[doc = #docs]
-            #vis fn by_key(__key: impl ::core::convert::Into<::std::string::String>) -> #private::ByKey<Self> {
-                #private::ByKey::new(__key)
+            #vis fn by_key(__key: impl ::core::convert::Into<::std::string::String>) -> #private::KeyLookup<Self> {
+                #private::KeyLookup::new(__key)
             }
         }
     }
@@ -524,7 +524,8 @@ impl Task {
         let name = &sig.ident;
         // The location of the error when the function's future is not `Send`.
         let (moved, place) = (function::moved(private.clone(), name.span()), function::at(name.span()));
-        let head = quote_spanned!(place=> async fn handler(__ctx: #moved::Context, __args: Self) -> #moved::Ended);
+        let head =
+            quote_spanned!(place=> async fn handler(__ctx: #moved::Context, __args: Self) -> #moved::AttemptOutcome);
         if self.is_broken {
             return quote!(#head { ::core::unreachable!() });
         }
@@ -547,14 +548,14 @@ impl Task {
         let has_results = matches!(&sig.output, ReturnType::Type(_, ty) if types::item(ty).is_some());
         let outcome = if has_results { quote!(#private::each(__it, |__it| #outcome)) } else { outcome };
         let batch = quote_spanned!(place=>
-            async fn batch(__ctx: #moved::Context, __calls: ::std::vec::Vec<Self>) -> #moved::Ended);
+            async fn batch(__ctx: #moved::Context, __calls: ::std::vec::Vec<Self>) -> #moved::AttemptOutcome);
         quote! {
             #head { #private::only(Self::batch(__ctx, ::std::vec![__args]).await) }
             #batch {
                 #checks
                 let mut __calls = __calls.into_iter();
                 let ::core::option::Option::Some(__args) = __calls.next() else {
-                    return #private::Ended::Each(::std::vec::Vec::new());
+                    return #private::AttemptOutcome::Batch(::std::vec::Vec::new());
                 };
                 let __each = ::core::iter::once(__args.#each).chain(__calls.map(|__call| __call.#each)).collect();
                 #call

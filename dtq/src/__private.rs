@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
-pub use crate::client::{ByKey, Call, CallMany};
+pub use crate::client::{Call, CallMany, KeyLookup};
 pub use crate::context::Context;
 pub use crate::context::shared_state::StateType;
 pub use crate::register;
-pub use crate::subscriber::{FromMessage, Message, Settles, Subscriber, SubscriberRegistration, unreadable};
+pub use crate::subscriber::{FromMessage, Message, Subscriber, SubscriberOutput, SubscriberRegistration, unreadable};
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
 pub use crate::task::batch::{each, only};
-pub use crate::task::definition::{Batch, Task, TaskDef};
+pub use crate::task::definition::{BatchOptions, Task, TaskDef};
 pub use crate::task::handler::{permanent_if, settled};
 pub use crate::task::keys::key;
-pub use crate::task::outcome::{Ended, IntoOutcome, Storable};
+pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, Storable};
 pub use crate::task::registration::Registration;
-pub use crate::types::{
-    Backoff, DelayedRetry, Form, Idempotency, Missed, OnConflict, Overlap, Rate, Start, SubscriberDef, Unique, Until,
-};
+pub use crate::types::limits::Rate;
+pub use crate::types::schedule::{MissedRunPolicy, OverlapPolicy};
+pub use crate::types::subscriber::{DelayedRetry, StartPosition, SubscriberDef, SubscriptionForm};
+pub use crate::types::{Backoff, Idempotency, OnConflict, Unique, Until};
 pub use crate::worker::app::App;
 
 #[cfg(feature = "linkme")]

@@ -66,31 +66,33 @@ pub use subscriber::publisher as publish;
 
 pub use bytes::Bytes;
 pub use client::{
-    ByKey, Call, CallMany, Calls, Client, ClientScope, EnqueueError, Handle, Limits, NewSchedule, Queue, ResultError,
-    ScheduleError, ScheduleInfo, Schedules,
+    Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Handle, KeyLookup, NewSchedule, Queue,
+    ResultError, ScheduleError, ScheduleInfo, Schedules,
 };
 pub use context::Context;
-pub use context::once::{Doing, Remembered};
-pub use schedule::{Timetable, TimetableError};
+pub use context::once::{OnceFuture, OnceValue};
+pub use schedule::{Recurrence, RecurrenceError};
 #[cfg(feature = "redis")]
 pub use store::connect::{Credentials, CredentialsProvider, RedisOptions};
 #[cfg(feature = "sqlite")]
 pub use store::connect::{SqliteOptions, Synchronous};
 pub use store::{ActionOutcome, CancelOutcome, DeadLetterPage, EventQuery, Pruned, StoreError, TaskPage, Warning};
-pub use subscriber::{AckError, Fields, FromJson, FromMessage, Json, Message, Settles, Subscriber, SubscriberError};
-pub use task::definition::{Task, TaskDef};
-pub use task::errors::{BoxError, IntoTaskError, Marked, ResultExt, TaskError};
+pub use subscriber::{
+    AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,
+};
+pub use task::definition::{BatchOptions, Task, TaskDef};
+pub use task::errors::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
 pub use task::middleware::Next;
-pub use task::outcome::{Ended, IntoOutcome, NoError, Outcome, TaskOutput};
+pub use task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, TaskOutput};
 pub use task::registry::RegistryError;
 #[cfg(feature = "sqlite")]
 pub use testing::TestApp;
-pub use types::{Idempotency, OnConflict, SubscriberDef, Unique, Until};
+pub use types::{Idempotency, OnConflict, Unique, Until};
 pub use worker::app::App;
 pub use worker::{
-    Liveness, QueueOrder, Readiness, RunningWorker, Stopped, SubscriberStats, Worker, WorkerConfig, WorkerError,
+    Liveness, QueueOrder, Readiness, RunningWorker, ShutdownReport, SubscriberStats, Worker, WorkerConfig, WorkerError,
 };
-pub use workflow::{Flow, FlowStep, StepError, Wait};
+pub use workflow::{Flow, FlowFuture, StepError, StepSummary};
 
 /// Turns a function into a task.
 ///
@@ -103,7 +105,7 @@ pub use workflow::{Flow, FlowStep, StepError, Wait};
 ///
 /// The macro generates a type with the function's name and three associated functions. `enqueue(args..)` returns a
 /// [`Call`], which does nothing until it is awaited. `enqueue_many(tuples)` returns a [`CallMany`].
-/// `by_key(key)` returns a [`ByKey`], which finds a task by its idempotency key.
+/// `by_key(key)` returns a [`KeyLookup`], which finds a task by its idempotency key.
 ///
 /// ```
 /// use dtq::prelude::*;

@@ -8,7 +8,10 @@ use std::time::{Duration, SystemTime};
 
 use dtq::clock::{Clock, ManualClock};
 use dtq::store::{Claim, Heartbeat, Measurement, Settlement, Verdict, sampling};
-use dtq::types::{Counts, Delivery, ErrorKind, Failure, LimitChanges, WorkerId, WorkerInfo};
+use dtq::types::limits::LimitChanges;
+use dtq::types::metrics::AttemptCounts;
+use dtq::types::worker::{WorkerId, WorkerInfo};
+use dtq::types::{Delivery, ErrorKind, Failure};
 use dtq::{Client, SqliteOptions, Synchronous};
 
 use crate::shop::{self, BROKEN, CONNECT_TIMEOUT, LOAD, STABLE};
@@ -87,7 +90,7 @@ async fn add_load(client: &Client) -> anyhow::Result<()> {
             continue;
         }
         let retried = u64::from(queue == "webhooks" && fastrand::u8(..10) == 0);
-        let mut counts = Counts { succeeded: tasks as u64, retried, ..Counts::default() };
+        let mut counts = AttemptCounts { succeeded: tasks as u64, retried, ..AttemptCounts::default() };
         for _ in 0..tasks {
             counts.waits.record(Duration::from_millis(fastrand::u64(..20)));
             counts.durations.record(Duration::from_millis(fastrand::u64(100..1500)));
@@ -115,7 +118,7 @@ fn claim() -> anyhow::Result<Claim> {
 
 /// Settles and counts calls of the gateway.
 async fn end_attempts(client: &Client, running: Vec<Delivery>, version: &str) -> anyhow::Result<()> {
-    let (mut by_task, mut settlements) = (BTreeMap::<String, Counts>::new(), Vec::new());
+    let (mut by_task, mut settlements) = (BTreeMap::<String, AttemptCounts>::new(), Vec::new());
     for delivery in running {
         let counts = by_task.entry(delivery.task.clone()).or_default();
         let failure = shop::gateway_error(version).map(|error| Failure::new(ErrorKind::Error, error));

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::{NewSchedule, Timetable, Worker, WorkerConfig};
+use dtq::{NewSchedule, Recurrence, Worker, WorkerConfig};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 /// The messages of the tasks.
@@ -40,9 +40,9 @@ async fn main() -> anyhow::Result<()> {
     app.state(said).only_registered().register::<sweep>().register::<nightly>().register::<greet>();
     let worker = Worker::new(client.clone(), app, WorkerConfig::new())?.start().await?;
 
-    let timetable = Timetable::every(Duration::from_secs(3))?;
-    let schedules = client.schedules().because("an example");
-    let id = schedules.add(NewSchedule::new("greet-ann", timetable, &greet::enqueue("Ann".into()))?).await?;
+    let recurrence = Recurrence::every(Duration::from_secs(3))?;
+    let schedules = client.schedules().reason("an example");
+    let id = schedules.add(NewSchedule::new("greet-ann", recurrence, &greet::enqueue("Ann".into()))?).await?;
     for _ in 0..4 {
         println!("{}", saying.recv().await.unwrap_or_default());
     }

@@ -66,7 +66,7 @@ async fn show(State(album): State<Album>, Path(photo): Path<Uuid>) -> Reply {
     let (Some(task), true) = (task, fs::try_exists(album.folder(photo)).await?) else { return Ok(not_found()) };
     let Some(record) = task.record().await? else { return Ok(not_found()) };
     let thumbnails = record.result.as_deref().map(serde_json::from_slice::<Value>).transpose()?;
-    let progress = record.progress.as_ref().map(|progress| progress.done.fraction());
+    let progress = record.progress.as_ref().map(|progress| progress.done.as_f64());
     let error = record.last_failure().filter(|_| record.status == Status::DeadLettered).map(|failure| &failure.message);
     let status = record.status.as_str();
     Ok(Json(json!({ "status": status, "progress": progress, "thumbnails": thumbnails, "error": error }))

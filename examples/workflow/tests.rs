@@ -29,7 +29,7 @@ async fn without_an_approval_the_customer_gets_the_money_back(t: &TestApp) {
 
 #[dtq::test]
 async fn a_failed_delivery_is_refunded(t: &TestApp) {
-    t.answer::<ship>(|_| Err(TaskError::permanent("unknown street")));
+    t.mock::<ship>(|_| Err(TaskError::permanent("unknown street")));
     let order = fulfill::enqueue(17, 500).await.unwrap();
     t.drain().await.assert_ran::<refund>(1);
     let record = order.record().await.unwrap().unwrap();
@@ -38,12 +38,12 @@ async fn a_failed_delivery_is_refunded(t: &TestApp) {
 
 #[dtq::test]
 async fn a_repaired_step_runs_again_after_a_requeue(t: &TestApp) {
-    t.answer::<print_label>(|_| Err(TaskError::permanent("no paper")));
+    t.mock::<print_label>(|_| Err(TaskError::permanent("no paper")));
     let order = fulfill::enqueue(17, 500).await.unwrap();
     // The refund needs a person, too.
-    t.answer::<refund>(|_| Err(TaskError::permanent("the bank is closed")));
+    t.mock::<refund>(|_| Err(TaskError::permanent("the bank is closed")));
     t.drain().await.assert_ran::<ship>(0);
-    t.answer::<refund>(|_| Ok(()));
+    t.mock::<refund>(|_| Ok(()));
     t.client().requeue([order.id().clone()]).send("the bank is open").await.unwrap();
     t.drain().await.assert_ran::<refund>(1).assert_ran::<charge>(0).assert_ran::<print_label>(0);
 }

@@ -6,7 +6,7 @@ mod client;
 mod conformance;
 mod layering;
 mod pages;
+mod recurrence;
 mod sqlite_file;
-mod timetable;
 mod worker;
 mod workflows;

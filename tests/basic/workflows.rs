@@ -470,7 +470,7 @@ async fn flow_early(flow: &Flow) -> Result<(), TaskError> {
 
 async fn an_early_signal_and_a_limit_keep_the_history(w: &World) {
     let b = Bench::new(w);
-    let limits = dtq::types::LimitChanges::new().concurrency(3);
+    let limits = dtq::types::limits::LimitChanges::new().concurrency(3);
     b.client.queue("limited").set_limits(limits, "").await.unwrap();
     let handle = flow_early::enqueue().on(&b.client).await.unwrap();
     assert!(b.client.signal(handle.id(), "go", &()).await.unwrap());

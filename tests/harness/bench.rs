@@ -98,7 +98,7 @@ pub struct Bench<'w> {
 impl<'w> Bench<'w> {
     /// Creates a client for this store.
     pub fn new(w: &'w World) -> Self {
-        Self { w, client: Client::with_store(w.store()), probe: Probe::default() }
+        Self { w, client: w.client(), probe: Probe::default() }
     }
 
     /// An app with the shared state of all tasks in this program.

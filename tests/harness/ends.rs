@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{Report, Verdict};
-use dtq::types::{Delivery, Policy, Share, Status};
+use dtq::types::{Delivery, Fraction, Policy, Status};
 
 use crate::{LEASE, World, task, want};
 
@@ -12,7 +12,7 @@ use crate::{LEASE, World, task, want};
 impl World {
     /// Reports everything that a running task can report: progress 0.5, `a line`, and the checkpoint `[7]`.
     pub async fn report_everything(&self, of: &Delivery) {
-        let progress = Some((Share::of(0.5), "half".to_owned()));
+        let progress = Some((Fraction::new(0.5), "half".to_owned()));
         let (lines, checkpoint) = (vec!["a line".to_owned()], Some("[7]".into()));
         let report = Report { lease: of.lease.clone(), progress, lines, first_line: 0, checkpoint };
         assert_eq!(self.store().report(vec![report]).await.expect("report"), [true]);

@@ -1,9 +1,9 @@
 //! Helpers for limits, pauses and purges.
 
-use dtq::Client;
 use dtq::admin::Tasks;
 use dtq::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
-use dtq::types::{By, LimitChanges, QueueLimits};
+use dtq::types::By;
+use dtq::types::limits::{LimitChanges, QueueLimits};
 
 use crate::{DEFAULT, World, queue};
 
@@ -49,7 +49,7 @@ impl World {
 
     /// A filter for the tasks of the default queue.
     pub fn tasks(&self) -> Tasks {
-        Client::with_store(self.store()).queue(DEFAULT).tasks()
+        self.client().queue(DEFAULT).tasks()
     }
 
     /// Cancels all waiting tasks of the default queue. Returns their number.

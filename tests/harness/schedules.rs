@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use dtq::store::{
     Declaration, DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun,
 };
-use dtq::types::{
-    By, Missed, Overlap, Policy, Priority, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp, Timing,
-};
+use dtq::types::schedule::{Schedule, ScheduleId, ScheduleSpec, Timing};
+use dtq::types::{By, NewTask, TaskId, Timestamp};
 
 use crate::{World, queue, want};
 
@@ -20,17 +18,9 @@ pub const NIGHTLY: &str = "default:nightly";
 /// # Panics
 /// When the id is not usable.
 pub fn every(seconds: u64, id: &str) -> ScheduleSpec {
-    ScheduleSpec {
-        id: id.parse().expect("a usable id"),
-        timing: Timing::Every(Duration::from_secs(seconds)),
-        missed: Missed::Once,
-        overlap: Overlap::Allow,
-        task: "report".to_owned(),
-        payload: Bytes::from_static(b"{}"),
-        priority: Priority::default(),
-        group: None,
-        policy: Policy::DEFAULT,
-    }
+    let id: ScheduleId = id.parse().expect("a usable id");
+    let task = NewTask::new(id.queue().clone(), "report", "{}");
+    ScheduleSpec::new(id.name(), Timing::Every(Duration::from_secs(seconds)), task).expect("a usable name")
 }
 
 /// A run with this many tasks, and the next run `next_in` from now.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::Claim;
+use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{
-    Deferral, ErrorKind, Failure, Idempotency, NewTask, Policy, Priority, QueueName, TaskId, Timestamp, Unique,
-    WorkerId, WorkerInfo,
+    Delay, ErrorKind, Failure, Idempotency, NewTask, Policy, Priority, QueueName, TaskId, Timestamp, Unique,
 };
 
 /// The default queue of checks.
@@ -115,14 +115,14 @@ impl TaskBuilder {
     /// Sets its delay.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
-        self.0.deferral = Deferral::After(delay);
+        self.0.delay = Delay::After(delay);
         self
     }
 
     /// Sets its due time.
     #[must_use]
     pub fn at(mut self, at: Timestamp) -> Self {
-        self.0.deferral = Deferral::At(at);
+        self.0.delay = Delay::At(at);
         self
     }
 

@@ -7,9 +7,10 @@ use dtq::store::{
     ActionOutcome, ActionRequest, CancelOutcome, CancelRequest, Claim, Claimed, DeadLetterQuery, Enqueued, EventQuery,
     Heartbeat, Renewal, Renewed, RequeueFrom, Settled, Settlement, Target, TaskAction, TaskQuery, Verdict,
 };
+use dtq::types::event::{Event, EventCursor, EventKind};
+use dtq::types::worker::WorkerInfo;
 use dtq::types::{
-    By, DeadLetter, Delivery, Event, EventCursor, EventKind, Lease, NewTask, QueueName, QueueStats, Record, Status,
-    TaskId, TaskSummary, Timestamp, WorkerInfo,
+    By, DeadLetter, Delivery, Lease, NewTask, QueueName, QueueStats, Record, Status, TaskId, TaskSummary, Timestamp,
 };
 
 use crate::{DEFAULT, LEASE, TaskBuilder, World, failure, queue, want, worker};

@@ -8,9 +8,13 @@ use dtq::store::Store;
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::types::Timestamp;
+use dtq::{Client, ClientLimits};
 use tempfile::TempDir;
 
 use crate::{DEFAULT, RedisServer, Topology, temp_dir};
+
+/// How long stores and clients wait for a reply, because a busy machine may reply late. Tests of outages set their own limits.
+const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An empty store for one test. The test moves its clock; on Redis, real time passes, too. Redis stores are used with the
 /// rights of the user `dtq` in docs/redis.md.
@@ -72,6 +76,11 @@ impl World {
     /// The store under test.
     pub fn store(&self) -> Arc<dyn Store> {
         self.store.clone()
+    }
+
+    /// A client of the store under test, with the same timeout as the store.
+    pub fn client(&self) -> Client {
+        Client::with_store(self.store()).with_limits(ClientLimits::default().enqueue_timeout(STORE_TIMEOUT))
     }
 
     /// A second handle on the same data, as in another process.
@@ -185,10 +194,11 @@ impl Home {
                 Arc::new(SqliteStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
             }
             Self::Redis(servers) => {
-                // A busy machine may reply late. Tests of outages set their own limits.
-                let patient = Duration::from_secs(60);
-                let options =
-                    RedisOptions { response_timeout: patient, connect_timeout: patient, ..RedisOptions::default() };
+                let options = RedisOptions {
+                    response_timeout: STORE_TIMEOUT,
+                    connect_timeout: STORE_TIMEOUT,
+                    ..RedisOptions::default()
+                };
                 Arc::new(RedisStore::connect(&servers.worker_url(), options).expect("connect"))
             }
         }

@@ -6,7 +6,7 @@
 use std::fmt::{Debug, Write};
 
 use dtq::prelude::*;
-use dtq::{Ended, Next};
+use dtq::{AttemptOutcome, Next};
 use tracing::field::Field;
 use tracing::span::{Attributes, Id};
 use tracing_subscriber::layer::{Context as LayerContext, Layer, SubscriberExt};
@@ -45,7 +45,7 @@ impl Drop for Flush {
     }
 }
 
-async fn measure(ctx: Context, next: Next) -> Ended {
+async fn measure(ctx: Context, next: Next) -> AttemptOutcome {
     let ended = next.run().await;
     println!("measured {} attempt {}: {:?}", ctx.task(), ctx.attempt(), ended.failure().map(|it| &it.message));
     ended

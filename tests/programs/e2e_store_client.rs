@@ -42,7 +42,7 @@ async fn produce(store: &dyn Store) {
 }
 
 async fn work(store: &dyn Store) {
-    let worker = dtq::types::WorkerId::random();
+    let worker = dtq::types::worker::WorkerId::random();
     loop {
         let claimed = store.claim(Claim { worker: worker.clone(), ..want(5) }).await.unwrap();
         if claimed.deliveries.is_empty() && !claimed.more {

@@ -1,6 +1,6 @@
 //! `group = ..`, `group_concurrency = ..` and `group_rate = ..`.
 use dtq::prelude::*;
-use dtq::types::Rate;
+use dtq::types::limits::Rate;
 
 #[dtq::task(group = "{tenant}", group_concurrency = 3, group_rate = "5/s", burst = 2)]
 async fn send(tenant: u64, order: u64) {

@@ -1,6 +1,6 @@
 //! `rate = ..` and `burst = ..`.
 use dtq::prelude::*;
-use dtq::types::Rate;
+use dtq::types::limits::Rate;
 
 #[dtq::task(rate = "100/m", burst = 5)]
 async fn spread_over_minutes() {}

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use dtq::TaskDef;
 use dtq::prelude::*;
-use dtq::types::{Missed, Overlap};
+use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 
 #[dtq::task(cron = "*/5 * * * *")]
 async fn sweep() {}
@@ -25,12 +25,12 @@ fn of<T: Task>() -> TaskDef {
 #[test]
 fn works() {
     assert_eq!((of::<sweep>().cron, of::<sweep>().tz), (Some("*/5 * * * *"), "UTC"));
-    assert_eq!((of::<sweep>().missed, of::<sweep>().overlap), (Missed::Once, Overlap::Allow));
+    assert_eq!((of::<sweep>().missed, of::<sweep>().overlap), (MissedRunPolicy::Once, OverlapPolicy::Allow));
     assert_eq!(of::<report>().tz, "Europe/Berlin");
-    assert_eq!((of::<report>().missed, of::<report>().overlap), (Missed::Skip, Overlap::Skip));
+    assert_eq!((of::<report>().missed, of::<report>().overlap), (MissedRunPolicy::Skip, OverlapPolicy::Skip));
     assert_eq!(of::<ping>().every, Some(Duration::from_secs(90)));
-    assert_eq!(of::<ping>().missed, Missed::All);
+    assert_eq!(of::<ping>().missed, MissedRunPolicy::All);
     for def in [of::<sweep>(), of::<report>(), of::<ping>(), of::<rotate>(), of::<leap>()] {
-        assert!(def.timetable().unwrap().is_some());
+        assert!(def.recurrence().unwrap().is_some());
     }
 }

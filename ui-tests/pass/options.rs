@@ -59,5 +59,9 @@ fn works() {
     let Backoff::Exponential { cap, .. } = long_base::DEF.backoff else { panic!() };
     assert_eq!(cap, Duration::from_secs(1200));
     assert_eq!((none::DEF.name, none::DEF.arguments), ("none", &["type", "plain"][..]));
-    assert!(none::DEF.place.file().ends_with("options.rs") && none::DEF.place.line() == 31, "{}", none::DEF.place);
+    assert!(
+        none::DEF.location.file().ends_with("options.rs") && none::DEF.location.line() == 31,
+        "{}",
+        none::DEF.location
+    );
 }

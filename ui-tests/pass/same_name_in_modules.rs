@@ -15,5 +15,5 @@ fn works() {
     use dtq::Task;
     drop((a::sync::enqueue(), b::sync::enqueue(1)));
     assert_eq!((a::sync::DEF.name, b::sync::DEF.name), ("sync", "b.sync"));
-    assert_ne!(a::sync::DEF.place, b::sync::DEF.place);
+    assert_ne!(a::sync::DEF.location, b::sync::DEF.location);
 }

@@ -33,7 +33,7 @@ async fn objects_subscriber(#[state] mailer: &dyn Mailer, text: String) {
 
 #[dtq::test]
 async fn works(t: &TestApp) {
-    t.set_up(|app| {
+    t.setup(|app| {
         app.only_registered().register::<objects_async>().register::<objects_plain>();
     });
     t.state::<Arc<dyn Mailer>>(Arc::new(String::from("shop")));

@@ -1,8 +1,8 @@
 //! Every form of a subscriber, with all that can be chained on it.
 
+use dtq::Subscriber;
 use dtq::prelude::*;
-use dtq::types::{Form, Start};
-use dtq::{Subscriber, SubscriberDef};
+use dtq::types::subscriber::{StartPosition, SubscriberDef, SubscriptionForm};
 use std::time::Duration;
 
 #[dtq::subscriber(stream = "orders", group = "billing")]
@@ -47,7 +47,7 @@ async fn channel(_: String) -> Result<(), TaskError> {
     Ok(())
 }
 
-#[dtq::subscriber(pattern = "news.*", back_to = "news.again")]
+#[dtq::subscriber(pattern = "news.*", retry_to = "news.again")]
 async fn pattern(_: String) -> Result<(), TaskError> {
     Ok(())
 }
@@ -65,16 +65,24 @@ fn def<S: Subscriber>() -> SubscriberDef {
 #[test]
 fn every_form_is_what_it_says() {
     let most = def::<most>();
-    assert_eq!((most.form, most.source, most.group), (Form::Stream, "orders", "billing"));
-    assert_eq!((most.payload, most.headers, most.start, most.trim), ("data", "x-", Start::New, true));
+    assert_eq!((most.form, most.source, most.group), (SubscriptionForm::Stream, "orders", "billing"));
+    assert_eq!((most.payload, most.headers, most.start, most.trim), ("data", "x-", StartPosition::New, true));
     assert_eq!(most.min_idle, Some(Duration::from_secs(60)));
-    assert_eq!(def::<after>().start, Start::After("1526919030474-0"));
+    assert_eq!(def::<after>().start, StartPosition::After("1526919030474-0"));
     assert_eq!(def::<claims>().min_idle, Some(Duration::from_secs(90)));
-    assert_eq!(def::<reliable>().form, Form::ReliableList);
+    assert_eq!(def::<reliable>().form, SubscriptionForm::ReliableList);
     let pattern = def::<pattern>();
-    assert_eq!((pattern.form, pattern.source, pattern.back_to), (Form::Pattern, "news.*", Some("news.again")));
-    let asks =
-        [def::<least>().asks, def::<most>().asks, def::<claims>().asks, def::<list>().asks, def::<channel>().asks];
+    assert_eq!(
+        (pattern.form, pattern.source, pattern.retry_to),
+        (SubscriptionForm::Pattern, "news.*", Some("news.again"))
+    );
+    let asks = [
+        def::<least>().needs_ack,
+        def::<most>().needs_ack,
+        def::<claims>().needs_ack,
+        def::<list>().needs_ack,
+        def::<channel>().needs_ack,
+    ];
     assert_eq!(asks, [false, true, true, false, false]);
     let names = [def::<sharded>().name, def::<pattern_that_only_listens>().name];
     assert_eq!(names, ["sharded", "pattern_that_only_listens"]);

@@ -1,7 +1,8 @@
 //! Every option of a subscriber beside its form.
 
-use dtq::types::{Backoff, DelayedRetry};
-use dtq::{Subscriber, SubscriberDef};
+use dtq::Subscriber;
+use dtq::types::Backoff;
+use dtq::types::subscriber::{DelayedRetry, SubscriberDef};
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -55,5 +56,5 @@ fn every_option_is_what_it_says() {
     assert_eq!(all.delayed_retry, Some(DelayedRetry::DurableZset));
     assert_eq!(def::<in_process>().delayed_retry, Some(DelayedRetry::InProcess));
     assert!(!def::<durable>().retries_in_process());
-    assert!(all.place.file().ends_with("subscriber_options.rs"));
+    assert!(all.location.file().ends_with("subscriber_options.rs"));
 }

@@ -25,7 +25,7 @@ async fn place_order(order: u64) {
 
 #[dtq::test]
 async fn order_is_charged(t: &TestApp) {
-    t.set_up(set_up);
+    t.setup(set_up);
     place_order(17).await;
     t.assert_enqueued::<charge>(|a| a.order == 17);
     t.advance("10m").await;
@@ -36,7 +36,7 @@ async fn order_is_charged(t: &TestApp) {
 
 #[dtq::test]
 async fn may_return_a_result(t: &TestApp) -> Result<(), EnqueueError> {
-    t.set_up(set_up);
+    t.setup(set_up);
     charge::enqueue(1, 13).await?;
     t.drain().await.assert_ran::<charge>(1);
     t.advance(Duration::from_secs(10)).await;
@@ -47,7 +47,7 @@ async fn may_return_a_result(t: &TestApp) -> Result<(), EnqueueError> {
 #[dtq::test(flavor = "multi_thread", crate = dtq)]
 #[should_panic(expected = "the test provides none")]
 async fn other_attributes_are_the_tests(t: &TestApp) {
-    t.set_up(|app| {
+    t.setup(|app| {
         app.only_registered().register::<charge>();
     });
     charge::enqueue(1, 2).await.unwrap();

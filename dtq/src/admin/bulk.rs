@@ -86,7 +86,7 @@ pub enum RequeueError {
     #[error("the new arguments are not JSON: {0}")]
     NotJson(String),
     /// The new arguments are too large.
-    #[error("the new arguments take {size} bytes, the limit is {limit} (Limits::max_payload)")]
+    #[error("the new arguments take {size} bytes, the limit is {limit} (ClientLimits::max_payload)")]
     TooLarge {
         /// Bytes.
         size: usize,

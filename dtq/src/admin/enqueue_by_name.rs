@@ -9,7 +9,7 @@ use crate::internal::suggest;
 use crate::store::StoreError;
 use crate::task::payload_check::{self, PayloadError};
 use crate::task::registry::{Keys, Registration, Registry};
-use crate::types::{Deferral, NewTask, Policy, Priority, QueueName, WorkerInfo};
+use crate::types::{Delay, NewTask, Policy, Priority, QueueName, WorkerInfo};
 
 /// The arguments in messages about a task whose arguments are unknown.
 pub(crate) const EXAMPLE: &str = r#"{"order": 17}"#;
@@ -23,7 +23,7 @@ pub(crate) struct NamedCall {
     pub(crate) priority: Option<u8>,
     pub(crate) max_attempts: Option<u32>,
     pub(crate) ttl: Option<Duration>,
-    pub(crate) deferral: Deferral,
+    pub(crate) delay: Delay,
 }
 
 /// What a program knows about a task name.
@@ -129,7 +129,7 @@ impl<'a> Definition<'a> {
         let policy = Policy { max_attempts, ttl: call.ttl.or(policy.ttl), ..policy };
         let (queue, priority) = (call.queue.as_deref().unwrap_or(queue), call.priority.unwrap_or(priority));
         let task = new_task(&call.task, queue, priority, policy, call.payload)?;
-        Ok(NewTask { deferral: call.deferral, aliases: self.other_names(&call.task), ..task })
+        Ok(NewTask { delay: call.delay, aliases: self.other_names(&call.task), ..task })
     }
 
     /// Returns the name and the aliases of the task, except the one that a call uses.

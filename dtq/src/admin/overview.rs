@@ -12,7 +12,9 @@ use crate::admin::unavailable::{FLEET, Unavailable};
 use crate::admin::views;
 use crate::client::{Client, ScheduleInfo};
 use crate::store::{Description, StoreError};
-use crate::types::{Point, QueueLimits, QueueName, QueueStats, Span, Timestamp, Version, WorkerInfo};
+use crate::types::{
+    ProgramVersion, QueueLimits, QueueName, QueueStats, SeriesPoint, SeriesSpan, Timestamp, WorkerInfo,
+};
 
 /// The number of queues that are read at the same time.
 const AT_ONCE: usize = 32;
@@ -42,7 +44,7 @@ pub(crate) struct Overview {
     pub(crate) fleet_error: Option<StoreError>,
     pub(crate) workers: Vec<WorkerInfo>,
     /// Oldest first.
-    pub(crate) versions: Vec<Version>,
+    pub(crate) versions: Vec<ProgramVersion>,
     pub(super) effort: Effort,
     /// The number of tasks that a check reads in each queue.
     pub(super) checked_tasks: usize,
@@ -56,7 +58,7 @@ pub(crate) struct QueueState {
     /// How long the oldest ready task has waited; `None` if no task is ready.
     pub(crate) oldest: Option<Duration>,
     /// The last hour.
-    pub(crate) minutes: Vec<Point>,
+    pub(crate) minutes: Vec<SeriesPoint>,
     pub(crate) schedules: Vec<ScheduleInfo>,
     /// The next tasks that no live worker has.
     pub(crate) unknown: Vec<UnknownTasks>,
@@ -70,7 +72,7 @@ impl QueueState {
 
     /// Returns the attempts of the last complete minute.
     #[cfg(feature = "web")]
-    pub(crate) fn last_minute(&self) -> crate::types::Counts {
+    pub(crate) fn last_minute(&self) -> crate::types::AttemptCounts {
         self.minutes.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default()
     }
 }
@@ -121,7 +123,7 @@ impl Overview {
         let queue = client.queue(name);
         // A queue with damaged charts can still be operated.
         let minutes = async {
-            queue.series(Span::Hour).await.or_else(|it| if it.is_transient() { Err(it) } else { Ok(Vec::new()) })
+            queue.series(SeriesSpan::Hour).await.or_else(|it| if it.is_transient() { Err(it) } else { Ok(Vec::new()) })
         };
         let (stats, limits, minutes, schedules) =
             tokio::try_join!(queue.stats(), queue.limits(), minutes, queue.schedules())?;

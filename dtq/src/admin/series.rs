@@ -5,39 +5,41 @@ use std::time::Duration;
 
 use crate::client::Queue;
 use crate::store::{SeriesOf, SeriesQuery, StoreError, StoredPoints};
-use crate::types::{Counts, Point, Span, check_task_name};
+use crate::types::{AttemptCounts, SeriesPoint, SeriesSpan, check_task_name};
 
 impl Queue {
-    /// Returns the attempts and the size of the queue over time: [`Span::points`] points, oldest first. Each starts at a
-    /// multiple of [`Span::step`]. The last point is the current one, which is incomplete.
-    pub async fn series(&self, span: Span) -> Result<Vec<Point>, StoreError> {
+    /// Returns the attempts and the size of the queue over time: [`SeriesSpan::points`] points, oldest first. Each starts at a
+    /// multiple of [`SeriesSpan::step`]. The last point is the current one, which is incomplete.
+    pub async fn series(&self, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {
         self.points(SeriesOf::Queue, span, span.points()).await
     }
 
     /// Returns the attempts of one task name, like [`Queue::series`] but without samples. The steps are 5 min for spans
     /// up to eight hours, and 2 h for longer ones.
-    pub async fn task_series(&self, task: &str, span: Span) -> Result<Vec<Point>, StoreError> {
+    pub async fn task_series(&self, task: &str, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {
         check_task_name(task)?;
         let steps = span.length().as_secs() / span.of_tasks().step().as_secs();
         self.points(SeriesOf::Task(task.to_owned()), span.of_tasks(), steps as usize).await
     }
 
     /// Returns a time between 10 and 15 min, and the attempts in that time until now, by task name.
-    pub async fn task_counts(&self) -> Result<(Duration, BTreeMap<String, Counts>), StoreError> {
+    pub async fn task_counts(&self) -> Result<(Duration, BTreeMap<String, AttemptCounts>), StoreError> {
         let query =
-            SeriesQuery { queue: self.name()?.clone(), of: SeriesOf::EachTask, span: Span::EightHours, steps: 3 };
+            SeriesQuery { queue: self.name()?.clone(), of: SeriesOf::EachTask, span: SeriesSpan::EightHours, steps: 3 };
         let StoredPoints { points, now } = self.client.store().series(query.clone()).await?;
-        let mut tasks = BTreeMap::<_, Counts>::new();
+        let mut tasks = BTreeMap::<_, AttemptCounts>::new();
         points.into_iter().for_each(|(task, point)| tasks.entry(task).or_default().add(&point.counts));
         Ok((now.since(query.start(now)), tasks))
     }
 
     /// Returns the latest steps of one series, also those without data.
-    async fn points(&self, of: SeriesOf, span: Span, steps: usize) -> Result<Vec<Point>, StoreError> {
+    async fn points(&self, of: SeriesOf, span: SeriesSpan, steps: usize) -> Result<Vec<SeriesPoint>, StoreError> {
         let query = SeriesQuery { queue: self.name()?.clone(), of, span, steps };
         let StoredPoints { points, now } = self.client.store().series(query).await?;
         let mut stored: BTreeMap<_, _> = points.into_iter().map(|(_, point)| (point.at, point)).collect();
         let starts = (0..steps).rev().map(|back| span.step_start(now, back));
-        Ok(starts.map(|at| stored.remove(&at).unwrap_or_else(|| Point { at, ..Point::default() })).collect())
+        Ok(starts
+            .map(|at| stored.remove(&at).unwrap_or_else(|| SeriesPoint { at, ..SeriesPoint::default() }))
+            .collect())
     }
 }

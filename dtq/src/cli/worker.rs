@@ -16,7 +16,7 @@ use super::web::{Web, observe};
 use crate::client::Client;
 use crate::internal::signals::Signals;
 use crate::worker::app::App;
-use crate::worker::{RunningWorker, Stopped, Worker};
+use crate::worker::{RunningWorker, ShutdownReport, Worker};
 
 /// Signals within this time count as one.
 const SAME_SIGNAL: Duration = Duration::from_millis(250);
@@ -102,8 +102,8 @@ async fn run_until_signal(running: RunningWorker, mut signals: Signals) -> u8 {
     };
     tokio::select! {
         stopped = running.stop() => match stopped {
-            Stopped { drained: true } => 0,
-            Stopped { drained: false } => exit::NOT_DRAINED,
+            ShutdownReport { drained: true } => 0,
+            ShutdownReport { drained: false } => exit::NOT_DRAINED,
         },
         () = second => {
             tracing::warn!("second signal: exiting at once; other workers reclaim unfinished tasks within about ten seconds");

@@ -27,7 +27,7 @@ type Lookup = Pin<Box<dyn Future<Output = Result<Option<Handle<()>>, StoreError>
 /// # Ok(()) }
 /// ```
 #[must_use = "a lookup does nothing until it is awaited"]
-pub struct ByKey<T: Task> {
+pub struct KeyLookup<T: Task> {
     query: Query,
     lookup: Option<Lookup>,
     task: PhantomData<fn() -> T>,
@@ -40,7 +40,7 @@ struct Query {
     client: Option<Client>,
 }
 
-impl<T: Task> ByKey<T> {
+impl<T: Task> KeyLookup<T> {
     /// Creates a lookup in the task's own queue.
     pub fn new(key: impl Into<String>) -> Self {
         let query = Query { key: key.into(), queue: T::DEF.queue.to_owned(), client: None };
@@ -71,7 +71,7 @@ impl Query {
     }
 }
 
-impl<T: Task> Future for ByKey<T> {
+impl<T: Task> Future for KeyLookup<T> {
     type Output = Result<Option<Handle<T::Output>>, StoreError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -84,7 +84,7 @@ impl<T: Task> Future for ByKey<T> {
     }
 }
 
-impl<T: Task> fmt::Debug for ByKey<T> {
+impl<T: Task> fmt::Debug for KeyLookup<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ByKey").field("task", &T::DEF.name).field("key", &self.query.key).finish_non_exhaustive()
     }

@@ -14,7 +14,7 @@ use super::{Client, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::task::arguments::Fields;
 use crate::task::definition::Task;
-use crate::types::{Deferral, Idempotency, NewTask, Policy, Priority, QueueName, Timestamp, Unique};
+use crate::types::{Delay, Idempotency, NewTask, Policy, Priority, QueueName, Timestamp, Unique};
 
 /// The options of a call, which start as those of its task.
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ struct Options {
     queue: Option<String>,
     priority: u8,
     policy: Policy,
-    deferral: Deferral,
+    delay: Delay,
     idempotency: Option<Idempotency>,
     unique: Option<Unique>,
     group: Option<String>,
@@ -37,7 +37,7 @@ impl Options {
             queue: None,
             priority: T::DEF.priority,
             policy: T::DEF.policy(),
-            deferral: Deferral::None,
+            delay: Delay::None,
             idempotency: None,
             unique: None,
             group: None,
@@ -81,7 +81,7 @@ impl Options {
         }
         let queue = self.queue.as_deref().unwrap_or(T::DEF.queue);
         let task = new_task(T::DEF.name, queue, self.priority, policy, Bytes::new())?;
-        Ok(NewTask { deferral: self.deferral, ..task })
+        Ok(NewTask { delay: self.delay, ..task })
     }
 
     fn with_keys<T: Task>(&self, mut task: NewTask, args: &T) -> NewTask {
@@ -101,7 +101,7 @@ impl Options {
         let Some(deadline) = self.deadline else { return Ok(self.policy.ttl) };
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(EnqueueError::NoTimeLeft { task: T::DEF.name.to_owned() });
+            return Err(EnqueueError::DeadlineExceeded { task: T::DEF.name.to_owned() });
         }
         Ok(Some(self.policy.ttl.map_or(left, |ttl| ttl.min(left))))
     }
@@ -130,13 +130,13 @@ macro_rules! option_methods {
 
         /// Delays the task: it becomes ready this long after the store accepted it.
         pub fn delay(mut self, delay: Duration) -> Self {
-            self.options.deferral = Deferral::After(delay);
+            self.options.delay = Delay::After(delay);
             self
         }
 
         /// Delays the task until an instant of the store's clock. An instant in the past means at once.
         pub fn at(mut self, instant: impl Into<Timestamp>) -> Self {
-            self.options.deferral = Deferral::At(instant.into());
+            self.options.delay = Delay::At(instant.into());
             self
         }
 
@@ -165,7 +165,7 @@ macro_rules! option_methods {
         }
 
         /// Limits the time to live to the time left in the attempt that makes the call, see [`Context::deadline`].
-        /// Without a deadline nothing changes. When no time is left, the call fails with [`EnqueueError::NoTimeLeft`]
+        /// Without a deadline nothing changes. When no time is left, the call fails with [`EnqueueError::DeadlineExceeded`]
         /// and nothing is sent.
         pub fn within(mut self, ctx: &Context) -> Self {
             self.options.deadline = self.options.deadline.into_iter().chain(ctx.deadline()).min();

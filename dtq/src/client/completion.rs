@@ -58,7 +58,7 @@ impl Watch {
     }
 
     /// Subscribes to the end of a task. Must be called within a tokio runtime.
-    pub(super) fn subscribe(&self, id: &TaskId) -> Ended {
+    pub(super) fn subscribe(&self, id: &TaskId) -> Waiter {
         let mut state = lock(&self.shared.state);
         let widens = !state.waiters.keys().any(|known| known.queue() == id.queue());
         let sender = state.waiters.entry(id.clone()).or_insert_with(|| watch::channel(Notice::default()).0);
@@ -71,7 +71,7 @@ impl Watch {
         } else if widens {
             self.shared.widened.notify_one();
         }
-        Ended { receiver, id: id.clone(), shared: Arc::downgrade(&self.shared), own_checks: 0 }
+        Waiter { receiver, id: id.clone(), shared: Arc::downgrade(&self.shared), own_checks: 0 }
     }
 }
 
@@ -170,7 +170,7 @@ fn ended_as(kind: EventKind) -> Option<Status> {
 }
 
 /// The subscription of one waiter.
-pub(super) struct Ended {
+pub(super) struct Waiter {
     receiver: watch::Receiver<Notice>,
     id: TaskId,
     shared: Weak<WatchState>,
@@ -178,7 +178,7 @@ pub(super) struct Ended {
     own_checks: u32,
 }
 
-impl Ended {
+impl Waiter {
     /// Returns how the task ended, if an event reported it.
     pub(super) fn status(&mut self) -> Option<Status> {
         self.receiver.borrow_and_update().ended
@@ -192,7 +192,7 @@ impl Ended {
         }
     }
 
-    /// Waits like [`Ended::changed`], but one second at most, for an event that is about to arrive.
+    /// Waits like [`Waiter::changed`], but one second at most, for an event that is about to arrive.
     pub(super) async fn changed_soon(&mut self, deadline: Option<Instant>) {
         // The caller checks the record in either case.
         let _ = self.changed_within(PAUSE, deadline).await;
@@ -206,7 +206,7 @@ impl Ended {
     }
 }
 
-impl Drop for Ended {
+impl Drop for Waiter {
     fn drop(&mut self) {
         let Some(shared) = self.shared.upgrade() else { return };
         let mut state = lock(&shared.state);

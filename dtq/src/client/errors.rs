@@ -27,7 +27,7 @@ pub enum EnqueueError {
     /// The encoded arguments are too large.
     #[error(
         "task {task:?}: its arguments take more than {limit} bytes, the limit; store large data elsewhere and pass a \
-         reference, or raise Limits::max_payload"
+         reference, or raise ClientLimits::max_payload"
     )]
     PayloadTooLarge {
         /// The task.
@@ -49,7 +49,7 @@ pub enum EnqueueError {
     },
     /// The delay is too long.
     #[error(
-        "task {task:?}: a delay of {} is longer than the limit of {} (Limits::max_delay)",
+        "task {task:?}: a delay of {} is longer than the limit of {} (ClientLimits::max_delay)",
         days(*.delay), days(*.limit)
     )]
     DelayTooLong {
@@ -62,7 +62,7 @@ pub enum EnqueueError {
     },
     /// One of many calls is invalid. None of them was sent.
     #[error("call {index} of {count}, counted from 0: {cause}")]
-    OfMany {
+    InvalidCall {
         /// The index of the call, from 0.
         index: usize,
         /// How many calls there are.
@@ -119,7 +119,7 @@ pub enum EnqueueError {
     },
     /// The attempt that makes the call has no time left, see [`Context::deadline`](crate::Context::deadline).
     #[error("task {task:?}: the attempt that enqueues it has no time left (Call::within)")]
-    NoTimeLeft {
+    DeadlineExceeded {
         /// The task.
         task: String,
     },
@@ -137,7 +137,7 @@ pub enum EnqueueError {
 impl EnqueueError {
     /// Adds the index of the invalid call when there are several.
     pub(super) fn of_many(self, index: usize, count: usize) -> Self {
-        if count == 1 { self } else { Self::OfMany { index, count, cause: Box::new(self) } }
+        if count == 1 { self } else { Self::InvalidCall { index, count, cause: Box::new(self) } }
     }
 }
 
@@ -178,13 +178,13 @@ pub enum ResultError {
     },
     /// The task never existed, or it is finished and its retention is over.
     #[error("task {id} is unknown: it never existed, or its retention (option `retention`) is over")]
-    NotKept {
+    NotFound {
         /// The task.
         id: TaskId,
     },
     /// The task succeeded, but its result is not kept. With a retention of zero it is deleted at once.
     #[error("task {id} succeeded, but its result is not kept: its retention (option `retention`) is over, or zero")]
-    ResultNotKept {
+    ResultExpired {
         /// The task.
         id: TaskId,
     },
@@ -206,7 +206,7 @@ impl ResultError {
     pub fn status(&self) -> Option<Status> {
         match self {
             Self::NotSucceeded { status, .. } => Some(*status),
-            Self::ResultNotKept { .. } | Self::Undecodable { .. } => Some(Status::Succeeded),
+            Self::ResultExpired { .. } | Self::Undecodable { .. } => Some(Status::Succeeded),
             _ => None,
         }
     }

@@ -138,10 +138,10 @@ impl<T: DeserializeOwned> Handle<T> {
 
     /// Returns the result of a task whose record is gone. With a retention of zero only the event shows how it ended.
     fn read_forgotten(&self, seen: Option<Status>) -> Result<T, ResultError> {
-        let not_kept = || ResultError::NotKept { id: self.id.clone() };
+        let not_kept = || ResultError::NotFound { id: self.id.clone() };
         match seen {
             Some(Status::Succeeded) => {
-                codec::decode_result(None).map_err(|_| ResultError::ResultNotKept { id: self.id.clone() })
+                codec::decode_result(None).map_err(|_| ResultError::ResultExpired { id: self.id.clone() })
             }
             Some(status) => Err(ResultError::NotSucceeded { id: self.id.clone(), status, failure: None }),
             None => Err(not_kept()),

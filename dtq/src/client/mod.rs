@@ -25,7 +25,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use by_key::ByKey;
+pub use by_key::KeyLookup;
 pub(crate) use call::new_task;
 pub use call::{Call, CallMany};
 pub use current::ClientScope;
@@ -34,7 +34,7 @@ pub use handle::Handle;
 pub use queue::Queue;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
 pub use together::Calls;
-pub use validation::Limits;
+pub use validation::ClientLimits;
 
 use serde::Serialize;
 use uuid::Uuid;
@@ -45,8 +45,8 @@ use crate::store::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
 use crate::store::connect::SqliteOptions;
 use crate::store::{CancelOutcome, CancelRequest, Enqueued, EventQuery, Signal, Store, StoreError, Warning, connect};
-use crate::types::{By, EventPage, NewTask, QueueName, Record, TaskId, Version, WorkerInfo};
-use crate::workflow::FlowStep;
+use crate::types::{By, EventPage, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
+use crate::workflow::StepSummary;
 
 use batching::Batcher;
 use completion::Watch;
@@ -62,7 +62,7 @@ pub struct Client {
 struct Inner {
     store: Arc<dyn Store>,
     batcher: Arc<Batcher>,
-    limits: Limits,
+    limits: ClientLimits,
     watch: Watch,
     /// Callback for the store's reply to each enqueued task.
     recorder: Option<Recorder>,
@@ -101,12 +101,12 @@ impl Client {
 
     #[doc(hidden)]
     pub fn with_store(store: Arc<dyn Store>) -> Self {
-        Self::new(store, Limits::default(), None)
+        Self::new(store, ClientLimits::default(), None)
     }
 
     /// Returns the same client with other limits than the default ones.
     #[must_use]
-    pub fn with_limits(&self, limits: Limits) -> Self {
+    pub fn with_limits(&self, limits: ClientLimits) -> Self {
         let Inner { store, recorder, .. } = &*self.inner;
         Self { actor: self.actor.clone(), ..Self::new(store.clone(), limits, recorder.clone()) }
     }
@@ -114,10 +114,10 @@ impl Client {
     /// Creates a client that invokes a callback for each enqueued task.
     #[cfg(feature = "sqlite")]
     pub(crate) fn recorded(store: Arc<dyn Store>, recorder: Recorder) -> Self {
-        Self::new(store, Limits::default(), Some(recorder))
+        Self::new(store, ClientLimits::default(), Some(recorder))
     }
 
-    fn new(store: Arc<dyn Store>, limits: Limits, recorder: Option<Recorder>) -> Self {
+    fn new(store: Arc<dyn Store>, limits: ClientLimits, recorder: Option<Recorder>) -> Self {
         let (batcher, watch) = (Batcher::new(store.clone()), Watch::new(store.clone()));
         Self { inner: Arc::new(Inner { store, batcher, limits, watch, recorder }), actor: actor::default() }
     }
@@ -169,7 +169,7 @@ impl Client {
         &self.inner.store
     }
 
-    pub(crate) fn limits(&self) -> &Limits {
+    pub(crate) fn limits(&self) -> &ClientLimits {
         &self.inner.limits
     }
 
@@ -232,7 +232,7 @@ impl Client {
     }
 
     /// Returns the steps that a [workflow](crate::Flow) has called, in order. Returns none for other tasks.
-    pub async fn steps(&self, workflow: &TaskId) -> Result<Vec<FlowStep>, StoreError> {
+    pub async fn steps(&self, workflow: &TaskId) -> Result<Vec<StepSummary>, StoreError> {
         let history = self.inner.store.history(workflow).await?;
         crate::workflow::steps(history).map_err(|detail| StoreError::Corrupt {
             operation: "history",
@@ -275,8 +275,8 @@ impl Client {
     }
 
     /// Returns when each version of the workers began to run, oldest first. A version appears again after a rollback. The
-    /// store keeps [`Version::KEPT`] entries.
-    pub async fn versions(&self) -> Result<Vec<Version>, StoreError> {
+    /// store keeps [`ProgramVersion::MAX_KEPT`] entries.
+    pub async fn versions(&self) -> Result<Vec<ProgramVersion>, StoreError> {
         self.inner.store.versions().await
     }
 

@@ -114,7 +114,7 @@ impl Queue {
     }
 
     /// Returns the tasks with an idempotency key, finished or not, ordered by id. Each task name has its own keys, so
-    /// there can be several. A program that has the task function can use its [`by_key`](super::ByKey) instead.
+    /// there can be several. A program that has the task function can use its [`by_key`](super::KeyLookup) instead.
     pub async fn find_by_key(&self, key: &str) -> Result<Vec<TaskId>, StoreError> {
         let by_name = self.client.store().find_by_key(self.name()?, key).await?;
         // A task holds its key under each of its aliases, too.

@@ -3,10 +3,12 @@
 use std::fmt;
 
 use super::{Call, Client, EnqueueError, Handle};
-use crate::schedule::{Timetable, TimetableError};
+use crate::schedule::{Recurrence, RecurrenceError};
 use crate::store::{RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, StoreError};
 use crate::task::definition::Task;
-use crate::types::{Deferral, Missed, NameError, NewTask, Overlap, Schedule, ScheduleId, ScheduleSpec, Timestamp};
+use crate::types::{
+    Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, Timestamp,
+};
 
 /// The maximum number of attempts to run a schedule now, when its regular runs interfere.
 const TRIES: usize = 10;
@@ -20,7 +22,7 @@ pub enum ScheduleError {
     Name(#[from] NameError),
     /// The schedule's times are invalid, or it would never run.
     #[error(transparent)]
-    Timetable(#[from] TimetableError),
+    Recurrence(#[from] RecurrenceError),
     /// Its task could not be enqueued.
     #[error(transparent)]
     Enqueue(#[from] EnqueueError),
@@ -34,7 +36,7 @@ pub enum ScheduleError {
     #[error(
         "the schedule {0} is declared in the code of its task: change it there; here it can be paused, resumed and run"
     )]
-    InCode(ScheduleId),
+    DeclaredInCode(ScheduleId),
     /// The queue has reached the maximum number of schedules.
     #[error("the queue of {0} has 1000 schedules already: remove one, or use another queue")]
     Full(ScheduleId),
@@ -50,17 +52,17 @@ pub enum ScheduleError {
 ///
 /// ```no_run
 /// use dtq::prelude::*;
-/// use dtq::types::{Missed, Overlap};
-/// use dtq::{NewSchedule, Timetable};
+/// use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
+/// use dtq::{NewSchedule, Recurrence};
 ///
 /// #[dtq::task]
 /// async fn report(customer: u64) {}
 ///
 /// # async fn example(client: &Client) -> Result<(), Box<dyn std::error::Error>> {
-/// let nightly = Timetable::cron("30 2 * * *", "Europe/Berlin")?;
-/// let schedule = NewSchedule::new("report-17", nightly, &report::enqueue(17))?.overlap(Overlap::Skip).missed(Missed::Skip);
+/// let nightly = Recurrence::cron("30 2 * * *", "Europe/Berlin")?;
+/// let schedule = NewSchedule::new("report-17", nightly, &report::enqueue(17))?.overlap(OverlapPolicy::Skip).missed(MissedRunPolicy::Skip);
 /// let id = client.schedules().add(schedule).await?;
-/// client.schedules().because("the rates are wrong").pause(&id).await?;
+/// client.schedules().reason("the rates are wrong").pause(&id).await?;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
@@ -74,16 +76,16 @@ impl NewSchedule {
     ///
     /// # Errors
     /// Returns an error when the name is invalid, the call cannot be encoded, or the call has a delay or a key.
-    pub fn new<T: Task>(name: &str, timetable: Timetable, call: &Call<T>) -> Result<Self, ScheduleError> {
-        Self::of(name, timetable, call.new_task(usize::MAX)?)
+    pub fn new<T: Task>(name: &str, recurrence: Recurrence, call: &Call<T>) -> Result<Self, ScheduleError> {
+        Self::from_task(name, recurrence, call.new_task(usize::MAX)?)
     }
 
     /// Creates a schedule of a task given by name and encoded arguments.
     ///
     /// # Errors
     /// Returns an error when the name is invalid, or the task has a delay or a key.
-    pub fn of(name: &str, timetable: Timetable, task: NewTask) -> Result<Self, ScheduleError> {
-        if task.deferral != Deferral::None {
+    pub fn from_task(name: &str, recurrence: Recurrence, task: NewTask) -> Result<Self, ScheduleError> {
+        if task.delay != Delay::None {
             let rule = "the schedule determines when its tasks are enqueued";
             return Err(EnqueueError::Invalid { task: task.task, option: "delay", rule }.into());
         }
@@ -93,13 +95,13 @@ impl NewSchedule {
                 return Err(EnqueueError::Invalid { task: task.task, option, rule }.into());
             }
         }
-        Ok(Self { spec: ScheduleSpec::new(name, timetable.timing().clone(), task)? })
+        Ok(Self { spec: ScheduleSpec::new(name, recurrence.timing().clone(), task)? })
     }
 
     /// Sets what happens to runs that were missed because no worker was running. The default is one task for all of
     /// them.
     #[must_use]
-    pub fn missed(mut self, missed: Missed) -> Self {
+    pub fn missed(mut self, missed: MissedRunPolicy) -> Self {
         self.spec.missed = missed;
         self
     }
@@ -107,7 +109,7 @@ impl NewSchedule {
     /// Sets what happens when a run is due and the previous task is not finished. By default a new task is enqueued all
     /// the same.
     #[must_use]
-    pub fn overlap(mut self, overlap: Overlap) -> Self {
+    pub fn overlap(mut self, overlap: OverlapPolicy) -> Self {
         self.spec.overlap = overlap;
         self
     }
@@ -125,19 +127,19 @@ pub struct ScheduleInfo {
     /// The stored schedule.
     pub schedule: Schedule,
     /// The schedule's times in words, such as `every 5 minutes`.
-    pub words: String,
+    pub description: String,
     /// The next run; `None` while the schedule is paused or no worker declares it.
     pub next: Option<Timestamp>,
 }
 
 impl ScheduleInfo {
     pub(super) fn of(schedule: Schedule) -> Self {
-        let timetable = Timetable::of(&schedule.spec.timing);
-        let first = |timetable: &Timetable| schedule.next.or_else(|| timetable.next_after(schedule.since));
-        let next = timetable.as_ref().ok().filter(|_| !schedule.paused && schedule.declared).and_then(first);
+        let recurrence = Recurrence::from_timing(&schedule.spec.timing);
+        let first = |recurrence: &Recurrence| schedule.next.or_else(|| recurrence.next_after(schedule.since));
+        let next = recurrence.as_ref().ok().filter(|_| !schedule.paused && schedule.declared).and_then(first);
         // The schedule may be from a program with more features, or from a newer version.
-        let words = timetable.map_or_else(|error| error.to_string(), |timetable| timetable.to_string());
-        Self { schedule, words, next }
+        let description = recurrence.map_or_else(|error| error.to_string(), |recurrence| recurrence.to_string());
+        Self { schedule, description, next }
     }
 }
 
@@ -145,7 +147,7 @@ impl ScheduleInfo {
 impl fmt::Display for ScheduleInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Schedule { spec, paused, declared, .. } = &self.schedule;
-        write!(f, "{}: {}, {}; ", spec.id, spec.task, self.words)?;
+        write!(f, "{}: {}, {}; ", spec.id, spec.task, self.description)?;
         match self.next {
             _ if *paused => f.write_str("paused"),
             _ if !declared => f.write_str("no worker declares it any more"),
@@ -173,7 +175,7 @@ impl Client {
 impl Schedules {
     /// Sets the reason of the next calls. The audit log keeps it with the name of the client's user.
     #[must_use]
-    pub fn because(mut self, reason: impl Into<String>) -> Self {
+    pub fn reason(mut self, reason: impl Into<String>) -> Self {
         self.reason = reason.into();
         self
     }
@@ -278,7 +280,7 @@ impl Schedules {
             ScheduleOutcome::Done => Ok(()),
             ScheduleOutcome::NotFound => Err(ScheduleError::NotFound(id.clone())),
             ScheduleOutcome::Exists => Err(ScheduleError::Exists(id.clone())),
-            ScheduleOutcome::InCode => Err(ScheduleError::InCode(id.clone())),
+            ScheduleOutcome::InCode => Err(ScheduleError::DeclaredInCode(id.clone())),
             ScheduleOutcome::Full => Err(ScheduleError::Full(id.clone())),
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::EnqueueError;
 use crate::store::BATCH;
-use crate::types::{Deferral, MAX_KEY, NewTask, OnConflict, Timestamp, Until, check_task_name};
+use crate::types::{Delay, MAX_KEY_LEN, NewTask, OnConflict, Timestamp, Until, check_task_name};
 
 /// The maximum nesting of arrays and objects within an argument. A worker cannot decode more.
 const MAX_DEPTH: usize = 127;
@@ -12,9 +12,11 @@ const MAX_DEPTH: usize = 127;
 /// The error message for arguments that are nested more deeply.
 pub(crate) const TOO_DEEP: &str = "they are nested more than 127 levels deep, and no worker could decode them";
 
-/// Limits of what a client sends.
+/// The limits of what a client sends. Start with `ClientLimits::default()`, and pass them to
+/// [`Client::with_limits`](crate::Client::with_limits).
 #[derive(Debug, Clone)]
-pub struct Limits {
+#[non_exhaustive]
+pub struct ClientLimits {
     /// The maximum size of the encoded arguments in bytes; 1 MiB by default.
     pub max_payload: usize,
     /// The longest delay; 366 days by default.
@@ -24,7 +26,7 @@ pub struct Limits {
     pub enqueue_timeout: Duration,
 }
 
-impl Default for Limits {
+impl Default for ClientLimits {
     fn default() -> Self {
         Self {
             max_payload: 1024 * 1024,
@@ -34,7 +36,28 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
+impl ClientLimits {
+    /// Sets [`ClientLimits::max_payload`](#structfield.max_payload).
+    #[must_use]
+    pub fn max_payload(mut self, bytes: usize) -> Self {
+        self.max_payload = bytes;
+        self
+    }
+
+    /// Sets [`ClientLimits::max_delay`](#structfield.max_delay).
+    #[must_use]
+    pub fn max_delay(mut self, delay: Duration) -> Self {
+        self.max_delay = delay;
+        self
+    }
+
+    /// Sets [`ClientLimits::enqueue_timeout`](#structfield.enqueue_timeout).
+    #[must_use]
+    pub fn enqueue_timeout(mut self, timeout: Duration) -> Self {
+        self.enqueue_timeout = timeout;
+        self
+    }
+
     /// Returns the time limit for enqueuing this many tasks.
     pub(super) fn time_for(&self, tasks: usize) -> Duration {
         let steps = tasks.div_ceil(BATCH).max(1);
@@ -76,10 +99,10 @@ impl Limits {
         if is_too_deep(&task.payload) {
             return Err(EnqueueError::Unencodable { task: task.task.clone(), detail: TOO_DEEP.into() });
         }
-        match task.deferral {
+        match task.delay {
             // `max_delay` does not apply to instants: checking it would need the client's clock.
-            Deferral::At(at) if at > Timestamp::NEVER => invalid("at", "it lies after the year 5138"),
-            Deferral::After(delay) if delay > self.max_delay => {
+            Delay::At(at) if at > Timestamp::NEVER => invalid("at", "it lies after the year 5138"),
+            Delay::After(delay) if delay > self.max_delay => {
                 Err(EnqueueError::DelayTooLong { task: task.task.clone(), delay, limit: self.max_delay })
             }
             _ => Ok(()),
@@ -115,7 +138,9 @@ fn check_key(task: &str, option: &'static str, key: &str) -> Result<(), EnqueueE
             option,
             rule: "the key is empty, or an argument in it could not be formatted",
         }),
-        size if size > MAX_KEY => Err(EnqueueError::KeyTooLong { task: task.to_owned(), option, size, limit: MAX_KEY }),
+        size if size > MAX_KEY_LEN => {
+            Err(EnqueueError::KeyTooLong { task: task.to_owned(), option, size, limit: MAX_KEY_LEN })
+        }
         _ => Ok(()),
     }
 }

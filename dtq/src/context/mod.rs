@@ -15,10 +15,10 @@ use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 
 use crate::store::Store;
-use crate::task::errors::{IntoTaskError, Marked, TaskError};
+use crate::task::errors::{ClassifiedError, IntoTaskError, TaskError};
 use crate::types::{Delivery, Lease, Priority, QueueName, TaskId, Timestamp};
 use crate::workflow::Flow;
-use once::{Doing, OnceResults, Remembered};
+use once::{OnceFuture, OnceResults, OnceValue};
 use progress::{PendingReports, Reporting, Written};
 use shared_state::States;
 
@@ -173,7 +173,7 @@ impl Context {
     /// Saves a checkpoint, from which the next attempt can continue after a retry or a crash. It replaces the
     /// previous checkpoint.
     ///
-    /// The worker sends it together with the progress. Call [`Context::saved`] to wait until it is stored.
+    /// The worker sends it together with the progress. Call [`Context::flush`] to wait until it is stored.
     ///
     /// ```
     /// use dtq::prelude::*;
@@ -193,7 +193,7 @@ impl Context {
     ///
     /// # Errors
     /// Returns a permanent error if the state cannot be encoded, or is larger than 64 KiB.
-    pub fn checkpoint<T: Serialize + ?Sized>(&self, state: &T) -> Result<(), Marked> {
+    pub fn checkpoint<T: Serialize + ?Sized>(&self, state: &T) -> Result<(), ClassifiedError> {
         self.inner.reporting.checkpoint(&self.inner.lease, state)
     }
 
@@ -202,7 +202,7 @@ impl Context {
     /// # Errors
     /// Returns a permanent error if the checkpoint has another type, for example after a deployment. To start
     /// from the beginning instead, use `ctx.last_checkpoint().unwrap_or_default()`.
-    pub fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, Marked> {
+    pub fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, ClassifiedError> {
         self.inner.reporting.last_checkpoint()
     }
 
@@ -210,7 +210,7 @@ impl Context {
     ///
     /// # Errors
     /// Returns an error if this attempt lost its lease, or if the store rejects the report.
-    pub async fn saved(&self) -> Result<(), Marked> {
+    pub async fn flush(&self) -> Result<(), ClassifiedError> {
         match self.inner.reporting.written().await {
             Written::Kept => Ok(()),
             Written::Lost => {
@@ -274,9 +274,9 @@ impl Context {
         key: impl Into<String>,
         ttl: Duration,
         work: impl FnOnce() -> F + Send + 'a,
-    ) -> Doing<'a, T>
+    ) -> OnceFuture<'a, T>
     where
-        T: Remembered + Send + 'a,
+        T: OnceValue + Send + 'a,
         E: IntoTaskError<M> + 'a,
         M: 'a,
         F: Future<Output = Result<T, E>> + Send + 'a,

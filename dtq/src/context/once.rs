@@ -12,11 +12,11 @@ use serde::de::DeserializeOwned;
 
 use crate::internal::{backoff, codec, lock};
 use crate::store::{OnceEnd, OnceRequest, OnceState, Result as StoreResult, Store};
-use crate::task::errors::{IntoTaskError, Marked, TaskError};
+use crate::task::errors::{ClassifiedError, IntoTaskError, TaskError};
 use crate::types::Lease;
 
 /// The future of [`Context::once`](crate::Context::once).
-pub type Doing<'a, T> = Pin<Box<dyn Future<Output = Result<T, Marked>> + Send + 'a>>;
+pub type OnceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClassifiedError>> + Send + 'a>>;
 
 /// A result that [`Context::once`](crate::Context::once) can store.
 #[diagnostic::on_unimplemented(
@@ -25,30 +25,30 @@ pub type Doing<'a, T> = Pin<Box<dyn Future<Output = Result<T, Marked>> + Send + 
     note = "derive it where the type is defined: `#[derive(serde::Serialize, serde::Deserialize)]`",
     note = "return `()` if the result is not needed"
 )]
-pub trait Remembered: Sized {
+pub trait OnceValue: Sized {
     /// Encodes the result.
     ///
     /// # Errors
     /// Returns the error of the type's `Serialize`, or a description of what JSON cannot represent.
-    fn noted(&self) -> Result<Bytes, String>;
+    fn to_stored(&self) -> Result<Bytes, String>;
 
     /// Decodes a stored result.
     ///
     /// # Errors
     /// Returns an error if the stored result has another type.
-    fn recall(kept: &[u8]) -> Result<Self, String>;
+    fn from_stored(stored: &[u8]) -> Result<Self, String>;
 }
 
 // Serde's traits are not supertraits, because the compiler would then report an error for each of them
 // instead.
 #[diagnostic::do_not_recommend]
-impl<T: Serialize + DeserializeOwned> Remembered for T {
-    fn noted(&self) -> Result<Bytes, String> {
+impl<T: Serialize + DeserializeOwned> OnceValue for T {
+    fn to_stored(&self) -> Result<Bytes, String> {
         codec::encode(self)
     }
 
-    fn recall(kept: &[u8]) -> Result<T, String> {
-        codec::decode(kept)
+    fn from_stored(stored: &[u8]) -> Result<T, String> {
+        codec::decode(stored)
     }
 }
 
@@ -74,9 +74,9 @@ impl OnceResults {
         key: String,
         ttl: Duration,
         work: impl FnOnce() -> F,
-    ) -> Result<T, Marked>
+    ) -> Result<T, ClassifiedError>
     where
-        T: Remembered,
+        T: OnceValue,
         E: IntoTaskError<M>,
         F: Future<Output = Result<T, E>>,
     {
@@ -93,12 +93,12 @@ impl OnceResults {
         };
         let OnceRequest { lease, key, run } = request;
         if let Some(result) = found {
-            return T::recall(&result)
+            return T::from_stored(&result)
                 .map_err(|why| permanent(format!("the stored result of {key:?} has another type: {why}")));
         }
         let (done, returned) = match work().await.map_err(IntoTaskError::into_task_error) {
             Err(error) => (None, Err(error.into())),
-            Ok(value) => match value.noted() {
+            Ok(value) => match value.to_stored() {
                 Ok(result) => (Some((result, ttl)), Ok(value)),
                 Err(why) => (None, Err(permanent(format!("the result of {key:?} cannot be encoded: {why}")))),
             },
@@ -115,7 +115,7 @@ impl OnceResults {
 }
 
 /// Returns the stored result, or `None` if this attempt must run the work.
-async fn begin(store: &dyn Store, request: &OnceRequest) -> Result<Option<Bytes>, Marked> {
+async fn begin(store: &dyn Store, request: &OnceRequest) -> Result<Option<Bytes>, ClassifiedError> {
     let mut tries = 0;
     loop {
         match until_answered(|| store.begin_once(request.clone())).await.map_err(TaskError::new)? {
@@ -153,10 +153,10 @@ async fn pause(tries: &mut u32) {
     tokio::time::sleep(pause).await;
 }
 
-fn permanent(message: String) -> Marked {
+fn permanent(message: String) -> ClassifiedError {
     TaskError::permanent(message).into()
 }
 
-fn lost(key: &str) -> Marked {
+fn lost(key: &str) -> ClassifiedError {
     TaskError::new(format!("this attempt lost its lease; another one may run the work of {key:?}")).into()
 }

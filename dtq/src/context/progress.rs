@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::internal::{codec, lock};
 use crate::store::Report;
-use crate::task::errors::{Marked, TaskError};
-use crate::types::{Lease, LogLine, Progress, QueueName, Share, cut};
+use crate::task::errors::{ClassifiedError, TaskError};
+use crate::types::{Fraction, Lease, LogLine, Progress, QueueName, cut};
 
 /// The largest encoded checkpoint in bytes.
 const LARGEST_CHECKPOINT: usize = 64 * 1024;
@@ -21,7 +21,7 @@ const LARGEST_CHECKPOINT: usize = 64 * 1024;
 /// The attempts of one worker that have reports to send.
 #[derive(Debug, Default)]
 pub(crate) struct PendingReports {
-    attempts: Mutex<Vec<Arc<AttemptReports>>>,
+    attempts: Mutex<Vec<Arc<ReportBuffer>>>,
     added: Notify,
     /// Notified when an attempt waits for its report.
     urgent: Notify,
@@ -31,7 +31,7 @@ pub(crate) struct PendingReports {
 
 impl PendingReports {
     /// Waits for attempts with reports to send, and returns them.
-    pub(crate) async fn take_all(&self) -> Vec<Arc<AttemptReports>> {
+    pub(crate) async fn take_all(&self) -> Vec<Arc<ReportBuffer>> {
         loop {
             let attempts = std::mem::take(&mut *lock(&self.attempts));
             if !attempts.is_empty() {
@@ -66,7 +66,7 @@ pub(crate) enum Written {
 
 /// The unsent reports of one attempt.
 #[derive(Debug)]
-pub(crate) struct AttemptReports {
+pub(crate) struct ReportBuffer {
     lease: Lease,
     state: Mutex<State>,
     /// How many reports were sent or rejected, and the result for the last one.
@@ -75,7 +75,7 @@ pub(crate) struct AttemptReports {
 
 #[derive(Debug, Default)]
 struct State {
-    progress: Option<(Share, String)>,
+    progress: Option<(Fraction, String)>,
     lines: VecDeque<String>,
     /// The number of the first of `lines`.
     first_line: u64,
@@ -88,12 +88,12 @@ struct State {
     revision: u64,
 }
 
-impl AttemptReports {
+impl ReportBuffer {
     pub(crate) fn queue(&self) -> &QueueName {
         self.lease.task_id.queue()
     }
 
-    /// Takes the unsent reports, and the revision to pass to [`AttemptReports::done`].
+    /// Takes the unsent reports, and the revision to pass to [`ReportBuffer::done`].
     pub(crate) fn take(&self) -> (Report, u64) {
         let mut state = lock(&self.state);
         state.pending = false;
@@ -121,7 +121,7 @@ impl AttemptReports {
 pub(crate) struct Reporting {
     /// `None` without a worker. The reports then stay in memory.
     pending_reports: Option<Arc<PendingReports>>,
-    reports: OnceLock<Arc<AttemptReports>>,
+    reports: OnceLock<Arc<ReportBuffer>>,
     /// The checkpoint of an earlier attempt.
     resumed: Option<Bytes>,
 }
@@ -132,7 +132,7 @@ impl Reporting {
     }
 
     pub(crate) fn progress(&self, lease: &Lease, fraction: f64, message: String) {
-        let progress = (Share::of(fraction), cut(message, Progress::MAX_MESSAGE));
+        let progress = (Fraction::new(fraction), cut(message, Progress::MAX_MESSAGE));
         self.update(lease, |state| state.progress = Some(progress));
     }
 
@@ -141,14 +141,14 @@ impl Reporting {
         self.update(lease, |state| {
             state.lines.push_back(text);
             // The store keeps no more lines than this.
-            if state.lines.len() > LogLine::KEPT {
+            if state.lines.len() > LogLine::MAX_KEPT {
                 state.lines.pop_front();
                 state.first_line += 1;
             }
         });
     }
 
-    pub(crate) fn checkpoint<T: Serialize + ?Sized>(&self, lease: &Lease, value: &T) -> Result<(), Marked> {
+    pub(crate) fn checkpoint<T: Serialize + ?Sized>(&self, lease: &Lease, value: &T) -> Result<(), ClassifiedError> {
         let encoded =
             codec::encode(value).map_err(|why| permanent(format!("a checkpoint cannot be encoded: {why}")))?;
         let (size, limit) = (encoded.len(), LARGEST_CHECKPOINT);
@@ -164,7 +164,7 @@ impl Reporting {
         Ok(())
     }
 
-    pub(crate) fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, Marked> {
+    pub(crate) fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, ClassifiedError> {
         let own = self.reports.get().and_then(|reports| lock(&reports.state).latest.clone());
         let Some(encoded) = own.as_ref().or(self.resumed.as_ref()) else { return Ok(None) };
         let decoded = codec::decode(encoded);
@@ -173,7 +173,7 @@ impl Reporting {
 
     fn update(&self, lease: &Lease, change: impl FnOnce(&mut State)) {
         let reports = self.reports.get_or_init(|| {
-            Arc::new(AttemptReports { lease: lease.clone(), state: Mutex::default(), sent: watch::Sender::default() })
+            Arc::new(ReportBuffer { lease: lease.clone(), state: Mutex::default(), sent: watch::Sender::default() })
         });
         if matches!(reports.sent.borrow().1, Written::Lost) {
             return;
@@ -207,7 +207,7 @@ impl Reporting {
     }
 }
 
-fn permanent(message: String) -> Marked {
+fn permanent(message: String) -> ClassifiedError {
     TaskError::permanent(message).into()
 }
 
@@ -232,7 +232,7 @@ mod tests {
         let attempts = pending_reports.take_all().await;
         assert_eq!(attempts.len(), 1);
         let (report, revision) = attempts[0].take();
-        assert_eq!(report.progress.unwrap(), (Share::of(0.999), "step 999".into()));
+        assert_eq!(report.progress.unwrap(), (Fraction::new(0.999), "step 999".into()));
         assert_eq!((report.first_line, report.lines.len(), revision), (900, 100, 2000));
         assert_eq!(report.lines[0], "line 900");
         reporting.log(&lease, "one more".into());

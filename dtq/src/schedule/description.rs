@@ -1,4 +1,4 @@
-//! Describes timetables in English.
+//! Describes recurrences in English.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Timetable;
+use super::Recurrence;
 use crate::types::{Timestamp, Timing};
 
 /// The due runs of a schedule.
@@ -25,24 +25,24 @@ const SMALL_STEP: Duration = Duration::from_secs(5 * 60);
 /// Returns the first run after `after`. `last` is the latest run that enqueued a task. It is later than `after` if the
 /// clock was set back. The schedule then continues after `last` if that costs only one run, or if it is a cron schedule
 /// and the step was small. Otherwise it follows the clock, because it would be idle for as long as the step.
-pub(crate) fn first_run(timetable: &Timetable, after: Timestamp, last: Option<Timestamp>) -> Option<Timestamp> {
-    let first = timetable.next_after(after)?;
+pub(crate) fn first_run(recurrence: &Recurrence, after: Timestamp, last: Option<Timestamp>) -> Option<Timestamp> {
+    let first = recurrence.next_after(after)?;
     let Some(last) = last.filter(|last| first <= *last) else { return Some(first) };
-    let is_small_step = matches!(timetable.timing(), Timing::Cron { .. }) && last.since(after) <= SMALL_STEP;
-    if first == last || is_small_step { timetable.next_after(last) } else { Some(first) }
+    let is_small_step = matches!(recurrence.timing(), Timing::Cron { .. }) && last.since(after) <= SMALL_STEP;
+    if first == last || is_small_step { recurrence.next_after(last) } else { Some(first) }
 }
 
 /// Returns the latest `most` runs from `from` (inclusive) to `now`.
-pub(crate) fn due(timetable: &Timetable, from: Timestamp, now: Timestamp, most: usize) -> Due {
-    let next = timetable.next_after(now);
+pub(crate) fn due(recurrence: &Recurrence, from: Timestamp, now: Timestamp, most: usize) -> Due {
+    let next = recurrence.next_after(now);
     let before = Timestamp::from_millis(from.as_millis().saturating_sub(1));
-    let count = between(timetable, before, now).take(COUNTED).count();
+    let count = between(recurrence, before, now).take(COUNTED).count();
     // Search back from now, twice as far each time. The cost depends on the number of runs to return, not on
     // the length of the outage.
     let mut back: i64 = 60_000;
     loop {
         let begin = Timestamp::from_millis(now.as_millis().saturating_sub(back)).max(before);
-        let mut runs: Vec<_> = between(timetable, begin, now).collect();
+        let mut runs: Vec<_> = between(recurrence, begin, now).collect();
         if runs.len() >= most || begin == before {
             runs.drain(..runs.len().saturating_sub(most));
             return Due { runs, count, next };
@@ -51,7 +51,7 @@ pub(crate) fn due(timetable: &Timetable, from: Timestamp, now: Timestamp, most: 
     }
 }
 
-fn between(timetable: &Timetable, after: Timestamp, until: Timestamp) -> impl Iterator<Item = Timestamp> {
-    let runs = std::iter::successors(timetable.next_after(after), |run| timetable.next_after(*run));
+fn between(recurrence: &Recurrence, after: Timestamp, until: Timestamp) -> impl Iterator<Item = Timestamp> {
+    let runs = std::iter::successors(recurrence.next_after(after), |run| recurrence.next_after(*run));
     runs.take_while(move |run| *run <= until)
 }

@@ -1,4 +1,4 @@
-//! Timetables: the times at which a schedule runs. The result does not depend on the machine's time zone or
+//! Recurrences: the times at which a schedule runs. The result does not depend on the machine's time zone or
 //! clock.
 //!
 //! A cron expression uses the local time of its zone. When daylight saving time starts or ends:
@@ -35,17 +35,17 @@ const LONGEST: Duration = Duration::from_secs(36_525 * 86_400);
 /// A validated [`Timing`], which computes the next run. `Display` describes it in English.
 ///
 /// ```
-/// use dtq::Timetable;
+/// use dtq::Recurrence;
 /// use std::time::Duration;
 ///
-/// let nightly = Timetable::cron("30 2 * * MON-FRI", "Europe/Berlin")?;
+/// let nightly = Recurrence::cron("30 2 * * MON-FRI", "Europe/Berlin")?;
 /// assert_eq!(nightly.to_string(), "at 02:30 on Monday to Friday, Europe/Berlin");
-/// assert_eq!(Timetable::every(Duration::from_secs(90))?.to_string(), "every 1m 30s");
-/// assert!(Timetable::cron("0 0 30 2 *", "UTC").is_err(), "no February has a 30th");
-/// # Ok::<(), dtq::TimetableError>(())
+/// assert_eq!(Recurrence::every(Duration::from_secs(90))?.to_string(), "every 1m 30s");
+/// assert!(Recurrence::cron("0 0 30 2 *", "UTC").is_err(), "no February has a 30th");
+/// # Ok::<(), dtq::RecurrenceError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Timetable {
+pub struct Recurrence {
     timing: Timing,
     kind: Kind,
 }
@@ -67,7 +67,7 @@ struct OffsetChange {
 /// An error for a [`Timing`] that is not valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum TimetableError {
+pub enum RecurrenceError {
     /// The cron expression is not valid, or never matches.
     #[error("the cron expression {expression:?} is not valid: {problem}")]
     Cron {
@@ -84,47 +84,47 @@ pub enum TimetableError {
     Interval(Duration),
 }
 
-impl Timetable {
-    /// Creates a timetable from a cron expression with five fields: minute, hour, day of the month, month,
+impl Recurrence {
+    /// Creates a recurrence from a cron expression with five fields: minute, hour, day of the month, month,
     /// day of the week. `zone` is a name of the IANA time zone database, or `"UTC"`.
     ///
     /// # Errors
     /// Returns an error if the expression is not valid, never matches, or is longer than 256 bytes, or if the
     /// zone is unknown.
-    pub fn cron(expression: &str, zone: &str) -> Result<Self, TimetableError> {
+    pub fn cron(expression: &str, zone: &str) -> Result<Self, RecurrenceError> {
         let shown = || expression.chars().take(60).collect();
-        let cron = Cron::parse(expression).map_err(|problem| TimetableError::Cron { expression: shown(), problem })?;
-        let found = Zone::find(zone).map_err(TimetableError::Zone)?;
+        let cron = Cron::parse(expression).map_err(|problem| RecurrenceError::Cron { expression: shown(), problem })?;
+        let found = Zone::find(zone).map_err(RecurrenceError::Zone)?;
         let timing = Timing::Cron { expression: expression.trim().to_owned(), zone: zone.to_owned() };
         Ok(Self { timing, kind: Kind::Cron(Box::new((cron, found))) })
     }
 
-    /// Creates a timetable that runs at the multiples of an interval since the start of 1970 (UTC). For
+    /// Creates a recurrence that runs at the multiples of an interval since the start of 1970 (UTC). For
     /// example, every 15 minutes means at :00, :15, :30 and :45.
     ///
     /// # Errors
     /// Returns an error if the interval is shorter than a second, longer than 100 years, or has a fraction of
     /// a millisecond.
-    pub fn every(interval: Duration) -> Result<Self, TimetableError> {
+    pub fn every(interval: Duration) -> Result<Self, RecurrenceError> {
         let whole = interval.subsec_nanos().is_multiple_of(1_000_000);
         let millis = i64::try_from(interval.as_millis()).ok();
         let millis = millis.filter(|_| whole && (SHORTEST..=LONGEST).contains(&interval));
-        let millis = millis.ok_or(TimetableError::Interval(interval))?;
+        let millis = millis.ok_or(RecurrenceError::Interval(interval))?;
         Ok(Self { timing: Timing::Every(interval), kind: Kind::Every(millis) })
     }
 
-    /// Creates a timetable from a stored timing.
+    /// Creates a recurrence from a stored timing.
     ///
     /// # Errors
-    /// The same as for [`Timetable::cron`] and [`Timetable::every`].
-    pub fn of(timing: &Timing) -> Result<Self, TimetableError> {
+    /// The same as for [`Recurrence::cron`] and [`Recurrence::every`].
+    pub fn from_timing(timing: &Timing) -> Result<Self, RecurrenceError> {
         match timing {
             Timing::Cron { expression, zone } => Self::cron(expression, zone),
             Timing::Every(interval) => Self::every(*interval),
         }
     }
 
-    /// Returns the timing of this timetable.
+    /// Returns the timing of this recurrence.
     pub fn timing(&self) -> &Timing {
         &self.timing
     }
@@ -145,13 +145,13 @@ impl Timetable {
     }
 }
 
-/// Describes the timetable, such as `every 5 minutes` or `at 02:30 on Monday, Europe/Berlin`.
-impl fmt::Display for Timetable {
+/// Describes the recurrence, such as `every 5 minutes` or `at 02:30 on Monday, Europe/Berlin`.
+impl fmt::Display for Recurrence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.kind, &self.timing) {
             (Kind::Cron(cron), Timing::Cron { zone, .. }) => f.write_str(&description::cron(&cron.0, zone)),
             (_, Timing::Every(interval)) => f.write_str(&description::every(*interval)),
-            // A cron timetable has a cron timing.
+            // A cron recurrence has a cron timing.
             _ => Ok(()),
         }
     }

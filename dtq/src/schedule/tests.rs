@@ -7,13 +7,13 @@ fn at(text: &str) -> Timestamp {
     humantime::parse_rfc3339(&full).unwrap().into()
 }
 
-fn timetable(expression: &str, zone: &str) -> Timetable {
-    Timetable::cron(expression, zone).unwrap()
+fn recurrence(expression: &str, zone: &str) -> Recurrence {
+    Recurrence::cron(expression, zone).unwrap()
 }
 
 /// Returns the runs after one time and up to another one.
-fn ticks(timetable: &Timetable, after: &str, until: &str) -> Vec<String> {
-    let ticks = std::iter::successors(timetable.next_after(at(after)), |tick| timetable.next_after(*tick));
+fn ticks(recurrence: &Recurrence, after: &str, until: &str) -> Vec<String> {
+    let ticks = std::iter::successors(recurrence.next_after(at(after)), |tick| recurrence.next_after(*tick));
     ticks.take_while(|tick| *tick <= at(until)).map(|tick| tick.to_string().replace(":00.000Z", "Z")).collect()
 }
 
@@ -52,29 +52,29 @@ fn invalid_expressions_are_rejected_with_a_reason() {
         assert!(problem.contains(part), "{junk:?}: {problem}");
     }
     let long = format!("{}1 * * * *", "1,".repeat(5_000));
-    assert!(Timetable::cron(&long, "UTC").unwrap_err().to_string().len() < 200);
+    assert!(Recurrence::cron(&long, "UTC").unwrap_err().to_string().len() < 200);
 }
 
 #[test]
 fn intervals_are_bounded() {
     for bad in [Duration::ZERO, Duration::from_nanos(1), Duration::from_millis(999), Duration::MAX] {
-        assert_eq!(Timetable::every(bad), Err(TimetableError::Interval(bad)));
+        assert_eq!(Recurrence::every(bad), Err(RecurrenceError::Interval(bad)));
     }
-    assert!(Timetable::every(Duration::from_nanos(1_000_000_001)).is_err());
-    assert!(Timetable::every(Duration::from_millis(1500)).is_ok());
+    assert!(Recurrence::every(Duration::from_nanos(1_000_000_001)).is_err());
+    assert!(Recurrence::every(Duration::from_millis(1500)).is_ok());
 }
 
 #[test]
 fn an_interval_runs_at_its_multiples() {
-    let timetable = Timetable::every(Duration::from_secs(7)).unwrap();
-    let next = |millis| timetable.next_after(Timestamp::from_millis(millis)).map(Timestamp::as_millis);
+    let recurrence = Recurrence::every(Duration::from_secs(7)).unwrap();
+    let next = |millis| recurrence.next_after(Timestamp::from_millis(millis)).map(Timestamp::as_millis);
     assert_eq!((next(0), next(6_999), next(7_000), next(-1)), (Some(7_000), Some(7_000), Some(14_000), Some(0)));
     assert_eq!(next(i64::MAX), None);
 }
 
 #[test]
 fn the_next_leap_day_is_found() {
-    let next = |expression, after| timetable(expression, "UTC").next_after(at(after)).unwrap();
+    let next = |expression, after| recurrence(expression, "UTC").next_after(at(after)).unwrap();
     assert_eq!(next("0 0 29 2 *", "2026-08-01T00:00Z"), at("2028-02-29T00:00Z"));
     assert_eq!(next("0 0 29 2 *", "2096-03-01T00:00Z"), at("2104-02-29T00:00Z"), "1900 and 2100 have none");
     // Both day fields must match, because one starts with `*`: a 29 February on a weekend.
@@ -96,7 +96,7 @@ fn the_common_cron_syntax_is_supported() {
 
 #[test]
 fn either_day_field_is_enough_when_both_restrict() {
-    let first_or_monday = timetable("0 0 1 * MON", "UTC");
+    let first_or_monday = recurrence("0 0 1 * MON", "UTC");
     let expected = [
         "2026-06-01T00:00Z",
         "2026-06-08T00:00Z",
@@ -116,19 +116,19 @@ mod zones {
 
     #[test]
     fn a_skipped_time_runs_at_the_moment_of_the_change() {
-        let half_past_two = timetable("30 2 * * *", NEW_YORK);
+        let half_past_two = recurrence("30 2 * * *", NEW_YORK);
         let expected = ["2026-03-08T07:00Z", "2026-03-09T06:30Z"];
         assert_eq!(ticks(&half_past_two, "2026-03-07T12:00Z", "2026-03-09T12:00Z"), expected);
-        let several = timetable("*/15 2 * * *", NEW_YORK);
+        let several = recurrence("*/15 2 * * *", NEW_YORK);
         assert_eq!(ticks(&several, "2026-03-07T12:00Z", "2026-03-08T12:00Z"), ["2026-03-08T07:00Z"], "once for all");
-        let also_at_the_change = timetable("0,30 2,3 * * *", NEW_YORK);
+        let also_at_the_change = recurrence("0,30 2,3 * * *", NEW_YORK);
         let expected = ["2026-03-08T07:00Z", "2026-03-08T07:30Z"];
         assert_eq!(ticks(&also_at_the_change, "2026-03-07T12:00Z", "2026-03-08T12:00Z"), expected);
     }
 
     #[test]
     fn a_repeated_time_runs_once() {
-        let half_past_one = timetable("30 1 * * *", NEW_YORK);
+        let half_past_one = recurrence("30 1 * * *", NEW_YORK);
         let expected = ["2026-11-01T05:30Z", "2026-11-02T06:30Z"];
         assert_eq!(ticks(&half_past_one, "2026-10-31T12:00Z", "2026-11-02T12:00Z"), expected);
         // The same if the search starts within the repeated hour.
@@ -137,29 +137,29 @@ mod zones {
 
     #[test]
     fn an_hourly_schedule_ignores_the_change() {
-        let half_hours = timetable("*/30 * * * *", NEW_YORK);
+        let half_hours = recurrence("*/30 * * * *", NEW_YORK);
         let expected = ["2026-11-01T05:00Z", "2026-11-01T05:30Z", "2026-11-01T06:00Z", "2026-11-01T06:30Z"];
         assert_eq!(ticks(&half_hours, "2026-11-01T04:59Z", "2026-11-01T06:59Z"), expected);
-        let quarter_past = timetable("15 * * * *", NEW_YORK);
+        let quarter_past = recurrence("15 * * * *", NEW_YORK);
         let expected = ["2026-03-08T06:15Z", "2026-03-08T07:15Z"];
         assert_eq!(ticks(&quarter_past, "2026-03-08T06:00Z", "2026-03-08T08:00Z"), expected);
     }
 
     #[test]
     fn a_shift_of_half_an_hour() {
-        let quarter_past_two = timetable("15 2 * * *", "Australia/Lord_Howe");
+        let quarter_past_two = recurrence("15 2 * * *", "Australia/Lord_Howe");
         // The clocks change from 02:00 (+10:30) to 02:30 (+11:00).
         let expected = ["2026-10-02T15:45Z", "2026-10-03T15:30Z", "2026-10-04T15:15Z"];
         assert_eq!(ticks(&quarter_past_two, "2026-10-02T12:00Z", "2026-10-05T12:00Z"), expected);
         // The clocks change back from 02:00 (+11:00) to 01:30 (+10:30).
-        let quarter_to_two = timetable("45 1 * * *", "Australia/Lord_Howe");
+        let quarter_to_two = recurrence("45 1 * * *", "Australia/Lord_Howe");
         let expected = ["2026-04-04T14:45Z", "2026-04-05T15:15Z"];
         assert_eq!(ticks(&quarter_to_two, "2026-04-04T12:00Z", "2026-04-05T18:00Z"), expected);
     }
 
     #[test]
     fn berlin_in_both_directions() {
-        let half_past_two = timetable("30 2 * * *", "Europe/Berlin");
+        let half_past_two = recurrence("30 2 * * *", "Europe/Berlin");
         let expected = ["2026-03-28T01:30Z", "2026-03-29T01:00Z", "2026-03-30T00:30Z"];
         assert_eq!(ticks(&half_past_two, "2026-03-28T00:00Z", "2026-03-30T12:00Z"), expected);
         let expected = ["2026-10-24T00:30Z", "2026-10-25T00:30Z", "2026-10-26T01:30Z"];
@@ -170,10 +170,10 @@ mod zones {
     fn a_skipped_midnight() {
         // The clocks in Sao Paulo changed from 24:00 to 01:00 on 3 November 2018, and from 24:00 to 23:00 on
         // 16 February 2019.
-        let midnight = timetable("0 0 * * *", "America/Sao_Paulo");
+        let midnight = recurrence("0 0 * * *", "America/Sao_Paulo");
         let expected = ["2018-11-03T03:00Z", "2018-11-04T03:00Z", "2018-11-05T02:00Z"];
         assert_eq!(ticks(&midnight, "2018-11-03T00:00Z", "2018-11-05T12:00Z"), expected);
-        let late = timetable("30 23 * * *", "America/Sao_Paulo");
+        let late = recurrence("30 23 * * *", "America/Sao_Paulo");
         let expected = ["2019-02-16T01:30Z", "2019-02-17T01:30Z", "2019-02-18T02:30Z"];
         assert_eq!(ticks(&late, "2019-02-16T00:00Z", "2019-02-18T12:00Z"), expected);
         assert_eq!(
@@ -185,7 +185,7 @@ mod zones {
     #[test]
     fn a_skipped_day() {
         // Apia skipped 30 December 2011.
-        let noon = timetable("0 12 * * *", "Pacific/Apia");
+        let noon = recurrence("0 12 * * *", "Pacific/Apia");
         let expected = ["2011-12-29T22:00Z", "2011-12-30T10:00Z", "2011-12-30T22:00Z"];
         assert_eq!(ticks(&noon, "2011-12-29T12:00Z", "2011-12-31T00:00Z"), expected);
     }
@@ -193,10 +193,10 @@ mod zones {
     #[test]
     fn unknown_zones_are_rejected_with_a_suggestion() {
         for (name, meant) in [("Europe/Berln", "Europe/Berlin"), ("europe/berlin", "Europe/Berlin"), ("Mars", "IANA")] {
-            let error = Timetable::cron("* * * * *", name).unwrap_err().to_string();
+            let error = Recurrence::cron("* * * * *", name).unwrap_err().to_string();
             assert!(error.contains(meant), "{error}");
         }
-        assert!(Timetable::zones().any(|zone| zone == "UTC") && Timetable::zones().count() > 400);
+        assert!(Recurrence::zones().any(|zone| zone == "UTC") && Recurrence::zones().count() > 400);
     }
 
     /// Returns the local time at each minute from one time on, in seconds.
@@ -241,8 +241,8 @@ mod zones {
                 let shown = shown(&known, from, 30 * 60);
                 for expression in expressions {
                     let looked = by_definition(&Cron::parse(expression).unwrap(), from, &shown);
-                    let timetable = timetable(expression, zone);
-                    let next = |tick: &Timestamp| timetable.next_after(*tick);
+                    let recurrence = recurrence(expression, zone);
+                    let next = |tick: &Timestamp| recurrence.next_after(*tick);
                     let ticks = std::iter::successors(next(&Timestamp::from_millis(from * 1000)), next);
                     let found = ticks.map(|tick| tick.as_millis() / 1000).take_while(|at| *at < from + 30 * 3600);
                     assert_eq!(found.collect::<Vec<_>>(), looked, "{expression} in {zone} from {day}");
@@ -254,20 +254,20 @@ mod zones {
 
 #[test]
 fn after_a_long_outage_only_the_latest_runs_are_returned() {
-    let minutely = timetable("* * * * *", "UTC");
+    let minutely = recurrence("* * * * *", "UTC");
     let now = at("2026-05-01T00:00Z");
     let all = due(&minutely, at("2026-04-30T23:57Z"), now, 10);
     assert_eq!(all.runs.len(), 4, "both ends count");
     assert_eq!(all.next, Some(at("2026-05-01T00:01Z")));
     let latest = due(&minutely, at("1990-01-01T00:00Z"), now, 2);
     assert_eq!(latest.runs, [at("2026-04-30T23:59Z"), now]);
-    let rare = due(&timetable("0 0 29 2 *", "UTC"), at("2000-01-01T00:00Z"), now, 2);
+    let rare = due(&recurrence("0 0 29 2 *", "UTC"), at("2000-01-01T00:00Z"), now, 2);
     assert_eq!(rare.runs, [at("2020-02-29T00:00Z"), at("2024-02-29T00:00Z")]);
     assert_eq!(due(&minutely, now.plus(Duration::from_secs(60)), now, 2).runs, []);
 }
 
 #[test]
-fn timetables_are_described_in_english() {
+fn recurrences_are_described_in_english() {
     for (expression, words) in [
         ("* * * * *", "every minute"),
         ("*/5 * * * *", "every 5 minutes"),
@@ -291,7 +291,7 @@ fn timetables_are_described_in_english() {
         ),
         ("*/5 * * * SUN", "every 5 minutes on Sunday, UTC"),
     ] {
-        assert_eq!(timetable(expression, "UTC").to_string(), words);
+        assert_eq!(recurrence(expression, "UTC").to_string(), words);
     }
     for (seconds, words) in [
         (1, "every second"),
@@ -302,6 +302,6 @@ fn timetables_are_described_in_english() {
         (86_400, "every day"),
         (7_200, "every 2 hours"),
     ] {
-        assert_eq!(Timetable::every(Duration::from_secs(seconds)).unwrap().to_string(), words);
+        assert_eq!(Recurrence::every(Duration::from_secs(seconds)).unwrap().to_string(), words);
     }
 }

@@ -59,8 +59,8 @@ pub use series::{Measurement, SeriesOf, SeriesQuery, StoredPoints};
 pub use workflows::{Advance, History, Message, Signal, Suspension};
 
 use crate::types::{
-    AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
-    WorkerId, WorkerInfo,
+    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
+    Timestamp, WorkerId, WorkerInfo,
 };
 #[cfg(doc)]
 use crate::types::{OnConflict, Until};
@@ -291,7 +291,7 @@ pub trait Store: Send + Sync + 'static {
     /// Enqueues the tasks of a schedule's due runs and stores its next run, in one transition. Events: `Queued`.
     ///
     /// Applies only if the schedule has not changed since the next run was computed, and its queue is not paused. So
-    /// each run applies once, even if several workers compute it. With [`crate::types::Overlap::Skip`] no task is
+    /// each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task is
     /// enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
     async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome>;
 
@@ -405,9 +405,9 @@ pub trait Store: Send + Sync + 'static {
     /// the heartbeat would have expired.
     async fn farewell(&self, worker: &WorkerId) -> Result<()>;
 
-    /// Returns the latest [`Version::KEPT`] starts of versions, oldest first. The first heartbeat of a worker starts its
+    /// Returns the latest [`ProgramVersion::MAX_KEPT`] starts of versions, oldest first. The first heartbeat of a worker starts its
     /// version, unless that is empty, is the latest one here, or is the version of a live worker.
-    async fn versions(&self) -> Result<Vec<Version>>;
+    async fn versions(&self) -> Result<Vec<ProgramVersion>>;
 
     /// Returns the workers with a current heartbeat, sorted by start time.
     async fn workers(&self) -> Result<Vec<WorkerInfo>>;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::schedules::DueSchedule;
 use super::workflows::Suspension;
 use crate::types::{
-    By, Delivery, EventCursor, Failure, GroupLimits, Lease, LimitChanges, QueueName, Rate, Share, Status, TaskId,
+    By, Delivery, EventCursor, Failure, Fraction, GroupLimits, Lease, LimitChanges, QueueName, Rate, Status, TaskId,
     Timestamp, WorkerId, WorkerInfo,
 };
 
@@ -356,7 +356,7 @@ pub struct Report {
     /// The lease of the attempt.
     pub lease: Lease,
     /// The progress; replaces the previous one.
-    pub progress: Option<(Share, String)>,
+    pub progress: Option<(Fraction, String)>,
     /// Lines for the task's log. Lines are numbered from zero in each lease, so that a repeated report stores none
     /// twice.
     pub lines: Vec<String>,

@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use super::series::Measurement;
-use crate::types::{Counts, Histogram, Point, Sample, Span, Timestamp};
+use crate::types::{AttemptCounts, Histogram, QueueSample, SeriesPoint, SeriesSpan, Timestamp};
 
 /// The number of leading numbers that belong to the sample.
 pub(super) const MAXIMA: usize = 5;
@@ -22,7 +22,7 @@ pub(super) const MAXIMA: usize = 5;
 pub(super) struct Addition {
     /// The task name; empty for the whole queue.
     pub(super) task: String,
-    pub(super) span: Span,
+    pub(super) span: SeriesSpan,
     pub(super) numbers: Vec<u64>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Addition {
 pub(super) fn additions(measurement: &Measurement) -> Vec<Addition> {
     let mut all = Vec::new();
     let mut add = |task: &str, numbers: Vec<u64>| {
-        let spans = Span::ALL.into_iter().filter(|span| task.is_empty() || span.of_tasks() == *span);
+        let spans = SeriesSpan::ALL.into_iter().filter(|span| task.is_empty() || span.of_tasks() == *span);
         all.extend(spans.map(|span| Addition { task: task.to_owned(), span, numbers: numbers.clone() }));
     };
     match measurement {
@@ -45,7 +45,7 @@ pub(super) fn additions(measurement: &Measurement) -> Vec<Addition> {
     all
 }
 
-fn numbers(counts: &Counts) -> Vec<u64> {
+fn numbers(counts: &AttemptCounts) -> Vec<u64> {
     let mut numbers = vec![0; MAXIMA];
     numbers.extend([counts.succeeded, counts.retried, counts.failed, counts.other]);
     for times in [&counts.waits, &counts.durations] {
@@ -60,15 +60,15 @@ fn micros(time: Duration) -> u64 {
 }
 
 /// Parses a point. Missing numbers are zero.
-pub(super) fn read(at: Timestamp, text: &str) -> Option<Point> {
+pub(super) fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
     // Lua writes large numbers with an exponent.
     let mut numbers = serde_json::from_str::<Vec<f64>>(text).ok()?.into_iter();
     let mut next = || numbers.next().unwrap_or_default() as u64;
     let [sampled, ready, running, oldest, expired, succeeded, retried, failed, other] = std::array::from_fn(|_| next());
     let mut times = || Histogram { sum: Duration::from_micros(next()), buckets: std::array::from_fn(|_| next()) };
-    Some(Point {
+    Some(SeriesPoint {
         at,
-        counts: Counts { succeeded, retried, failed, other, waits: times(), durations: times() },
-        sample: (sampled > 0).then_some(Sample { ready, running, oldest: Duration::from_micros(oldest), expired }),
+        counts: AttemptCounts { succeeded, retried, failed, other, waits: times(), durations: times() },
+        sample: (sampled > 0).then_some(QueueSample { ready, running, oldest: Duration::from_micros(oldest), expired }),
     })
 }

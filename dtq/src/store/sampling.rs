@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Measurement, Result, Store};
-use crate::types::{QueueName, Sample, Timestamp};
+use crate::types::{QueueName, QueueSample, Timestamp};
 
 /// Samples all queues with unfinished tasks, unless another caller has the turn of this minute.
 ///
@@ -28,7 +28,7 @@ async fn sample(store: &dyn Store, queue: &QueueName, now: Timestamp) -> Result<
         return Ok(());
     }
     let oldest = now.since(store.oldest_ready(queue).await?.unwrap_or(now));
-    let sample = Sample { ready: stats.queued, running: stats.running, oldest, expired: stats.expired };
+    let sample = QueueSample { ready: stats.queued, running: stats.running, oldest, expired: stats.expired };
     store.add_to_series(queue, Measurement::Sample(sample)).await
 }
 

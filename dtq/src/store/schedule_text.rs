@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Missed, Overlap, Policy, Priority, ScheduleId, ScheduleSpec, Timing, check_task_name};
+use crate::types::{
+    MissedRunPolicy, OverlapPolicy, Policy, Priority, ScheduleId, ScheduleSpec, Timing, check_task_name,
+};
 
 /// The stored fields. Missing fields have their default values; unknown fields are ignored, because a newer version may
 /// have written them.
@@ -74,8 +76,8 @@ pub(super) fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<Schedul
     Some(ScheduleSpec {
         id,
         timing,
-        missed: Missed::ALL.into_iter().find(|one| one.as_str() == text.missed)?,
-        overlap: Overlap::ALL.into_iter().find(|one| one.as_str() == text.overlap)?,
+        missed: MissedRunPolicy::ALL.into_iter().find(|one| one.as_str() == text.missed)?,
+        overlap: OverlapPolicy::ALL.into_iter().find(|one| one.as_str() == text.overlap)?,
         task: text.task,
         payload,
         priority: Priority::new(text.priority).ok()?,
@@ -103,8 +105,8 @@ mod tests {
         ScheduleSpec {
             id: "high:a".parse().unwrap(),
             timing,
-            missed: Missed::All,
-            overlap: Overlap::Skip,
+            missed: MissedRunPolicy::All,
+            overlap: OverlapPolicy::Skip,
             task: "report".into(),
             payload: Bytes::from_static(b"{}"),
             priority: Priority::HIGHEST,

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Counts, Point, QueueName, Sample, Span, Timestamp};
+use crate::types::{AttemptCounts, QueueName, QueueSample, SeriesPoint, SeriesSpan, Timestamp};
 
 /// Numbers to add to the series of a queue.
 #[derive(Debug, Clone)]
 pub enum Measurement {
     /// Attempts by task name.
-    Counts(BTreeMap<String, Counts>),
+    Counts(BTreeMap<String, AttemptCounts>),
     /// The state of the queue.
-    Sample(Sample),
+    Sample(QueueSample),
 }
 
 /// A query for the latest points of series.
@@ -20,9 +20,9 @@ pub struct SeriesQuery {
     pub queue: QueueName,
     /// The series to read.
     pub of: SeriesOf,
-    /// The span. Task names only have [`Span::EightHours`] and [`Span::Week`].
-    pub span: Span,
-    /// The number of steps, including the current one; 1 to [`Span::points`].
+    /// The span. Task names only have [`SeriesSpan::EightHours`] and [`SeriesSpan::Week`].
+    pub span: SeriesSpan,
+    /// The number of steps, including the current one; 1 to [`SeriesSpan::points`].
     pub steps: usize,
 }
 
@@ -48,7 +48,7 @@ pub enum SeriesOf {
 #[derive(Debug, Clone)]
 pub struct StoredPoints {
     /// The points that have data, in any order, each with its task name. The name is empty for the whole queue.
-    pub points: Vec<(String, Point)>,
+    pub points: Vec<(String, SeriesPoint)>,
     /// The store's time.
     pub now: Timestamp,
 }

@@ -6,7 +6,7 @@ use super::handler;
 use super::message::{Message, MessageCall};
 use crate::context::shared_state::StateType;
 use crate::task::handler::HandlerFuture;
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 use crate::types::SubscriberDef;
 
 /// A handler of messages. `#[dtq::subscriber]` implements this trait for a type with the function's name.
@@ -24,7 +24,7 @@ pub trait Subscriber: 'static {
 
     /// Handles one message. The future of a plain function ([`SubscriberDef::blocking`]) must be ready at the first
     /// poll.
-    fn handler(message: Message) -> impl Future<Output = Ended> + Send;
+    fn handler(message: Message) -> impl Future<Output = AttemptOutcome> + Send;
 }
 
 /// A subscriber that is linked into the program or registered explicitly.

@@ -5,7 +5,7 @@ use futures_util::FutureExt;
 use super::definition::Subscriber;
 use super::message::MessageCall;
 use crate::task::handler::{HandlerFuture, not_ready};
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure};
 
 /// Runs an async handler.
@@ -26,7 +26,7 @@ pub(crate) fn run_blocking<S: Subscriber>(call: MessageCall) -> HandlerFuture {
 }
 
 /// Returns the end of an attempt whose payload cannot be read.
-pub fn unreadable(error: &str) -> Ended {
+pub fn unreadable(error: &str) -> AttemptOutcome {
     let message = format!("the message does not fit the function: {error}");
-    Ended::Fatal(Failure::new(ErrorKind::Undecodable, message))
+    AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, message))
 }

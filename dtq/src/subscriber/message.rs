@@ -12,7 +12,7 @@ use crate::context::shared_state::States;
 use crate::store::StoreError;
 use crate::store::messages::{Ending, Settling};
 use crate::task::threads::Thread;
-use crate::types::{Form, Incoming, SubscriberDef};
+use crate::types::{Incoming, SubscriberDef, SubscriptionForm};
 
 /// A delivered message. Cheap to clone.
 #[derive(Clone)]
@@ -52,7 +52,7 @@ pub enum AckError {
     #[error("a message of a {form} cannot be acknowledged, retried or dropped: the server removed it when it was read")]
     Unsupported {
         /// The kind of message source, such as `list`.
-        form: Form,
+        form: SubscriptionForm,
     },
     /// The message was already settled explicitly.
     #[error("the message is already settled")]
@@ -84,7 +84,7 @@ impl Message {
     /// effect.
     pub fn detached(payload: impl Into<Bytes>) -> Self {
         let incoming = Incoming { payload: Some(payload.into()), deliveries: 1, ..Incoming::default() };
-        let def = SubscriberDef::new("detached", Form::ReliableList, "detached");
+        let def = SubscriberDef::new("detached", SubscriptionForm::ReliableList, "detached");
         Self::new(incoming, def, Arc::default(), CancellationToken::new(), None)
     }
 

@@ -18,6 +18,6 @@ pub(crate) use message::MessageCall;
 pub(crate) use message::Settle;
 pub use message::{AckError, Message};
 pub(crate) use order_key::OrderKey;
-pub use returns::Settles;
+pub use returns::SubscriberOutput;
 pub use subscribers::SubscriberError;
 pub(crate) use subscribers::Subscribers;

@@ -44,7 +44,7 @@ impl Publisher {
     }
 
     /// Creates a publisher for the server of a client's store. Returns `None` if the store is SQLite.
-    pub fn of(client: &Client) -> Option<Self> {
+    pub fn from_client(client: &Client) -> Option<Self> {
         client.store().broker().map(|broker| Self { broker })
     }
 

@@ -10,12 +10,12 @@ use crate::task::outcome::{NoError, Outcome};
     note = "return `()`, `dtq::Outcome`, or a `Result` of one of them, such as `Result<(), TaskError>`",
     note = "the result of a message is not stored"
 )]
-pub trait Settles {
+pub trait SubscriberOutput {
     /// The error type.
     type Error;
 
     /// True if the type can request an action that needs an acknowledgement.
-    const ASKS: bool;
+    const NEEDS_ACK: bool;
 
     /// Returns the outcome, or the handler's error.
     ///
@@ -24,27 +24,27 @@ pub trait Settles {
     fn into_outcome(self) -> Result<Outcome, Self::Error>;
 }
 
-impl Settles for () {
+impl SubscriberOutput for () {
     type Error = NoError;
-    const ASKS: bool = false;
+    const NEEDS_ACK: bool = false;
 
     fn into_outcome(self) -> Result<Outcome, NoError> {
         Ok(Outcome::Ack(()))
     }
 }
 
-impl Settles for Outcome {
+impl SubscriberOutput for Outcome {
     type Error = NoError;
-    const ASKS: bool = true;
+    const NEEDS_ACK: bool = true;
 
     fn into_outcome(self) -> Result<Outcome, NoError> {
         Ok(self)
     }
 }
 
-impl<T: Settles<Error = NoError>, E> Settles for Result<T, E> {
+impl<T: SubscriberOutput<Error = NoError>, E> SubscriberOutput for Result<T, E> {
     type Error = E;
-    const ASKS: bool = T::ASKS;
+    const NEEDS_ACK: bool = T::NEEDS_ACK;
 
     fn into_outcome(self) -> Result<Outcome, E> {
         self.map(|returned| match returned.into_outcome() {

@@ -23,12 +23,12 @@ pub enum SubscriberError {
         state: &'static str,
     },
     /// An option is not valid.
-    #[error("subscriber {subscriber:?} at {place}: {problem}")]
-    Setting {
+    #[error("subscriber {subscriber:?} at {location}: {problem}")]
+    InvalidOption {
         /// The subscriber.
         subscriber: &'static str,
         /// The location of the subscriber.
-        place: &'static Location<'static>,
+        location: &'static Location<'static>,
         /// The problem, and how to solve it.
         problem: &'static str,
     },
@@ -95,7 +95,7 @@ impl Subscribers {
             }
             let template = def.ordered_by.and_then(|template| OrderKey::parse(template).err());
             if let Some(problem) = def.problem().or(template) {
-                return Err(SubscriberError::Setting { subscriber, place: def.place, problem });
+                return Err(SubscriberError::InvalidOption { subscriber, location: def.location, problem });
             }
         }
         Ok(())
@@ -105,7 +105,7 @@ impl Subscribers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Form;
+    use crate::types::SubscriptionForm;
 
     fn checked(def: SubscriberDef) -> Result<(), SubscriberError> {
         let one = SubscriberRegistration {
@@ -121,12 +121,12 @@ mod tests {
 
     #[test]
     fn an_invalid_option_is_named_with_its_place() {
-        let mut def = SubscriberDef::new("s", Form::List, "l");
+        let mut def = SubscriberDef::new("s", SubscriptionForm::List, "l");
         assert!(checked(def).is_ok());
-        def.form = Form::ReliableList;
+        def.form = SubscriptionForm::ReliableList;
         let error = checked(def).unwrap_err().to_string();
         assert!(error.contains("min_idle") && error.contains("subscribers.rs:"), "{error}");
-        def = SubscriberDef { ordered_by: Some("customer"), form: Form::List, ..def };
+        def = SubscriberDef { ordered_by: Some("customer"), form: SubscriptionForm::List, ..def };
         assert!(checked(def).unwrap_err().to_string().contains("{customer}"));
     }
 }

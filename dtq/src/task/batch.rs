@@ -5,7 +5,7 @@ use futures_util::FutureExt;
 
 use super::definition::Task;
 use super::handler::{ExecutionCall, HandlerFuture, not_ready, undecodable};
-use super::outcome::Ended;
+use super::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure};
 
 /// Runs an attempt of each task in the call.
@@ -30,7 +30,7 @@ pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
 }
 
 /// Decodes the arguments of each task. Returns how a task ends whose arguments do not fit the function.
-fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<Ended>>, Vec<T>) {
+fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<AttemptOutcome>>, Vec<T>) {
     let (mut undecodable_ones, mut calls) =
         (Vec::with_capacity(others.len() + 1), Vec::with_capacity(others.len() + 1));
     for payload in std::iter::once(payload).chain(others) {
@@ -46,30 +46,30 @@ fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<Ended>>, V
 }
 
 /// Returns how each task ended. `returned` is the outcome of the function for the tasks that have no end yet.
-fn assign(ends: Vec<Option<Ended>>, returned: Ended) -> Ended {
+fn assign(ends: Vec<Option<AttemptOutcome>>, returned: AttemptOutcome) -> AttemptOutcome {
     let called = ends.iter().filter(|end| end.is_none()).count();
     let mut returned = match returned {
-        Ended::Each(each) if each.len() != called => {
+        AttemptOutcome::Batch(each) if each.len() != called => {
             let error = format!("the function returned {} results for a batch of {called} tasks", each.len());
-            vec![Ended::Fatal(Failure::new(ErrorKind::Error, error)); called]
+            vec![AttemptOutcome::Failed(Failure::new(ErrorKind::Error, error)); called]
         }
-        Ended::Each(each) => each,
+        AttemptOutcome::Batch(each) => each,
         one => vec![one; called],
     }
     .into_iter();
-    Ended::Each(ends.into_iter().filter_map(|end| end.or_else(|| returned.next())).collect())
+    AttemptOutcome::Batch(ends.into_iter().filter_map(|end| end.or_else(|| returned.next())).collect())
 }
 
 /// Converts what the function returned for each task.
-pub fn each<R>(returned: Vec<R>, outcome: impl Fn(R) -> Ended) -> Ended {
-    Ended::Each(returned.into_iter().map(outcome).collect())
+pub fn each<R>(returned: Vec<R>, outcome: impl Fn(R) -> AttemptOutcome) -> AttemptOutcome {
+    AttemptOutcome::Batch(returned.into_iter().map(outcome).collect())
 }
 
 /// Returns how the only task of a batch ended.
-pub fn only(ended: Ended) -> Ended {
+pub fn only(ended: AttemptOutcome) -> AttemptOutcome {
     match ended {
-        Ended::Each(each) => each.into_iter().next().unwrap_or_else(|| {
-            Ended::Fatal(Failure::new(ErrorKind::Error, "the function returned no result for its task"))
+        AttemptOutcome::Batch(each) => each.into_iter().next().unwrap_or_else(|| {
+            AttemptOutcome::Failed(Failure::new(ErrorKind::Error, "the function returned no result for its task"))
         }),
         one => one,
     }
@@ -79,18 +79,21 @@ pub fn only(ended: Ended) -> Ended {
 mod tests {
     use super::*;
 
-    fn failed(message: &str) -> Ended {
-        Ended::Fatal(Failure::new(ErrorKind::Error, message))
+    fn failed(message: &str) -> AttemptOutcome {
+        AttemptOutcome::Failed(Failure::new(ErrorKind::Error, message))
     }
 
     #[test]
     fn each_task_gets_its_own_end() {
         let ends = || vec![None, Some(failed("no such argument")), None];
-        let done = || Ended::Done(None);
-        assert_eq!(assign(ends(), done()), Ended::Each(vec![done(), failed("no such argument"), done()]));
-        let each = Ended::Each(vec![done(), failed("late")]);
-        assert_eq!(assign(ends(), each), Ended::Each(vec![done(), failed("no such argument"), failed("late")]));
-        let Ended::Each(all) = assign(ends(), Ended::Each(vec![done()])) else { panic!("one end") };
+        let done = || AttemptOutcome::Succeeded(None);
+        assert_eq!(assign(ends(), done()), AttemptOutcome::Batch(vec![done(), failed("no such argument"), done()]));
+        let each = AttemptOutcome::Batch(vec![done(), failed("late")]);
+        assert_eq!(
+            assign(ends(), each),
+            AttemptOutcome::Batch(vec![done(), failed("no such argument"), failed("late")])
+        );
+        let AttemptOutcome::Batch(all) = assign(ends(), AttemptOutcome::Batch(vec![done()])) else { panic!("one end") };
         assert_eq!(all[0], failed("the function returned 1 results for a batch of 2 tasks"));
         assert_eq!(all.len(), 3);
     }

@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::arguments::{Fields, Payload};
 use super::handler::not_ready;
-use super::outcome::Ended;
+use super::outcome::AttemptOutcome;
 use crate::context::Context;
 use crate::context::shared_state::StateType;
-use crate::schedule::{Timetable, TimetableError};
-use crate::types::{Backoff, Idempotency, Missed, Overlap, Policy, QueueName, Rate, Unique};
+use crate::schedule::{Recurrence, RecurrenceError};
+use crate::types::{Backoff, Idempotency, MissedRunPolicy, OverlapPolicy, Policy, QueueName, Rate, Unique};
 
 /// A task. `#[dtq::task]` implements this trait for a struct with the function's name. The fields of the struct are the
 /// payload arguments, so that a value is one call.
@@ -60,14 +60,14 @@ pub trait Task: Sized + 'static {
 
     /// Runs one attempt of each of these calls, for a task with the option `batch`. They differ only in the argument that is
     /// collected. The context is that of the first.
-    fn batch(ctx: Context, calls: Vec<Self>) -> impl Future<Output = Ended> + Send {
+    fn batch(ctx: Context, calls: Vec<Self>) -> impl Future<Output = AttemptOutcome> + Send {
         drop((ctx, calls));
         std::future::ready(not_ready())
     }
 
     /// Runs one attempt. The future of a plain function ([`TaskDef::blocking`]) must be ready at the first poll. It is
     /// polled on a thread for blocking work.
-    fn handler(ctx: Context, args: Self) -> impl Future<Output = Ended> + Send;
+    fn handler(ctx: Context, args: Self) -> impl Future<Output = AttemptOutcome> + Send;
 
     /// Encodes the arguments as a JSON object by argument name.
     ///
@@ -103,13 +103,21 @@ pub trait Task: Sized + 'static {
 
 /// How the tasks of a batch are collected.
 #[derive(Debug, Clone, Copy)]
-pub struct Batch {
+#[non_exhaustive]
+pub struct BatchOptions {
     /// The maximum number of tasks in a batch.
     pub size: u32,
     /// How long the first task waits for others.
     pub wait: Duration,
     /// The name of the argument that is collected, and its aliases.
     pub each: &'static [&'static str],
+}
+
+impl BatchOptions {
+    /// Creates the options of `batch(size, wait)`. `each` has the name of the collected argument and its aliases.
+    pub const fn new(size: u32, wait: Duration, each: &'static [&'static str]) -> Self {
+        Self { size, wait, each }
+    }
 }
 
 /// The definition of a task: its name, options and location.
@@ -145,7 +153,7 @@ pub struct TaskDef {
     /// How often tasks of one group may start.
     pub group_rate: Option<Rate>,
     /// How its tasks are collected, if its function takes many at once.
-    pub batch: Option<Batch>,
+    pub batch: Option<BatchOptions>,
     /// The delay between attempts.
     pub backoff: Backoff,
     /// The template of the idempotency key.
@@ -166,15 +174,15 @@ pub struct TaskDef {
     /// The interval of the schedule, instead of `cron`.
     pub every: Option<Duration>,
     /// What happens to missed runs of the schedule.
-    pub missed: Missed,
+    pub missed: MissedRunPolicy,
     /// What happens when the task of the previous run is not finished.
-    pub overlap: Overlap,
+    pub overlap: OverlapPolicy,
     /// True for a plain function, which runs on a thread of its own.
     pub blocking: bool,
     /// True for a [workflow](crate::Flow).
     pub workflow: bool,
     /// The location of the definition.
-    pub place: &'static Location<'static>,
+    pub location: &'static Location<'static>,
 }
 
 impl TaskDef {
@@ -216,22 +224,22 @@ impl TaskDef {
             cron: None,
             tz: "UTC",
             every: None,
-            missed: Missed::Once,
-            overlap: Overlap::Allow,
+            missed: MissedRunPolicy::Once,
+            overlap: OverlapPolicy::Allow,
             blocking: false,
             workflow: false,
-            place: Location::caller(),
+            location: Location::caller(),
         }
     }
 
-    /// Returns the timetable of the schedule, or `None` if the task has none.
+    /// Returns the recurrence of the schedule, or `None` if the task has none.
     ///
     /// # Errors
     /// Returns an error when the times are invalid.
-    pub fn timetable(&self) -> Result<Option<Timetable>, TimetableError> {
+    pub fn recurrence(&self) -> Result<Option<Recurrence>, RecurrenceError> {
         match (self.cron, self.every) {
-            (Some(expression), _) => Timetable::cron(expression, self.tz).map(Some),
-            (None, Some(interval)) => Timetable::every(interval).map(Some),
+            (Some(expression), _) => Recurrence::cron(expression, self.tz).map(Some),
+            (None, Some(interval)) => Recurrence::every(interval).map(Some),
             (None, None) => Ok(None),
         }
     }

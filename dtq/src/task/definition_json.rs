@@ -30,9 +30,9 @@ pub(crate) fn object(def: &TaskDef) -> Value {
         "batch": def.batch.is_some(),
         "arguments": def.arguments,
         "argument_aliases": def.argument_aliases,
-        "schedule": timetable(def),
-        "file": def.place.file(),
-        "line": def.place.line(),
+        "schedule": recurrence(def),
+        "file": def.location.file(),
+        "line": def.location.line(),
     })
 }
 
@@ -49,6 +49,6 @@ pub(crate) fn backoff(backoff: &Backoff) -> String {
 }
 
 /// Formats the schedule of a task.
-pub(crate) fn timetable(def: &TaskDef) -> Option<String> {
-    Some(def.timetable().ok()??.to_string())
+pub(crate) fn recurrence(def: &TaskDef) -> Option<String> {
+    Some(def.recurrence().ok()??.to_string())
 }

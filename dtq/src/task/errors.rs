@@ -37,7 +37,7 @@ pub(crate) enum Directive {
 ///     }
 /// }
 /// ```
-pub struct TaskError(Marked);
+pub struct TaskError(ClassifiedError);
 
 impl TaskError {
     /// Creates an error after which the task is retried.
@@ -47,29 +47,29 @@ impl TaskError {
 
     /// Creates a permanent error: the task fails at once, without a retry.
     pub fn permanent(error: impl Into<BoxError>) -> Self {
-        Self(Marked { directive: Directive::Permanent, source: error.into() })
+        Self(ClassifiedError { directive: Directive::Permanent, source: error.into() })
     }
 
     /// Creates an error after which the task is retried in `delay`, instead of after the backoff.
     pub fn retry_after(delay: Duration, error: impl Into<BoxError>) -> Self {
-        Self(Marked { directive: Directive::RetryAfter(delay), source: error.into() })
+        Self(ClassifiedError { directive: Directive::RetryAfter(delay), source: error.into() })
     }
 
     /// Snoozes the task: it runs again in `delay`, without using an attempt.
     pub fn snooze(delay: Duration) -> Self {
-        Self(Marked { directive: Directive::Snooze(delay), source: "snoozed".into() })
+        Self(ClassifiedError { directive: Directive::Snooze(delay), source: "snoozed".into() })
     }
 
     /// Stops the starts of this task: a service refused the call because there were too many, such as with the HTTP
     /// status 429. For `delay`, at most a day, no task of the same group starts, or no task with this name in its queue if
     /// it has no groups. Then this one runs again before the others, without using an attempt.
     pub fn rate_limited(delay: Duration, error: impl Into<BoxError>) -> Self {
-        Self(Marked { directive: Directive::RateLimited(delay.min(MAX_RATE_LIMITED)), source: error.into() })
+        Self(ClassifiedError { directive: Directive::RateLimited(delay.min(MAX_RATE_LIMITED)), source: error.into() })
     }
 
     /// Returns the same error as a permanent one.
     pub(crate) fn made_permanent(self) -> Self {
-        Self(Marked { directive: Directive::Permanent, ..self.0 })
+        Self(ClassifiedError { directive: Directive::Permanent, ..self.0 })
     }
 
     /// Returns true when the task is not retried.
@@ -82,9 +82,9 @@ impl TaskError {
     }
 
     fn from_boxed(error: BoxError) -> Self {
-        Self(match error.downcast::<Marked>() {
+        Self(match error.downcast::<ClassifiedError>() {
             Ok(marked) => *marked,
-            Err(source) => Marked { directive: Directive::Retry, source },
+            Err(source) => ClassifiedError { directive: Directive::Retry, source },
         })
     }
 }
@@ -113,7 +113,7 @@ impl<E: Into<BoxError> + 'static> From<E> for TaskError {
     fn from(error: E) -> Self {
         let directive = directive_in_anyhow(&error);
         let Self(marked) = Self::from_boxed(error.into());
-        Self(Marked { directive: directive.unwrap_or(marked.directive), ..marked })
+        Self(ClassifiedError { directive: directive.unwrap_or(marked.directive), ..marked })
     }
 }
 
@@ -121,14 +121,14 @@ impl<E: Into<BoxError> + 'static> From<E> for TaskError {
 #[cfg(feature = "anyhow")]
 impl From<TaskError> for anyhow::Error {
     fn from(error: TaskError) -> Self {
-        Self::new(Marked::from(error))
+        Self::new(ClassifiedError::from(error))
     }
 }
 
-/// Returns the directive of a [`Marked`] inside an `anyhow::Error`. It must be read before the error is boxed.
+/// Returns the directive of a [`ClassifiedError`] inside an `anyhow::Error`. It must be read before the error is boxed.
 #[cfg(feature = "anyhow")]
 fn directive_in_anyhow(error: &dyn Any) -> Option<Directive> {
-    error.downcast_ref::<anyhow::Error>()?.downcast_ref().map(|marked: &Marked| marked.directive)
+    error.downcast_ref::<anyhow::Error>()?.downcast_ref().map(|marked: &ClassifiedError| marked.directive)
 }
 
 #[cfg(not(feature = "anyhow"))]
@@ -138,30 +138,30 @@ fn directive_in_anyhow(_: &dyn Any) -> Option<Directive> {
 
 /// An error with a directive that implements `std::error::Error`. It passes through `?` into any error type that keeps
 /// its source: [`TaskError`], a boxed error, or `anyhow::Error`.
-pub struct Marked {
+pub struct ClassifiedError {
     directive: Directive,
     source: BoxError,
 }
 
-impl From<TaskError> for Marked {
+impl From<TaskError> for ClassifiedError {
     fn from(error: TaskError) -> Self {
         error.0
     }
 }
 
-impl fmt::Display for Marked {
+impl fmt::Display for ClassifiedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.source, f)
     }
 }
 
-impl fmt::Debug for Marked {
+impl fmt::Debug for ClassifiedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}: {:?}", self.directive, self.source)
     }
 }
 
-impl StdError for Marked {
+impl StdError for ClassifiedError {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         self.source.source()
     }
@@ -183,22 +183,22 @@ pub trait ResultExt<T> {
     ///
     /// # Errors
     /// Returns the error of `self`, marked.
-    fn permanent(self) -> Result<T, Marked>;
+    fn permanent(self) -> Result<T, ClassifiedError>;
 
     /// Marks the error so that the task is retried in `delay`.
     ///
     /// # Errors
     /// Returns the error of `self`, marked.
-    fn retry_after(self, delay: Duration) -> Result<T, Marked>;
+    fn retry_after(self, delay: Duration) -> Result<T, ClassifiedError>;
 }
 
 impl<T, E: Into<BoxError>> ResultExt<T> for Result<T, E> {
-    fn permanent(self) -> Result<T, Marked> {
-        self.map_err(|error| Marked { directive: Directive::Permanent, source: error.into() })
+    fn permanent(self) -> Result<T, ClassifiedError> {
+        self.map_err(|error| ClassifiedError { directive: Directive::Permanent, source: error.into() })
     }
 
-    fn retry_after(self, delay: Duration) -> Result<T, Marked> {
-        self.map_err(|error| Marked { directive: Directive::RetryAfter(delay), source: error.into() })
+    fn retry_after(self, delay: Duration) -> Result<T, ClassifiedError> {
+        self.map_err(|error| ClassifiedError { directive: Directive::RetryAfter(delay), source: error.into() })
     }
 }
 

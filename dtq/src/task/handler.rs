@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 
 use super::definition::Task;
 use super::errors::{Directive, IntoTaskError, TaskError};
-use super::outcome::{Ended, Outcome, Storable};
+use super::outcome::{AttemptOutcome, Outcome, Storable};
 use super::threads::Thread;
 use crate::context::Context;
 use crate::types::{ErrorKind, Failure};
@@ -29,7 +29,7 @@ pub struct ExecutionCall {
 }
 
 /// A running handler.
-pub type HandlerFuture = Pin<Box<dyn Future<Output = Ended> + Send>>;
+pub type HandlerFuture = Pin<Box<dyn Future<Output = AttemptOutcome> + Send>>;
 
 /// Runs an attempt of an async function.
 pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
@@ -67,18 +67,18 @@ pub(crate) fn run_blocking<T: Task>(call: ExecutionCall) -> HandlerFuture {
 }
 
 /// The error for a handler written by hand that awaits although it is a plain function.
-pub(crate) fn not_ready() -> Ended {
-    Ended::Fatal(Failure::new(ErrorKind::Error, "a handler whose definition is `blocking` must not await"))
+pub(crate) fn not_ready() -> AttemptOutcome {
+    AttemptOutcome::Failed(Failure::new(ErrorKind::Error, "a handler whose definition is `blocking` must not await"))
 }
 
 /// Converts the return value of a handler into the end of the attempt.
-pub fn settled<T: Storable, E: IntoTaskError<M>, M>(outcome: Result<Outcome<T>, E>) -> Ended {
+pub fn settled<T: Storable, E: IntoTaskError<M>, M>(outcome: Result<Outcome<T>, E>) -> AttemptOutcome {
     ended(outcome.map_err(IntoTaskError::into_task_error))
 }
 
 /// Converts the return value of a handler for a task with `permanent_if = rule`. When `rule` returns true, the error is
 /// permanent, whatever directive the handler gave it.
-pub fn permanent_if<T, E, M>(outcome: Result<Outcome<T>, E>, rule: fn(&E) -> bool) -> Ended
+pub fn permanent_if<T, E, M>(outcome: Result<Outcome<T>, E>, rule: fn(&E) -> bool) -> AttemptOutcome
 where
     T: Storable,
     E: IntoTaskError<M>,
@@ -90,23 +90,23 @@ where
     }))
 }
 
-fn ended<T: Storable>(returned: Result<Outcome<T>, TaskError>) -> Ended {
+fn ended<T: Storable>(returned: Result<Outcome<T>, TaskError>) -> AttemptOutcome {
     match returned {
         Ok(outcome) => acknowledged(outcome),
         Err(error) => error.into(),
     }
 }
 
-fn acknowledged<T: Storable>(outcome: Outcome<T>) -> Ended {
+fn acknowledged<T: Storable>(outcome: Outcome<T>) -> AttemptOutcome {
     match outcome {
         Outcome::Ack(value) => match value.stored() {
-            Ok(bytes) => Ended::Done(bytes),
-            Err(error) => Ended::Fatal(Failure::new(ErrorKind::Unencodable, format!("result: {error}"))),
+            Ok(bytes) => AttemptOutcome::Succeeded(bytes),
+            Err(error) => AttemptOutcome::Failed(Failure::new(ErrorKind::Unencodable, format!("result: {error}"))),
         },
-        Outcome::Retry => Ended::Again { after: None, failure: requested() },
-        Outcome::RetryAfter(delay) => Ended::Again { after: Some(delay), failure: requested() },
-        Outcome::Drop => Ended::Drop("dropped by its handler".into()),
-        Outcome::Snooze(delay) => Ended::Snooze(delay),
+        Outcome::Retry => AttemptOutcome::Retry { after: None, failure: requested() },
+        Outcome::RetryAfter(delay) => AttemptOutcome::Retry { after: Some(delay), failure: requested() },
+        Outcome::Drop => AttemptOutcome::Drop("dropped by its handler".into()),
+        Outcome::Snooze(delay) => AttemptOutcome::Snooze(delay),
     }
 }
 
@@ -115,21 +115,21 @@ fn requested() -> Failure {
 }
 
 /// Ends an attempt with an error.
-impl From<TaskError> for Ended {
+impl From<TaskError> for AttemptOutcome {
     fn from(error: TaskError) -> Self {
         let failure = |kind| Failure::new(kind, error.to_string());
         match error.directive() {
-            Directive::Permanent => Self::Fatal(failure(ErrorKind::Permanent)),
-            Directive::Retry => Self::Again { after: None, failure: failure(ErrorKind::Error) },
-            Directive::RetryAfter(delay) => Self::Again { after: Some(delay), failure: failure(ErrorKind::Error) },
+            Directive::Permanent => Self::Failed(failure(ErrorKind::Permanent)),
+            Directive::Retry => Self::Retry { after: None, failure: failure(ErrorKind::Error) },
+            Directive::RetryAfter(delay) => Self::Retry { after: Some(delay), failure: failure(ErrorKind::Error) },
             Directive::Snooze(delay) => Self::Snooze(delay),
             Directive::RateLimited(delay) => Self::RateLimited { delay, failure: failure(ErrorKind::RateLimited) },
         }
     }
 }
 
-pub(super) fn undecodable(error: &str) -> Ended {
-    Ended::Fatal(Failure::new(ErrorKind::Undecodable, misfit(error)))
+pub(super) fn undecodable(error: &str) -> AttemptOutcome {
+    AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, misfit(error)))
 }
 
 /// Returns the error message for stored arguments that cannot be decoded, with a remedy where there is one. `error` is

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use super::handler::{ExecutionCall, HandlerFuture};
-use super::outcome::Ended;
+use super::outcome::AttemptOutcome;
 use super::panics;
 use super::registration::Registration;
 use crate::context::Context;
@@ -17,7 +17,7 @@ type Function = dyn Fn(Context, Next) -> HandlerFuture + Send + Sync;
 pub(crate) struct Middleware(Vec<Arc<Function>>);
 
 impl Middleware {
-    pub(crate) fn add<F: Future<Output = Ended> + Send + 'static>(
+    pub(crate) fn add<F: Future<Output = AttemptOutcome> + Send + 'static>(
         &mut self,
         function: impl Fn(Context, Next) -> F + Send + Sync + 'static,
     ) {
@@ -63,7 +63,7 @@ impl Next {
     }
 
     /// Runs the rest of the attempt, and returns how it ended. A panic counts as a failure.
-    pub async fn run(self) -> Ended {
+    pub async fn run(self) -> AttemptOutcome {
         self.start().await
     }
 

@@ -15,11 +15,11 @@ use crate::types::Failure;
 /// it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Ended {
+pub enum AttemptOutcome {
     /// Succeeded, with the result as JSON; `None` for a result without data.
-    Done(Option<Bytes>),
+    Succeeded(Option<Bytes>),
     /// Failed or requested a retry, after the backoff or a delay of its own.
-    Again {
+    Retry {
         /// The delay that the handler set, which the cap of the backoff does not limit.
         after: Option<Duration>,
         /// The error.
@@ -40,17 +40,17 @@ pub enum Ended {
     /// Dropped by the handler, with the reason.
     Drop(String),
     /// Failed permanently, without a retry.
-    Fatal(Failure),
+    Failed(Failure),
     /// How each task of a batch ended, in their order.
-    Each(Vec<Self>),
+    Batch(Vec<Self>),
 }
 
-impl Ended {
+impl AttemptOutcome {
     /// Returns the error of a failed attempt. The task may run again.
     pub fn failure(&self) -> Option<&Failure> {
         match self {
-            Self::Again { failure, .. } | Self::RateLimited { failure, .. } | Self::Fatal(failure) => Some(failure),
-            Self::Done(_) | Self::Snooze(_) | Self::Suspend(_) | Self::Drop(_) | Self::Each(_) => None,
+            Self::Retry { failure, .. } | Self::RateLimited { failure, .. } | Self::Failed(failure) => Some(failure),
+            Self::Succeeded(_) | Self::Snooze(_) | Self::Suspend(_) | Self::Drop(_) | Self::Batch(_) => None,
         }
     }
 }

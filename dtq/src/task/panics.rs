@@ -8,7 +8,7 @@ use std::sync::Once;
 
 use futures_util::FutureExt;
 
-use super::outcome::Ended;
+use super::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure};
 
 thread_local! {
@@ -32,21 +32,23 @@ pub(crate) fn install_hook() {
 
 /// Awaits a future. A panic in it becomes a failed attempt.
 // This function and the next one are not `async fn`, because the future would then be stored twice.
-pub(crate) fn caught<T>(future: impl Future<Output = T>) -> impl Future<Output = Result<T, Ended>> {
+pub(crate) fn caught<T>(future: impl Future<Output = T>) -> impl Future<Output = Result<T, AttemptOutcome>> {
     AssertUnwindSafe(future).catch_unwind().map(|caught| caught.map_err(panicked))
 }
 
 /// Starts and awaits a handler. A panic in it becomes a failed attempt.
-pub(crate) fn caught_in<F: Future<Output = Ended>>(handler: impl FnOnce() -> F) -> impl Future<Output = Ended> {
+pub(crate) fn caught_in<F: Future<Output = AttemptOutcome>>(
+    handler: impl FnOnce() -> F,
+) -> impl Future<Output = AttemptOutcome> {
     caught(async { handler().await }).map(|ended| ended.unwrap_or_else(|panicked| panicked))
 }
 
 /// Calls a function. A panic in it becomes a failed attempt.
-pub(crate) fn caught_now(function: impl FnOnce() -> Ended) -> Ended {
+pub(crate) fn caught_now(function: impl FnOnce() -> AttemptOutcome) -> AttemptOutcome {
     catch_unwind(AssertUnwindSafe(function)).unwrap_or_else(panicked)
 }
 
-fn panicked(payload: Box<dyn Any + Send>) -> Ended {
+fn panicked(payload: Box<dyn Any + Send>) -> AttemptOutcome {
     let message = payload
         .downcast_ref::<&str>()
         .map(ToString::to_string)
@@ -56,5 +58,8 @@ fn panicked(payload: Box<dyn Any + Send>) -> Ended {
     // leaked.
     std::mem::forget(payload);
     let location = LOCATION.take().map(|location| format!(" at {location}")).unwrap_or_default();
-    Ended::Again { after: None, failure: Failure::new(ErrorKind::Panic, format!("panicked{location}: {message}")) }
+    AttemptOutcome::Retry {
+        after: None,
+        failure: Failure::new(ErrorKind::Panic, format!("panicked{location}: {message}")),
+    }
 }

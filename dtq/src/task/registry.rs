@@ -9,7 +9,7 @@ use super::middleware::Middleware;
 use super::{definition_json, linked};
 use crate::client::new_task;
 use crate::context::shared_state::States;
-use crate::schedule::TimetableError;
+use crate::schedule::RecurrenceError;
 use crate::types::{NameError, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name};
 
 pub use super::handler::{ExecutionCall, HandlerFuture};
@@ -51,26 +51,26 @@ pub enum RegistryError {
         state: &'static str,
     },
     /// A name is invalid.
-    #[error("the task at {place}: {source}")]
+    #[error("the task at {location}: {source}")]
     Name {
         /// The location of the task.
-        place: &'static Location<'static>,
+        location: &'static Location<'static>,
         /// The error of the name.
         source: NameError,
     },
     /// The schedule is invalid, or it would never run.
-    #[error("the task at {place}: {source}")]
+    #[error("the task at {location}: {source}")]
     Schedule {
         /// The location of the task.
-        place: &'static Location<'static>,
+        location: &'static Location<'static>,
         /// The error of the schedule.
-        source: TimetableError,
+        source: RecurrenceError,
     },
     /// The priority is invalid.
-    #[error("the task at {place}: {source}")]
+    #[error("the task at {location}: {source}")]
     Priority {
         /// The location of the task.
-        place: &'static Location<'static>,
+        location: &'static Location<'static>,
         /// The error of the priority.
         source: PriorityError,
     },
@@ -111,7 +111,7 @@ impl Registry {
             if let Some(earlier) = tasks.insert(name, registration)
                 && (earlier.identity)() != (registration.identity)()
             {
-                let (first, second) = (earlier.def.place, registration.def.place);
+                let (first, second) = (earlier.def.location, registration.def.location);
                 return Err(RegistryError::Duplicate { name, first, second });
             }
         }
@@ -202,7 +202,7 @@ fn aliases(
         for name in def.aliases.iter().copied() {
             let claimed = aliases.insert(name, def.name).unwrap_or(name);
             if let Some(other) = tasks.get(claimed) {
-                return Err(RegistryError::Duplicate { name, first: other.def.place, second: def.place });
+                return Err(RegistryError::Duplicate { name, first: other.def.location, second: def.location });
             }
         }
     }
@@ -210,12 +210,12 @@ fn aliases(
 }
 
 fn check(def: &TaskDef) -> Result<(), RegistryError> {
-    let place = def.place;
-    let name = |source| RegistryError::Name { place, source };
+    let location = def.location;
+    let name = |source| RegistryError::Name { location, source };
     def.names().try_for_each(check_task_name).map_err(name)?;
     QueueName::new(def.queue).map_err(name)?;
-    Priority::new(def.priority).map_err(|source| RegistryError::Priority { place, source })?;
-    def.timetable().map_err(|source| RegistryError::Schedule { place, source })?;
+    Priority::new(def.priority).map_err(|source| RegistryError::Priority { location, source })?;
+    def.recurrence().map_err(|source| RegistryError::Schedule { location, source })?;
     Ok(())
 }
 
@@ -223,7 +223,7 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
 fn declared(def: &TaskDef) -> Option<ScheduleSpec> {
     // All arguments have a default, so that the payload can be empty.
     let task = new_task(def.name, def.queue, def.priority, def.policy(), "{}").ok()?;
-    let spec = ScheduleSpec::new(def.name, def.timetable().ok()??.timing().clone(), task).ok()?;
+    let spec = ScheduleSpec::new(def.name, def.recurrence().ok()??.timing().clone(), task).ok()?;
     Some(ScheduleSpec { missed: def.missed, overlap: def.overlap, ..spec })
 }
 
@@ -233,7 +233,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::task::outcome::Ended;
+    use crate::task::outcome::AttemptOutcome;
 
     /// Creates the registration of a task whose type is `T`.
     #[track_caller]
@@ -241,7 +241,7 @@ mod tests {
         Registration {
             def: TaskDef::new(name),
             state: &[],
-            handler: |_| Box::pin(async { Ended::Done(None) }),
+            handler: |_| Box::pin(async { AttemptOutcome::Succeeded(None) }),
             keys: |_| Ok(Keys::default()),
             identity: TypeId::of::<T>,
         }
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn two_tasks_of_one_name_are_refused_naming_both_places() {
         let tasks = [task::<u8>("a"), task::<u16>("a")];
-        let places = tasks.map(|task| task.def.place);
+        let places = tasks.map(|task| task.def.location);
         let error = Registry::of(tasks).unwrap_err();
         assert!(places[0] != places[1], "{places:?}");
         assert_eq!(error, RegistryError::Duplicate { name: "a", first: places[0], second: places[1] });
@@ -295,7 +295,10 @@ mod tests {
             TaskDef { every: Some(Duration::ZERO), ..scheduled },
         ] {
             let error = Registry::of([Registration { def, ..task::<u8>("a") }]).unwrap_err();
-            assert!(matches!(error, RegistryError::Schedule { place, .. } if place == scheduled.place), "{error}");
+            assert!(
+                matches!(error, RegistryError::Schedule { location, .. } if location == scheduled.location),
+                "{error}"
+            );
         }
     }
 

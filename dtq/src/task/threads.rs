@@ -7,7 +7,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Span;
 
-use super::outcome::Ended;
+use super::outcome::AttemptOutcome;
 use super::panics;
 use crate::client::Client;
 use crate::types::{ErrorKind, Failure};
@@ -55,7 +55,7 @@ impl Drop for Threads {
 impl Thread {
     /// Runs a function within the current runtime and span, and with the current client. A panic in it becomes a failed attempt.
     /// If the future is dropped before the function starts, the function never runs.
-    pub(crate) async fn run(self, function: impl FnOnce() -> Ended + Send + 'static) -> Ended {
+    pub(crate) async fn run(self, function: impl FnOnce() -> AttemptOutcome + Send + 'static) -> AttemptOutcome {
         let program = Handle::current();
         self.run_outside(move || {
             let _program = program.enter();
@@ -65,7 +65,10 @@ impl Thread {
     }
 
     /// Runs a function outside of the program's runtime. Timers and sockets panic there, and new tokio tasks never run.
-    pub(crate) async fn run_outside(self, function: impl FnOnce() -> Ended + Send + 'static) -> Ended {
+    pub(crate) async fn run_outside(
+        self,
+        function: impl FnOnce() -> AttemptOutcome + Send + 'static,
+    ) -> AttemptOutcome {
         let (span, running) = (Span::current(), self.running);
         let function = Client::carry(|| panics::caught_now(function));
         let work = move || {
@@ -73,7 +76,7 @@ impl Thread {
             drop(running);
             ended
         };
-        AbortOnDropHandle::new(self.pool.spawn_blocking(work)).await.unwrap_or_else(|error| Ended::Again {
+        AbortOnDropHandle::new(self.pool.spawn_blocking(work)).await.unwrap_or_else(|error| AttemptOutcome::Retry {
             after: None,
             failure: Failure::new(ErrorKind::WorkerLost, format!("the function's thread ended early: {error}")),
         })

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::panic::Location;
 use std::time::{Duration, Instant};
 
-use super::report::{Drained, Ran};
+use super::report::{AttemptReport, DrainReport};
 use super::{TestApp, shown};
 use crate::context::shared_state::States;
 use crate::internal::lock;
@@ -33,7 +33,7 @@ impl TestApp {
     /// Panics when a task takes shared state that the test did not provide, when two tasks have the same name, or when
     /// handlers still run after a minute of real time.
     #[track_caller]
-    pub fn drain(&self) -> impl Future<Output = Drained> + '_ {
+    pub fn drain(&self) -> impl Future<Output = DrainReport> + '_ {
         self.drain_within(LIMIT)
     }
 
@@ -42,7 +42,7 @@ impl TestApp {
     /// # Panics
     /// See [`TestApp::drain`].
     #[track_caller]
-    pub fn drain_within(&self, limit: Duration) -> impl Future<Output = Drained> + '_ {
+    pub fn drain_within(&self, limit: Duration) -> impl Future<Output = DrainReport> + '_ {
         let place = Location::caller();
         self.drained(limit, place)
     }
@@ -53,7 +53,7 @@ impl TestApp {
     /// # Panics
     /// See [`TestApp::drain`]. Also panics when tasks are left after 1,000 steps of the clock.
     #[track_caller]
-    pub fn run_to_end(&self) -> impl Future<Output = Drained> + '_ {
+    pub fn run_to_end(&self) -> impl Future<Output = DrainReport> + '_ {
         let place = Location::caller();
         async move {
             let mut all = self.drained(LIMIT, place).await;
@@ -75,7 +75,7 @@ impl TestApp {
     ///
     /// # Panics
     /// Panics when the store fails.
-    pub async fn lose_worker(&self) -> Vec<TaskId> {
+    pub async fn crash_worker(&self) -> Vec<TaskId> {
         let worker = self.worker(Location::caller());
         let mut lost = Vec::new();
         loop {
@@ -89,12 +89,12 @@ impl TestApp {
         }
     }
 
-    async fn drained(&self, limit: Duration, place: Place) -> Drained {
+    async fn drained(&self, limit: Duration, place: Place) -> DrainReport {
         let (began, states) = (Instant::now(), self.app().states());
         let mut worker = self.worker(place);
         let (_, log) = self.events(EventCursor::end(), place).await;
         let mut running: HashMap<Lease, String> = HashMap::new();
-        let mut report = Drained::default();
+        let mut report = DrainReport::default();
         loop {
             let step = self.step.lock().await;
             let claimed = self.claimed(&worker, place).await;
@@ -120,7 +120,7 @@ impl TestApp {
             // their own task.
             for (settlement, answer) in ok(worker.settle(PAUSE).await, place) {
                 running.remove(&settlement.delivery.lease);
-                report.ran.push(Ran::of(settlement, answer));
+                report.ran.push(AttemptReport::of(settlement, answer));
             }
         }
         self.note_unrun(&mut report, log, place).await;
@@ -168,14 +168,14 @@ impl TestApp {
 
     /// Adds the tasks that ended without an attempt to the report: expired ones, and ones whose last attempt lost its
     /// worker.
-    async fn note_unrun(&self, report: &mut Drained, log: EventCursor, place: Place) {
+    async fn note_unrun(&self, report: &mut DrainReport, log: EventCursor, place: Place) {
         let (ended, _) = self.events(log, place).await;
         for (id, kind) in ended {
             if report.ran.iter().any(|ran| ran.id == id) {
                 continue;
             }
             let record = ok(self.client.get(&id).await, place);
-            report.ran.push(Ran::without_attempt(id, kind, record));
+            report.ran.push(AttemptReport::without_attempt(id, kind, record));
         }
     }
 

@@ -8,7 +8,7 @@ use super::{TestApp, shown};
 use crate::internal::suggest;
 use crate::store;
 use crate::task::definition::Task;
-use crate::types::{Deferral, Delivery, NewTask, Priority, TaskId};
+use crate::types::{Delay, Delivery, NewTask, Priority, TaskId};
 
 /// The maximum number of calls that a message lists.
 const LISTED: usize = 10;
@@ -16,7 +16,7 @@ const LISTED: usize = 10;
 /// An enqueued call. The arguments are available as fields: `call.order`.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Enqueued<T> {
+pub struct EnqueuedCall<T> {
     /// The task's id, which contains its queue.
     pub id: TaskId,
     /// The arguments.
@@ -27,7 +27,7 @@ pub struct Enqueued<T> {
     pub delay: Option<Duration>,
 }
 
-impl<T> Deref for Enqueued<T> {
+impl<T> Deref for EnqueuedCall<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -45,15 +45,15 @@ struct One {
     task: String,
     payload: bytes::Bytes,
     priority: Priority,
-    deferral: Deferral,
+    delay: Delay,
 }
 
 impl Sent {
     /// Adds a task that a client enqueued, if the store created one.
     pub(super) fn note(&mut self, task: NewTask, reply: &store::Enqueued) {
         let store::Enqueued::New(id) = reply else { return };
-        let NewTask { task, payload, priority, deferral, .. } = task;
-        let one = One { id: id.clone(), task, payload, priority, deferral };
+        let NewTask { task, payload, priority, delay, .. } = task;
+        let one = One { id: id.clone(), task, payload, priority, delay };
         // The task may have started before the client received the store's reply.
         match self.0.iter_mut().find(|known| known.id == one.id) {
             Some(known) => *known = one,
@@ -67,7 +67,7 @@ impl Sent {
         let Delivery { lease, task, payload, priority, .. } = delivery;
         if !self.0.iter().any(|known| known.id == lease.task_id) {
             let (id, task, payload, priority) = (lease.task_id.clone(), task.clone(), payload.clone(), *priority);
-            self.0.push(One { id, task, payload, priority, deferral: Deferral::None });
+            self.0.push(One { id, task, payload, priority, delay: Delay::None });
         }
     }
 
@@ -77,19 +77,19 @@ impl Sent {
     }
 
     /// Returns the calls of one task. A call whose arguments cannot be decoded is an error.
-    fn decoded<T: Task>(&self) -> Vec<Result<Enqueued<T>, String>> {
+    fn decoded<T: Task>(&self) -> Vec<Result<EnqueuedCall<T>, String>> {
         self.of::<T>().map(One::decoded).collect()
     }
 }
 
 impl One {
-    fn decoded<T: Task>(&self) -> Result<Enqueued<T>, String> {
+    fn decoded<T: Task>(&self) -> Result<EnqueuedCall<T>, String> {
         let args = T::from_payload(&self.payload)?;
-        let delay = match self.deferral {
-            Deferral::After(delay) => Some(delay),
+        let delay = match self.delay {
+            Delay::After(delay) => Some(delay),
             _ => None,
         };
-        Ok(Enqueued { id: self.id.clone(), args, priority: self.priority, delay })
+        Ok(EnqueuedCall { id: self.id.clone(), args, priority: self.priority, delay })
     }
 
     fn described<T: Task>(&self) -> String {
@@ -98,10 +98,10 @@ impl One {
         if self.id.queue().as_str() != T::DEF.queue {
             add(format!(", in queue {:?}", self.id.queue().as_str()));
         }
-        match self.deferral {
-            Deferral::None => {}
-            Deferral::After(delay) => add(format!(", delayed by {}", shown(delay))),
-            Deferral::At(instant) => add(format!(", at {instant}")),
+        match self.delay {
+            Delay::None => {}
+            Delay::After(delay) => add(format!(", delayed by {}", shown(delay))),
+            Delay::At(instant) => add(format!(", at {instant}")),
         }
         if let Err(error) = self.decoded::<T>() {
             add(format!(", which does not decode: {error}"));
@@ -131,7 +131,7 @@ impl TestApp {
     /// # Panics
     /// Panics when the stored arguments of a call cannot be decoded.
     #[track_caller]
-    pub fn enqueued<T: Task>(&self) -> Vec<Enqueued<T>> {
+    pub fn enqueued<T: Task>(&self) -> Vec<EnqueuedCall<T>> {
         // A closure would hide the caller's line from the panic.
         let mut calls = Vec::new();
         for call in self.sent().decoded::<T>() {
@@ -148,7 +148,7 @@ impl TestApp {
     /// # Panics
     /// Panics when there is no such call. The message lists the enqueued calls.
     #[track_caller]
-    pub fn assert_enqueued<T: Task>(&self, fits: impl Fn(&T) -> bool) -> Enqueued<T> {
+    pub fn assert_enqueued<T: Task>(&self, fits: impl Fn(&T) -> bool) -> EnqueuedCall<T> {
         let found = self.sent().decoded::<T>().into_iter().flatten().find(|call| fits(call));
         match found {
             Some(call) => call,
@@ -229,7 +229,7 @@ mod tests {
     fn a_task_that_runs_before_its_sender_hears_of_it_is_one_call() {
         let mut task = NewTask::new(QueueName::default(), "early", "{}");
         let id = TaskId::new(task.queue.clone(), task.priority, 0, 1);
-        task.deferral = Deferral::After(Duration::from_secs(1));
+        task.delay = Delay::After(Duration::from_secs(1));
         let delivery = Delivery {
             lease: Lease { task_id: id.clone(), attempt: 1, token: String::new() },
             task: task.task.clone(),
@@ -248,9 +248,6 @@ mod tests {
         let mut sent = Sent::default();
         sent.note_run(&delivery);
         sent.note(task, &store::Enqueued::New(id));
-        assert_eq!(
-            sent.0.iter().map(|one| one.deferral).collect::<Vec<_>>(),
-            [Deferral::After(Duration::from_secs(1))]
-        );
+        assert_eq!(sent.0.iter().map(|one| one.delay).collect::<Vec<_>>(), [Delay::After(Duration::from_secs(1))]);
     }
 }

@@ -2,11 +2,11 @@
 //! `docs/testing.md`.
 
 mod drain;
+mod duration;
 mod enqueued;
 mod harness;
 mod report;
 mod schedules;
-mod span;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,10 +16,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-pub use enqueued::Enqueued;
+pub use duration::IntoDuration;
+pub use enqueued::EnqueuedCall;
+#[doc(hidden)]
 pub use harness::{TestReturn, run};
-pub use report::{Drained, Ran};
-pub use span::Span;
+pub use report::{AttemptReport, DrainReport};
 
 use crate::client::{Client, ClientScope};
 use crate::internal::clock::{Clock, ManualClock};
@@ -28,7 +29,7 @@ use crate::store::connect;
 use crate::task::definition::Task;
 use crate::task::errors::TaskError;
 use crate::task::handler::settled;
-use crate::task::outcome::{Ended, Outcome, Storable};
+use crate::task::outcome::{AttemptOutcome, Outcome, Storable};
 use crate::types::Timestamp;
 use crate::worker::app::App;
 use enqueued::Sent;
@@ -107,17 +108,17 @@ impl TestApp {
     ///
     /// ```
     /// # use dtq::prelude::*;
-    /// fn set_up(app: &mut App) {
+    /// fn setup(app: &mut App) {
     ///     app.state(String::from("Hello"));
     /// }
     ///
     /// # fn test(t: &TestApp) {
-    /// t.set_up(set_up);
+    /// t.setup(setup);
     /// # }
     /// # test(&TestApp::new());
     /// ```
-    pub fn set_up(&self, set_up: impl FnOnce(&mut App)) -> &Self {
-        set_up(&mut lock(&self.app));
+    pub fn setup(&self, setup: impl FnOnce(&mut App)) -> &Self {
+        setup(&mut lock(&self.app));
         self
     }
 
@@ -130,13 +131,13 @@ impl TestApp {
     /// async fn charge(order: u64) -> Result<String, TaskError> { Err("no test may charge".into()) }
     ///
     /// # async fn test(t: &TestApp) {
-    /// t.answer::<charge>(|call| Ok(format!("receipt {}", call.order)));
+    /// t.mock::<charge>(|call| Ok(format!("receipt {}", call.order)));
     /// # t.scope(async { charge::enqueue(17).await }).await.unwrap();
     /// # assert_eq!(t.drain().await.results::<charge>(), ["receipt 17"]);
     /// # }
     /// # tokio::runtime::Runtime::new().unwrap().block_on(test(&TestApp::new()));
     /// ```
-    pub fn answer<T: Task>(&self, answer: impl Fn(T) -> Result<T::Output, TaskError> + Send + Sync + 'static) -> &Self
+    pub fn mock<T: Task>(&self, answer: impl Fn(T) -> Result<T::Output, TaskError> + Send + Sync + 'static) -> &Self
     where
         T::Output: Storable,
     {
@@ -149,7 +150,7 @@ impl TestApp {
                     let args = T::from_payload(payload).map_err(TaskError::permanent);
                     settled(args.and_then(&answer).map(Outcome::Ack))
                 };
-                Ended::Each(next.arguments_of_each().map(answer).collect())
+                AttemptOutcome::Batch(next.arguments_of_each().map(answer).collect())
             });
             async move {
                 match ended {
@@ -192,8 +193,8 @@ impl TestApp {
     /// # Panics
     /// Panics when a text is not a duration such as `"1h30m"`.
     #[track_caller]
-    pub fn advance<S: Span>(&self, by: S) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        let (clock, by, step) = (self.clock.clone(), by.span(), Arc::clone(&self.step));
+    pub fn advance<S: IntoDuration>(&self, by: S) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let (clock, by, step) = (self.clock.clone(), by.into_duration(), Arc::clone(&self.step));
         let (schedules, store, place) = (self.schedules.clone(), self.client.store().clone(), Location::caller());
         // The returned type does not contain `S`, so that the compiler reports a wrong `S` only once.
         Box::pin(async move {

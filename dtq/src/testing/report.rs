@@ -16,7 +16,7 @@ use crate::types::{ErrorKind, EventKind, Failure, Record, Status, TaskId};
 /// One attempt and how it ended, or a task that ended without an attempt.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Ran {
+pub struct AttemptReport {
     /// The task's id, which contains its queue.
     pub id: TaskId,
     /// The task's name.
@@ -37,7 +37,7 @@ pub struct Ran {
     result: Option<Bytes>,
 }
 
-impl Ran {
+impl AttemptReport {
     pub(super) fn of(settlement: Settlement, answer: Settled) -> Self {
         let Settlement { delivery, verdict } = settlement;
         let status = match answer {
@@ -104,7 +104,7 @@ impl Ran {
     }
 }
 
-impl fmt::Display for Ran {
+impl fmt::Display for AttemptReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}: {}", self.task, String::from_utf8_lossy(&self.arguments), self.status)?;
         match (self.attempt, self.status) {
@@ -131,21 +131,21 @@ impl fmt::Display for Ran {
 /// The report of a drain: every attempt, in the order in which the attempts ended.
 #[derive(Debug, Clone, Default)]
 #[must_use = "look at what ran, for instance with `assert_all_succeeded`"]
-pub struct Drained {
-    pub(super) ran: Vec<Ran>,
+pub struct DrainReport {
+    pub(super) ran: Vec<AttemptReport>,
     /// The time until the next delayed task or retry of any queue.
     pub(super) next_due: Option<Duration>,
 }
 
 #[allow(clippy::panic, reason = "a test fails by it")]
-impl Drained {
+impl DrainReport {
     /// Returns every attempt, and every task that ended without one.
-    pub fn attempts(&self) -> &[Ran] {
+    pub fn attempts(&self) -> &[AttemptReport] {
         &self.ran
     }
 
     /// Returns the attempts of one task.
-    pub fn of<T: Task>(&self) -> Vec<&Ran> {
+    pub fn attempts_of<T: Task>(&self) -> Vec<&AttemptReport> {
         self.ran.iter().filter(|ran| ran.is_of::<T>()).collect()
     }
 
@@ -177,9 +177,9 @@ impl Drained {
     /// Panics when there were more or fewer attempts.
     #[track_caller]
     pub fn assert_ran<T: Task>(&self, times: usize) -> &Self {
-        let ran = self.of::<T>().iter().filter(|ran| ran.attempt > 0).count();
+        let ran = self.attempts_of::<T>().iter().filter(|ran| ran.attempt > 0).count();
         if ran != times {
-            let hint = match T::DEF.timetable() {
+            let hint = match T::DEF.recurrence() {
                 Ok(Some(_)) if ran < times => {
                     "\n  its schedule runs only after t.start_schedules().await, when t.advance(..) reaches the next run; with \
                      overlap = \"skip\", only after the previous run has ended"
@@ -213,16 +213,16 @@ impl Drained {
         T::Output: DeserializeOwned,
     {
         let mut results = Vec::new();
-        for ran in self.of::<T>().into_iter().filter(|ran| ran.status == Status::Succeeded) {
+        for ran in self.attempts_of::<T>().into_iter().filter(|ran| ran.status == Status::Succeeded) {
             results.push(ran.result());
         }
         results
     }
 
     /// Returns the last attempt of each task, in the order in which the tasks first ended.
-    fn last(&self) -> Vec<&Ran> {
+    fn last(&self) -> Vec<&AttemptReport> {
         let mut places: HashMap<&TaskId, usize> = HashMap::new();
-        let mut last: Vec<&Ran> = Vec::new();
+        let mut last: Vec<&AttemptReport> = Vec::new();
         for ran in &self.ran {
             let place = *places.entry(&ran.id).or_insert(last.len());
             match last.get_mut(place) {
@@ -244,7 +244,7 @@ impl Drained {
 }
 
 /// Formats one line for each attempt.
-impl fmt::Display for Drained {
+impl fmt::Display for DrainReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.ran.as_slice() {
             [] => write!(f, "  nothing ran: {}", self.why_nothing()),
@@ -257,6 +257,6 @@ fn tasks(count: usize) -> String {
     if count == 1 { "1 task".into() } else { format!("{count} tasks") }
 }
 
-fn list(ran: &[&Ran]) -> String {
+fn list(ran: &[&AttemptReport]) -> String {
     ran.iter().map(|ran| format!("  - {ran}")).collect::<Vec<_>>().join("\n")
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// A distribution of times.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram {
-    /// The number of times in each bucket: see [`Histogram::LIMITS`].
+    /// The number of times in each bucket: see [`Histogram::BOUNDS`].
     pub buckets: [u64; 16],
     /// The sum of all times.
     pub sum: Duration,
@@ -14,13 +14,13 @@ pub struct Histogram {
 impl Histogram {
     /// The upper limits of the buckets in seconds. The last bucket counts longer times. The limits never change, because
     /// stored series depend on them.
-    pub const LIMITS: [f64; 15] =
+    pub const BOUNDS: [f64; 15] =
         [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0];
 
     /// Adds a time.
     pub fn record(&mut self, time: Duration) {
         let seconds = time.as_secs_f64();
-        self.buckets[Self::LIMITS.partition_point(|limit| *limit < seconds)] += 1;
+        self.buckets[Self::BOUNDS.partition_point(|limit| *limit < seconds)] += 1;
         self.sum = self.sum.saturating_add(time);
     }
 
@@ -48,7 +48,7 @@ impl Histogram {
         let mut rank = share.clamp(0.0, 1.0) * self.count() as f64;
         let (mut lower, mut sum_above) = (0.0, self.sum.as_secs_f64());
         let [limited @ .., longer] = self.buckets.map(|count| count as f64);
-        for (count, upper) in limited.into_iter().zip(Self::LIMITS) {
+        for (count, upper) in limited.into_iter().zip(Self::BOUNDS) {
             if count > 0.0 && rank <= count {
                 return Duration::try_from_secs_f64(lower + (upper - lower) * rank / count).ok();
             }
@@ -62,7 +62,7 @@ impl Histogram {
 
 /// Attempts that ended. An attempt whose worker was lost counts as `retried` or `failed`, without times.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct AttemptCounts {
     /// Attempts that succeeded.
     pub succeeded: u64,
     /// Attempts that failed, and whose task runs again.
@@ -77,7 +77,7 @@ pub struct Counts {
     pub durations: Histogram,
 }
 
-impl Counts {
+impl AttemptCounts {
     /// Adds other counts.
     pub fn add(&mut self, more: &Self) {
         self.succeeded += more.succeeded;
@@ -99,7 +99,7 @@ impl Counts {
     }
 }
 
-impl<'a> std::iter::Sum<&'a Self> for Counts {
+impl<'a> std::iter::Sum<&'a Self> for AttemptCounts {
     fn sum<I: Iterator<Item = &'a Self>>(all: I) -> Self {
         let mut sum = Self::default();
         all.for_each(|counts| sum.add(counts));

@@ -1,4 +1,5 @@
-//! Events: what happened to tasks and workers. The store writes an event in the same atomic step as the change.
+//! Events: what happened to tasks and workers. The store writes an event in the same atomic step as the change. See
+//! [`Client::events`](crate::Client::events).
 
 use std::fmt;
 

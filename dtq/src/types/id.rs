@@ -84,10 +84,11 @@ impl fmt::Debug for TaskId {
 
 /// The error for a text that is not a task id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ParseTaskIdError {
     /// The text does not have the parts of an id.
     #[error("{0:?} is not a task id: ids look like default:5-1796025140123-7")]
-    Shape(String),
+    Format(String),
     /// The part before the colon is not a queue name.
     #[error(transparent)]
     Queue(#[from] NameError),
@@ -98,7 +99,7 @@ impl FromStr for TaskId {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parts = text.split_once(':').and_then(|(queue, rest)| Some((queue, numbers(rest)?)));
         let Some((queue, (priority, time, number))) = parts else {
-            return Err(ParseTaskIdError::Shape(text.chars().take(100).collect()));
+            return Err(ParseTaskIdError::Format(text.chars().take(100).collect()));
         };
         Ok(Self::new(QueueName::new(queue)?, priority, time, number))
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The maximum length of a key in bytes. A key is any text.
-pub const MAX_KEY: usize = 512;
+pub const MAX_KEY_LEN: usize = 512;
 
 /// An idempotency key. While the key's task is not finished, another call with the key is refused. After that, a call
 /// returns the finished task as long as the key is remembered.
@@ -11,8 +11,9 @@ pub const MAX_KEY: usize = 512;
 /// Keys belong to a queue and a task name: `order-17` of the task `charge` and `order-17` of the task `refund` are
 /// different keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Idempotency {
-    /// The key: any text of 1 to [`MAX_KEY`] bytes.
+    /// The key: any text of 1 to [`MAX_KEY_LEN`] bytes.
     pub key: String,
     /// How long the key is remembered after the end of its task.
     pub keep: Duration,
@@ -20,11 +21,11 @@ pub struct Idempotency {
 
 impl Idempotency {
     /// The default time for which a key is remembered: 24 hours.
-    pub const KEEP: Duration = Duration::from_secs(24 * 3600);
+    pub const DEFAULT_KEEP: Duration = Duration::from_secs(24 * 3600);
 
-    /// Creates a key that is remembered for [`Idempotency::KEEP`].
+    /// Creates a key that is remembered for [`Idempotency::DEFAULT_KEEP`].
     pub fn new(key: impl Into<String>) -> Self {
-        Self { key: key.into(), keep: Self::KEEP }
+        Self { key: key.into(), keep: Self::DEFAULT_KEEP }
     }
 
     /// Sets how long the key is remembered after the end of its task; longer than zero.
@@ -37,8 +38,9 @@ impl Idempotency {
 /// A unique key, which only one task at a time can hold. Keys belong to a queue and a task name: `order-17` of the task
 /// `charge` and `order-17` of the task `ship` are different keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Unique {
-    /// The key: any text of 1 to [`MAX_KEY`] bytes.
+    /// The key: any text of 1 to [`MAX_KEY_LEN`] bytes.
     pub key: String,
     /// How long a task holds the key.
     pub until: Until,
@@ -73,6 +75,7 @@ impl Unique {
 
 /// How long a task holds its unique key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
 pub enum Until {
     /// Until its first attempt starts, or until it ends before that. Calls from then on create another task. A retry, a
     /// snooze or a release does not take the key back: another task may hold it.
@@ -87,6 +90,7 @@ pub enum Until {
 
 /// What happens to a call while another task holds its unique key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
 pub enum OnConflict {
     /// Nothing changes. The call returns the task that holds the key.
     #[default]

@@ -1,49 +1,51 @@
-//! Plain data types of tasks, queues, schedules and workers. They do no I/O and read no clock.
+//! Plain data types. They do no I/O and read no clock.
+//!
+//! This module has the types of a single task. Each submodule has the types of one topic.
+//!
+//! | to | use |
+//! |---|---|
+//! | identify a task | [`TaskId`], [`QueueName`], [`Priority`] |
+//! | inspect a task | [`Record`], [`Status`], [`Attempt`], [`Failure`], [`Progress`], [`LogLine`], [`Timestamp`] |
+//! | enqueue a task without its Rust type | [`NewTask`], [`Policy`], [`Delay`] |
 
 mod audit;
 mod counts;
 mod dead_letter;
-mod event;
+pub mod event;
 mod id;
 mod keys;
 mod lease;
+pub mod limits;
 mod listing;
 mod message;
+pub mod metrics;
 mod name;
-mod notes;
 mod options;
-mod queue;
+mod progress;
 mod rate;
 mod record;
 mod record_json;
-mod schedule;
-mod series;
+pub mod schedule;
 mod status;
-mod subscriber;
+pub mod subscriber;
 mod timestamp;
-mod worker;
+pub mod worker;
 mod workflow;
 
 pub use audit::{AuditAction, AuditEntry, By};
-pub use counts::{Counts, Histogram};
 pub use dead_letter::{DeadLetter, DeadLetterFilter, ErrorGroup};
-pub use event::{Event, EventCursor, EventKind, EventPage};
 pub use id::{ParseTaskIdError, TaskId};
-pub use keys::{Idempotency, MAX_KEY, OnConflict, Unique, Until};
+pub use keys::{Idempotency, MAX_KEY_LEN, OnConflict, Unique, Until};
 pub use listing::{ListOrder, TaskFilter, TaskSummary};
 pub use name::{NameError, Priority, PriorityError, QueueName};
-pub use notes::{LogLine, Progress, Share};
-pub use options::{Backoff, Deferral, NewTask, Policy};
-pub use queue::{GroupLimits, Limit, LimitChanges, Pause, QueueLimits, TaskLimit, WaitingGroup};
-pub use rate::Rate;
-pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, Requeued};
-pub use schedule::{Missed, Origin, Overlap, Schedule, ScheduleId, ScheduleSpec, Timing};
-pub use series::{Point, Sample, Span};
+pub use options::{Backoff, Delay, NewTask, Policy};
+pub use progress::{Fraction, LogLine, Progress};
+pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, RequeueInfo};
 pub use status::Status;
-pub use subscriber::{DelayedRetry, Form, Start, SubscriberDef};
 pub use timestamp::Timestamp;
-pub use worker::{RunningTask, Version, WorkerId, WorkerInfo};
-pub use workflow::StepOf;
+
+// Inside the crate, all types have one path.
+pub(crate) use {event::*, limits::*, metrics::*, schedule::*, subscriber::*, worker::*};
 
 pub(crate) use name::check_task_name;
 pub(crate) use options::attempt_limit;
@@ -56,4 +58,5 @@ pub(crate) use record_json::raw_json;
 pub use {
     lease::{Delivery, Lease},
     message::{Incoming, header},
+    workflow::WorkflowStep,
 };

@@ -7,10 +7,12 @@ use bytes::Bytes;
 use super::keys::{Idempotency, OnConflict, Unique};
 use super::name::{Priority, QueueName};
 use super::timestamp::Timestamp;
-use super::workflow::StepOf;
+use super::workflow::WorkflowStep;
 
-/// The options that are stored with each task. The store and the worker enforce them.
+/// The options that are stored with each task. The store and the worker enforce them. Start with
+/// [`Policy::DEFAULT`] and set its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Policy {
     /// The maximum number of attempts; at least 1.
     pub max_attempts: u32,
@@ -46,7 +48,8 @@ impl Default for Policy {
 
 /// When a task becomes ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Deferral {
+#[non_exhaustive]
+pub enum Delay {
     /// At once.
     #[default]
     None,
@@ -58,6 +61,7 @@ pub enum Deferral {
 
 /// A task to enqueue. The store creates its id. Start with [`NewTask::new`], because new releases add fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct NewTask {
     /// The queue.
     pub queue: QueueName,
@@ -70,7 +74,7 @@ pub struct NewTask {
     /// The priority.
     pub priority: Priority,
     /// When it becomes ready.
-    pub deferral: Deferral,
+    pub delay: Delay,
     /// The options that are stored with the task.
     pub policy: Policy,
     /// The idempotency key.
@@ -80,7 +84,8 @@ pub struct NewTask {
     /// The group with which the task takes turns, if its name has groups.
     pub group: Option<String>,
     /// The step of a workflow that the task performs.
-    pub step: Option<StepOf>,
+    #[doc(hidden)]
+    pub step: Option<WorkflowStep>,
     /// The span of the caller, as in W3C Trace Context. With the feature `otel`, the default is the current span.
     pub traceparent: Option<String>,
 }
@@ -94,7 +99,7 @@ impl NewTask {
             aliases: Vec::new(),
             payload: payload.into(),
             priority: Priority::default(),
-            deferral: Deferral::None,
+            delay: Delay::None,
             policy: Policy::DEFAULT,
             idempotency: None,
             unique: None,
@@ -110,10 +115,10 @@ impl NewTask {
     }
 
     /// Returns when the task becomes ready. A debounced task waits although its call has no delay.
-    pub(crate) fn deferral(&self) -> Deferral {
-        match (self.deferral, self.unique.as_ref().map(|unique| unique.on_conflict)) {
-            (Deferral::None, Some(OnConflict::Debounce { wait, .. })) => Deferral::After(wait),
-            (deferral, _) => deferral,
+    pub(crate) fn delay(&self) -> Delay {
+        match (self.delay, self.unique.as_ref().map(|unique| unique.on_conflict)) {
+            (Delay::None, Some(OnConflict::Debounce { wait, .. })) => Delay::After(wait),
+            (delay, _) => delay,
         }
     }
 
@@ -129,6 +134,7 @@ impl NewTask {
 
 /// The delay before the next attempt.
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub enum Backoff {
     /// `base * factor^(attempt - 1)`, up to `cap`, with random `jitter`.
     Exponential {

@@ -8,8 +8,8 @@ use serde::{Serialize, Serializer};
 
 use super::id::TaskId;
 use super::name::Priority;
-use super::notes::{LogLine, Progress};
 use super::options::Policy;
+use super::progress::{LogLine, Progress};
 use super::status::Status;
 use super::timestamp::Timestamp;
 
@@ -145,7 +145,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// One attempt that ended without success. Stores keep the latest [`Attempt::KEPT`] attempts of a task.
+/// One attempt that ended without success. Stores keep the latest [`Attempt::MAX_KEPT`] attempts of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Attempt {
@@ -163,7 +163,7 @@ pub struct Attempt {
 
 impl Attempt {
     /// The number of attempts that a record keeps: the latest ones.
-    pub const KEPT: usize = 20;
+    pub const MAX_KEPT: usize = 20;
 }
 
 /// The record of a task: all data that the store has about it.
@@ -208,7 +208,7 @@ pub struct Record {
     /// The latest checkpoint, encoded.
     pub checkpoint: Option<Bytes>,
     /// How often and when it was requeued by hand; `None` if it never was.
-    pub requeued: Option<Requeued>,
+    pub requeued: Option<RequeueInfo>,
     /// When its dead letter was discarded.
     pub discarded_at: Option<Timestamp>,
 }
@@ -216,7 +216,7 @@ pub struct Record {
 /// What a record keeps about the time before a task was requeued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Requeued {
+pub struct RequeueInfo {
     /// How often it was requeued.
     pub times: u32,
     /// The number of attempts before the last requeue. [`Record::attempt`] counts only those since.
@@ -227,7 +227,7 @@ pub struct Requeued {
 
 impl Record {
     /// Returns the number of attempts, including those before a requeue.
-    pub fn attempts_in_all(&self) -> u64 {
+    pub fn total_attempts(&self) -> u64 {
         u64::from(self.attempt) + self.requeued.map_or(0, |requeued| u64::from(requeued.attempts))
     }
 

@@ -1,4 +1,4 @@
-//! Schedules: recurring tasks.
+//! Schedules: recurring tasks. See [`Client::schedules`](crate::Client::schedules).
 
 use std::fmt;
 use std::str::FromStr;
@@ -61,8 +61,9 @@ impl FromStr for ScheduleId {
     }
 }
 
-/// When a schedule runs, as the user wrote it. `dtq::Timetable` parses and checks it.
+/// When a schedule runs, as the user wrote it. `dtq::Recurrence` parses and checks it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Timing {
     /// A cron expression with five fields, in a time zone.
     Cron {
@@ -82,22 +83,23 @@ impl Timing {
 
 /// What happens to scheduled runs that were missed because no worker was running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Missed {
-    /// Missed runs are skipped. A run counts as missed when it is overdue by more than [`Missed::LATE`], or when a
+#[non_exhaustive]
+pub enum MissedRunPolicy {
+    /// Missed runs are skipped. A run counts as missed when it is overdue by more than [`MissedRunPolicy::GRACE_PERIOD`], or when a
     /// later one is due.
     Skip,
     /// One task is enqueued for all missed runs.
     #[default]
     Once,
-    /// One task is enqueued for each of the latest [`Missed::MOST`] missed runs.
+    /// One task is enqueued for each of the latest [`MissedRunPolicy::MAX_RUNS`] missed runs.
     All,
 }
 
-impl Missed {
+impl MissedRunPolicy {
     /// How late a run may be without being missed.
-    pub const LATE: Duration = Duration::from_secs(60);
+    pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
     /// The maximum number of missed runs that are enqueued at a time.
-    pub const MOST: usize = 100;
+    pub const MAX_RUNS: usize = 100;
 
     #[cfg(any(feature = "redis", feature = "sqlite", feature = "web"))]
     pub(crate) const ALL: [Self; 3] = [Self::Skip, Self::Once, Self::All];
@@ -114,7 +116,8 @@ impl Missed {
 
 /// What happens when a run is due and the previous task of the schedule is not finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Overlap {
+#[non_exhaustive]
+pub enum OverlapPolicy {
     /// A new task is enqueued all the same.
     #[default]
     Allow,
@@ -122,7 +125,7 @@ pub enum Overlap {
     Skip,
 }
 
-impl Overlap {
+impl OverlapPolicy {
     #[cfg(any(feature = "redis", feature = "sqlite", feature = "web"))]
     pub(crate) const ALL: [Self; 2] = [Self::Allow, Self::Skip];
 
@@ -137,15 +140,16 @@ impl Overlap {
 
 /// The definition of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ScheduleSpec {
     /// The schedule's id.
     pub id: ScheduleId,
     /// When the schedule runs.
     pub timing: Timing,
     /// What happens to missed runs.
-    pub missed: Missed,
+    pub missed: MissedRunPolicy,
     /// What happens when the previous task is not finished.
-    pub overlap: Overlap,
+    pub overlap: OverlapPolicy,
     /// The name of the task to enqueue.
     pub task: String,
     /// The encoded arguments of the task.
@@ -167,8 +171,8 @@ impl ScheduleSpec {
         Ok(Self {
             id: ScheduleId::new(task.queue, name)?,
             timing,
-            missed: Missed::default(),
-            overlap: Overlap::default(),
+            missed: MissedRunPolicy::default(),
+            overlap: OverlapPolicy::default(),
             task: task.task,
             payload: task.payload,
             priority: task.priority,
@@ -202,7 +206,8 @@ impl ScheduleSpec {
 
 /// Where a schedule was declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+#[non_exhaustive]
+pub enum ScheduleOrigin {
     /// In the code of a task. Its workers declare the schedule.
     Code,
     /// At run time, by a client.
@@ -216,7 +221,7 @@ pub struct Schedule {
     /// The definition.
     pub spec: ScheduleSpec,
     /// Where the schedule was declared.
-    pub origin: Origin,
+    pub origin: ScheduleOrigin,
     /// The revision, which increases with each change, and when the store's clock is set back.
     pub revision: u64,
     /// True while the schedule is paused. It enqueues no tasks until it is resumed.

@@ -9,7 +9,8 @@ use super::Backoff;
 
 /// The kind of a message source. It determines how messages can be settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+#[non_exhaustive]
+pub enum SubscriptionForm {
     /// A stream read by a consumer group. A retry appends a copy.
     Stream,
     /// A stream read by a consumer group. A retry leaves the entry pending until it is claimed again.
@@ -26,7 +27,7 @@ pub enum Form {
     Sharded,
 }
 
-impl Form {
+impl SubscriptionForm {
     /// Returns true when messages can be acknowledged, retried and dropped. Other messages are gone from the server
     /// once they are read.
     pub const fn acknowledges(self) -> bool {
@@ -45,7 +46,7 @@ impl Form {
 }
 
 /// The name of the option in `#[dtq::subscriber(..)]`.
-impl fmt::Display for Form {
+impl fmt::Display for SubscriptionForm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Stream => "stream",
@@ -61,7 +62,8 @@ impl fmt::Display for Form {
 
 /// Where a new consumer group starts. An existing group keeps its position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Start {
+#[non_exhaustive]
+pub enum StartPosition {
     /// At the oldest entry.
     Beginning,
     /// At the entries that are added after the group is created.
@@ -73,6 +75,7 @@ pub enum Start {
 /// How a delayed retry of a message waits when the server has no delay of its own. It does not apply to a claiming
 /// subscription, which leaves the entry pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum DelayedRetry {
     /// The worker acknowledges the message and keeps a copy in memory, which it sends when the delay is over. The copy
     /// is lost when the worker crashes.
@@ -88,14 +91,14 @@ pub struct SubscriberDef {
     /// The name in log lines.
     pub name: &'static str,
     /// The kind of the message source.
-    pub form: Form,
+    pub form: SubscriptionForm,
     /// The stream, list, channel or pattern. Producers push to the left end of a list (`LPUSH`), and dtq reads from its
     /// right end.
     pub source: &'static str,
     /// The consumer group of a stream, which is created when it does not exist.
     pub group: &'static str,
     /// Where the group starts when it is created.
-    pub start: Start,
+    pub start: StartPosition,
     /// The heartbeat timeout: after this time without a heartbeat, another worker takes a message over. `None` disables
     /// it.
     pub min_idle: Option<Duration>,
@@ -106,7 +109,7 @@ pub struct SubscriberDef {
     /// Whether to delete entries that every group of the stream has acknowledged.
     pub trim: bool,
     /// The channel that retries are published to. The default is the subscribed channel. A pattern has no default.
-    pub back_to: Option<&'static str>,
+    pub retry_to: Option<&'static str>,
     /// The number of attempts after which a message becomes a dead letter. The default is no limit.
     pub max_attempts: u32,
     /// The timeout of one attempt.
@@ -124,28 +127,28 @@ pub struct SubscriberDef {
     /// concurrency by default.
     pub concurrency: Option<u32>,
     /// True if the handler's return type can request an action that needs an acknowledgement.
-    pub asks: bool,
+    pub needs_ack: bool,
     /// True for a plain function, which runs on a thread of its own.
     pub blocking: bool,
     /// The location of the definition.
-    pub place: &'static Location<'static>,
+    pub location: &'static Location<'static>,
 }
 
 impl SubscriberDef {
     /// Creates a definition with default options.
     #[track_caller]
-    pub const fn new(name: &'static str, form: Form, source: &'static str) -> Self {
+    pub const fn new(name: &'static str, form: SubscriptionForm, source: &'static str) -> Self {
         Self {
             name,
             form,
             source,
             group: "",
-            start: Start::Beginning,
+            start: StartPosition::Beginning,
             min_idle: None,
             payload: "payload",
             headers: "h:",
             trim: false,
-            back_to: None,
+            retry_to: None,
             max_attempts: u32::MAX,
             timeout: None,
             backoff: Backoff::DEFAULT,
@@ -153,9 +156,9 @@ impl SubscriberDef {
             delayed_retry: None,
             ordered_by: None,
             concurrency: None,
-            asks: false,
+            needs_ack: false,
             blocking: false,
-            place: Location::caller(),
+            location: Location::caller(),
         }
     }
 
@@ -167,11 +170,11 @@ impl SubscriberDef {
         }
     }
 
-    /// Returns the channel for retries; `None` for a pattern without [`SubscriberDef::back_to`].
+    /// Returns the channel for retries; `None` for a pattern without [`SubscriberDef::retry_to`].
     pub const fn retry_channel(&self) -> Option<&'static str> {
         match self.form {
-            Form::Pattern => self.back_to,
-            _ if self.back_to.is_some() => self.back_to,
+            SubscriptionForm::Pattern => self.retry_to,
+            _ if self.retry_to.is_some() => self.retry_to,
             _ => Some(self.source),
         }
     }
@@ -182,7 +185,7 @@ impl SubscriberDef {
         let (form, stream) = (self.form, self.form.is_stream());
         let too_short = match self.min_idle {
             Some(idle) => idle.as_millis() < 100,
-            None => matches!(form, Form::Claiming | Form::ReliableList),
+            None => matches!(form, SubscriptionForm::Claiming | SubscriptionForm::ReliableList),
         };
         Some(if self.source.is_empty() {
             "the name of the stream, list or channel is empty"
@@ -195,7 +198,7 @@ impl SubscriberDef {
         } else if too_short {
             "this source needs `min_idle` of at least 100ms, such as \"60s\": the time without a heartbeat after which \
              another worker takes a message over"
-        } else if self.asks && !form.acknowledges() {
+        } else if self.needs_ack && !form.acknowledges() {
             "messages of a list or a channel cannot be acknowledged, retried or dropped: return `()` or \
              `Result<(), TaskError>`, or read a `reliable_list`"
         } else if matches!(self.concurrency, Some(0)) || self.max_attempts == 0 {
@@ -204,8 +207,8 @@ impl SubscriberDef {
             "dead letters would be read again: choose another destination than the message source"
         } else if form.is_channel() && !self.retries_in_process() {
             "a channel does not store copies: remove `delayed_retry`, or read a stream"
-        } else if self.back_to.is_some() && !form.is_channel() {
-            "`back_to` is an option of channels and patterns"
+        } else if self.retry_to.is_some() && !form.is_channel() {
+            "`retry_to` is an option of channels and patterns"
         } else {
             return None;
         })
@@ -219,7 +222,7 @@ impl SubscriberDef {
             same += 1;
         }
         match self.form {
-            Form::Pattern if same < source.len() => same > 0 && matches!(source[same], b'*' | b'?' | b'['),
+            SubscriptionForm::Pattern if same < source.len() => same > 0 && matches!(source[same], b'*' | b'?' | b'['),
             _ => same == source.len() && same == to.len(),
         }
     }
@@ -232,11 +235,11 @@ mod tests {
     #[test]
     fn dead_letters_must_not_be_read_again() {
         for (form, source, to, read) in [
-            (Form::List, "jobs", "jobs", true),
-            (Form::List, "jobs", "jobs.dead", false),
-            (Form::Pattern, "news.*", "news.dead", true),
-            (Form::Pattern, "news.*", "dead.news", false),
-            (Form::Pattern, "*.news", "dead", false),
+            (SubscriptionForm::List, "jobs", "jobs", true),
+            (SubscriptionForm::List, "jobs", "jobs.dead", false),
+            (SubscriptionForm::Pattern, "news.*", "news.dead", true),
+            (SubscriptionForm::Pattern, "news.*", "dead.news", false),
+            (SubscriptionForm::Pattern, "*.news", "dead", false),
         ] {
             assert_eq!(SubscriberDef::new("s", form, source).reads(to), read, "{source} {to}");
         }
@@ -244,10 +247,10 @@ mod tests {
 
     #[test]
     fn copies_go_back_to_the_channel_and_a_pattern_must_name_one() {
-        assert_eq!(SubscriberDef::new("s", Form::Sharded, "c").retry_channel(), Some("c"));
-        let mut pattern = SubscriberDef::new("s", Form::Pattern, "c.*");
+        assert_eq!(SubscriberDef::new("s", SubscriptionForm::Sharded, "c").retry_channel(), Some("c"));
+        let mut pattern = SubscriberDef::new("s", SubscriptionForm::Pattern, "c.*");
         assert_eq!(pattern.retry_channel(), None);
-        pattern.back_to = Some("c.again");
+        pattern.retry_to = Some("c.again");
         assert_eq!(pattern.retry_channel(), Some("c.again"));
     }
 }

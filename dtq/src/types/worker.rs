@@ -1,4 +1,4 @@
-//! Worker ids and heartbeats.
+//! What workers report about themselves. See [`Client::workers`](crate::Client::workers).
 
 use std::fmt;
 
@@ -61,7 +61,7 @@ pub struct WorkerInfo {
     pub id: WorkerId,
     /// The queues that it claims tasks from, in order.
     pub queues: Vec<QueueName>,
-    /// The names and aliases of its tasks, [`WorkerInfo::MOST_TASKS`] at most; empty when the worker does not report
+    /// The names and aliases of its tasks, [`WorkerInfo::MAX_TASKS`] at most; empty when the worker does not report
     /// them.
     pub tasks: Vec<String>,
     /// Its capacity: the maximum number of tasks that it runs at once.
@@ -75,7 +75,7 @@ pub struct WorkerInfo {
     pub stalled: Option<String>,
     /// The version of its program; empty if it is unknown. See [`WorkerConfig::version`](crate::WorkerConfig::version).
     pub version: String,
-    /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::LONGEST`] at most.
+    /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::MAX_LONGEST`] at most.
     pub longest: Vec<RunningTask>,
     /// The time of its first heartbeat, by the store's clock. The store ignores the value that a worker sends.
     pub started_at: Timestamp,
@@ -85,14 +85,14 @@ pub struct WorkerInfo {
 
 impl WorkerInfo {
     /// The maximum number of task names in a heartbeat.
-    pub const MOST_TASKS: usize = 1000;
+    pub const MAX_TASKS: usize = 1000;
 
     /// The maximum number of running tasks in a heartbeat.
-    pub const LONGEST: usize = 5;
+    pub const MAX_LONGEST: usize = 5;
 
     /// Returns true when the worker has a task with this name, or does not report all its names.
-    pub fn may_know(&self, task: &str) -> bool {
-        self.tasks.is_empty() || self.tasks.len() >= Self::MOST_TASKS || self.tasks.iter().any(|name| name == task)
+    pub fn may_have_task(&self, task: &str) -> bool {
+        self.tasks.is_empty() || self.tasks.len() >= Self::MAX_TASKS || self.tasks.iter().any(|name| name == task)
     }
 }
 
@@ -111,14 +111,14 @@ pub struct RunningTask {
 /// The start of a version of a program: see [`Client::versions`](crate::Client::versions).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Version {
+pub struct ProgramVersion {
     /// The version, as in [`WorkerInfo::version`].
     pub name: String,
     /// When its first worker started.
     pub since: Timestamp,
 }
 
-impl Version {
+impl ProgramVersion {
     /// How many starts of versions a store keeps.
-    pub const KEPT: usize = 100;
+    pub const MAX_KEPT: usize = 100;
 }

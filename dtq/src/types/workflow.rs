@@ -4,7 +4,7 @@ use super::id::TaskId;
 
 /// The step of a workflow that a task performs. When the task ends, the workflow learns of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StepOf {
+pub struct WorkflowStep {
     /// The workflow.
     pub workflow: TaskId,
     /// The number of the call in the workflow, from 0. Contains the number of the requeue that repeated the task.

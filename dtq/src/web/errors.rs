@@ -75,7 +75,7 @@ impl HttpError {
         Self::new(StatusCode::NOT_FOUND, detail)
     }
 
-    pub(super) fn no_task() -> Self {
+    pub(super) fn no_task_concurrency() -> Self {
         Self::not_found("the task never existed, or its retention is over")
     }
 
@@ -205,10 +205,11 @@ impl From<ScheduleError> for HttpError {
             ScheduleError::Store(error) => error.into(),
             ScheduleError::Enqueue(error) => error.into(),
             ScheduleError::NotFound(_) => Self::not_found(error.to_string()),
-            ScheduleError::Name(_) | ScheduleError::Timetable(_) => Self::invalid(error.to_string()),
-            ScheduleError::Exists(_) | ScheduleError::InCode(_) | ScheduleError::Full(_) | ScheduleError::Busy(_) => {
-                Self::conflict(error.to_string())
-            }
+            ScheduleError::Name(_) | ScheduleError::Recurrence(_) => Self::invalid(error.to_string()),
+            ScheduleError::Exists(_)
+            | ScheduleError::DeclaredInCode(_)
+            | ScheduleError::Full(_)
+            | ScheduleError::Busy(_) => Self::conflict(error.to_string()),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::store::StoreError;
-use crate::types::{Counts, Point, QueueLimits, QueueName, QueueStats};
+use crate::types::{AttemptCounts, QueueLimits, QueueName, QueueStats, SeriesPoint};
 
 /// The time in which the wanted slots run all ready tasks, in seconds.
 const TARGET: f64 = 30.0;
@@ -21,7 +21,7 @@ pub(super) async fn slots_wanted(
     queue: &QueueName,
     stats: &QueueStats,
     limits: &QueueLimits,
-    minutes: &[Point],
+    minutes: &[SeriesPoint],
 ) -> Result<u64, StoreError> {
     if limits.paused.is_some() {
         return Ok(stats.running);
@@ -34,7 +34,7 @@ pub(super) async fn slots_wanted(
     Ok((stats.queued > 0 || client.store().next_due(queue).await?.is_some_and(|due| due <= AHEAD)).into())
 }
 
-fn for_ready_tasks(ready: u64, limits: &QueueLimits, minutes: &[Point]) -> u64 {
+fn for_ready_tasks(ready: u64, limits: &QueueLimits, minutes: &[SeriesPoint]) -> u64 {
     let ready = ready.saturating_sub(limits.tasks.iter().map(|task| task.held_back).sum()) as f64;
     let permitted = limits.rate.map_or(ready, |rate| {
         let [starts, seconds, _] = rate.parts().map(f64::from);
@@ -45,8 +45,8 @@ fn for_ready_tasks(ready: u64, limits: &QueueLimits, minutes: &[Point]) -> u64 {
 }
 
 /// Returns the mean duration of an attempt in the latest ten minutes that had attempts.
-fn mean_seconds(minutes: &[Point]) -> f64 {
+fn mean_seconds(minutes: &[SeriesPoint]) -> f64 {
     let active = minutes.iter().rev().map(|point| &point.counts).filter(|counts| counts.durations.count() > 0);
-    let recent: Counts = active.take(10).sum();
+    let recent: AttemptCounts = active.take(10).sum();
     if recent.attempts() == 0 { ASSUMED } else { recent.durations.sum.as_secs_f64() / recent.attempts() as f64 }
 }

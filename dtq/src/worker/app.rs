@@ -8,7 +8,7 @@ use crate::context::shared_state::States;
 use crate::subscriber::{Subscriber, SubscriberRegistration, Subscribers};
 use crate::task::definition::Task;
 use crate::task::middleware::{Middleware, Next};
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 use crate::task::registration::Registration;
 use crate::task::registry::{Registry, RegistryError};
 use crate::types::SubscriberDef;
@@ -49,9 +49,9 @@ impl App {
     ///
     /// ```
     /// use std::time::Instant;
-    /// use dtq::{Context, Ended, Next};
+    /// use dtq::{Context, AttemptOutcome, Next};
     ///
-    /// async fn timing(ctx: Context, next: Next) -> Ended {
+    /// async fn timing(ctx: Context, next: Next) -> AttemptOutcome {
     ///     let began = Instant::now();
     ///     let ended = next.run().await;
     ///     let error = ended.failure().map(|failure| failure.message.as_str());
@@ -65,7 +65,7 @@ impl App {
     /// ```
     pub fn middleware<F>(&mut self, function: impl Fn(Context, Next) -> F + Send + Sync + 'static) -> &mut Self
     where
-        F: Future<Output = Ended> + Send + 'static,
+        F: Future<Output = AttemptOutcome> + Send + 'static,
     {
         self.middleware.add(function);
         self

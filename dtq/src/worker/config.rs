@@ -77,6 +77,7 @@ impl fmt::Debug for ServerUrl {
 
 /// How a worker chooses between its queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum QueueOrder {
     /// Claims from a queue only while all queues before it are empty.
     #[default]

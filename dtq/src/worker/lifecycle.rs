@@ -118,7 +118,8 @@ impl Worker {
 
 /// The result of [`RunningWorker::stop`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stopped {
+#[non_exhaustive]
+pub struct ShutdownReport {
     /// True if all running tasks finished and were settled. False if some tasks were released unfinished, or
     /// could not be settled.
     pub drained: bool,
@@ -142,7 +143,7 @@ pub(crate) struct Observed {
     pub(crate) registry: Registry,
     pub(crate) readiness: Readiness,
     pub(crate) liveness: Liveness,
-    pub(crate) counts: Arc<super::health::counts::AttemptCounts>,
+    pub(crate) counts: Arc<super::health::counts::AttemptMetrics>,
     pub(crate) subscribers: Vec<Arc<std::sync::Mutex<SubscriberStats>>>,
     pub(crate) slots: Arc<super::attempt::slots::Slots>,
     pub(crate) concurrency: usize,
@@ -233,7 +234,7 @@ impl RunningWorker {
     ///
     /// Unfinished tasks are released to their queues, and the attempt does not count. Then the worker removes
     /// itself from the store.
-    pub async fn stop(mut self) -> Stopped {
+    pub async fn stop(mut self) -> ShutdownReport {
         let worker = &self.worker;
         tracing::info!(worker = %worker.id, "worker stops: no more claims, waiting for running tasks");
         worker.stopping.cancel();
@@ -264,6 +265,6 @@ impl RunningWorker {
         };
         let _ = tokio::time::timeout(LAST_SETTLEMENTS, left).await;
         tracing::info!(worker = %worker.id, drained, "worker stopped");
-        Stopped { drained: drained && settled && !worker.settlement_failed.load(Ordering::Acquire) }
+        ShutdownReport { drained: drained && settled && !worker.settlement_failed.load(Ordering::Acquire) }
     }
 }

@@ -21,6 +21,6 @@ pub use config::{QueueOrder, WorkerConfig};
 pub use errors::WorkerError;
 pub use health::liveness::Liveness;
 pub use health::readiness::Readiness;
-pub use lifecycle::{RunningWorker, Stopped, Worker};
+pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 #[cfg(feature = "sqlite")]
 pub(crate) use manual::{ManualWorker, tick};

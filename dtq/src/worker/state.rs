@@ -13,7 +13,7 @@ use super::config::WorkerConfig;
 use super::fetch::isolation::Isolation;
 use super::fetch::unknown_tasks::UnknownTasks;
 use super::health::contact::StoreContact;
-use super::health::counts::AttemptCounts;
+use super::health::counts::AttemptMetrics;
 use super::health::liveness::Liveness;
 use super::health::outage::{Outage, SharedOutage};
 use super::leases::held::HeldLeases;
@@ -40,7 +40,7 @@ pub(crate) struct WorkerState {
     pub(crate) pending_reports: Arc<PendingReports>,
     pub(crate) unknown_tasks: UnknownTasks,
     pub(crate) contact: StoreContact,
-    pub(crate) counts: Arc<AttemptCounts>,
+    pub(crate) counts: Arc<AttemptMetrics>,
     pub(crate) shared_outage: Arc<SharedOutage>,
     pub(crate) liveness: Liveness,
     pub(crate) pruner: Pruner,
@@ -100,7 +100,7 @@ impl WorkerState {
         WorkerInfo {
             id: self.id.clone(),
             queues: self.config.queue_names(),
-            tasks: self.registry.all_names().take(WorkerInfo::MOST_TASKS).map(str::to_owned).collect(),
+            tasks: self.registry.all_names().take(WorkerInfo::MAX_TASKS).map(str::to_owned).collect(),
             concurrency: count(self.config.concurrency),
             running: count(self.slots.taken()),
             hanging: count(self.slots.hanging()),

@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::internal::{codec, lock, traces};
 use crate::store::{ActionRequest, Advance, Store, StoreError, Suspension, TaskAction};
 use crate::task::handler::{ExecutionCall, HandlerFuture};
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 use crate::types::{By, ErrorKind, Failure, QueueName, TaskId};
 
 /// Decodes the arguments and calls the task function.
@@ -34,7 +34,7 @@ const IN_VAIN: &str = " (the requeue repeated no step: the workflow had called a
 const MOST_CRASHES: u32 = 5;
 
 /// Returns an error if the attempt failed. It is repeated then, and the workflow continues where it was.
-async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended> {
+async fn attempt(call: ExecutionCall, function: Function) -> Result<AttemptOutcome, AttemptOutcome> {
     let ExecutionCall { ctx, payload, thread, .. } = call;
     let store = ctx.store().ok_or_else(|| again("a workflow needs a worker or a `TestApp`"))?;
     let id = ctx.task_id().clone();
@@ -42,14 +42,14 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended
     let (seen, mut known) = (history.wakes, history.entries.len());
     if let Some(reason) = history.cancel {
         cancel(&*store, &id, |_| true).await.map_err(unavailable)?;
-        return Ok(Ended::Drop(reason));
+        return Ok(AttemptOutcome::Drop(reason));
     }
     if ctx.attempt() > MOST_CRASHES && is_poison(&*store, &id).await.map_err(unavailable)? {
         let message = format!(
             "its worker was lost {MOST_CRASHES} times in a row: check whether the workflow function aborts the process or \
              overflows its stack, then requeue it"
         );
-        return Ok(Ended::Fatal(Failure::new(ErrorKind::WorkerLost, message)));
+        return Ok(AttemptOutcome::Failed(Failure::new(ErrorKind::WorkerLost, message)));
     }
     let replay = Replay::new(history, ctx.claimed_at()).map_err(again)?;
     let was_requeued = replay.was_requeued();
@@ -59,7 +59,7 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended
     let execute = move || {
         let decision = execute(&flow, function(context, payload));
         *lock(&slot) = Some(decision);
-        Ended::Done(None)
+        AttemptOutcome::Succeeded(None)
     };
     let ended = thread.run_outside(execute).await;
     let decided = lock(&decided).take();
@@ -80,10 +80,10 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<Ended, Ended
     lines.into_iter().for_each(|line| ctx.log(line));
     let waits_for = summary(waits_for);
     Ok(match returned.map(final_end) {
-        None => Ended::Suspend(Suspension { until, seen, known, waits_for }),
-        Some(Ended::Fatal(mut failure)) if is_in_vain => {
+        None => AttemptOutcome::Suspend(Suspension { until, seen, known, waits_for }),
+        Some(AttemptOutcome::Failed(mut failure)) if is_in_vain => {
             failure.message.push_str(IN_VAIN);
-            Ended::Fatal(failure)
+            AttemptOutcome::Failed(failure)
         }
         Some(ended) => ended,
     })
@@ -95,7 +95,7 @@ async fn is_poison(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreEr
     Ok(crashes.count() >= MOST_CRASHES as usize)
 }
 
-async fn advance(store: &dyn Store, advance: Advance) -> Result<(), Ended> {
+async fn advance(store: &dyn Store, advance: Advance) -> Result<(), AttemptOutcome> {
     match store.advance(advance).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(again("the attempt lost its lease, or the store lost its last writes")),
@@ -134,33 +134,35 @@ async fn cancel(store: &dyn Store, workflow: &TaskId, which: impl Fn(u32) -> boo
 }
 
 /// A returned error is final, because another attempt would return it again.
-fn final_end(ended: Ended) -> Ended {
+fn final_end(ended: AttemptOutcome) -> AttemptOutcome {
     match ended {
-        Ended::Again { failure, .. } | Ended::RateLimited { failure, .. } => Ended::Fatal(failure),
-        Ended::Snooze(_) => again("it returned a snooze: wait with `flow.sleep(..)`"),
+        AttemptOutcome::Retry { failure, .. } | AttemptOutcome::RateLimited { failure, .. } => {
+            AttemptOutcome::Failed(failure)
+        }
+        AttemptOutcome::Snooze(_) => again("it returned a snooze: wait with `flow.sleep(..)`"),
         ended => ended,
     }
 }
 
-fn again(error: impl Into<String>) -> Ended {
-    Ended::Again { after: None, failure: Failure::new(ErrorKind::Error, error) }
+fn again(error: impl Into<String>) -> AttemptOutcome {
+    AttemptOutcome::Retry { after: None, failure: Failure::new(ErrorKind::Error, error) }
 }
 
 /// Returns how an attempt ends whose execution could not continue.
-fn stopped(Stop { reason, next }: Stop) -> Ended {
+fn stopped(Stop { reason, next }: Stop) -> AttemptOutcome {
     match next {
         Next::Corrected => again(reason),
         Next::OtherWorker => {
             tracing::info!(reason, "workflow left to other workers");
             // A due task always goes to the same idle worker, but one that is ready at once goes to the one that has waited
             // longest. Not every time, because no other worker may be there.
-            Ended::Snooze(if fastrand::bool() { Duration::ZERO } else { Duration::from_secs(1) })
+            AttemptOutcome::Snooze(if fastrand::bool() { Duration::ZERO } else { Duration::from_secs(1) })
         }
-        Next::Never => Ended::Fatal(Failure::new(ErrorKind::Error, reason)),
+        Next::Never => AttemptOutcome::Failed(Failure::new(ErrorKind::Error, reason)),
     }
 }
 
-fn unavailable(error: StoreError) -> Ended {
+fn unavailable(error: StoreError) -> AttemptOutcome {
     again(error.to_string())
 }
 
@@ -197,20 +199,20 @@ pub(crate) fn refuse_call() -> bool {
 }
 
 /// Adds the remedy to the message of a panic about Tokio.
-fn explain(panicked: Ended) -> Ended {
+fn explain(panicked: AttemptOutcome) -> AttemptOutcome {
     match panicked {
-        Ended::Again { after, mut failure } if failure.message.contains("Tokio 1.x") => {
+        AttemptOutcome::Retry { after, mut failure } if failure.message.contains("Tokio 1.x") => {
             failure
                 .message
                 .insert_str(0, "it used Tokio: put this work into a task, and call it with `flow.run(..)`: ");
-            Ended::Again { after, failure }
+            AttemptOutcome::Retry { after, failure }
         }
         panicked => panicked,
     }
 }
 
 /// What the function asks for, and how it ended if it returned.
-type Executed = Result<(Decision, Option<Ended>), Stop>;
+type Executed = Result<(Decision, Option<AttemptOutcome>), Stop>;
 
 /// Executes the function until it waits for something that is not in the history.
 fn execute(flow: &Flow, mut function: HandlerFuture) -> Executed {

@@ -18,14 +18,14 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Call, CallMany, Calls, Limits};
+use crate::client::{Call, CallMany, Calls, ClientLimits};
 use crate::internal::lock;
 use crate::store::History;
 use crate::task::definition::Task;
-use crate::types::{StepOf, TaskId, Timestamp};
+use crate::types::{TaskId, Timestamp, WorkflowStep};
 use calls::Called;
 use replay::{Replay, Wanted};
-pub use waits::{StepError, Wait};
+pub use waits::{FlowFuture, StepError};
 
 /// The handle with which a workflow calls tasks and waits for them.
 ///
@@ -68,7 +68,7 @@ impl Flow {
     ///
     /// The options of the call apply. A failed step returns an error and is no dead letter.
     #[track_caller]
-    pub fn run<T: Task>(&self, call: Call<T>) -> Wait<Result<T::Output, StepError>>
+    pub fn run<T: Task>(&self, call: Call<T>) -> FlowFuture<Result<T::Output, StepError>>
     where
         T::Output: DeserializeOwned,
     {
@@ -77,7 +77,7 @@ impl Flow {
 
     /// Runs many tasks as one step, and returns the result of each. The workflow resumes when all of them have ended.
     #[track_caller]
-    pub fn run_many<T: Task>(&self, calls: CallMany<T>) -> Wait<Vec<Result<T::Output, StepError>>>
+    pub fn run_many<T: Task>(&self, calls: CallMany<T>) -> FlowFuture<Vec<Result<T::Output, StepError>>>
     where
         T::Output: DeserializeOwned,
     {
@@ -96,20 +96,20 @@ impl Flow {
     /// Waits for the next signal with this name, which [`Client::signal`](crate::Client::signal) sends. A signal that came
     /// before is not lost. A value of another type is ignored, and noted in the log of the task.
     #[track_caller]
-    pub fn signal<T: DeserializeOwned>(&self, name: impl Into<String>) -> Wait<T> {
+    pub fn signal<T: DeserializeOwned>(&self, name: impl Into<String>) -> FlowFuture<T> {
         self.wait(Wanted::Signal(name.into()), waits::signal)
     }
 
     /// Waits until [`Flow::now`] has advanced by `duration`.
     #[track_caller]
-    pub fn sleep(&self, duration: Duration) -> Wait<()> {
+    pub fn sleep(&self, duration: Duration) -> FlowFuture<()> {
         let end = self.replay().after(duration);
         self.sleep_until(end)
     }
 
     /// Waits until an instant of the store's clock.
     #[track_caller]
-    pub fn sleep_until(&self, instant: impl Into<Timestamp>) -> Wait<()> {
+    pub fn sleep_until(&self, instant: impl Into<Timestamp>) -> FlowFuture<()> {
         self.wait(Wanted::Time(instant.into()), waits::time)
     }
 
@@ -130,14 +130,14 @@ impl Flow {
     }
 
     #[track_caller]
-    fn wait<T>(&self, wanted: Wanted, read: waits::Read<T>) -> Wait<T> {
+    fn wait<T>(&self, wanted: Wanted, read: waits::Read<T>) -> FlowFuture<T> {
         let id = self.replay().add(wanted, Location::caller());
-        Wait::new(self.clone(), id, read)
+        FlowFuture::new(self.clone(), id, read)
     }
 
     /// `parts`: the number of tasks for a call of many. `detached`: the workflow does not wait for the task.
     fn call<T: Task>(&self, calls: &impl Calls, parts: Option<u32>, detached: bool) -> Wanted {
-        let (mut tasks, limits) = (Vec::new(), Limits::default());
+        let (mut tasks, limits) = (Vec::new(), ClientLimits::default());
         let added = calls.add_to(&mut tasks, limits.max_payload);
         if let Err(error) = added.and_then(|()| tasks.iter().try_for_each(|task| limits.check(task))) {
             return Wanted::Invalid(error.to_string());
@@ -146,7 +146,7 @@ impl Flow {
             // The workflow gets the error instead.
             task.policy.dead_letter = false;
             let part = parts.map(|parts| (0, parts));
-            task.step = Some(StepOf { workflow: self.id.clone(), number: 0, part, repeats: None });
+            task.step = Some(WorkflowStep { workflow: self.id.clone(), number: 0, part, repeats: None });
         }
         if tasks.is_empty() {
             return Wanted::Nothing;
@@ -163,14 +163,14 @@ impl Flow {
 ///
 /// # Errors
 /// Returns an error if a newer version wrote the history.
-pub(crate) fn steps(history: History) -> Result<Vec<FlowStep>, String> {
+pub(crate) fn steps(history: History) -> Result<Vec<StepSummary>, String> {
     Ok(Replay::new(history, Timestamp::default())?.steps())
 }
 
 /// A step of a workflow, for people.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-pub struct FlowStep {
+pub struct StepSummary {
     /// The name of the step, or of its task.
     pub name: String,
     /// The number of its tasks: 1, or more for [`Flow::run_many`].

@@ -9,7 +9,7 @@ use std::panic::Location;
 use std::task::Waker;
 use std::time::Duration;
 
-use super::FlowStep;
+use super::StepSummary;
 use super::calls::{Called, Next, Stop, uptime};
 use super::steps::{Batch, Decision, Entry, Step, call_of, end, parse};
 use super::waits::StepEnd;
@@ -169,13 +169,13 @@ impl Replay {
     }
 
     /// Returns the steps in the order of the calls.
-    pub(super) fn steps(&self) -> Vec<FlowStep> {
+    pub(super) fn steps(&self) -> Vec<StepSummary> {
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
         let step = |step: &Step| {
             let mut errors =
                 step.ends.values().filter_map(|&index| end(&step.call.task, &self.messages[index].1)?.err());
             let error = errors.next();
-            FlowStep {
+            StepSummary {
                 name: step.call.name().to_owned(),
                 tasks: step.parts(),
                 ended: count(step.ends.len()),

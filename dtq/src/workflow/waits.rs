@@ -18,13 +18,13 @@ pub(super) type Read<T> = fn(Value) -> Result<T, String>;
 
 /// A future of a [`Flow`]. Dropping it cancels its step.
 #[must_use = "a workflow waits only for futures that it awaits"]
-pub struct Wait<T> {
+pub struct FlowFuture<T> {
     flow: Flow,
     id: usize,
     read: Read<T>,
 }
 
-impl<T> Wait<T> {
+impl<T> FlowFuture<T> {
     pub(super) fn new(flow: Flow, id: usize, read: Read<T>) -> Self {
         Self { flow, id, read }
     }
@@ -37,7 +37,7 @@ impl<T> Wait<T> {
     }
 }
 
-impl<T> Future for Wait<T> {
+impl<T> Future for FlowFuture<T> {
     type Output = T;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
@@ -52,7 +52,7 @@ impl<T> Future for Wait<T> {
     }
 }
 
-impl<T> Drop for Wait<T> {
+impl<T> Drop for FlowFuture<T> {
     fn drop(&mut self) {
         let waker = self.flow.replay().forget(self.id);
         // After the lock is released, because a waker may own other futures.
@@ -60,7 +60,7 @@ impl<T> Drop for Wait<T> {
     }
 }
 
-impl<T> fmt::Debug for Wait<T> {
+impl<T> fmt::Debug for FlowFuture<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Wait").field(&self.id).finish()
     }

@@ -68,7 +68,7 @@ async fn encoding_ends_at_the_limit() {
 async fn an_invalid_call_of_many_is_named_by_its_index(w: &World) {
     let client = Client::with_store(w.store());
     let assert_third = |error: EnqueueError| {
-        assert!(matches!(&error, EnqueueError::OfMany { index: 2, .. }), "{error:?}");
+        assert!(matches!(&error, EnqueueError::InvalidCall { index: 2, .. }), "{error:?}");
         assert!(error.to_string().contains("call 2 of 4"), "{error}");
     };
     let calls = [1, 2, 128, 3].map(nested);

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::publish::{Destination, Outgoing, Publisher};
-use dtq::types::{LimitChanges, NewTask, ScheduleId, Span, TaskId};
+use dtq::types::limits::LimitChanges;
+use dtq::types::metrics::SeriesSpan;
+use dtq::types::schedule::ScheduleId;
+use dtq::types::{NewTask, TaskId};
 use dtq::{EventQuery, Flow, Message, NewSchedule, Next, Readiness, RunningWorker, TestApp, Worker};
 
 /// Awaits each expression in a future that must be `Send`. This also checks the temporary values of the expression.
@@ -46,7 +49,7 @@ fn clients(client: &Client, id: &TaskId, ids: &[TaskId], query: EventQuery) {
     );
 }
 
-fn queues(queue: &dtq::Queue, span: Span) {
+fn queues(queue: &dtq::Queue, span: SeriesSpan) {
     assert_send!(queue.pause(""), queue.resume(""), queue.limits(), queue.set_limits(LimitChanges::new(), ""));
     assert_send!(queue.stats(), queue.oldest_ready(), queue.schedules(), queue.audit(None, 1));
     assert_send!(queue.find_by_key(""), awaited_anywhere::by_key(""));
@@ -65,7 +68,7 @@ fn schedules(schedules: &dtq::Schedules, id: &ScheduleId, new: &NewSchedule) {
 }
 
 fn handlers(ctx: &Context, flow: &Flow, message: &Message, next: Next) {
-    assert_send!(ctx.saved(), ctx.cancelled(), ctx.once("", Duration::ZERO, || async { Ok::<_, TaskError>(()) }));
+    assert_send!(ctx.flush(), ctx.cancelled(), ctx.once("", Duration::ZERO, || async { Ok::<_, TaskError>(()) }));
     assert_send!(flow.run(call()), flow.run_many(calls(&[])), flow.signal::<u32>(""), flow.sleep(Duration::ZERO));
     assert_send!(message.cancelled(), message.ack(), message.retry(), message.discard(), next.run());
 }
@@ -83,6 +86,6 @@ fn workers(worker: Worker, running: RunningWorker, readiness: &mut Readiness) {
 }
 
 fn test_apps(t: &TestApp) {
-    assert_send!(t.drain(), t.drain_within(Duration::ZERO), t.run_to_end(), t.lose_worker());
+    assert_send!(t.drain(), t.drain_within(Duration::ZERO), t.run_to_end(), t.crash_worker());
     assert_send!(t.advance("1s"), t.start_schedules(), t.scope(call()));
 }

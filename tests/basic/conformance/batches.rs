@@ -6,7 +6,8 @@ use bytes::Bytes;
 use dtq::store::{
     BATCH, CancelOutcome, OnceEnd, OnceRequest, OnceState, Renewed, Settled, Settlement, TaskAction, Verdict,
 };
-use dtq::types::{Delivery, EventKind, OnConflict, Record, Status, TaskId, Unique, Until};
+use dtq::types::event::EventKind;
+use dtq::types::{Delivery, OnConflict, Record, Status, TaskId, Unique, Until};
 use dtq_tests::{LEASE, RETENTION, TaskBuilder, World, existing, failure, in_progress, on_both_stores, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{CancelOutcome, Enqueued, Refusal, Verdict};
-use dtq::types::{LimitChanges, Status};
+use dtq::types::Status;
+use dtq::types::limits::LimitChanges;
 use dtq_tests::{Reply, World, on_both_stores, task};
 
 use super::batches::{AT, RETENTIONS, ROW, assert_run_out, ids, neighbours, records, succeed_all};
@@ -67,8 +68,8 @@ async fn under_a_limit(w: &World, retention: Duration, limit: LimitChanges, befo
 async fn a_limit_of_their_kind_holds_some_back(w: &World) {
     for retention in RETENTIONS {
         for before in [0, 1, 5] {
-            under_a_limit(w, retention, LimitChanges::new().task("a", 2), before).await;
-            w.set_limits(LimitChanges::new().no_task("a")).await;
+            under_a_limit(w, retention, LimitChanges::new().task_concurrency("a", 2), before).await;
+            w.set_limits(LimitChanges::new().no_task_concurrency("a")).await;
         }
     }
 }
@@ -84,11 +85,11 @@ async fn a_limit_of_the_queue_holds_some_back(w: &World) {
 
 async fn those_that_were_held_back_start_when_the_limit_goes(w: &World) {
     let row = w.enqueue_many(ROW, || task("a")).await;
-    w.set_limits(LimitChanges::new().task("a", 1)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 1)).await;
     let held = w.claim(ROW).await;
     assert_eq!(held.len(), 1);
     assert_eq!(w.cancel(&row[AT]).await, CancelOutcome::Cancelled);
-    w.set_limits(LimitChanges::new().no_task("a")).await;
+    w.set_limits(LimitChanges::new().no_task_concurrency("a")).await;
     succeed_all(w, &held).await;
     assert_run_out(w, &neighbours(&row)[1..]).await;
 }

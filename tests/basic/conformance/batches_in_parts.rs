@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, Settled, Settlement, TaskQuery, Verdict};
-use dtq::types::{Deferral, Delivery, EventKind, ListOrder, NewTask, Priority, Status, TaskFilter};
+use dtq::types::event::EventKind;
+use dtq::types::{Delay, Delivery, ListOrder, NewTask, Priority, Status, TaskFilter};
 use dtq_tests::{DEFAULT, RETENTION, World, failure, on_both_stores, queue, task, want, worker};
 
 use super::batches::{RETENTIONS, ROW, ids, records, succeed_all};
@@ -193,7 +194,7 @@ async fn halfway_everything_changes(w: &World) {
     let changes: [fn(&mut NewTask); 6] = [
         |it| it.priority = Priority::new(9).unwrap(),
         |it| it.task = "b".into(),
-        |it| it.deferral = Deferral::After(MINUTE),
+        |it| it.delay = Delay::After(MINUTE),
         |it| it.policy.max_attempts = 2,
         |it| it.policy.retention = Duration::ZERO,
         |it| it.unique = Some(std::str::from_utf8(&it.payload).unwrap().into()),
@@ -207,11 +208,11 @@ async fn halfway_everything_changes(w: &World) {
                 let record = record.expect("a record");
                 assert_eq!((&record.task, &record.policy), (&new.task, &new.policy));
                 assert_eq!((record.priority, &record.payload), (new.priority, &new.payload));
-                assert_eq!(record.due_at.is_some(), new.deferral != Deferral::None);
+                assert_eq!(record.due_at.is_some(), new.delay != Delay::None);
                 assert_eq!(record.unique_key.is_some(), new.unique.is_some());
             }
             let (mut ready, late): (Vec<_>, Vec<_>) =
-                row.iter().zip(made).partition(|(new, _)| new.deferral == Deferral::None);
+                row.iter().zip(made).partition(|(new, _)| new.delay == Delay::None);
             ready.sort_by_key(|(new, _)| 9 - new.priority.level());
             let ready: Vec<_> = ready.into_iter().map(|(_, id)| id).collect();
             let held = w.drain(want(5)).await;

@@ -146,7 +146,7 @@ async fn a_long_life_does_not_grow_its_record_without_bound(w: &World) {
         delivery = w.sweep(1).await.remove(0);
     }
     let record = w.record(&delivery.lease.task_id).await;
-    assert_eq!((record.attempt, record.attempts.len()), (61, dtq::types::Attempt::KEPT));
+    assert_eq!((record.attempt, record.attempts.len()), (61, dtq::types::Attempt::MAX_KEPT));
     assert_eq!((record.status, record.attempts.last().unwrap().number), (Status::Running, 60));
 }
 

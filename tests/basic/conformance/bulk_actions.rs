@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::admin::{BulkReport, RequeueError};
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Verdict};
 use dtq::types::{AuditAction, AuditEntry, ErrorKind, Failure, Status, TaskId};
-use dtq::{Client, Limits};
+use dtq::{Client, ClientLimits};
 use dtq_tests::{DEFAULT, World, on_both_stores, queue, task, unknown_id, want};
 
 fn client(w: &World) -> Client {
@@ -143,7 +143,7 @@ async fn arguments_that_are_not_json_are_refused_before_anything_is_done(w: &Wor
         let reply = client.requeue(ids.clone()).arguments(wrong).send("edited").await;
         assert!(matches!(reply, Err(RequeueError::NotJson(_))), "{wrong:?}: {reply:?}");
     }
-    let limit = Limits::default().max_payload;
+    let limit = ClientLimits::default().max_payload;
     let reply = client.requeue(ids.clone()).arguments(format!("\"{}\"", "x".repeat(limit))).send("edited").await;
     assert!(matches!(reply, Err(RequeueError::TooLarge { .. })), "{reply:?}");
     assert_eq!(w.dead_letters().await.len(), 2);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{CancelOutcome, Renewed, Settled, Verdict};
-use dtq::types::{By, ErrorKind, EventKind, Status, TaskId};
+use dtq::types::event::EventKind;
+use dtq::types::{By, ErrorKind, Status, TaskId};
 use dtq_tests::{World, failure, on_both_stores, task, unknown_id};
 
 const MINUTE: Duration = Duration::from_secs(60);

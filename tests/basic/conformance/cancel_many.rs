@@ -5,7 +5,8 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::admin::BulkReport;
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, Renewed, TaskAction};
-use dtq::types::{AuditAction, EventKind, Status, Timestamp};
+use dtq::types::event::EventKind;
+use dtq::types::{AuditAction, Status, Timestamp};
 use dtq_tests::{DEFAULT, World, on_both_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);

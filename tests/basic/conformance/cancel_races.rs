@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::{CancelOutcome, CancelRequest, Claim, Settled, Settlement, Store, Verdict};
-use dtq::types::{By, Delivery, EventKind, Status, TaskId};
+use dtq::types::event::EventKind;
+use dtq::types::{By, Delivery, Status, TaskId};
 use dtq_tests::{LEASE, World, failure, on_both_stores, promptly, task, want, worker};
 
 const ROUNDS: usize = 60;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{BATCH, Claim};
-use dtq::types::{EventKind, Priority, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{Priority, Status};
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
 
 async fn an_empty_queue_gives_nothing(w: &World) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, DECLARED_FOR, DeclaredLimits, RunOutcome, Verdict};
-use dtq::types::{ErrorKind, Failure, GroupLimits, LimitChanges, OnConflict, Rate, Status, Unique};
+use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
+use dtq::types::{ErrorKind, Failure, OnConflict, Status, Unique};
 use dtq_tests::{LEASE, NIGHTLY, World, due_run, every, info, on_both_stores, task, want, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -67,7 +68,7 @@ async fn a_delay_begins_again_although_no_claim_saw_the_clock_ahead(w: &World) {
 }
 
 async fn a_rescheduled_task_has_the_new_delay(w: &World) {
-    let unique = |key: &str| Unique { on_conflict: OnConflict::Reschedule, ..Unique::from(key) };
+    let unique = |key: &str| Unique::new(key).on_conflict(OnConflict::Reschedule);
     w.enqueue(task("a").unique(unique("delayed")).delay(MINUTE)).await;
     w.enqueue(task("a").unique(unique("ready"))).await;
     for key in ["delayed", "ready"] {

@@ -5,7 +5,9 @@ use std::time::Duration;
 use dtq::store::{
     CancellationQuery, DUE_SCHEDULE_HIDDEN, Enqueued, Full, Refusal, RunOutcome, ScheduleAction, ScheduleRun, Verdict,
 };
-use dtq::types::{By, EventKind, LimitChanges, OnConflict, Status, Unique};
+use dtq::types::event::EventKind;
+use dtq::types::limits::LimitChanges;
+use dtq::types::{By, OnConflict, Status, Unique};
 use dtq_tests::{
     DEFAULT, NIGHTLY, Reply, TaskBuilder, World, due_run, every, existing, in_progress, on_both_stores, queue, task,
     want,

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{DeadLetterQuery, Settled, Verdict};
-use dtq::types::{ErrorKind, EventKind, Failure, Policy, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, Failure, Policy, Status};
 use dtq_tests::{World, on_both_stores, queue, task};
 
 const DAY: Duration = Duration::from_secs(86_400);

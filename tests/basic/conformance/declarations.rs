@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{DECLARED_FOR, DeclareOutcome, RunOutcome, ScheduleAction, ScheduleOutcome, UNDECLARED_KEPT};
-use dtq::types::{Origin, ScheduleId};
+use dtq::types::schedule::{ScheduleId, ScheduleOrigin};
 use dtq_tests::{NIGHTLY, World, due_run, every, on_both_stores};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -18,7 +18,7 @@ async fn a_declared_schedule_is_made_once(w: &World) {
     let tick = w.due_schedule().await;
     w.ran(due_run(&tick, 0, MINUTE)).await;
     let before = w.schedule(&id()).await.unwrap();
-    assert_eq!((before.origin, before.declared), (Origin::Code, true));
+    assert_eq!((before.origin, before.declared), (ScheduleOrigin::Code, true));
     // A second worker, and the next heartbeat of the first one.
     w.declare(&[every(60, NIGHTLY)], None).await;
     w.declare(&[every(60, NIGHTLY)], Some(before.since)).await;
@@ -118,7 +118,7 @@ async fn what_stands_in_code_is_changed_there(w: &World) {
     // When no worker declares it any more, its name is free.
     w.advance(DECLARED_FOR * 2);
     w.schedule_action(&id(), add).await;
-    assert_eq!(w.schedule(&id()).await.unwrap().origin, Origin::Client);
+    assert_eq!(w.schedule(&id()).await.unwrap().origin, ScheduleOrigin::Client);
     w.due_schedule().await;
 }
 

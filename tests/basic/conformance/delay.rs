@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::types::{EventKind, Status, Timestamp};
+use dtq::types::event::EventKind;
+use dtq::types::{Status, Timestamp};
 use dtq_tests::{World, on_both_stores, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);

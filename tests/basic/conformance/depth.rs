@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dtq::store::{Enqueued, Full, Refusal};
-use dtq::types::{EventKind, LimitChanges, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
+use dtq::types::limits::LimitChanges;
 use dtq_tests::{DEFAULT, LEASE, Reply, TaskBuilder, World, existing, on_both_stores, promptly, task, want};
 use tokio::task::JoinSet;
 

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use dtq::store::Enqueued;
-use dtq::types::{EventKind, Policy, Priority, Status, Timestamp};
+use dtq::types::event::EventKind;
+use dtq::types::{Policy, Priority, Status, Timestamp};
 use dtq_tests::{World, in_progress, on_both_stores, task, want};
 
 async fn a_new_task_is_queued_with_all_it_was_given(w: &World) {
@@ -25,15 +26,21 @@ async fn accepting_a_task_is_reported_as_one_queued_event(w: &World) {
     w.assert_same_step(events[0].at, w.record(&id).await.enqueued_at);
 }
 
+fn policy_with(change: impl FnOnce(&mut Policy)) -> Policy {
+    let mut policy = Policy::DEFAULT;
+    change(&mut policy);
+    policy
+}
+
 async fn every_policy_survives(w: &World) {
     let policies = [
-        Policy { max_attempts: 1, ..Policy::DEFAULT },
-        Policy { max_attempts: u32::MAX, ..Policy::DEFAULT },
-        Policy { timeout: Some(Duration::from_millis(1)), ..Policy::DEFAULT },
-        Policy { ttl: Some(Duration::from_secs(86_400 * 365)), ..Policy::DEFAULT },
-        Policy { retention: Duration::ZERO, ..Policy::DEFAULT },
-        Policy { retention: Duration::from_secs(86_400 * 365 * 10), ..Policy::DEFAULT },
-        Policy { dead_letter: false, ..Policy::DEFAULT },
+        policy_with(|policy| policy.max_attempts = 1),
+        policy_with(|policy| policy.max_attempts = u32::MAX),
+        policy_with(|policy| policy.timeout = Some(Duration::from_millis(1))),
+        policy_with(|policy| policy.ttl = Some(Duration::from_secs(86_400 * 365))),
+        policy_with(|policy| policy.retention = Duration::ZERO),
+        policy_with(|policy| policy.retention = Duration::from_secs(86_400 * 365 * 10)),
+        policy_with(|policy| policy.dead_letter = false),
     ];
     for policy in policies {
         let mut new = task("a").build();

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use dtq::store::EventQuery;
-use dtq::types::{Event, EventCursor, EventKind, EventPage, QueueName, Status, WorkerInfo};
+use dtq::types::event::{Event, EventCursor, EventKind, EventPage};
+use dtq::types::worker::WorkerInfo;
+use dtq::types::{QueueName, Status};
 use dtq_tests::{LEASE, World, info, on_both_stores, promptly, queue, task, worker};
 
 async fn page(w: &World, queues: &[&str], after: EventCursor, limit: usize) -> EventPage {

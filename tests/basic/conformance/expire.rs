@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::Verdict;
-use dtq::types::{EventKind, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
 use dtq_tests::{LEASE, World, failure, on_both_stores, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);

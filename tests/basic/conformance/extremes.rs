@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, DeadLetterQuery, EventQuery, Renewal, Renewed, Verdict, Wait};
-use dtq::types::{By, EventCursor, Status, Timestamp, WorkerInfo};
+use dtq::types::event::EventCursor;
+use dtq::types::worker::WorkerInfo;
+use dtq::types::{By, Status, Timestamp};
 use dtq_tests::{World, failure, on_both_stores, promptly, queue, task, want, worker};
 
 fn info(name: &str) -> WorkerInfo {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, DeclaredLimits, Verdict};
-use dtq::types::{Delivery, ErrorKind, Failure, GroupLimits, Rate, Status, TaskId};
+use dtq::types::limits::{GroupLimits, Rate};
+use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
 use dtq_tests::{World, on_both_stores, task, want};
 
 /// The unit of time in the model. The real time that a test takes is much shorter.

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use dtq::store::{Claim, DeclaredLimits, Verdict};
-use dtq::types::{Delivery, ErrorKind, EventKind, Failure, GroupLimits, LimitChanges, Rate, Status, TaskId};
+use dtq::types::event::EventKind;
+use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
+use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
 use dtq_tests::{DEFAULT, LEASE, World, on_both_stores, queue, task, want, worker};
 use futures_util::future::join_all;
 
@@ -332,7 +334,7 @@ async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let rate = (seed % 2 == 1).then(|| Rate::per_hour(60).burst(2));
         declare(w, Some(2), rate).await;
-        w.set_limits(LimitChanges::new().task("a", 5)).await;
+        w.set_limits(LimitChanges::new().task_concurrency("a", 5)).await;
         let (mut groups, mut ids) = (HashMap::new(), Vec::new());
         let mut held: Vec<Delivery> = Vec::new();
         for round in 0..400 {

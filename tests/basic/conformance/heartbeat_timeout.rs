@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, Heartbeat, Settled, Verdict};
-use dtq::types::{Delivery, ErrorKind, Status, WorkerInfo};
+use dtq::types::worker::WorkerInfo;
+use dtq::types::{Delivery, ErrorKind, Status};
 use dtq_tests::{DEFAULT, World, info, on_both_stores, queue, task, want, worker};
 
 const SECOND: Duration = Duration::from_secs(1);

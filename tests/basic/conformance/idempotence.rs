@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{CancelOutcome, CancelRequest, Renewed, Settled, Verdict};
-use dtq::types::{By, EventKind, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{By, Status};
 use dtq_tests::{LEASE, World, failure, info, on_both_stores, task, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);

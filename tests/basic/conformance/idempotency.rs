@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::Enqueued;
-use dtq::types::{EventKind, Idempotency, Status, TaskId};
+use dtq::types::event::EventKind;
+use dtq::types::{Idempotency, Status, TaskId};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, in_progress, on_both_stores, queue, task, want};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -43,9 +44,9 @@ async fn in_status(w: &World, status: Status) {
         return assert_in_progress(w, &id).await;
     }
     assert_answered(w, &id).await;
-    w.advance(Idempotency::KEEP / 2);
+    w.advance(Idempotency::DEFAULT_KEEP / 2);
     assert_answered(w, &id).await;
-    w.advance(Idempotency::KEEP / 2 + SECOND);
+    w.advance(Idempotency::DEFAULT_KEEP / 2 + SECOND);
     assert_eq!(w.find_by_key("k").await, None, "{status}");
     assert!(w.enqueue_again(keyed()).await.is_new(), "{status}");
 }
@@ -111,7 +112,7 @@ async fn a_task_that_is_lost_or_obeys_a_cancellation_ends_its_key(w: &World) {
     assert!(w.sweep(1).await.is_empty());
     assert_eq!(w.status(&lost).await, Status::DeadLettered);
     assert_answered(w, &lost).await;
-    w.advance(Idempotency::KEEP + SECOND);
+    w.advance(Idempotency::DEFAULT_KEEP + SECOND);
     let held = w.running(keyed()).await;
     w.cancel(&held.lease.task_id).await;
     w.settle_to(&held, dtq::store::Verdict::Release, Status::Cancelled).await;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::{Claim, Enqueued, Store};
-use dtq::types::{EventKind, OnConflict, Status, TaskId, Unique};
+use dtq::types::event::EventKind;
+use dtq::types::{OnConflict, Status, TaskId, Unique};
 use dtq_tests::{
     DEFAULT, LEASE, Reply, Role, StoreClient, TaskBuilder, World, existing, in_progress, on_both_stores, promptly,
     queue, task, want, worker,

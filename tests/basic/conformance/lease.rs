@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, Renewed, Settled, Verdict};
-use dtq::types::{ErrorKind, EventKind, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, Status};
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
 
 const SECOND: Duration = Duration::from_secs(1);

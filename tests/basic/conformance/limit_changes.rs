@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{DeclaredLimits, Verdict};
-use dtq::types::{ErrorKind, Failure, GroupLimits, LimitChanges, Rate, Status};
+use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
+use dtq::types::{ErrorKind, Failure, Status};
 use dtq_tests::{World, on_both_stores, task, want};
 
 const HOURLY: Rate = Rate::per_hour(1);
@@ -37,8 +38,8 @@ impl Scope {
             }
             Self::NameByHand => {
                 let changes = match concurrency {
-                    Some(most) => changes.task("a", most),
-                    None => changes.task_as_declared("a"),
+                    Some(most) => changes.task_concurrency("a", most),
+                    None => changes.task_concurrency_as_declared("a"),
                 };
                 let changes = match rate {
                     Some(rate) => changes.task_rate("a", rate),

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dtq::store::{AuditQuery, Claim, Settlement, Store, Verdict};
-use dtq::types::{AuditAction, Delivery, LimitChanges, Status};
+use dtq::types::limits::LimitChanges;
+use dtq::types::{AuditAction, Delivery, Status};
 use dtq_tests::{DEFAULT, LEASE, World, failure, on_both_stores, promptly, queue, task, want, worker};
 use fastrand::Rng;
 use tokio::task::JoinSet;
@@ -59,7 +60,10 @@ async fn work(store: Arc<dyn Store>, gauge: Arc<Gauge>, n: u64) {
 }
 
 async fn many_workers_at_once_never_pass_them(w: &World) {
-    w.set_limits(LimitChanges::new().task("a", LIMITS[0]).task("b", LIMITS[1]).concurrency(ALL)).await;
+    w.set_limits(
+        LimitChanges::new().task_concurrency("a", LIMITS[0]).task_concurrency("b", LIMITS[1]).concurrency(ALL),
+    )
+    .await;
     for kind in KINDS {
         w.enqueue_many(60, || task(kind).max_attempts(100)).await;
     }
@@ -173,10 +177,10 @@ impl Life<'_> {
         let (kind, limit) = (KINDS[self.rng.usize(..3)], self.rng.u32(..4));
         if limit == 3 {
             self.limits.remove(kind);
-            self.w.set_limits(LimitChanges::new().no_task(kind)).await;
+            self.w.set_limits(LimitChanges::new().no_task_concurrency(kind)).await;
         } else {
             self.limits.insert(kind, limit);
-            self.w.set_limits(LimitChanges::new().task(kind, limit)).await;
+            self.w.set_limits(LimitChanges::new().task_concurrency(kind, limit)).await;
         }
     }
 }
@@ -191,7 +195,10 @@ async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
         life.step().await;
     }
     // At the end one task of each name runs at a time. If a slot had been lost, some tasks would never start.
-    w.set_limits(LimitChanges::new().task("a", 1).task("b", 1).task("c", 1).no_concurrency()).await;
+    w.set_limits(
+        LimitChanges::new().task_concurrency("a", 1).task_concurrency("b", 1).task_concurrency("c", 1).no_concurrency(),
+    )
+    .await;
     w.advance(LEASE * 2);
     for _ in 0..10_000 {
         let claimed = w.claim_with(Claim { worker: worker("last"), sweep: true, ..want(10) }).await;
@@ -211,11 +218,11 @@ async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
 }
 
 async fn changes_are_in_the_audit_log_and_no_changes_are_not(w: &World) {
-    let changes = LimitChanges::new().depth(1000).concurrency(10).task("charge", 2);
+    let changes = LimitChanges::new().depth(1000).concurrency(10).task_concurrency("charge", 2);
     w.set_limits(changes.clone()).await;
     w.set_limits(changes).await;
     w.declare_limit("charge", Some(5)).await;
-    w.set_limits(LimitChanges::new().no_depth().task_as_declared("charge")).await;
+    w.set_limits(LimitChanges::new().no_depth().task_concurrency_as_declared("charge")).await;
     let entries = w.store().audit(AuditQuery { queue: queue(DEFAULT), before: None, limit: 9 }).await.unwrap();
     let actions: Vec<_> = entries.iter().map(|entry| (entry.action, entry.target.as_str())).collect();
     assert_eq!(

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{BATCH, DeclaredLimits, Verdict};
-use dtq::types::{Delivery, GroupLimits, LimitChanges, Rate};
+use dtq::types::Delivery;
+use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq_tests::{DEFAULT, LEASE, World, failure, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -65,10 +66,10 @@ async fn a_hold_stops_its_name_or_its_group_until_it_ends(w: &World) {
 }
 
 async fn a_limit_of_zero_stops_tasks_and_other_limits_have_counted_them(w: &World) {
-    w.set_limits(LimitChanges::new().task("a", 1).task_rate("a", Rate::per_hour(1))).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 1).task_rate("a", Rate::per_hour(1))).await;
     let counted = w.running(task("a")).await;
     let stopped = w.running(task("b")).await;
-    w.set_limits(LimitChanges::new().task("b", 0)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("b", 0)).await;
     assert_eq!(may_start(w, &[&counted, &stopped]).await, [true, false]);
 }
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::DeclaredLimits;
-use dtq::types::{GroupLimits, Idempotency, OnConflict, Status, Unique};
+use dtq::types::limits::GroupLimits;
+use dtq::types::{Idempotency, OnConflict, Status, Unique};
 use dtq_tests::{Reply, TaskBuilder, World, existing, in_progress, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -17,7 +18,7 @@ fn replacing() -> TaskBuilder {
 }
 
 async fn a_merged_call_that_is_repeated_creates_no_second_task(w: &World) {
-    let call = |key: &str| debounced().key(key).retention(Idempotency::KEEP);
+    let call = |key: &str| debounced().key(key).retention(Idempotency::DEFAULT_KEEP);
     let id = w.enqueue(debounced().retention(Duration::ZERO)).await;
     assert_eq!(w.enqueue_again(call("second")).await, existing(&id));
     assert_eq!(w.find_by_key("second").await.as_ref(), Some(&id));
@@ -27,7 +28,7 @@ async fn a_merged_call_that_is_repeated_creates_no_second_task(w: &World) {
     let running = w.claim_one().await;
     assert_eq!(w.enqueue_again(call("second")).await, in_progress(&id));
     w.succeed(&running).await;
-    w.advance(Idempotency::KEEP - 20 * MINUTE);
+    w.advance(Idempotency::DEFAULT_KEEP - 20 * MINUTE);
     assert_eq!(w.enqueue_again(call("second")).await, existing(&id));
     w.advance(11 * MINUTE);
     assert!(w.enqueue_again(call("second")).await.is_new());

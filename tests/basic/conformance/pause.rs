@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use dtq::store::{Claim, Renewed, Verdict, Wait};
-use dtq::types::{AuditAction, EventKind, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{AuditAction, Status};
 use dtq_tests::{DEFAULT, LEASE, World, failure, on_both_stores, promptly, queue, task, want};
 
 const SECOND: Duration = Duration::from_secs(1);

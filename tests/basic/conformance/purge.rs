@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use dtq::admin::BulkReport;
 use dtq::store::Renewed;
-use dtq::types::{ErrorKind, EventKind, LimitChanges, QueueStats, Status, TaskId};
+use dtq::types::event::EventKind;
+use dtq::types::limits::LimitChanges;
+use dtq::types::{ErrorKind, QueueStats, Status, TaskId};
 use dtq_tests::{DEFAULT, RETENTION, World, on_both_stores, promptly, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -74,7 +76,7 @@ async fn it_ends_while_more_is_enqueued(w: &World) {
 }
 
 async fn a_skipped_task_is_purged_too(w: &World) {
-    w.set_limits(LimitChanges::new().task("a", 1)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 1)).await;
     w.enqueue_many(5, || task("a")).await;
     let held = w.claim(10).await;
     assert_eq!((held.len(), w.limits().await.tasks[0].held_back), (1, 4));

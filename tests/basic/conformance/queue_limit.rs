@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use dtq::store::{Claim, Verdict, Wait};
-use dtq::types::{LimitChanges, Status};
+use dtq::types::Status;
+use dtq::types::limits::LimitChanges;
 use dtq_tests::{DEFAULT, LEASE, World, on_both_stores, promptly, queue, task, want, worker};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -74,7 +75,7 @@ async fn waiting_is_calm_until_one_ends(w: &World) {
 }
 
 async fn waiting_for_a_limited_task_is_as_calm(w: &World) {
-    a_wait_ends_when_a_slot_is_free(w, LimitChanges::new().task("a", 1)).await;
+    a_wait_ends_when_a_slot_is_free(w, LimitChanges::new().task_concurrency("a", 1)).await;
 }
 
 async fn a_dead_workers_task_counts_once_and_its_end_frees_a_slot(w: &World) {

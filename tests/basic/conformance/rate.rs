@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, DeclaredLimits, Verdict};
-use dtq::types::{Delivery, ErrorKind, Failure, GroupLimits, Limit, LimitChanges, Rate, Status};
+use dtq::types::limits::{GroupLimits, Limit, LimitChanges, Rate};
+use dtq::types::{Delivery, ErrorKind, Failure, Status};
 use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, on_both_stores, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -75,7 +76,7 @@ async fn waiting_tasks_keep_their_order_and_can_be_cancelled(w: &World) {
 }
 
 async fn it_applies_beside_a_concurrency_limit(w: &World) {
-    w.set_limits(at_most(Rate::per_hour(1)).task("a", 1)).await;
+    w.set_limits(at_most(Rate::per_hour(1)).task_concurrency("a", 1)).await;
     w.enqueue_many(3, || task("a")).await;
     let held = w.claim(10).await.remove(0);
     w.succeed(&held).await;
@@ -145,7 +146,7 @@ async fn a_refused_call_holds_all_tasks_of_its_name(w: &World) {
 }
 
 async fn a_resume_releases_the_tasks_that_a_refused_call_holds(w: &World) {
-    w.set_limits(at_most(Rate::per_hour(1).burst(5)).task("a", 1)).await;
+    w.set_limits(at_most(Rate::per_hour(1).burst(5)).task_concurrency("a", 1)).await;
     let ids = w.enqueue_many(2, || task("a")).await;
     refuse(w, &w.claim_one().await, 60 * MINUTE).await;
     assert!(w.claim(10).await.is_empty());
@@ -169,7 +170,7 @@ async fn other_changes_do_not_restart_a_rate(w: &World) {
     w.set_limits(at_most(Rate::per_hour(1))).await;
     w.enqueue_many(5, || task("a")).await;
     assert_eq!(started(w).await, 1);
-    w.set_limits(LimitChanges::new().task("a", 5).concurrency(10)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 5).concurrency(10)).await;
     w.declare_limit("a", Some(7)).await;
     // Workers of two versions declare their rates in turn. The one that was set by hand applies.
     for n in 0..4 {
@@ -244,11 +245,11 @@ async fn a_queue_can_have_a_rate(w: &World) {
         assert_eq!(started(w).await, 1);
     }
     // It applies beside the limits of names.
-    w.set_limits(at_most(Rate::per_hour(1)).task("b", 0)).await;
+    w.set_limits(at_most(Rate::per_hour(1)).task_concurrency("b", 0)).await;
     w.advance(30 * MINUTE);
     assert_eq!(started(w).await, 0, "the only name left that may start has a rate of its own");
     assert_eq!(w.limits().await.rate, Some(rate));
-    w.set_limits(LimitChanges::new().no_rate().no_task("b").no_task_rate("a")).await;
+    w.set_limits(LimitChanges::new().no_rate().no_task_concurrency("b").no_task_rate("a")).await;
     assert_eq!((started(w).await, w.claim_with(want(10)).await.next_due, w.limits().await.rate), (2, None, None));
 }
 

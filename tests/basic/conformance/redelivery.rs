@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, Settled, Verdict};
-use dtq::types::{Delivery, EventKind, Lease, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{Delivery, Lease, Status};
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,7 +1,8 @@
 //! Workers that release tasks at a shutdown.
 
 use dtq::store::{Claim, Renewed, Settled, Verdict};
-use dtq::types::{EventKind, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {

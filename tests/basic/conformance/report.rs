@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::{Report, Verdict};
-use dtq::types::{Delivery, Lease, LogLine, Policy, Share, Status};
+use dtq::types::{Delivery, Fraction, Lease, LogLine, Policy, Status};
 use dtq_tests::{LEASE, RETENTION, World, failure, on_both_stores, task, unknown_id};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -14,7 +14,7 @@ fn empty(of: &Delivery) -> Report {
 }
 
 fn progress(of: &Delivery, done: f64, message: &str) -> Report {
-    Report { progress: Some((Share::of(done), message.to_owned())), ..empty(of) }
+    Report { progress: Some((Fraction::new(done), message.to_owned())), ..empty(of) }
 }
 
 fn lines(of: &Delivery, first_line: u64, lines: &[&str]) -> Report {
@@ -38,7 +38,7 @@ async fn assert_reports_all(w: &World, of: &Delivery) {
     let latest = record.progress.unwrap_or_else(|| panic!("no progress of a task that is {}", record.status));
     assert_eq!(
         (latest.done, latest.message.as_str(), latest.attempt),
-        (Share::of(0.5), "half", 1),
+        (Fraction::new(0.5), "half", 1),
         "{}",
         record.status
     );
@@ -65,7 +65,7 @@ async fn a_later_word_takes_the_place_of_an_earlier_one(w: &World) {
     send_reports(w, vec![progress(&held, 0.2, "second")]).await;
     let record = w.record(&held.lease.task_id).await;
     let latest = record.progress.unwrap();
-    assert_eq!((latest.done, latest.message.as_str()), (Share::of(0.2), "second"));
+    assert_eq!((latest.done, latest.message.as_str()), (Fraction::new(0.2), "second"));
     assert_eq!(record.checkpoint.as_deref(), Some(&b"1"[..]), "not touched by a report without one");
     send_reports(w, vec![checkpoint(&held, "2"), checkpoint(&held, "")]).await;
     assert_eq!(w.record(&held.lease.task_id).await.checkpoint.as_deref(), Some(&b""[..]), "an empty one is one");
@@ -75,7 +75,7 @@ async fn any_text_survives(w: &World) {
     let held = w.running(task("a")).await;
     let nasty = ["", " ", "a\nb\r\n", "nul \0 in it", "é \u{1F600} \u{2028}", "h5:x p9:", "\\n"];
     for (n, text) in nasty.iter().enumerate() {
-        let all = Report { progress: Some((Share::of(1.0), text.to_string())), ..lines(&held, n as u64, &[text]) };
+        let all = Report { progress: Some((Fraction::new(1.0), text.to_string())), ..lines(&held, n as u64, &[text]) };
         send_reports(w, vec![all]).await;
         assert_eq!(w.record(&held.lease.task_id).await.progress.unwrap().message, *text);
     }
@@ -94,7 +94,7 @@ async fn only_the_latest_lines_are_kept(w: &World) {
         send_reports(w, vec![Report { lines: texts, first_line: n * 10, ..empty(&held) }]).await;
     }
     let log = w.record(&held.lease.task_id).await.log;
-    assert_eq!(log.len(), LogLine::KEPT);
+    assert_eq!(log.len(), LogLine::MAX_KEPT);
     assert_eq!((log[0].text.as_str(), log[99].text.as_str()), ("line 150", "line 249"));
 }
 

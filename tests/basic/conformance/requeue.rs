@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::{ActionOutcome, RequeueFrom, Settled, Target, TaskAction, Verdict, Wait};
-use dtq::types::{EventKind, Priority, Record, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{Priority, Record, Status};
 use dtq_tests::{DEFAULT, World, failure, on_both_stores, promptly, queue, task, unknown_id};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);

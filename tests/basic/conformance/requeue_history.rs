@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::Verdict;
-use dtq::types::{Attempt, Delivery, ErrorKind, Requeued, Status, TaskId};
+use dtq::types::{Attempt, Delivery, ErrorKind, RequeueInfo, Status, TaskId};
 use dtq_tests::{LEASE, World, failure, on_both_stores, task};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -15,7 +15,7 @@ async fn fails(w: &World, held: &Delivery) -> Delivery {
     w.claim_one().await
 }
 
-async fn lives_of(w: &World, id: &TaskId) -> Requeued {
+async fn lives_of(w: &World, id: &TaskId) -> RequeueInfo {
     w.record(id).await.requeued.expect("it was requeued")
 }
 
@@ -46,7 +46,7 @@ async fn all_attempts_are_there_again_and_the_old_ones_stay_noted(w: &World) {
     let record = w.record(&id).await;
     let noted: Vec<_> = record.attempts.iter().map(|attempt| attempt.number).collect();
     assert_eq!(noted, [1, 2, 3, 1, 2, 3, 1, 2, 3]);
-    assert_eq!((record.attempt, record.attempts_in_all()), (3, 9));
+    assert_eq!((record.attempt, record.total_attempts()), (3, 9));
     let requeued = record.requeued.expect("it was requeued");
     assert_eq!((requeued.times, requeued.attempts), (2, 6));
     let letters = w.dead_letters().await;
@@ -168,9 +168,9 @@ async fn the_history_is_bounded_over_all_lives_and_the_count_is_not(w: &World) {
         held = w.claim_one().await;
     }
     let record = w.record(&id).await;
-    assert_eq!(record.attempts.len(), Attempt::KEPT);
+    assert_eq!(record.attempts.len(), Attempt::MAX_KEPT);
     assert_eq!(record.last_failure().expect("the latest").message, "life 15");
-    assert_eq!((lives_of(w, &id).await.times, record.attempts_in_all()), (15, 31));
+    assert_eq!((lives_of(w, &id).await.times, record.total_attempts()), (15, 31));
 }
 
 async fn no_record_is_left_of_one_whose_retention_is_zero(w: &World) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{Renewed, Settled, Verdict};
-use dtq::types::{Attempt, ErrorKind, EventKind, Failure, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{Attempt, ErrorKind, Failure, Status};
 use dtq_tests::{World, failure, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -79,7 +80,7 @@ async fn every_failed_attempt_is_noted_with_its_times(w: &World) {
 
 async fn the_latest_twenty_failures_are_kept(w: &World) {
     let mut delivery = w.running(task("a").max_attempts(100)).await;
-    let last = u32::try_from(Attempt::KEPT).unwrap() + 5;
+    let last = u32::try_from(Attempt::MAX_KEPT).unwrap() + 5;
     for number in 1..=last {
         let failure = failure(&format!("failure {number}"));
         w.settle(&delivery, Verdict::Retry { delay: Duration::ZERO, failure }).await;

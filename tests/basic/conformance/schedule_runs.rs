@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, DUE_SCHEDULE_HIDDEN, RunOutcome, ScheduleAction, ScheduleRun, Wait};
-use dtq::types::{By, EventKind, Overlap, ScheduleSpec, Status};
+use dtq::types::event::EventKind;
+use dtq::types::schedule::OverlapPolicy;
+use dtq::types::{By, Status};
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, on_both_stores, promptly, queue, task, want};
 use futures_util::future::join_all;
 
@@ -99,7 +101,8 @@ async fn several_runs_start_in_one_step(w: &World) {
 }
 
 async fn a_run_is_skipped_while_the_last_task_is_unfinished(w: &World) {
-    let skipping = ScheduleSpec { overlap: Overlap::Skip, ..every(60, NIGHTLY) };
+    let mut skipping = every(60, NIGHTLY);
+    skipping.overlap = OverlapPolicy::Skip;
     let id = w.planned(skipping, MINUTE).await;
     w.advance(MINUTE);
     w.ran(due_run(&w.due_schedule().await, 1, MINUTE)).await;
@@ -124,7 +127,8 @@ async fn a_run_is_skipped_while_the_last_task_is_unfinished(w: &World) {
 }
 
 async fn a_last_task_that_is_forgotten_is_finished(w: &World) {
-    let mut skipping = ScheduleSpec { overlap: Overlap::Skip, ..every(60, NIGHTLY) };
+    let mut skipping = every(60, NIGHTLY);
+    skipping.overlap = OverlapPolicy::Skip;
     skipping.policy.retention = Duration::ZERO;
     w.planned(skipping, MINUTE).await;
     for _ in 0..2 {
@@ -135,7 +139,8 @@ async fn a_last_task_that_is_forgotten_is_finished(w: &World) {
 }
 
 async fn what_was_asked_for_fires_also_when_it_is_paused_or_overlaps(w: &World) {
-    let skipping = ScheduleSpec { overlap: Overlap::Skip, ..every(60, NIGHTLY) };
+    let mut skipping = every(60, NIGHTLY);
+    skipping.overlap = OverlapPolicy::Skip;
     let id = w.planned(skipping, MINUTE).await;
     w.schedule_action(&id, ScheduleAction::Pause).await;
     for count in 1..=2 {

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use dtq::store::{AuditQuery, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRun};
-use dtq::types::{By, Missed, Overlap, Policy, ScheduleId, ScheduleSpec, Timing};
+use dtq::types::By;
+use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy, ScheduleId, Timing};
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, on_both_stores, queue};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn a_schedule_is_listed_as_it_was_made(w: &World) {
-    let spec = ScheduleSpec {
-        timing: Timing::Cron { expression: "30 2 * * MON".into(), zone: "Europe/Berlin".into() },
-        missed: Missed::All,
-        overlap: Overlap::Skip,
-        payload: b"{\"n\":\"a\\nb\"}\n\0".to_vec().into(),
-        policy: Policy { ttl: Some(MINUTE), max_attempts: 2, ..Policy::DEFAULT },
-        ..every(1, NIGHTLY)
-    };
+    let mut spec = every(1, NIGHTLY);
+    spec.timing = Timing::Cron { expression: "30 2 * * MON".into(), zone: "Europe/Berlin".into() };
+    spec.missed = MissedRunPolicy::All;
+    spec.overlap = OverlapPolicy::Skip;
+    spec.payload = b"{\"n\":\"a\\nb\"}\n\0".to_vec().into();
+    spec.policy.ttl = Some(MINUTE);
+    spec.policy.max_attempts = 2;
     let before = w.now();
     let id = w.add(spec.clone()).await;
     let schedule = w.schedule(&id).await.unwrap();
@@ -48,7 +48,8 @@ async fn adding_the_same_again_changes_nothing_and_another_is_refused(w: &World)
 
 async fn a_change_leaves_one_next_run_with_the_new_payload(w: &World) {
     let id = w.planned(every(2, NIGHTLY), MINUTE).await;
-    let payload = ScheduleSpec { payload: "{\"new\":1}".into(), ..every(5, NIGHTLY) };
+    let mut payload = every(5, NIGHTLY);
+    payload.payload = "{\"new\":1}".into();
     w.schedule_action(&id, ScheduleAction::Change(every(5, NIGHTLY))).await;
     w.schedule_action(&id, ScheduleAction::Change(payload.clone())).await;
     let tick = w.due_schedule().await;

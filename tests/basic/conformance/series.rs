@@ -4,21 +4,26 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::store::{Measurement, sampling};
-use dtq::types::{Counts, Point, Sample, Span};
+use dtq::types::metrics::{AttemptCounts, QueueSample, SeriesPoint, SeriesSpan};
 use dtq_tests::{DEFAULT, World, on_both_stores, queue, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Moves the clock to the start of a step of every span.
 fn align(w: &World) {
-    let step = Span::Week.step().as_millis() as u64;
+    let step = SeriesSpan::Week.step().as_millis() as u64;
     w.advance(Duration::from_millis(step - w.now().as_millis() as u64 % step));
 }
 
 /// Counts in which all numbers differ. The sum of the waits has more digits than Lua writes.
-fn counts(times: u64) -> Counts {
-    let mut counts =
-        Counts { succeeded: times, retried: 2 * times, failed: 3 * times, other: 4 * times, ..Counts::default() };
+fn counts(times: u64) -> AttemptCounts {
+    let mut counts = AttemptCounts {
+        succeeded: times,
+        retried: 2 * times,
+        failed: 3 * times,
+        other: 4 * times,
+        ..AttemptCounts::default()
+    };
     for _ in 0..times {
         counts.waits.record(Duration::from_secs(1_000_000_000));
         counts.durations.record(Duration::from_micros(70));
@@ -31,19 +36,19 @@ async fn add(w: &World, tasks: &[(&str, u64)]) {
     w.store().add_to_series(&queue(DEFAULT), Measurement::Counts(tasks)).await.unwrap();
 }
 
-async fn read(w: &World, name: &str, span: Span) -> Vec<Point> {
+async fn read(w: &World, name: &str, span: SeriesSpan) -> Vec<SeriesPoint> {
     Client::with_store(w.store()).queue(name).series(span).await.unwrap()
 }
 
 /// The points with attempts: how many steps ago, and how many succeeded.
-fn active(points: &[Point]) -> Vec<(usize, u64)> {
+fn active(points: &[SeriesPoint]) -> Vec<(usize, u64)> {
     points.iter().rev().map(|point| point.counts.succeeded).enumerate().filter(|(_, count)| *count > 0).collect()
 }
 
 async fn a_queue_without_data_has_all_its_points(w: &World) {
     align(w);
     add(w, &[("a", 1)]).await;
-    for span in Span::ALL {
+    for span in SeriesSpan::ALL {
         let points = read(w, "never", span).await;
         assert_eq!((points.len(), active(&points)), (span.points(), vec![]));
         assert!(points.windows(2).all(|pair| pair[1].at.since(pair[0].at) == span.step()));
@@ -58,9 +63,9 @@ async fn counts_add_up_within_the_steps_of_each_span(w: &World) {
     add(w, &[("a", 4)]).await;
     w.advance(MINUTE * 6);
     add(w, &[("b", 8)]).await;
-    assert_eq!(active(&read(w, DEFAULT, Span::Hour).await), [(0, 8), (6, 7)]);
-    assert_eq!(active(&read(w, DEFAULT, Span::EightHours).await), [(0, 8), (1, 7)]);
-    for span in [Span::Day, Span::Week] {
+    assert_eq!(active(&read(w, DEFAULT, SeriesSpan::Hour).await), [(0, 8), (6, 7)]);
+    assert_eq!(active(&read(w, DEFAULT, SeriesSpan::EightHours).await), [(0, 8), (1, 7)]);
+    for span in [SeriesSpan::Day, SeriesSpan::Week] {
         let last = read(w, DEFAULT, span).await.pop().unwrap();
         assert_eq!((last.counts, last.sample), (counts(15), None));
     }
@@ -71,11 +76,11 @@ async fn a_point_leaves_its_span_and_does_not_return(w: &World) {
     add(w, &[("a", 1)]).await;
     w.advance(MINUTE * 59);
     add(w, &[("a", 2)]).await;
-    assert_eq!(active(&read(w, DEFAULT, Span::Hour).await), [(0, 2), (59, 1)]);
+    assert_eq!(active(&read(w, DEFAULT, SeriesSpan::Hour).await), [(0, 2), (59, 1)]);
     w.advance(MINUTE);
-    assert_eq!(active(&read(w, DEFAULT, Span::Hour).await), [(1, 2)]);
+    assert_eq!(active(&read(w, DEFAULT, SeriesSpan::Hour).await), [(1, 2)]);
     add(w, &[("a", 4)]).await;
-    assert_eq!(active(&read(w, DEFAULT, Span::Hour).await), [(0, 4), (1, 2)]);
+    assert_eq!(active(&read(w, DEFAULT, SeriesSpan::Hour).await), [(0, 4), (1, 2)]);
 }
 
 async fn task_names_are_counted_apart(w: &World) {
@@ -88,14 +93,14 @@ async fn task_names_are_counted_apart(w: &World) {
     add(w, &[("a", 8)]).await;
     let (covered, tasks) = default.task_counts().await.unwrap();
     assert_eq!((covered.as_secs() / 60, tasks), (12, [("a".into(), counts(10)), ("a::b".into(), counts(4))].into()));
-    let hour = default.task_series("a", Span::Hour).await.unwrap();
+    let hour = default.task_series("a", SeriesSpan::Hour).await.unwrap();
     assert_eq!((hour.len(), active(&hour)), (12, vec![(0, 8), (2, 2), (3, 1)]));
-    assert_eq!(active(&default.task_series("a", Span::Day).await.unwrap()), [(0, 11)]);
+    assert_eq!(active(&default.task_series("a", SeriesSpan::Day).await.unwrap()), [(0, 11)]);
 }
 
 async fn queues_with_unfinished_tasks_are_sampled_once_a_minute(w: &World) {
     let last = async |name, span| {
-        let Sample { ready, running, oldest, .. } = read(w, name, span).await.pop().unwrap().sample?;
+        let QueueSample { ready, running, oldest, .. } = read(w, name, span).await.pop().unwrap().sample?;
         Some((ready, running, (oldest + MINUTE / 2).as_secs() / 60))
     };
     w.succeed(&w.running(task("a").queue("empty")).await).await;
@@ -109,12 +114,12 @@ async fn queues_with_unfinished_tasks_are_sampled_once_a_minute(w: &World) {
     w.enqueue(task("a")).await;
     add(w, &[("a", 1)]).await;
     sampling::sample_queues(&*w.second_store().await).await.unwrap();
-    assert_eq!((last(DEFAULT, Span::Hour).await, last("empty", Span::Hour).await), (Some((3, 1, 2)), None));
+    assert_eq!((last(DEFAULT, SeriesSpan::Hour).await, last("empty", SeriesSpan::Hour).await), (Some((3, 1, 2)), None));
     w.advance(MINUTE);
     sampling::sample_queues(&*w.store()).await.unwrap();
-    assert_eq!(last(DEFAULT, Span::Hour).await, Some((4, 0, 3)));
-    assert_eq!(last(DEFAULT, Span::Day).await, Some((4, 1, 3)), "the maximum of each number");
-    assert_eq!(active(&read(w, DEFAULT, Span::Day).await), [(0, 1)]);
+    assert_eq!(last(DEFAULT, SeriesSpan::Hour).await, Some((4, 0, 3)));
+    assert_eq!(last(DEFAULT, SeriesSpan::Day).await, Some((4, 1, 3)), "the maximum of each number");
+    assert_eq!(active(&read(w, DEFAULT, SeriesSpan::Day).await), [(0, 1)]);
 }
 
 /// The number of stored points and names.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{Settled, Settlement, Verdict};
-use dtq::types::{EventKind, Lease, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{Lease, Status};
 use dtq_tests::{RETENTION, World, failure, on_both_stores, task, unknown_id};
 
 const SECOND: Duration = Duration::from_secs(1);

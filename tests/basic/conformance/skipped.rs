@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::store::{ActionOutcome, Claim, Enqueued, Refusal, TaskAction, TaskQuery};
-use dtq::types::{Delivery, EventKind, LimitChanges, ListOrder, OnConflict, Status, TaskFilter, TaskId, Unique, Until};
+use dtq::types::event::EventKind;
+use dtq::types::limits::LimitChanges;
+use dtq::types::{Delivery, ListOrder, OnConflict, Status, TaskFilter, TaskId, Unique, Until};
 use dtq_tests::{
     DEFAULT, LEASE, NIGHTLY, TaskBuilder, World, due_run, every, existing, on_both_stores, queue, task, want, worker,
 };
@@ -14,7 +16,7 @@ const LONG: Duration = Duration::from_secs(LEASE.as_secs() * 2);
 
 /// A running task, and others of its name that were skipped because only one may run.
 async fn held_back<const N: usize>(w: &World, others: [TaskBuilder; N]) -> (Delivery, [TaskId; N]) {
-    w.set_limits(LimitChanges::new().task("a", 1)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 1)).await;
     let held = w.running(task("a")).await;
     let ids = w.enqueue_new(others.map(TaskBuilder::build).to_vec()).await;
     let ids = ids.try_into().expect("as many answers as tasks");
@@ -145,7 +147,7 @@ async fn a_task_that_was_skipped_is_listed_at_its_place(w: &World) {
 }
 
 async fn a_task_is_listed_once_when_it_is_skipped_between_pages(w: &World) {
-    w.set_limits(LimitChanges::new().task("a", 1)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 1)).await;
     let held = w.running(task("a")).await;
     let all = w.enqueue_many(6, || task("a")).await;
     for order in [ListOrder::OldestFirst, ListOrder::NewestFirst] {
@@ -190,7 +192,7 @@ async fn a_task_that_reports_progress_keeps_its_slot_and_frees_it(w: &World) {
 }
 
 async fn a_fired_task_may_be_skipped(w: &World) {
-    w.set_limits(LimitChanges::new().task("report", 1)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("report", 1)).await;
     w.planned(every(60, NIGHTLY), MINUTE).await;
     w.advance(MINUTE);
     let made = w.ran(due_run(&w.due_schedule().await, 2, MINUTE)).await;
@@ -201,12 +203,12 @@ async fn a_fired_task_may_be_skipped(w: &World) {
 }
 
 async fn kinds_that_were_skipped_start_in_their_order(w: &World) {
-    w.set_limits(LimitChanges::new().task("a", 0).task("b", 0)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 0).task_concurrency("b", 0)).await;
     // Enqueued in one step, so that only their places order them.
     let kinds = ["b", "a", "a", "b", "a", "b", "b", "a"];
     let ids = w.enqueue_new(kinds.map(|kind| task(kind).build()).to_vec()).await;
     assert!(w.claim(10).await.is_empty());
-    w.set_limits(LimitChanges::new().no_task("a").no_task("b")).await;
+    w.set_limits(LimitChanges::new().no_task_concurrency("a").no_task_concurrency("b")).await;
     let started: Vec<_> = w.drain(want(3)).await.into_iter().map(|held| held.lease.task_id).collect();
     assert_eq!(started, ids);
 }

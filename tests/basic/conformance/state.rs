@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{CancelOutcome, Claim, Renewed, Settled, Verdict};
-use dtq::types::{Delivery, EventKind, OnConflict, Status, TaskId, Unique};
+use dtq::types::event::EventKind;
+use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique};
 use dtq_tests::{LEASE, TRANSITIONS, World, existing, failure, on_both_stores, task, want};
 
 use Status::{Cancelled, DeadLettered, Expired, Failed, Pending, Queued, Retrying, Running, Succeeded};

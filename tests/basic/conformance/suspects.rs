@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{CancelOutcome, Claim, Claimed, DeclaredLimits, Verdict};
-use dtq::types::{Delivery, GroupLimits, LimitChanges, Rate, Status, TaskId};
+use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
+use dtq::types::{Delivery, Status, TaskId};
 use dtq_tests::{LEASE, TaskBuilder, World, failure, on_both_stores, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -89,7 +90,7 @@ async fn the_same_holds_for_tasks_that_wait_in_a_group(w: &World) {
 async fn a_reclaimed_task_that_may_not_start_delays_the_suspects_only_for_a_minute(w: &World) {
     let last = w.running(task("a").max_attempts(2)).await.lease.task_id;
     w.running(task("stopped")).await;
-    w.set_limits(LimitChanges::new().task("stopped", 0)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("stopped", 0)).await;
     crash(w).await;
     assert!(w.claim(100).await.is_empty());
     w.advance(2 * MINUTE);

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, Settled, Verdict};
-use dtq::types::{Delivery, EventKind, Limit, LimitChanges, Status, TaskLimit};
+use dtq::types::event::EventKind;
+use dtq::types::limits::{Limit, LimitChanges, TaskLimit};
+use dtq::types::{Delivery, Status};
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 fn at_most(most: u32) -> LimitChanges {
-    LimitChanges::new().task("a", most)
+    LimitChanges::new().task_concurrency("a", most)
 }
 
 fn names(deliveries: &[Delivery]) -> Vec<&str> {
@@ -194,7 +196,7 @@ async fn a_higher_limit_or_none_lets_them_start(w: &World) {
     w.set_limits(at_most(3)).await;
     held.extend(w.claim(10).await);
     assert_eq!(held.len(), 3);
-    w.set_limits(LimitChanges::new().no_task("a")).await;
+    w.set_limits(LimitChanges::new().no_task_concurrency("a")).await;
     w.enqueue(task("b")).await;
     held.extend(w.claim(10).await);
     assert_eq!(names(&held), ["a", "a", "a", "a", "a", "a", "b"]);
@@ -257,7 +259,7 @@ async fn what_is_set_by_hand_goes_before_what_workers_declare(w: &World) {
         ..TaskLimit::default()
     };
     assert_eq!(limits, [expected]);
-    w.set_limits(LimitChanges::new().task_as_declared("a")).await;
+    w.set_limits(LimitChanges::new().task_concurrency_as_declared("a")).await;
     held.extend(w.claim(10).await);
     assert_eq!(held.len(), 5);
     w.declare_limit("a", None).await;
@@ -266,7 +268,7 @@ async fn what_is_set_by_hand_goes_before_what_workers_declare(w: &World) {
 }
 
 async fn names_are_counted_apart_and_the_queue_over_all(w: &World) {
-    w.set_limits(at_most(2).task("b", 2).concurrency(3)).await;
+    w.set_limits(at_most(2).task_concurrency("b", 2).concurrency(3)).await;
     w.enqueue_many(4, || task("a")).await;
     w.enqueue_many(4, || task("b")).await;
     w.enqueue_many(4, || task("c")).await;

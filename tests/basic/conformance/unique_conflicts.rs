@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, Enqueued, Refusal, Verdict};
-use dtq::types::{EventKind, OnConflict, Status, TaskId, Unique};
+use dtq::types::event::EventKind;
+use dtq::types::{OnConflict, Status, TaskId, Unique};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, on_both_stores, task, want, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, Claimed};
-use dtq::types::{LimitChanges, Status, TaskId};
+use dtq::types::limits::LimitChanges;
+use dtq::types::{Status, TaskId};
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -64,7 +65,7 @@ async fn an_unknown_task_that_was_skipped_can_be_cancelled(w: &World) {
 }
 
 async fn a_limit_holds_for_tasks_that_another_worker_does_not_know(w: &World) {
-    w.set_limits(LimitChanges::new().task("new", 1)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("new", 1)).await;
     w.enqueue_many(2, || task("new")).await;
     assert!(claim_as_old(w, 10).await.deliveries.is_empty());
     let held = w.claim_one().await;

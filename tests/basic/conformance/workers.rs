@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::types::{EventKind, Timestamp, Version, WorkerInfo};
+use dtq::types::Timestamp;
+use dtq::types::event::EventKind;
+use dtq::types::worker::{ProgramVersion, WorkerInfo};
 use dtq_tests::{World, on_both_stores, queue, task, worker};
 
 const TTL: Duration = Duration::from_secs(60);
@@ -139,11 +141,11 @@ async fn a_version_starts_with_its_first_worker_and_again_after_a_rollback(w: &W
 }
 
 async fn only_the_latest_versions_are_kept(w: &World) {
-    for number in 0..=Version::KEPT {
+    for number in 0..=ProgramVersion::MAX_KEPT {
         start(w, &format!("w{number}"), &number.to_string()).await;
     }
     let versions = w.store().versions().await.unwrap();
-    assert_eq!((versions.len(), &*versions[0].name), (Version::KEPT, "1"));
+    assert_eq!((versions.len(), &*versions[0].name), (ProgramVersion::MAX_KEPT, "1"));
 }
 
 on_both_stores! {

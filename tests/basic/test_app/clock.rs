@@ -67,7 +67,7 @@ async fn a_time_to_live_ends(t: &TestApp) {
 #[dtq::test]
 async fn a_lost_worker_s_task_is_reclaimed_when_its_lease_has_ended(t: &TestApp) {
     let handle = shout::enqueue("a".into()).await.unwrap();
-    assert_eq!(t.lose_worker().await, [handle.id().clone()]);
+    assert_eq!(t.crash_worker().await, [handle.id().clone()]);
     t.drain().await.assert_nothing_ran();
     t.advance("31s").await;
     let drained = t.drain().await;
@@ -108,7 +108,7 @@ async fn an_attempt_that_lost_its_lease_cannot_end_its_task(t: &TestApp) {
         t.advance("1h").await;
     };
     let (drained, ()) = tokio::join!(t.drain_within(Duration::from_secs(20)), jump);
-    let ends: Vec<_> = drained.of::<gate>().iter().map(|ran| (ran.attempt, ran.status)).collect();
+    let ends: Vec<_> = drained.attempts_of::<gate>().iter().map(|ran| (ran.attempt, ran.status)).collect();
     assert!(ends.contains(&(2, Status::Succeeded)) && ends.contains(&(1, Status::Running)), "{drained}");
 }
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use dtq::prelude::*;
-use dtq::{Ended, Next};
+use dtq::{AttemptOutcome, Next};
 
 #[dtq::task(name = "testing_divide", max_attempts = 1)]
 async fn divide(a: u32, b: u32) -> u32 {
@@ -20,7 +20,7 @@ type Notes = Arc<Mutex<Vec<String>>>;
 /// Adds a middleware that notes when it begins, and how the attempt ended.
 fn note(t: &TestApp, name: &'static str, notes: &Notes) {
     let notes = notes.clone();
-    t.set_up(|app| {
+    t.setup(|app| {
         app.middleware(move |ctx: Context, next: Next| {
             let notes = notes.clone();
             async move {
@@ -57,11 +57,11 @@ async fn it_sees_a_panic_as_a_failure(t: &TestApp) {
 
 #[dtq::test]
 async fn it_may_end_an_attempt_without_the_task(t: &TestApp) {
-    async fn refuse(_: Context, next: Next) -> Ended {
+    async fn refuse(_: Context, next: Next) -> AttemptOutcome {
         let arguments = String::from_utf8_lossy(next.arguments());
         TaskError::permanent(format!("refused {arguments}")).into()
     }
-    t.set_up(|app| _ = app.middleware(refuse));
+    t.setup(|app| _ = app.middleware(refuse));
     divide::enqueue(6, 2).await.unwrap();
     divide_apart::enqueue(6, 2).await.unwrap();
     let drained = t.drain().await;
@@ -73,10 +73,10 @@ async fn it_may_end_an_attempt_without_the_task(t: &TestApp) {
 
 #[dtq::test]
 async fn a_panic_in_it_fails_the_attempt(t: &TestApp) {
-    async fn broken(_: Context, _: Next) -> Ended {
+    async fn broken(_: Context, _: Next) -> AttemptOutcome {
         panic!("a bug in the middleware")
     }
-    t.set_up(|app| _ = app.middleware(broken));
+    t.setup(|app| _ = app.middleware(broken));
     divide::enqueue(6, 2).await.unwrap();
     let drained = t.drain().await;
     assert!(drained.attempts()[0].failure.as_ref().unwrap().message.contains("a bug in the middleware"));

@@ -28,7 +28,7 @@ async fn a_report_holds_every_attempt(t: &TestApp) {
     with_rates(t);
     let handle = charge::enqueue(1, 13).await.unwrap();
     let drained = t.run_to_end().await;
-    let attempts: Vec<_> = drained.of::<charge>().iter().map(|ran| (ran.attempt, ran.status)).collect();
+    let attempts: Vec<_> = drained.attempts_of::<charge>().iter().map(|ran| (ran.attempt, ran.status)).collect();
     assert_eq!(attempts, [(1, Status::Retrying), (2, Status::Retrying), (3, Status::DeadLettered)]);
     let last = &drained.attempts()[2];
     assert_eq!((&last.id, last.max_attempts), (handle.id(), 3));
@@ -125,6 +125,6 @@ async fn a_plain_function_that_hangs_fails_at_its_timeout_and_holds_nothing_up(t
     hangs::enqueue().await.unwrap();
     echo::enqueue("a".into()).await.unwrap();
     let drained = t.drain().await;
-    assert_eq!(drained.of::<hangs>()[0].failure.as_ref().unwrap().kind, ErrorKind::Timeout);
+    assert_eq!(drained.attempts_of::<hangs>()[0].failure.as_ref().unwrap().kind, ErrorKind::Timeout);
     assert_eq!(drained.results::<echo>(), ["a"]);
 }

@@ -191,7 +191,7 @@ async fn a_short_time_limit_of_one_call_does_not_end_the_others(w: &World) {
 
 #[dtq::test]
 async fn an_answer_is_given_for_each_task(t: &TestApp) {
-    t.answer::<batch_results>(|call| Ok(call.documents.len() * 2));
+    t.mock::<batch_results>(|call| Ok(call.documents.len() * 2));
     batch_results::enqueue_many(["a", "bb", "ccc"].map(String::from)).await.unwrap();
     assert_eq!(t.drain().await.results::<batch_results>(), [2, 4, 6]);
 }

@@ -28,7 +28,7 @@ async fn hands_on(ctx: &Context, own_ttl: Option<u64>) -> Result<String, TaskErr
     }
     match call.within(ctx).await {
         Ok(handle) => Ok(handle.id().to_string()),
-        Err(error @ EnqueueError::NoTimeLeft { .. }) => Err(TaskError::permanent(error)),
+        Err(error @ EnqueueError::DeadlineExceeded { .. }) => Err(TaskError::permanent(error)),
         Err(error) => Err(error.into()),
     }
 }

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use dtq::prelude::*;
 use dtq::store::CancelOutcome;
-use dtq::types::{ErrorKind, EventKind, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, Status};
 use dtq::{ResultError, WorkerConfig};
 use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
 

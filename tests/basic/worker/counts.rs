@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dtq::TaskError;
 use dtq::store::Claim;
-use dtq::types::{Counts, Span, Status};
+use dtq::types::Status;
+use dtq::types::metrics::{AttemptCounts, SeriesSpan};
 use dtq_tests::{Bench, DEFAULT, Probe, RealTime, World, eventually, on_both_stores, task, want};
 
 #[dtq::task(max_attempts = 2)]
@@ -13,8 +14,8 @@ async fn tallied(#[state] probe: &Probe, fails: bool) -> Result<(), TaskError> {
     if fails { Err(std::io::Error::other("down").into()) } else { Ok(()) }
 }
 
-async fn total(b: &Bench<'_>) -> Counts {
-    b.client.queue(DEFAULT).series(Span::Day).await.unwrap().iter().map(|point| &point.counts).sum()
+async fn total(b: &Bench<'_>) -> AttemptCounts {
+    b.client.queue(DEFAULT).series(SeriesSpan::Day).await.unwrap().iter().map(|point| &point.counts).sum()
 }
 
 async fn attempts_are_in_the_series_when_the_worker_has_stopped(w: &World) {
@@ -25,7 +26,7 @@ async fn attempts_are_in_the_series_when_the_worker_has_stopped(w: &World) {
         b.runs_out(&b.client.scope(async { tallied::enqueue(fails).await }).await.unwrap()).await;
     }
     worker.stop().await;
-    let Counts { succeeded, retried, failed, other, waits, durations } = total(&b).await;
+    let AttemptCounts { succeeded, retried, failed, other, waits, durations } = total(&b).await;
     assert_eq!([succeeded, retried, failed, other, waits.count(), durations.count()], [2, 1, 1, 0, 4, 4]);
 }
 
@@ -40,7 +41,7 @@ async fn a_lost_attempt_is_a_failure(w: &World) {
     })
     .await;
     worker.stop().await;
-    assert_eq!(total(&b).await, Counts { failed: 1, ..Counts::default() });
+    assert_eq!(total(&b).await, AttemptCounts { failed: 1, ..AttemptCounts::default() });
 }
 
 async fn a_heartbeat_has_the_version_and_the_running_tasks(w: &World) {

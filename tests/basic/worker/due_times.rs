@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::Timetable;
-use dtq::types::{Missed, Status, Timestamp};
+use dtq::Recurrence;
+use dtq::types::schedule::MissedRunPolicy;
+use dtq::types::{Status, Timestamp};
 use dtq::{Client, NewSchedule};
 use dtq_tests::{Bench, World, eventually, on_both_stores, task};
 
@@ -25,9 +26,10 @@ async fn a_time_after_the_year_2286_is_kept(w: &World) {
 
 async fn missed_runs_are_counted(w: &World) {
     let b = Bench::new(w);
-    for (missed, enqueued) in [(Missed::Skip, 0), (Missed::Once, 1), (Missed::All, 6)] {
-        let timetable = Timetable::every(Duration::from_secs(600)).unwrap();
-        let schedule = NewSchedule::of(missed.as_str(), timetable, task("runs_late").payload("{}").build()).unwrap();
+    for (missed, enqueued) in [(MissedRunPolicy::Skip, 0), (MissedRunPolicy::Once, 1), (MissedRunPolicy::All, 6)] {
+        let recurrence = Recurrence::every(Duration::from_secs(600)).unwrap();
+        let schedule =
+            NewSchedule::from_task(missed.as_str(), recurrence, task("runs_late").payload("{}").build()).unwrap();
         let id = b.client.schedules().add(schedule.missed(missed)).await.unwrap();
         let schedule = async || b.client.schedules().get(&id).await.unwrap().unwrap().schedule;
         let worker = b.worker().await;

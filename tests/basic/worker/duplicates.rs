@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::EventKind;
+use dtq::types::event::EventKind;
 use dtq::{RunningWorker, Worker};
 use dtq_tests::{Bench, LEASE, Probe, RealTime, World, eventually, on_both_stores};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{ActionOutcome, CancelOutcome};
-use dtq::types::{MAX_KEY, Status};
+use dtq::types::{MAX_KEY_LEN, Status};
 use dtq::{Call, EnqueueError, Idempotency, OnConflict, ResultError, Unique, Until};
 use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, on_both_stores, task, want};
 
@@ -53,12 +53,12 @@ async fn a_task_with_a_key_is_kept_as_long_as_its_key(w: &World) {
     let b = Bench::new(w);
     let held = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
     let policy = held.record().await.unwrap().unwrap().policy;
-    assert_eq!(policy.retention, Idempotency::KEEP, "not the minute of the task's option");
-    let longer = pays_once::enqueue(18, 500).retention(Idempotency::KEEP * 3).on(&b.client).await.unwrap();
-    assert_eq!(longer.record().await.unwrap().unwrap().policy.retention, Idempotency::KEEP * 3);
+    assert_eq!(policy.retention, Idempotency::DEFAULT_KEEP, "not the minute of the task's option");
+    let longer = pays_once::enqueue(18, 500).retention(Idempotency::DEFAULT_KEEP * 3).on(&b.client).await.unwrap();
+    assert_eq!(longer.record().await.unwrap().unwrap().policy.retention, Idempotency::DEFAULT_KEEP * 3);
     let worker = b.worker().await;
     held.result(PATIENCE).await.unwrap();
-    w.advance(Idempotency::KEEP - Duration::from_secs(60));
+    w.advance(Idempotency::DEFAULT_KEEP - Duration::from_secs(60));
     assert!(pays_once::enqueue(17, 500).on(&b.client).await.unwrap().is_duplicate());
     w.advance(Duration::from_secs(61));
     assert!(!pays_once::enqueue(17, 500).on(&b.client).await.unwrap().is_duplicate());
@@ -209,7 +209,7 @@ async fn a_conflict_names_the_holder(w: &World) {
 async fn keys_that_cannot_be_are_refused_before_they_are_sent(w: &World) {
     let b = Bench::new(w);
     let call = || digests::enqueue(7).on(&b.client);
-    let long = "x".repeat(MAX_KEY + 1);
+    let long = "x".repeat(MAX_KEY_LEN + 1);
     let refused = [
         (call().unique(long.as_str()), "513 bytes, the limit is 512"),
         (call().idempotency_key(long.as_str()), "513 bytes, the limit is 512"),

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::store::Verdict;
-use dtq::types::{LimitChanges, Rate, Status};
+use dtq::types::Status;
+use dtq::types::limits::{LimitChanges, Rate};
 use dtq::{RunningWorker, WorkerConfig};
 use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, eventually, failure, on_both_stores, queue, task};
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::store::{Claim, Store};
-use dtq::types::{EventKind, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
 use dtq::{Worker, WorkerConfig};
 use dtq_tests::{Bench, PATIENCE, Probe, RealTime, World, eventually, on_both_stores, want, worker as named};
 use tokio::sync::oneshot;

@@ -1,6 +1,7 @@
 //! A worker as seen by other clients.
 
-use dtq::types::{EventKind, WorkerId};
+use dtq::types::event::EventKind;
+use dtq::types::worker::WorkerId;
 use dtq_tests::{Bench, World, eventually, on_both_stores, queue};
 
 async fn event(w: &World, kind: EventKind, id: &WorkerId) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::store::Claim;
-use dtq::types::{ErrorKind, Share, Status};
+use dtq::types::{ErrorKind, Fraction, Status};
 use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, failures, on_both_stores, want, worker as named};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -43,7 +43,7 @@ async fn the_last_word_before_the_end_is_never_lost(w: &World) {
         let handle = counts::enqueue("succeed".into()).on(&b.client).await.unwrap();
         assert_eq!(handle.result(PATIENCE).await.unwrap(), 10);
         let progress = handle.progress().await.unwrap().expect("progress");
-        assert_eq!((progress.done, progress.message.as_str(), progress.attempt), (Share::of(0.1), "at 10", 1));
+        assert_eq!((progress.done, progress.message.as_str(), progress.attempt), (Fraction::new(0.1), "at 10", 1));
         let lines = handle.record().await.unwrap().unwrap().log;
         let texts: Vec<_> = lines.iter().map(|line| line.text.clone()).collect();
         assert_eq!(texts, (1..=10).map(|n| format!("line {n}")).collect::<Vec<_>>());
@@ -87,12 +87,12 @@ async fn saves_and_is_lost(ctx: &Context, #[state] probe: &Probe) -> Result<Stri
         return Ok(state);
     }
     ctx.checkpoint("saved by the first")?;
-    ctx.saved().await?;
+    ctx.flush().await?;
     probe.note("saved");
     ctx.cancelled().await;
     ctx.checkpoint("from beyond")?;
     ctx.progress(1.0, "from beyond");
-    probe.note(match ctx.saved().await {
+    probe.note(match ctx.flush().await {
         Ok(()) => "kept".to_owned(),
         Err(error) => error.to_string(),
     });

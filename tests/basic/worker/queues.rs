@@ -5,7 +5,8 @@ use std::time::Duration;
 use dtq::EnqueueError;
 use dtq::prelude::*;
 use dtq::store::Wait;
-use dtq::types::{Limit, LimitChanges, Status};
+use dtq::types::Status;
+use dtq::types::limits::{Limit, LimitChanges};
 use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, eventually, on_both_stores, queue};
 
 /// The queue of the limited task. Only the workers of this test read it, so the limit affects no other test.
@@ -67,7 +68,7 @@ async fn a_declared_limit_holds_over_all_workers_and_others_continue(w: &World) 
 
 async fn what_is_set_by_hand_outlives_the_workers(w: &World) {
     let b = Bench::new(w);
-    let changes = LimitChanges::new().task("narrow", 1);
+    let changes = LimitChanges::new().task_concurrency("narrow", 1);
     b.client.queue(NARROW).set_limits(changes, "the other side is slow").await.unwrap();
     let first = b.worker_with(sleepy()).await;
     first.stop().await;
@@ -127,7 +128,7 @@ async fn a_large_batch_reports_what_of_it_was_accepted(w: &World) {
 
 async fn a_task_name_that_no_task_can_have_is_refused(w: &World) {
     let b = Bench::new(w);
-    let changes = LimitChanges::new().task("no name", 1);
+    let changes = LimitChanges::new().task_concurrency("no name", 1);
     let error = b.client.queue(DEFAULT).set_limits(changes, "x").await.unwrap_err();
     assert!(error.is_call_specific() && error.to_string().contains("task name \"no name\""), "{error}");
 }

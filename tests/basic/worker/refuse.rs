@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::__private::{Ended, Fields, Payload, Read, Written};
+use dtq::__private::{AttemptOutcome, Fields, Payload, Read, Written};
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, QueueName, Status};
-use dtq::{EnqueueError, Limits, TaskDef, Worker, WorkerConfig, WorkerError};
+use dtq::{ClientLimits, EnqueueError, TaskDef, Worker, WorkerConfig, WorkerError};
 use dtq_tests::{Bench, World, failures, on_both_stores, queue, task};
 
 #[dtq::task]
@@ -29,8 +29,8 @@ impl Task for Twin {
         Ok(Self)
     }
 
-    async fn handler(_: Context, _: Self) -> Ended {
-        Ended::Done(None)
+    async fn handler(_: Context, _: Self) -> AttemptOutcome {
+        AttemptOutcome::Succeeded(None)
     }
 }
 
@@ -120,7 +120,7 @@ async fn a_call_that_breaks_a_rule_is_not_sent(w: &World) {
 }
 
 async fn a_client_may_have_limits_of_its_own(w: &World) {
-    let limits = Limits { max_payload: 7, max_delay: Duration::from_secs(1), ..Limits::default() };
+    let limits = ClientLimits::default().max_payload(7).max_delay(Duration::from_secs(1));
     let client = Client::with_store(w.store()).with_limits(limits);
     takes_a_number::enqueue(7).on(&client).await.unwrap();
     let error = takes_a_number::enqueue(77).on(&client).await.unwrap_err();
@@ -130,9 +130,9 @@ async fn a_client_may_have_limits_of_its_own(w: &World) {
 }
 
 async fn a_batch_with_one_bad_call_is_not_sent_at_all(w: &World) {
-    let client = Client::with_store(w.store()).with_limits(Limits { max_payload: 7, ..Limits::default() });
+    let client = Client::with_store(w.store()).with_limits(ClientLimits::default().max_payload(7));
     let error = takes_a_number::enqueue_many([1, 2, 200]).on(&client).await.unwrap_err();
-    assert!(matches!(error, EnqueueError::OfMany { index: 2, .. }), "{error:?}");
+    assert!(matches!(error, EnqueueError::InvalidCall { index: 2, .. }), "{error:?}");
     assert_eq!(w.stats().await.queued, 0);
     assert!(w.store().queues().await.unwrap().is_empty());
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::{ErrorKind, EventKind, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, Status};
 use dtq_tests::{Bench, PATIENCE, Probe, World, failures, on_both_stores};
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::Timetable;
-use dtq::types::{Missed, Overlap, Schedule, ScheduleId, Status};
+use dtq::Recurrence;
+use dtq::types::Status;
+use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy, Schedule, ScheduleId};
 use dtq::{NewSchedule, ScheduleError, ScheduleInfo};
 use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
 use futures_util::future::join_all;
@@ -23,8 +24,8 @@ async fn chimes_long(#[state] probe: &Probe) {
 
 /// Every ten minutes, with a recorded line for each run.
 fn every_ten_minutes(what: &str) -> NewSchedule {
-    let timetable = Timetable::every(MINUTE * 10).unwrap();
-    NewSchedule::new("chimes", timetable, &chimes::enqueue(what.to_owned())).unwrap()
+    let recurrence = Recurrence::every(MINUTE * 10).unwrap();
+    NewSchedule::new("chimes", recurrence, &chimes::enqueue(what.to_owned())).unwrap()
 }
 
 async fn add_schedule(b: &Bench<'_>, schedule: NewSchedule) -> ScheduleId {
@@ -52,14 +53,14 @@ async fn each_run_creates_one_task_with_three_workers(w: &World) {
     }
     let info = schedule_info(&b, &id).await;
     assert_eq!((info.schedule.enqueued, b.probe.count("bim")), (8, 8));
-    assert_eq!(info.words, "every 10 minutes");
+    assert_eq!(info.description, "every 10 minutes");
     let last = w.get(&info.schedule.last_task.unwrap()).await.unwrap();
     assert_eq!(last.payload.as_ref(), br#"{"what":"bim"}"#);
     join_all(workers.map(dtq::RunningWorker::stop)).await;
 }
 
 /// Computes the first run, then lets it and five more pass without a worker.
-async fn missed_runs(w: &World, missed: Missed) -> usize {
+async fn missed_runs(w: &World, missed: MissedRunPolicy) -> usize {
     let b = Bench::new(w);
     let worker = b.worker().await;
     let id = add_schedule(&b, every_ten_minutes("bim").missed(missed)).await;
@@ -76,15 +77,15 @@ async fn missed_runs(w: &World, missed: Missed) -> usize {
 }
 
 async fn with_missed_skip_missed_runs_create_no_task(w: &World) {
-    assert_eq!(missed_runs(w, Missed::Skip).await, 0);
+    assert_eq!(missed_runs(w, MissedRunPolicy::Skip).await, 0);
 }
 
 async fn one_task_replaces_the_missed_runs(w: &World) {
-    assert_eq!(missed_runs(w, Missed::Once).await, 1);
+    assert_eq!(missed_runs(w, MissedRunPolicy::Once).await, 1);
 }
 
 async fn with_missed_all_each_missed_run_creates_a_task(w: &World) {
-    assert_eq!(missed_runs(w, Missed::All).await, 6);
+    assert_eq!(missed_runs(w, MissedRunPolicy::All).await, 6);
 }
 
 async fn a_run_does_not_wait_for_a_busy_worker(w: &World) {
@@ -108,8 +109,8 @@ async fn a_run_does_not_wait_for_a_busy_worker(w: &World) {
 async fn a_run_is_skipped_while_the_last_task_runs(w: &World) {
     let b = Bench::new(w);
     let worker = b.worker().await;
-    let timetable = Timetable::cron("*/10 * * * *", "Europe/Berlin").unwrap();
-    let schedule = NewSchedule::new("long", timetable, &chimes_long::enqueue()).unwrap().overlap(Overlap::Skip);
+    let recurrence = Recurrence::cron("*/10 * * * *", "Europe/Berlin").unwrap();
+    let schedule = NewSchedule::new("long", recurrence, &chimes_long::enqueue()).unwrap().overlap(OverlapPolicy::Skip);
     let id = add_schedule(&b, schedule).await;
     comes_to(&b, &id, Duration::from_millis(5)).await;
     b.probe.noted("begins", 1).await;
@@ -156,13 +157,13 @@ async fn an_operator_steers_a_schedule(w: &World) {
 
 async fn what_could_not_be_enqueued_is_no_schedule(w: &World) {
     let b = Bench::new(w);
-    let timetable = Timetable::every(MINUTE).unwrap();
+    let recurrence = Recurrence::every(MINUTE).unwrap();
     let long = chimes::enqueue("x".repeat(2 * 1024 * 1024));
-    let schedule = NewSchedule::new("long", timetable.clone(), &long).unwrap();
+    let schedule = NewSchedule::new("long", recurrence.clone(), &long).unwrap();
     assert!(matches!(b.client.schedules().add(schedule).await, Err(ScheduleError::Enqueue(_))));
     let delayed = chimes::enqueue("x".into()).delay(MINUTE);
-    assert!(matches!(NewSchedule::new("late", timetable.clone(), &delayed), Err(ScheduleError::Enqueue(_))));
-    assert!(matches!(NewSchedule::new("@", timetable, &chimes::enqueue("x".into())), Err(ScheduleError::Name(_))));
+    assert!(matches!(NewSchedule::new("late", recurrence.clone(), &delayed), Err(ScheduleError::Enqueue(_))));
+    assert!(matches!(NewSchedule::new("@", recurrence, &chimes::enqueue("x".into())), Err(ScheduleError::Name(_))));
     assert!(b.client.schedules().list().await.unwrap().is_empty());
 }
 
@@ -187,8 +188,9 @@ async fn a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks(w: 
 async fn an_interval_continues_after_the_clock_was_ahead(w: &World) {
     let b = Bench::new(w);
     let worker = b.worker().await;
-    let timetable = Timetable::every(Duration::from_secs(1)).unwrap();
-    let id = add_schedule(&b, NewSchedule::new("chimes", timetable, &chimes::enqueue("bim".to_owned())).unwrap()).await;
+    let recurrence = Recurrence::every(Duration::from_secs(1)).unwrap();
+    let id =
+        add_schedule(&b, NewSchedule::new("chimes", recurrence, &chimes::enqueue("bim".to_owned())).unwrap()).await;
     comes_to(&b, &id, 60 * MINUTE).await;
     let is_ahead = |schedule: &Schedule| schedule.last.is_some_and(|last| w.now().since(last) < 30 * MINUTE);
     let ran_ahead = || async { Some(schedule_info(&b, &id).await.schedule).filter(is_ahead) };
@@ -206,8 +208,9 @@ async fn an_interval_continues_after_the_clock_was_ahead(w: &World) {
 async fn a_cron_run_is_not_repeated_after_the_clock_was_set_back(w: &World) {
     let b = Bench::new(w);
     let worker = b.worker().await;
-    let timetable = Timetable::cron("30 2 29 2 *", "UTC").unwrap();
-    let id = add_schedule(&b, NewSchedule::new("chimes", timetable, &chimes::enqueue("bim".to_owned())).unwrap()).await;
+    let recurrence = Recurrence::cron("30 2 29 2 *", "UTC").unwrap();
+    let id =
+        add_schedule(&b, NewSchedule::new("chimes", recurrence, &chimes::enqueue("bim".to_owned())).unwrap()).await;
     comes_to(&b, &id, MINUTE).await;
     b.probe.noted("bim", 1).await;
     worker.stop().await;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::{EventKind, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
 use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores, promptly};
 
 #[dtq::task]

@@ -57,7 +57,7 @@ async fn a_result_that_is_not_kept_and_an_unknown_one_are_different_errors(w: &W
     let _ = handle.result(Duration::from_millis(300)).await;
     b.probe.open(1);
     let error = promptly("the waiter wakes", waiter).await.unwrap().unwrap_err();
-    assert!(matches!(error, ResultError::ResultNotKept { .. }), "{error}");
+    assert!(matches!(error, ResultError::ResultExpired { .. }), "{error}");
     assert_eq!(error.status(), Some(Status::Succeeded));
     worker.stop().await;
 }
@@ -86,7 +86,7 @@ async fn a_result_of_another_type_and_of_an_unknown_task_are_errors(w: &World) {
     assert!(matches!(error, ResultError::Undecodable { .. }), "{error:?}");
     let unknown = b.client.handle::<u64>(unknown_id(DEFAULT));
     let error = unknown.result(PATIENCE).await.unwrap_err();
-    assert!(matches!(error, ResultError::NotKept { .. }), "{error:?}");
+    assert!(matches!(error, ResultError::NotFound { .. }), "{error:?}");
     worker.stop().await;
 }
 
@@ -102,7 +102,7 @@ async fn a_result_is_kept_for_its_retention(w: &World) {
     // A client that has seen the end by now gets the result, too.
     assert!(matches!(
         handle.result(PATIENCE).await,
-        Err(ResultError::NotKept { .. } | ResultError::ResultNotKept { .. })
+        Err(ResultError::NotFound { .. } | ResultError::ResultExpired { .. })
     ));
     worker.stop().await;
 }

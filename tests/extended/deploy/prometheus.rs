@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use dtq::types::Status;
-use dtq::{Client, NewSchedule, Timetable};
+use dtq::{Client, NewSchedule, Recurrence};
 use dtq_tests::{Desk, PATIENCE, World, http, on_both_stores, stdout_of, task, temp_dir};
 use serde_json::{Value, json};
 
@@ -52,8 +52,8 @@ async fn prometheus_accepts_the_metrics_of_a_store_with_many_queues(w: &World) {
     let client = Client::with_store(w.store());
     w.bring(Status::DeadLettered, task("a")).await;
     w.enqueue_new((0..205).map(|n| task("a").queue(&format!("q{n:03}")).build()).collect()).await;
-    let timetable = Timetable::cron("*/10 * * * *", "UTC").unwrap();
-    client.schedules().add(NewSchedule::of("often", timetable, task("a").build()).unwrap()).await.unwrap();
+    let recurrence = Recurrence::cron("*/10 * * * *", "UTC").unwrap();
+    client.schedules().add(NewSchedule::from_task("often", recurrence, task("a").build()).unwrap()).await.unwrap();
     w.pause("q000").await;
     w.advance(Duration::from_secs(1800));
     assert_accepted(&http::serve(client).await, "/metrics/fleet", r#"queue="other""#).await;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::EventQuery;
-use dtq::types::{EventCursor, EventKind, NewTask, TaskId};
+use dtq::types::event::{EventCursor, EventKind};
+use dtq::types::{NewTask, TaskId};
 use dtq::{Client, Handle};
 use tempfile::TempDir;
 

@@ -1,6 +1,7 @@
 //! `doctor`: its findings and remedies.
 
-use dtq::types::{Status, WorkerInfo};
+use dtq::types::Status;
+use dtq::types::worker::WorkerInfo;
 use dtq_tests::{info, queue, task};
 
 use super::same_in_a_users_program;

@@ -109,7 +109,7 @@ async fn what_a_running_task_reports_is_shown(w: &World) {
     w.store()
         .report(vec![dtq::store::Report {
             lease: delivery.lease.clone(),
-            progress: Some((dtq::types::Share::of(0.4), "row 4".into())),
+            progress: Some((dtq::types::Fraction::new(0.4), "row 4".into())),
             lines: vec!["began".into(), "half \u{1b}[2J".into()],
             first_line: 0,
             checkpoint: Some(r#"{"row":4}"#.into()),

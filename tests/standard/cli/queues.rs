@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::types::{Status, WorkerInfo};
+use dtq::types::Status;
+use dtq::types::worker::WorkerInfo;
 use dtq_tests::{info, queue, task};
 
 use super::same_in_a_users_program;

@@ -1,6 +1,7 @@
 //! `status`.
 
-use dtq::types::{Status, WorkerInfo};
+use dtq::types::Status;
+use dtq::types::worker::WorkerInfo;
 use dtq_tests::{info, task, temp_dir};
 
 use super::same_in_a_users_program;

@@ -1,6 +1,7 @@
 //! `dtq enqueue`: by name, without the user's program.
 
-use dtq::types::{TaskId, WorkerInfo};
+use dtq::types::TaskId;
+use dtq::types::worker::WorkerInfo;
 use dtq_tests::info;
 
 use super::*;

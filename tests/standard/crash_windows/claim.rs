@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dtq::Handle;
 use dtq::types::ErrorKind::WorkerLost;
-use dtq::types::EventKind::{DeadLettered, Expired, Queued, Reclaimed, Started, Succeeded};
 use dtq::types::Status;
+use dtq::types::event::EventKind::{DeadLettered, Expired, Queued, Reclaimed, Started, Succeeded};
 use dtq_tests::{Program, TaskBuilder, World};
 
 use super::scene::{HELD, NOTHING, READY, Scene, view};

@@ -1,7 +1,7 @@
 //! A producer dies while it enqueues. It is started again and enqueues the same task with the same key.
 
-use dtq::types::EventKind::{Queued, Started, Succeeded};
 use dtq::types::Status;
+use dtq::types::event::EventKind::{Queued, Started, Succeeded};
 use dtq_tests::World;
 
 use super::scene::{NOTHING, READY, Scene, View, reached, view};
@@ -26,16 +26,16 @@ async fn killed_producer(w: &World, point: &str, frozen: View, answer: &str) {
         .await;
 }
 
-fn no_task() -> View {
+fn no_task_concurrency() -> View {
     View { status: None, ..view(Status::Queued, 0, NOTHING, &[], &[]) }
 }
 
 pub(super) async fn before_the_enqueue_is_sent(w: &World) {
-    killed_producer(w, "enqueue.before", no_task(), "made").await;
+    killed_producer(w, "enqueue.before", no_task_concurrency(), "made").await;
 }
 
 pub(super) async fn within_the_enqueue_before_the_commit(w: &World) {
-    killed_producer(w, "enqueue.uncommitted", no_task(), "made").await;
+    killed_producer(w, "enqueue.uncommitted", no_task_concurrency(), "made").await;
 }
 
 pub(super) async fn enqueued_with_a_lost_reply(w: &World) {

@@ -1,8 +1,8 @@
 //! A worker dies while a handler runs, or before the store knows the result. The handler runs again.
 
 use dtq::types::ErrorKind::WorkerLost;
-use dtq::types::EventKind::{Queued, Reclaimed, Started, Succeeded};
 use dtq::types::Status;
+use dtq::types::event::EventKind::{Queued, Reclaimed, Started, Succeeded};
 use dtq_tests::{TaskBuilder, World};
 
 use super::scene::{HELD, NOTHING, Scene, view};
@@ -44,7 +44,7 @@ pub(super) async fn after_a_failed_handler_before_the_settle(w: &World) {
     program.kill();
     let _other = scene.worker().await;
     // The permanent error of the handler was lost with its worker.
-    let events = [Queued, Started, Reclaimed, Started, dtq::types::EventKind::Failed];
+    let events = [Queued, Started, Reclaimed, Started, dtq::types::event::EventKind::Failed];
     let end = view(Status::Failed, 2, NOTHING, &events, &["started 1", "ended 1", "started 2", "ended 2"]);
     let failed = [(1, WorkerLost), (2, dtq::types::ErrorKind::Permanent)];
     scene.assert_ends(task.id(), end.failed(&failed)).await;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{DeadLetterQuery, EventQuery, Settled, Settlement, Store, Verdict};
-use dtq::types::{Attempt, EventCursor, EventKind, QueueStats, Status, TaskId};
+use dtq::types::event::{EventCursor, EventKind};
+use dtq::types::{Attempt, QueueStats, Status, TaskId};
 use dtq_tests::{DEFAULT, RedisServer, Reply, failure, queue, task, want};
 
 /// How a step begins in the file.

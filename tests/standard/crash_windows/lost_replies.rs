@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::types::EventKind::{Queued, Started, Succeeded};
 use dtq::types::Status;
+use dtq::types::event::EventKind::{Queued, Started, Succeeded};
 use dtq_tests::{Monitor, World, task};
 
 use super::scene::{KEY, NOTHING, Scene, reached, view};

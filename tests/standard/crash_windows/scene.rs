@@ -4,7 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use dtq::Handle;
-use dtq::types::{ErrorKind, EventKind, Status, TaskId};
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, Status, TaskId};
 use dtq_tests::{DEFAULT, Desk, PATIENCE, Program, TaskBuilder, World, eventually, task, unknown_id};
 
 /// Short leases, so that the task of a killed worker is reclaimed soon. One slot, so that a stopped worker claims no

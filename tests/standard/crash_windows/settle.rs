@@ -2,10 +2,11 @@
 
 use dtq::Handle;
 use dtq::types::ErrorKind::{Cancelled as CancelledKind, Error, Permanent, WorkerLost};
-use dtq::types::EventKind::{
+use dtq::types::Status;
+use dtq::types::event::EventKind;
+use dtq::types::event::EventKind::{
     Cancelled, DeadLettered, Failed, Queued, Reclaimed, Released, Retried, RetryScheduled, Started, Succeeded,
 };
-use dtq::types::{EventKind, Status};
 use dtq_tests::{TaskBuilder, World};
 
 use super::scene::{HELD, NOTHING, READY, SCHEDULED, Scene, View, reached, view};

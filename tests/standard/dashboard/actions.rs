@@ -1,6 +1,7 @@
 //! The buttons of the dashboard.
 
-use dtq::types::{LimitChanges, Rate, Status};
+use dtq::types::Status;
+use dtq::types::limits::{LimitChanges, Rate};
 use dtq_tests::{every, on_both_stores, task};
 
 use super::*;

@@ -10,7 +10,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use dtq::types::WorkerInfo;
+use dtq::types::worker::WorkerInfo;
 use dtq_tests::{info, task};
 use futures_util::future::join_all;
 

@@ -12,7 +12,8 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Request, request};
 use dtq::Client;
 use dtq::store::{Claim, Measurement, Settlement, Verdict};
-use dtq::types::{Counts, TaskId};
+use dtq::types::TaskId;
+use dtq::types::metrics::AttemptCounts;
 use dtq::web::{Access, Role, Site};
 use dtq_tests::{TaskBuilder, World, failure, http, queue, want};
 use tower::ServiceExt;
@@ -150,7 +151,7 @@ async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, erro
 
 /// Counts attempts of the task `charge` that took a second each.
 async fn count_attempts(w: &World, in_queue: &str, succeeded: u64, failed: u64) {
-    let mut counts = Counts { succeeded, failed, ..Counts::default() };
+    let mut counts = AttemptCounts { succeeded, failed, ..AttemptCounts::default() };
     (0..succeeded + failed).for_each(|_| counts.durations.record(Duration::from_secs(1)));
     w.store().add_to_series(&queue(in_queue), Measurement::Counts([("charge".into(), counts)].into())).await.unwrap();
 }

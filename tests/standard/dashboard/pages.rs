@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dtq::types::{Status, WorkerInfo};
+use dtq::types::Status;
+use dtq::types::worker::WorkerInfo;
 use dtq::{Flow, TaskError};
 use dtq_tests::{Bench, every, info, on_both_stores, task};
 

@@ -1,7 +1,9 @@
 //! The problems that the overview reports.
 
 use dtq::store::sampling::sample_queues;
-use dtq::types::{LimitChanges, Rate, RunningTask, Status, WorkerInfo};
+use dtq::types::Status;
+use dtq::types::limits::{LimitChanges, Rate};
+use dtq::types::worker::{RunningTask, WorkerInfo};
 use dtq_tests::{every, info, on_both_stores, task};
 
 use super::*;
@@ -126,7 +128,8 @@ async fn one_failing_task_is_found_in_a_busy_queue(w: &World) {
     w.beat(info("w1"), ALIVE).await;
     fail_many(w, 9, || task("resize"), "no such format").await;
     count_attempts(w, "default", 300, 0).await;
-    let failed = Measurement::Counts([("resize".into(), Counts { failed: 9, ..Counts::default() })].into());
+    let failed =
+        Measurement::AttemptCounts([("resize".into(), AttemptCounts { failed: 9, ..AttemptCounts::default() })].into());
     w.store().add_to_series(&queue("default"), failed).await.unwrap();
     assert_eq!(problems(w).await, ["The task resize is failing in default."]);
     open(w, "/").await.follow("Open tasks").await.shows("no such format");

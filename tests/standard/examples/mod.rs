@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use dtq::store::EventQuery;
-use dtq::types::{EventCursor, EventKind, QueueName, Status, TaskId};
+use dtq::types::event::{EventCursor, EventKind};
+use dtq::types::{QueueName, Status, TaskId};
 use dtq_tests::{Desk, Program, World, build_example, on_both_stores, run, stdout_of, temp_dir, workspace_dir};
 use tempfile::TempDir;
 

@@ -1,7 +1,8 @@
 //! The model's manual actions.
 
 use dtq::store::{ActionOutcome, RequeueFrom};
-use dtq::types::{EventKind, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
 
 use super::answers::Answer;
 use super::pure::{Model, Task};

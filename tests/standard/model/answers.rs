@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use dtq::store::ActionOutcome;
-use dtq::types::{ErrorKind, EventKind, QueueStats, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, QueueStats, Status};
 
 use super::verbs::{End, Hand, New, Ticks, Wish};
 

@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use dtq::types::{EventKind, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
 
 use super::answers::{Answer, Handed, LOST, WITHDRAWN};
 use super::pure::{Grant, Model};

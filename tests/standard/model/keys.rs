@@ -1,6 +1,7 @@
 //! The model's keys: idempotency keys and unique keys.
 
-use dtq::types::{EventKind, OnConflict, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{OnConflict, Status};
 
 use super::answers::Reply;
 use super::pure::Model;

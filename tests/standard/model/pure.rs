@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use dtq::types::{Attempt, ErrorKind, EventKind, QueueStats, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{Attempt, ErrorKind, QueueStats, Status};
 
 use super::answers::{Answer, Cancelled, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN, Why};
 use super::keys::Held;
-use super::verbs::{Deferral, End, New, QUEUES, Ticks};
+use super::verbs::{Delay, End, New, QUEUES, Ticks};
 
 /// How long dead letters are kept: 30 days.
 const DEAD_LETTER_RETENTION: Ticks = 30 * 24 * 3600 / 50;
@@ -123,10 +124,10 @@ impl Model {
     fn enqueue(&mut self, number: usize, new: &New, is_step: bool) -> Reply {
         self.tasks.push(None);
         let now = self.now;
-        let due = match new.deferral {
-            Deferral::Now => now,
-            Deferral::After(delay) => now + delay,
-            Deferral::At(distance) => now.saturating_add_signed(distance),
+        let due = match new.delay {
+            Delay::Now => now,
+            Delay::After(delay) => now + delay,
+            Delay::At(distance) => now.saturating_add_signed(distance),
         };
         if let Some(reply) = self.task_of_key(number, new, due, is_step) {
             return reply;
@@ -381,7 +382,7 @@ impl Model {
     pub(super) fn note(&mut self, number: usize, failure: Why) {
         let task = self.task(number);
         task.attempts.push((task.attempt, failure));
-        let surplus = task.attempts.len().saturating_sub(Attempt::KEPT);
+        let surplus = task.attempts.len().saturating_sub(Attempt::MAX_KEPT);
         task.attempts.drain(..surplus);
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::answers::{Answer, Handed, Step};
 use super::pure::Model;
 use super::subject::time;
-use super::verbs::{Deferral, End, New, QUEUES, Ticks, UniqueKey, WORKERS, Wish};
+use super::verbs::{Delay, End, New, QUEUES, Ticks, UniqueKey, WORKERS, Wish};
 
 /// A description of a step, printed before the model runs it.
 pub(super) fn step(step: &Step, model: &Model) -> String {
@@ -62,10 +62,10 @@ impl fmt::Display for New {
         if self.priority != 5 {
             write!(f, ", priority {}", self.priority)?;
         }
-        match self.deferral {
-            Deferral::Now => {}
-            Deferral::After(delay) => write!(f, ", after {}", span(delay))?,
-            Deferral::At(distance) => {
+        match self.delay {
+            Delay::Now => {}
+            Delay::After(delay) => write!(f, ", after {}", span(delay))?,
+            Delay::At(distance) => {
                 let sign = if distance < 0 { '-' } else { '+' };
                 write!(f, ", at now {sign} {}", span(distance.unsigned_abs()))?;
             }

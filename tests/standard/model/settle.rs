@@ -1,6 +1,7 @@
 //! The model's `settle`.
 
-use dtq::types::{EventKind, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
 
 use super::answers::{AGAIN, Answer, MOOT, NO, WITHDRAWN, Why};
 use super::pure::Model;

@@ -9,9 +9,9 @@ use dtq::store::{
     PauseRequest, Refusal, Renewal, Renewed as StoreRenewed, Settled, Settlement, Signal, StoreError, Suspension,
     TaskAction, Verdict,
 };
+use dtq::types::event::EventCursor;
 use dtq::types::{
-    By, Deferral, Delivery, EventCursor, Idempotency, NewTask, QueueName, Record, StepOf, TaskId, Timestamp, Unique,
-    Until,
+    By, Delay, Delivery, Idempotency, NewTask, QueueName, Record, TaskId, Timestamp, Unique, Until, WorkflowStep,
 };
 use dtq_tests::{SILENCE, World, failure, queue, task, unknown_id, worker};
 use futures_util::future::{try_join_all, try_join3};
@@ -188,7 +188,8 @@ impl<'r> Store<'r> {
             let mut task = self.new_task(*number, new);
             task.policy.timeout = Some(time(*number as u64 + 1));
             let number = u32::try_from(known).expect("few calls");
-            task.step = Some(StepOf { workflow: workflow.clone(), number, part: Some((part, parts)), repeats: None });
+            task.step =
+                Some(WorkflowStep { workflow: workflow.clone(), number, part: Some((part, parts)), repeats: None });
             task
         };
         let tasks = (0..).zip(steps).map(step).collect();
@@ -228,12 +229,12 @@ impl<'r> Store<'r> {
     fn new_task(&self, number: usize, new: &New) -> NewTask {
         let mut it = task("a").queue(QUEUES[new.queue]).payload(number.to_string()).build();
         it.priority = dtq::types::Priority::new(new.priority).expect("a priority");
-        it.deferral = match new.deferral {
-            verbs::Deferral::Now => Deferral::None,
-            verbs::Deferral::After(delay) => Deferral::After(time(delay)),
-            verbs::Deferral::At(distance) => {
+        it.delay = match new.delay {
+            verbs::Delay::Now => Delay::None,
+            verbs::Delay::After(delay) => Delay::After(time(delay)),
+            verbs::Delay::At(distance) => {
                 let millis = i64::try_from(TICK.as_millis()).expect("a short time") * distance;
-                Deferral::At(Timestamp::from_millis(self.world().now().as_millis() + millis))
+                Delay::At(Timestamp::from_millis(self.world().now().as_millis() + millis))
             }
         };
         it.policy.max_attempts = new.max_attempts;
@@ -321,7 +322,7 @@ impl<'r> Store<'r> {
     }
 
     /// The events since the last call.
-    async fn news(&mut self) -> Result<BTreeMap<usize, Vec<(dtq::types::EventKind, u32)>>, StoreError> {
+    async fn news(&mut self) -> Result<BTreeMap<usize, Vec<(dtq::types::event::EventKind, u32)>>, StoreError> {
         let mut events = BTreeMap::<_, Vec<_>>::new();
         // More than any one operation can write.
         let limit = 10_000;

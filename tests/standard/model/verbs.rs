@@ -54,7 +54,7 @@ pub(super) enum Verb {
 pub(super) struct New {
     pub(super) queue: usize,
     pub(super) priority: u8,
-    pub(super) deferral: Deferral,
+    pub(super) delay: Delay,
     pub(super) max_attempts: u32,
     pub(super) dead_letter: bool,
     pub(super) retention: Ticks,
@@ -81,7 +81,7 @@ pub(super) enum Hold {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Deferral {
+pub(super) enum Delay {
     Now,
     After(Ticks),
     /// At an instant, stored as its distance from now.
@@ -216,22 +216,22 @@ fn odd(up_to: u64) -> impl Strategy<Value = Ticks> {
 }
 
 fn new() -> impl Strategy<Value = New> {
-    let deferral = prop_oneof![
-        6 => Just(Deferral::Now),
-        1 => odd(3).prop_map(Deferral::After),
-        1 => Just(Deferral::After(0)),
-        1 => (-2..4_i64).prop_map(|n| Deferral::At(2 * n + 1)),
+    let delay = prop_oneof![
+        6 => Just(Delay::Now),
+        1 => odd(3).prop_map(Delay::After),
+        1 => Just(Delay::After(0)),
+        1 => (-2..4_i64).prop_map(|n| Delay::At(2 * n + 1)),
     ];
     let queue = prop_oneof![4 => Just(0_usize), 1 => Just(1_usize)];
     let priority = prop_oneof![4 => Just(5_u8), 1 => Just(9), 1 => Just(0)];
     let retention = prop_oneof![3 => Just(2001), 1 => odd(3), 1 => Just(0)];
     let ttl = option::weighted(0.25, odd(5));
     let keys = (option::weighted(0.25, 0..KEYS), option::weighted(0.25, unique()));
-    (queue, priority, deferral, 1..=3_u32, prop::bool::weighted(0.75), retention, ttl, keys).prop_map(
-        |(queue, priority, deferral, max_attempts, dead_letter, retention, ttl, (key, unique))| New {
+    (queue, priority, delay, 1..=3_u32, prop::bool::weighted(0.75), retention, ttl, keys).prop_map(
+        |(queue, priority, delay, max_attempts, dead_letter, retention, ttl, (key, unique))| New {
             queue,
             priority,
-            deferral,
+            delay,
             max_attempts,
             dead_letter,
             retention,

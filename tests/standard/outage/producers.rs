@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dtq::{Call, Client, EnqueueError, Limits};
+use dtq::{Call, Client, ClientLimits, EnqueueError};
 use dtq_tests::{Fault, Proxy, RedisServer, World, lasting, promptly, task};
 use rusqlite::Connection;
 
@@ -20,10 +20,10 @@ pub(crate) struct Producer {
 
 impl Producer {
     pub(crate) async fn new() -> Self {
-        Self::with(Limits::default()).await
+        Self::with(ClientLimits::default()).await
     }
 
-    async fn with(limits: Limits) -> Self {
+    async fn with(limits: ClientLimits) -> Self {
         let server = RedisServer::start();
         let proxy = Proxy::to(server.port()).await.unwrap();
         let client = Client::connect(&proxy.url()).unwrap().with_limits(limits);
@@ -81,7 +81,7 @@ async fn a_server_that_is_gone_is_an_error_at_once() {
     let (refuse, allow) = (|| producer.proxy.set(Fault::Refuse), || producer.proxy.set(Fault::None));
     let (took, error) = producer.sends_twice(refuse, allow).await;
     producer.assert_names_the_store(&error);
-    assert!(took < Limits::default().enqueue_timeout && !error.contains("no answer"), "{took:?}: {error}");
+    assert!(took < ClientLimits::default().enqueue_timeout && !error.contains("no answer"), "{took:?}: {error}");
 }
 
 /// With the default time limits.
@@ -97,10 +97,10 @@ async fn a_server_that_does_not_reply_is_an_error_after_five_seconds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producers_own_limit_is_kept() {
-    let producer = Producer::with(Limits { enqueue_timeout: Duration::from_millis(300), ..Limits::default() }).await;
+    let producer = Producer::with(ClientLimits::default().enqueue_timeout(Duration::from_millis(300))).await;
     let (took, error) = producer.sends_twice(|| producer.server.pause(), || producer.server.resume()).await;
     producer.assert_names_the_store(&error);
-    assert!((Duration::from_millis(300)..Limits::default().enqueue_timeout).contains(&took), "{took:?}");
+    assert!((Duration::from_millis(300)..ClientLimits::default().enqueue_timeout).contains(&took), "{took:?}");
     assert!(error.contains("no answer") && error.contains("within 300ms"), "{error}");
 }
 
@@ -138,7 +138,7 @@ async fn a_batch_that_broke_off_can_be_sent_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_file_is_an_error_within_the_limit_and_the_retry_makes_no_second_task() {
     let w = World::sqlite().await;
-    let limits = Limits { enqueue_timeout: Duration::from_millis(200), ..Limits::default() };
+    let limits = ClientLimits::default().enqueue_timeout(Duration::from_millis(200));
     let client = Client::with_store(w.store()).with_limits(limits);
     let other = Connection::open(w.file()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::{App, Client, NewSchedule, ResultError, Timetable, Worker};
+use dtq::{App, Client, NewSchedule, Recurrence, ResultError, Worker};
 use dtq_tests::{Bench, Desk, PATIENCE, Probe, Program, RedisServer, World, eventually, lasting, promptly, task};
 use futures_util::FutureExt;
 
@@ -81,7 +81,7 @@ async fn restart(arguments: &[&str], keeps: bool) {
     }
     match slow.result(PATIENCE).await {
         Ok(attempt) => assert!(keeps && attempt == 1),
-        Err(error) => assert!(!keeps && matches!(error, ResultError::NotKept { .. }), "{error}"),
+        Err(error) => assert!(!keeps && matches!(error, ResultError::NotFound { .. }), "{error}"),
     }
     for (program, watch) in workers.iter().zip(uses) {
         program.logs("the store works again", 1).await;
@@ -201,8 +201,9 @@ async fn a_worker_with_a_schedule_claims_again_after_the_server_was_frozen() {
     let mut app = App::new();
     app.only_registered().register::<runs_beside_a_schedule>();
     let worker = Worker::new(client, app, Bench::config()).unwrap().start().await.unwrap();
-    let nightly = Timetable::cron("30 2 * * *", "UTC").unwrap();
-    let schedule = NewSchedule::of("nightly", nightly, task("runs_beside_a_schedule").payload("{}").build()).unwrap();
+    let nightly = Recurrence::cron("30 2 * * *", "UTC").unwrap();
+    let schedule =
+        NewSchedule::from_task("nightly", nightly, task("runs_beside_a_schedule").payload("{}").build()).unwrap();
     let id = desk.client.schedules().add(schedule).await.unwrap();
     eventually("the worker has planned it", || async {
         desk.client.schedules().get(&id).await.unwrap()?.schedule.next

@@ -62,7 +62,7 @@ async fn raw_keys_the_end_of_a_flushed_task_is_logged_and_harmless() {
     site.desk.release();
     program.logs("lease lost", 1).await;
     let error = slow.result(PATIENCE).await.unwrap_err();
-    assert!(matches!(error, ResultError::NotKept { .. }), "{error}");
+    assert!(matches!(error, ResultError::NotFound { .. }), "{error}");
     assert_works(&site.desk, &program).await;
 }
 

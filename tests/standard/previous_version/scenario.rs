@@ -7,9 +7,10 @@ use dtq::store::{
     Advance, AuditQuery, Claim, DeclaredLimits, LimitsDeclaration, Measurement, OnceEnd, OnceRequest, OnceState,
     Report, Signal, Suspension, TaskQuery, Verdict,
 };
+use dtq::types::limits::{GroupLimits, Rate};
+use dtq::types::metrics::{AttemptCounts, SeriesSpan};
 use dtq::types::{
-    Counts, Delivery, GroupLimits, ListOrder, NewTask, Rate, Share, Span, Status, StepOf, TaskFilter, TaskId,
-    TaskSummary, Timestamp,
+    Delivery, Fraction, ListOrder, NewTask, Status, TaskFilter, TaskId, TaskSummary, Timestamp, WorkflowStep,
 };
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, info, queue, task, want, worker};
 use futures_util::future::LocalBoxFuture;
@@ -98,7 +99,7 @@ async fn first_attempts(w: &World) -> String {
     begin_once(w, retried).await;
     let end = OnceEnd { lease: lease.clone(), key: "mail".into(), run: 1, done: Some(("1".into(), HOUR)) };
     w.store().end_once(end).await.unwrap();
-    let (progress, lines) = (Some((Share::of(0.5), "half".into())), vec!["a line".into()]);
+    let (progress, lines) = (Some((Fraction::new(0.5), "half".into())), vec!["a line".into()]);
     w.store().report(vec![Report { lease, progress, lines, first_line: 0, checkpoint }]).await.unwrap();
     w.renew(&[&all[6].lease]).await;
     w.succeed(plain).await;
@@ -106,7 +107,7 @@ async fn first_attempts(w: &World) -> String {
     w.fail(dead).await;
     w.fail(failed).await;
     w.release(released).await;
-    let counts = [("plain".into(), Counts { succeeded: 1, failed: 2, ..Counts::default() })];
+    let counts = [("plain".into(), AttemptCounts { succeeded: 1, failed: 2, ..AttemptCounts::default() })];
     w.store().add_to_series(&queue(DEFAULT), Measurement::Counts(counts.into())).await.unwrap();
     format!("{all:#?}")
 }
@@ -114,7 +115,7 @@ async fn first_attempts(w: &World) -> String {
 async fn start_workflow(w: &World) -> String {
     let [held] = claim(w, FLOWS, "w1", ["workflow"]).await;
     let mut step: NewTask = task("step").queue(FLOWS).build();
-    step.step = Some(StepOf { workflow: held.lease.task_id.clone(), number: 0, part: None, repeats: None });
+    step.step = Some(WorkflowStep { workflow: held.lease.task_id.clone(), number: 0, part: None, repeats: None });
     let advance = Advance { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps: vec![step] };
     assert!(w.store().advance(advance).await.unwrap());
     let suspension = Suspension { until: None, seen: 0, known: 1, waits_for: "step".into() };
@@ -185,7 +186,7 @@ async fn read(w: &World) -> String {
         store.workers().await.unwrap(),
         store.definitions(None).await.unwrap(),
     );
-    let series = Client::with_store(store).queue(DEFAULT).series(Span::Hour).await.unwrap();
+    let series = Client::with_store(store).queue(DEFAULT).series(SeriesSpan::Hour).await.unwrap();
     format!("{text} {rest:#?} {series:?}")
 }
 

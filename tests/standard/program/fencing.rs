@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::Handle;
-use dtq::types::EventKind::{DuplicateAbsorbed, Queued, Reclaimed, Started, Succeeded};
+use dtq::types::event::EventKind::{DuplicateAbsorbed, Queued, Reclaimed, Started, Succeeded};
 use dtq::types::{ErrorKind, Status};
 use dtq_tests::{Desk, PATIENCE, Program, World, eventually, on_both_stores};
 

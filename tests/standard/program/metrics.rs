@@ -5,8 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use dtq::store::Measurement;
-use dtq::types::{Counts, LimitChanges, Rate, Status};
-use dtq::{Client, NewSchedule, Timetable};
+use dtq::types::Status;
+use dtq::types::limits::{LimitChanges, Rate};
+use dtq::types::metrics::AttemptCounts;
+use dtq::{Client, NewSchedule, Recurrence};
 use dtq_tests::{DEFAULT, Desk, PATIENCE, Program, RedisServer, World, eventually, http, on_both_stores, queue, task};
 use serde_json::{Value, json};
 
@@ -39,8 +41,12 @@ fn names(text: &str) -> BTreeSet<&str> {
 }
 
 async fn every_ten_minutes(client: &Client, name: &str) {
-    let timetable = Timetable::cron("*/10 * * * *", "UTC").unwrap();
-    client.schedules().add(NewSchedule::of("often", timetable, task("a").queue(name).build()).unwrap()).await.unwrap();
+    let recurrence = Recurrence::cron("*/10 * * * *", "UTC").unwrap();
+    client
+        .schedules()
+        .add(NewSchedule::from_task("often", recurrence, task("a").queue(name).build()).unwrap())
+        .await
+        .unwrap();
 }
 
 async fn a_sum_over_processes_counts_nothing_twice(w: &World) {
@@ -129,7 +135,7 @@ async fn only_new_tasks_count_as_enqueued() {
 
 /// Reports one attempt that took so many seconds.
 async fn report(w: &World, seconds: u64) {
-    let mut counts = Counts { succeeded: 1, ..Counts::default() };
+    let mut counts = AttemptCounts { succeeded: 1, ..AttemptCounts::default() };
     counts.durations.record(Duration::from_secs(seconds));
     w.store().add_to_series(&queue(DEFAULT), Measurement::Counts([("a".into(), counts)].into())).await.unwrap();
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::Handle;
 use dtq::store::ActionOutcome;
-use dtq::types::EventKind::{DeadLettered, Queued, Started};
+use dtq::types::event::EventKind::{DeadLettered, Queued, Started};
 use dtq::types::{DeadLetter, ErrorKind, Status};
 use dtq_tests::{Desk, PATIENCE, World, eventually, on_both_stores, task};
 
@@ -123,7 +123,7 @@ async fn the_only_attempt_of_a_killed_worker_is_dead_lettered_and_never_runs_aga
     assert_eq!(once.result(PATIENCE).await.unwrap(), 1, "its attempts start from 1");
     assert_eq!(desk.reports(), ["started 1", "started 1"]);
     let record = once.record().await.unwrap().unwrap();
-    assert_eq!((record.attempts.len(), record.attempts_in_all()), (1, 2));
+    assert_eq!((record.attempts.len(), record.total_attempts()), (1, 2));
 }
 
 on_both_stores! {

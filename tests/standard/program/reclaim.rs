@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use dtq::types::{LimitChanges, QueueName};
+use dtq::types::QueueName;
+use dtq::types::limits::LimitChanges;
 use dtq_tests::{Desk, PATIENCE, World, on_both_stores};
 
 async fn the_tasks_of_a_killed_worker_run_elsewhere_within_ten_seconds(w: &World) {
@@ -57,7 +58,11 @@ async fn once_repeats_its_work_after_the_death_of_its_worker_but_never_after_it_
 async fn a_killed_workers_task_keeps_its_place_under_a_limit_and_its_end_frees_it(w: &World) {
     let desk = Desk::new(w);
     let default = QueueName::default();
-    desk.client.queue(&default).set_limits(LimitChanges::new().task("slow", 1), "to test it").await.unwrap();
+    desk.client
+        .queue(&default)
+        .set_limits(LimitChanges::new().task_concurrency("slow", 1), "to test it")
+        .await
+        .unwrap();
     let first = desk.enqueue::<u32>("slow").await;
     let doomed = desk.worker(&[]).await;
     desk.reported("started 1").await;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::{ErrorKind, EventKind, NewTask, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
 use dtq_tests::{DEFAULT, Desk, Ended, PATIENCE, Program, World, eventually, on_both_stores, queue, run, task};
 use serde_json::{Value, json};

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtq::types::{Origin, TaskId, Timestamp};
+use dtq::types::schedule::ScheduleOrigin;
+use dtq::types::{TaskId, Timestamp};
 use dtq_tests::{Desk, Program, RedisServer, World, eventually, on_both_stores, run};
 
 fn start_worker(desk: &Desk, point: Option<&str>) -> Program {
@@ -104,9 +105,9 @@ async fn a_pause_by_hand_outlasts_new_workers(w: &World) {
     let words: Vec<_> = listed.iter().map(ToString::to_string).collect();
     assert!(words[0].starts_with("default:ticks: ticks, every second; next "), "{words:?}");
     assert!(words[1].starts_with("seldom:seldom: seldom, at 02:30 on the 29th in February, Europe/Berlin; next 20"));
-    assert!(listed.iter().all(|info| info.schedule.origin == Origin::Code));
+    assert!(listed.iter().all(|info| info.schedule.origin == ScheduleOrigin::Code));
     let id = &listed[0].schedule.spec.id;
-    schedules.because("too loud").pause(id).await.unwrap();
+    schedules.reason("too loud").pause(id).await.unwrap();
     worker.kill();
     let worker = start_worker(&desk, None);
     worker.logs("worker starts", 1).await;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq::store::{Claim, DeclaredLimits, Settlement, Verdict, Wait};
-use dtq::types::{Delivery, GroupLimits, NewTask};
+use dtq::types::limits::GroupLimits;
+use dtq::types::{Delivery, NewTask};
 use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, failure, queue, task, want};
 
 /// The number of tasks of one step.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dtq::Handle;
 use dtq::store::{Settled, Verdict};
-use dtq::types::{EventKind, Status};
+use dtq::types::Status;
+use dtq::types::event::EventKind;
 use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, failure, task};
 
 use super::keys::{copy_entry, entries};

@@ -6,7 +6,8 @@
 use std::time::{Duration, Instant};
 
 use dtq::store::{Claim, Verdict};
-use dtq::types::{Delivery, LimitChanges};
+use dtq::types::Delivery;
+use dtq::types::limits::LimitChanges;
 use dtq_tests::{World, failure, task, want, worker};
 use fastrand::Rng;
 
@@ -87,7 +88,7 @@ impl Fleet {
                 let most = self.rng.u32(1..4);
                 let changes = LimitChanges::new();
                 let changes = if self.rng.bool() { changes.concurrency(most) } else { changes.no_concurrency() };
-                self.w.set_limits(changes.task("limited", most)).await;
+                self.w.set_limits(changes.task_concurrency("limited", most)).await;
             }
             _ => self.finish(seconds).await,
         }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{Claim, Enqueued, Settled, Store, Verdict};
-use dtq::types::{Delivery, EventKind, Status};
+use dtq::types::event::EventKind;
+use dtq::types::{Delivery, Status};
 use dtq_tests::{LEASE, RETENTION, RedisServer, World, task, want, worker};
 
 /// Keys that remain when a queue is empty: see docs/redis-keys.md. Those of producers and workers expire, or are

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, Verdict};
-use dtq::types::LimitChanges;
+use dtq::types::limits::LimitChanges;
 use dtq_tests::{DEFAULT, Monitor, RETENTION, World, task, want, worker};
 
 /// Keys of limits.
@@ -15,7 +15,7 @@ fn of_limits(w: &World) -> Vec<String> {
 #[tokio::test]
 async fn raw_keys_nothing_of_limits_is_left_when_they_are_lifted_and_all_is_done() {
     let w = World::redis().await;
-    w.set_limits(LimitChanges::new().depth(1000).concurrency(5).task("a", 2)).await;
+    w.set_limits(LimitChanges::new().depth(1000).concurrency(5).task_concurrency("a", 2)).await;
     w.pause(DEFAULT).await;
     for retention in [Duration::ZERO, RETENTION] {
         w.enqueue_many(10, || task("a").retention(retention)).await;
@@ -25,7 +25,10 @@ async fn raw_keys_nothing_of_limits_is_left_when_they_are_lifted_and_all_is_done
     let mut held = w.drain(want(10)).await;
     assert_eq!(held.len(), 5);
     assert!(of_limits(&w).iter().any(|key| key.ends_with(":permits:a")));
-    w.set_limits(LimitChanges::new().no_depth().no_concurrency().no_task("a").task_as_declared("a")).await;
+    w.set_limits(
+        LimitChanges::new().no_depth().no_concurrency().no_task_concurrency("a").task_concurrency_as_declared("a"),
+    )
+    .await;
     while let Some(one) = held.pop() {
         w.settle(&one, Verdict::Succeeded { result: None }).await;
         held.extend(w.claim(10).await);
@@ -62,7 +65,7 @@ async fn raw_keys_a_queue_without_limits_pays_nothing_for_them() {
 #[tokio::test]
 async fn raw_keys_limits_hold_when_the_consumer_group_is_lost() {
     let w = World::redis().await;
-    w.set_limits(LimitChanges::new().task("a", 2)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 2)).await;
     w.enqueue_many(6, || task("a")).await;
     let held = w.drain(want(10)).await;
     assert_eq!(held.len(), 2);
@@ -87,7 +90,7 @@ async fn raw_keys_limits_hold_when_the_consumer_group_is_lost() {
 #[tokio::test]
 async fn raw_keys_what_an_operator_removed_takes_no_place() {
     let w = World::redis().await;
-    w.set_limits(LimitChanges::new().task("a", 1)).await;
+    w.set_limits(LimitChanges::new().task_concurrency("a", 1)).await;
     for _ in 0..4 {
         w.enqueue(task("a")).await;
     }

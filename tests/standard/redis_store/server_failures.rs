@@ -7,7 +7,8 @@ use dtq::store::{
     Advance, CancelOutcome, Claim, DUE_SCHEDULE_HIDDEN, Heartbeat, OnceEnd, OnceRequest, OnceState, RunOutcome,
     Settled, Settlement, Store, StoreError, Suspension, Verdict,
 };
-use dtq::types::{Status, WorkerInfo};
+use dtq::types::Status;
+use dtq::types::worker::WorkerInfo;
 use dtq_tests::{
     LEASE, NIGHTLY, RedisServer, World, due_run, eventually, every, failure, info, promptly, queue, task, want, worker,
 };

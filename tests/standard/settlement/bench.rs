@@ -3,12 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dtq::__private::Ended;
+use dtq::__private::AttemptOutcome;
 use dtq::__private::SharedState;
-use dtq::types::{ErrorKind, Failure, Form};
-use dtq::{
-    AckError, App, Client, Message, RunningWorker, Subscriber, SubscriberDef, SubscriberStats, Worker, WorkerConfig,
-};
+use dtq::types::subscriber::{SubscriberDef, SubscriptionForm};
+use dtq::types::{ErrorKind, Failure};
+use dtq::{AckError, App, Client, Message, RunningWorker, Subscriber, SubscriberStats, Worker, WorkerConfig};
 use dtq_tests::{Monitor, RedisServer, eventually};
 use futures_util::FutureExt;
 use tokio::sync::Semaphore;
@@ -52,34 +51,34 @@ pub(crate) struct Scripted;
 
 impl Subscriber for Scripted {
     const DEF: SubscriberDef = {
-        let mut def = SubscriberDef::new("scripted", Form::Stream, KEY);
+        let mut def = SubscriberDef::new("scripted", SubscriptionForm::Stream, KEY);
         def.group = GROUP;
         def
     };
     const STATE: &'static [dtq::registry::StateType] = &[Probe::TYPE];
 
-    async fn handler(message: Message) -> Ended {
+    async fn handler(message: Message) -> AttemptOutcome {
         Probe::of_message(&message).handle(&message).await
     }
 }
 
 impl Probe {
     /// Handles `ack`, or `retry 2`: retries until attempt 2.
-    async fn handle(&self, message: &Message) -> Ended {
+    async fn handle(&self, message: &Message) -> AttemptOutcome {
         let text = String::from_utf8_lossy(message.payload().map_or(b"none", |payload| payload.as_ref())).into_owned();
         self.note(format!("{text} #{}", message.attempt()));
         let mut words = text.split(' ');
         let what = words.next().unwrap_or_default();
         let until: u32 = words.next().and_then(|word| word.parse().ok()).unwrap_or(u32::MAX);
         let after = words.next().and_then(|word| word.parse().ok()).map(Duration::from_millis);
-        let again = |kind| Ended::Again { after, failure: Failure::new(kind, "as requested") };
+        let again = |kind| AttemptOutcome::Retry { after, failure: Failure::new(kind, "as requested") };
         match what {
-            _ if message.attempt() > until => Ended::Done(None),
+            _ if message.attempt() > until => AttemptOutcome::Succeeded(None),
             "retry" => again(ErrorKind::Retry),
             "error" => again(ErrorKind::Error),
-            "drop" => Ended::Drop("as requested".into()),
-            "fatal" => Ended::Fatal(Failure::new(ErrorKind::Permanent, "as requested")),
-            "undecodable" => Ended::Fatal(Failure::new(ErrorKind::Undecodable, "as requested")),
+            "drop" => AttemptOutcome::Drop("as requested".into()),
+            "fatal" => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, "as requested")),
+            "undecodable" => AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, "as requested")),
             // Calls every method that settles by hand.
             "hand" => {
                 for settled in [message.ack().await, message.retry().await, message.discard().await] {
@@ -91,16 +90,16 @@ impl Probe {
                     };
                     self.note(format!("hand {name}"));
                 }
-                Ended::Done(None)
+                AttemptOutcome::Succeeded(None)
             }
             // Settles by hand, and is interrupted before the reply.
             "cut" => {
                 assert!(message.discard().now_or_never().is_none());
-                Ended::Done(None)
+                AttemptOutcome::Succeeded(None)
             }
             "again" => {
                 message.retry().await.unwrap();
-                Ended::Done(None)
+                AttemptOutcome::Succeeded(None)
             }
             "panic" => panic!("as requested"),
             "wait" => {
@@ -108,9 +107,9 @@ impl Probe {
                     permit = self.0.gate.acquire() => permit.unwrap().forget(),
                     () = message.cancelled() => self.note(format!("{text} cancelled")),
                 }
-                Ended::Done(None)
+                AttemptOutcome::Succeeded(None)
             }
-            _ => Ended::Done(None),
+            _ => AttemptOutcome::Succeeded(None),
         }
     }
 }
@@ -231,14 +230,14 @@ pub(crate) fn with(mut def: SubscriberDef, change: impl FnOnce(&mut SubscriberDe
 }
 
 /// The subscriber on a source of another kind.
-pub(crate) fn reading(form: Form, source: &'static str) -> SubscriberDef {
+pub(crate) fn reading(form: SubscriptionForm, source: &'static str) -> SubscriberDef {
     let mut def = SubscriberDef::new("scripted", form, source);
     def.group = if form.is_stream() { GROUP } else { "" };
     def
 }
 
 pub(crate) fn claiming(idle: Duration) -> SubscriberDef {
-    with(reading(Form::Claiming, KEY), |def| def.min_idle = Some(idle))
+    with(reading(SubscriptionForm::Claiming, KEY), |def| def.min_idle = Some(idle))
 }
 
 pub(crate) fn stream() -> SubscriberDef {
@@ -246,5 +245,5 @@ pub(crate) fn stream() -> SubscriberDef {
 }
 
 pub(crate) fn reliable(idle: Duration) -> SubscriberDef {
-    with(reading(Form::ReliableList, KEY), |def| def.min_idle = Some(idle))
+    with(reading(SubscriptionForm::ReliableList, KEY), |def| def.min_idle = Some(idle))
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::types::{Backoff, Form};
+use dtq::types::Backoff;
+use dtq::types::subscriber::SubscriptionForm;
 use dtq_tests::{RedisServer, eventually};
 
 use super::bench::{reading, with};
@@ -18,7 +19,7 @@ fn publish(server: &RedisServer, command: &str, channel: &str, text: &str) -> i6
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_ack_retry_and_drop_are_unsupported() {
     let bench = Bench::new();
-    let worker = bench.worker(reading(Form::Channel, KEY)).await;
+    let worker = bench.worker(reading(SubscriptionForm::Channel, KEY)).await;
     let mut monitor = bench.monitor();
     assert_eq!(publish(&bench.server, "PUBLISH", KEY, "hand"), 1);
     bench.handled_times("hand unsupported", 3).await;
@@ -29,7 +30,7 @@ async fn channel_ack_retry_and_drop_are_unsupported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_error_comes_back_to_the_channel() {
     let bench = Bench::new();
-    let worker = bench.worker(with(reading(Form::Channel, KEY), |def| def.backoff = SOON)).await;
+    let worker = bench.worker(with(reading(SubscriptionForm::Channel, KEY), |def| def.backoff = SOON)).await;
     let mut monitor = bench.monitor();
     publish(&bench.server, "PUBLISH", KEY, "error 1");
     bench.handled("error 1 #2").await;
@@ -40,8 +41,8 @@ async fn channel_error_comes_back_to_the_channel() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pattern_error_goes_to_the_channel_that_it_names() {
     let bench = Bench::new();
-    let mut pattern = reading(Form::Pattern, "orders.*");
-    (pattern.back_to, pattern.backoff) = (Some("orders.again"), SOON);
+    let mut pattern = reading(SubscriptionForm::Pattern, "orders.*");
+    (pattern.retry_to, pattern.backoff) = (Some("orders.again"), SOON);
     let worker = bench.worker(pattern).await;
     let mut monitor = bench.monitor();
     publish(&bench.server, "PUBLISH", "orders.eu", "error 1");
@@ -53,7 +54,7 @@ async fn pattern_error_goes_to_the_channel_that_it_names() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sharded_error_comes_back_to_the_channel() {
     let bench = Bench::new();
-    let worker = bench.worker(with(reading(Form::Sharded, KEY), |def| def.backoff = SOON)).await;
+    let worker = bench.worker(with(reading(SubscriptionForm::Sharded, KEY), |def| def.backoff = SOON)).await;
     let mut monitor = bench.monitor();
     publish(&bench.server, "SPUBLISH", KEY, "error 1");
     bench.handled("error 1 #2").await;
@@ -65,7 +66,7 @@ async fn sharded_error_comes_back_to_the_channel() {
 async fn channel_over_the_cap_is_published_to_the_dead_letters() {
     let bench = Bench::new();
     let worker = bench
-        .worker(with(reading(Form::Channel, KEY), |def| {
+        .worker(with(reading(SubscriptionForm::Channel, KEY), |def| {
             def.max_attempts = 1;
             def.dead_letter = Some("dead");
         }))
@@ -87,7 +88,7 @@ fn subscribers(server: &RedisServer) -> Option<i64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_is_listened_to_again_after_the_connection_broke() {
     let mut bench = Bench::new();
-    let worker = bench.worker(reading(Form::Channel, KEY)).await;
+    let worker = bench.worker(reading(SubscriptionForm::Channel, KEY)).await;
     for _ in 0..3 {
         bench.server.command::<i64>(&["CLIENT", "KILL", "TYPE", "pubsub"]);
         let received = || async { (publish(&bench.server, "PUBLISH", KEY, "ack 9 broken") == 1).then_some(()) };

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::types::{Backoff, Form};
-use dtq::{SubscriberDef, WorkerConfig};
+use dtq::WorkerConfig;
+use dtq::types::Backoff;
+use dtq::types::subscriber::{SubscriberDef, SubscriptionForm};
 use dtq_tests::eventually;
 
 use super::bench::{claiming, reading, reliable, stream, with};
@@ -121,9 +122,14 @@ async fn messages_are_retried_and_dead_lettered_on_a_server_without_free_memory(
     let idle = Duration::from_secs(600);
     let delayed = with(options(reliable(idle)), |def| def.backoff = Backoff::Fixed(Duration::from_millis(1)));
     let fenced = with(stream(), |def| def.min_idle = Some(idle));
-    for def in [options(stream()), options(fenced), options(reading(Form::List, KEY)), options(reliable(idle)), delayed]
-    {
-        let (bench, is_stream) = (Bench::new(), def.form == Form::Stream);
+    for def in [
+        options(stream()),
+        options(fenced),
+        options(reading(SubscriptionForm::List, KEY)),
+        options(reliable(idle)),
+        delayed,
+    ] {
+        let (bench, is_stream) = (Bench::new(), def.form == SubscriptionForm::Stream);
         let def = with(def, |def| def.dead_letter = Some("dead"));
         let worker = bench.worker_of(WorkerConfig::new().concurrency(1), def).await;
         let send = |text| if is_stream { drop(bench.append(text)) } else { bench.push(text) };
@@ -142,7 +148,7 @@ async fn messages_are_retried_and_dead_lettered_on_a_server_without_free_memory(
 async fn stream_dead_letter_of_a_retried_message_is_read_by_another_group_as_a_first_attempt() {
     let bench = Bench::new();
     let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
-    let of_dead = with(reading(Form::Stream, "dead"), |def| def.group = "operators");
+    let of_dead = with(reading(SubscriptionForm::Stream, "dead"), |def| def.group = "operators");
     let reader = bench.worker(with(of_dead, |def| def.max_attempts = 1)).await;
     bench.append("error 3");
     bench.append("error");
@@ -176,12 +182,12 @@ async fn stream_claiming_and_reliable_list_retried_by_hand_in_the_last_attempt_a
             }))
             .await;
         match def.form {
-            Form::ReliableList => bench.push("again"),
+            SubscriptionForm::ReliableList => bench.push("again"),
             _ => drop(bench.append("again")),
         }
         bench.counts(&worker, |stats| stats.dead_lettered, 1).await;
         let dead = match def.form {
-            Form::ReliableList => bench.list("dead").remove(0).replace(": ", " "),
+            SubscriptionForm::ReliableList => bench.list("dead").remove(0).replace(": ", " "),
             _ => bench.entries("dead").remove(0).join(" "),
         };
         assert!(dead.contains("dtq-kind retry") && dead.contains("dtq-attempts 1"), "{dead}");

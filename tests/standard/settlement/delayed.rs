@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::SubscriberDef;
-use dtq::types::{Backoff, DelayedRetry, Form};
+use dtq::types::Backoff;
+use dtq::types::subscriber::{DelayedRetry, SubscriberDef, SubscriptionForm};
 
 use super::bench::{reading, stream, with};
 use super::{Bench, GROUP, KEY};
@@ -143,7 +143,7 @@ async fn stream_retry_of_an_entry_of_many_fields_is_no_poison() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn due_copies_return_on_a_server_without_free_memory() {
     let bench = Bench::new();
-    let list = reading(Form::List, KEY);
+    let list = reading(SubscriptionForm::List, KEY);
     let worker = bench.worker(with(list, |def| def.backoff = Backoff::Fixed(HOUR))).await;
     bench.push("error 1");
     bench.answers(&["ZCARD", "{orders}:delayed"], 1).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::types::{LimitChanges, Rate};
+use dtq::types::limits::{LimitChanges, Rate};
 use dtq::{App, Client, Worker, WorkerConfig};
 use dtq_tests::{World, eventually, lasting, on_both_stores};
 use tokio::sync::Semaphore;

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use dtq::SubscriberDef;
-use dtq::types::{Backoff, Form};
+use dtq::types::Backoff;
+use dtq::types::subscriber::{SubscriberDef, SubscriptionForm};
 use dtq_tests::eventually;
 
 use super::bench::{reading, with};
 use super::{Bench, KEY};
 
 fn list() -> SubscriberDef {
-    reading(Form::List, KEY)
+    reading(SubscriptionForm::List, KEY)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::types::{Form, Start};
+use dtq::types::subscriber::{StartPosition, SubscriptionForm};
 use dtq_tests::RedisServer;
 
 use super::bench::{claiming, reading, reliable, stream, with};
@@ -44,7 +44,7 @@ async fn stream_group_is_made_again_and_what_came_since_is_acked() {
 async fn stream_group_that_began_with_new_entries_passes_none_over_when_it_is_made_again() {
     let bench = Bench::new();
     bench.append("ack 9 old");
-    let worker = bench.worker(with(stream(), |def| def.start = Start::New)).await;
+    let worker = bench.worker(with(stream(), |def| def.start = StartPosition::New)).await;
     works(&bench, "new").await;
     // While the worker does not read, so that it does not notice this at once.
     bench.server.command::<()>(&["FLUSHALL"]);
@@ -72,7 +72,7 @@ async fn stream_is_read_again_after_broken_connections_and_a_restart_without_dat
 /// Connections stay open, but the server does not reply. The worker must read again afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_list_and_channel_ack_after_a_server_was_paused() {
-    for def in [stream(), reliable(Duration::from_secs(600)), reading(Form::Channel, KEY)] {
+    for def in [stream(), reliable(Duration::from_secs(600)), reading(SubscriptionForm::Channel, KEY)] {
         let bench = Bench::new();
         let worker = bench.worker(def).await;
         bench.server.pause();
@@ -81,8 +81,8 @@ async fn stream_list_and_channel_ack_after_a_server_was_paused() {
         bench.server.command::<()>(&["CLIENT", "PAUSE", "1500", "WRITE"]);
         let sent = || async {
             match def.form {
-                Form::Stream => drop(bench.append("ack 9 paused")),
-                Form::ReliableList => bench.push("ack 9 paused"),
+                SubscriptionForm::Stream => drop(bench.append("ack 9 paused")),
+                SubscriptionForm::ReliableList => bench.push("ack 9 paused"),
                 _ => drop(bench.server.command::<i64>(&["PUBLISH", KEY, "ack 9 paused"])),
             }
             (bench.count("ack 9 paused #1") > 0).then_some(())

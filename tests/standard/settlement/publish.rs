@@ -1,7 +1,7 @@
 //! Publishing messages for other programs.
 
 use dtq::publish::{Destination, Outgoing, Published, Publisher};
-use dtq::types::Form;
+use dtq::types::subscriber::SubscriptionForm;
 
 use super::bench::{reading, stream, with};
 use super::{Bench, KEY};
@@ -26,15 +26,15 @@ async fn stream_list_and_channel_get_what_is_published() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_without_a_subscriber_answers_0() {
-    assert_counts_receivers(Form::Channel, Destination::channel(KEY)).await;
+    assert_counts_receivers(SubscriptionForm::Channel, Destination::channel(KEY)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sharded_without_a_subscriber_answers_0() {
-    assert_counts_receivers(Form::Sharded, Destination::sharded(KEY)).await;
+    assert_counts_receivers(SubscriptionForm::Sharded, Destination::sharded(KEY)).await;
 }
 
-async fn assert_counts_receivers(form: Form, to: Destination) {
+async fn assert_counts_receivers(form: SubscriptionForm, to: Destination) {
     let bench = Bench::new();
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
     let message = || Outgoing::text(to.clone(), "ack 9 received");
@@ -82,7 +82,8 @@ async fn transaction_takes_all_or_nothing() {
 async fn list_headers_of_a_publisher_reach_the_handler() {
     let bench = Bench::new();
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
-    let worker = bench.worker(with(reading(Form::List, KEY), |def| def.ordered_by = Some("{customer}"))).await;
+    let worker =
+        bench.worker(with(reading(SubscriptionForm::List, KEY), |def| def.ordered_by = Some("{customer}"))).await;
     let message = Outgoing::text(Destination::list(KEY), "ack 9 with a header").header("customer", "a: b\n%");
     publisher.publish(message).await.unwrap();
     bench.handled("ack 9 with a header #1").await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::SubscriberDef;
+use dtq::types::subscriber::SubscriberDef;
 use dtq_tests::eventually;
 
 use super::bench::{stream, with};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::messages::{Ending, Inbox, Settling};
-use dtq::types::{Incoming, WorkerId};
+use dtq::types::Incoming;
+use dtq::types::worker::WorkerId;
 use dtq::{Client, WorkerConfig};
 use dtq_tests::{PATIENCE, eventually};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dtq::publish::{Destination, Outgoing, Publisher};
-use dtq::types::{DelayedRetry, Form};
-use dtq::{App, Client, SubscriberDef, Worker, WorkerConfig, WorkerError};
+use dtq::types::subscriber::{DelayedRetry, SubscriberDef, SubscriptionForm};
+use dtq::{App, Client, Worker, WorkerConfig, WorkerError};
 
 use super::bench::{Scripted, reading, reliable, stream, with};
 use super::{Bench, KEY};
@@ -28,14 +28,17 @@ fn missing_state_names_subscriber_and_type() {
 /// The same options are errors of the compiler when they are in the attribute.
 #[test]
 fn invalid_options_are_refused_at_start() {
-    let channel = reading(Form::Channel, KEY);
+    let channel = reading(SubscriptionForm::Channel, KEY);
     for (def, problem) in [
-        (with(reading(Form::List, KEY), |def| def.asks = true), "reliable_list"),
-        (with(channel, |def| def.asks = true), "reliable_list"),
-        (reading(Form::Claiming, KEY), "min_idle"),
-        (reading(Form::ReliableList, KEY), "min_idle"),
+        (with(reading(SubscriptionForm::List, KEY), |def| def.needs_ack = true), "reliable_list"),
+        (with(channel, |def| def.needs_ack = true), "reliable_list"),
+        (reading(SubscriptionForm::Claiming, KEY), "min_idle"),
+        (reading(SubscriptionForm::ReliableList, KEY), "min_idle"),
         (with(stream(), |def| def.dead_letter = Some(KEY)), "dead letters would be read again"),
-        (with(reading(Form::Pattern, "news.*"), |def| def.dead_letter = Some("news.dead")), "dead letters would be"),
+        (
+            with(reading(SubscriptionForm::Pattern, "news.*"), |def| def.dead_letter = Some("news.dead")),
+            "dead letters would be",
+        ),
         (with(channel, |def| def.delayed_retry = Some(DelayedRetry::DurableZset)), "delayed_retry"),
     ] {
         let mut app = App::new();
@@ -100,8 +103,8 @@ async fn stream_list_and_channel_are_read_over_tls() {
     let publisher = Publisher::connect(&bench.server.messages_url()).unwrap();
     for (def, to) in [
         (stream(), Destination::stream(KEY)),
-        (reading(Form::List, "jobs"), Destination::list("jobs")),
-        (reading(Form::Channel, "news"), Destination::channel("news")),
+        (reading(SubscriptionForm::List, "jobs"), Destination::list("jobs")),
+        (reading(SubscriptionForm::Channel, "news"), Destination::channel("news")),
     ] {
         let worker = bench.worker(def).await;
         publisher.publish(Outgoing::text(to, def.source)).await.unwrap();

@@ -106,7 +106,7 @@ async fn a_request_is_repeated_with_the_token_of_its_503() {
     let server = RedisServer::start();
     let patient = Api::of(Client::connect(&server.url()).unwrap()).await;
     patient.expect(202, POST, number(1)).await;
-    let limits = dtq::Limits { enqueue_timeout: Duration::from_millis(200), ..dtq::Limits::default() };
+    let limits = dtq::ClientLimits::default().enqueue_timeout(Duration::from_millis(200));
     let api = Api::of(patient.client.with_limits(limits)).await;
     server.pause();
     let response = api.send(POST, &OPERATOR, &number(2).to_string()).await;
@@ -118,7 +118,7 @@ async fn a_request_is_repeated_with_the_token_of_its_503() {
 }
 
 async fn an_invalid_request_stores_nothing(w: &World) {
-    let limits = dtq::Limits { max_payload: 100, ..dtq::Limits::default() };
+    let limits = dtq::ClientLimits::default().max_payload(100);
     let api = Api::of(Client::with_store(w.store()).with_limits(limits)).await;
     for (field, value, pointer, words) in [
         ("payload", json!({ "numbr": 1 }), "/payload/numbr", "did you mean `number`?"),
@@ -161,7 +161,7 @@ async fn a_full_queue_says_when_to_try_again(w: &World) {
 
 async fn an_unknown_task_gets_a_warning_and_keeps_every_digit(w: &World) {
     let api = Api::new(w).await;
-    w.beat(dtq::types::WorkerInfo { tasks: vec!["elsewhere".into()], ..info("w1") }, dtq_tests::LEASE).await;
+    w.beat(dtq::types::worker::WorkerInfo { tasks: vec!["elsewhere".into()], ..info("w1") }, dtq_tests::LEASE).await;
     let payload = r#"{"z":9007199254740993,"b":1e-320,"c":0.10,"a":340282366920938463463374607431768211455}"#;
     let reply = api.send(POST, &OPERATOR, &format!(r#"{{"task":"elsewere","payload":{payload}}}"#)).await.body;
     assert!(reply["warnings"][0].as_str().unwrap().ends_with("Did you mean \"elsewhere\"?"), "{reply}");

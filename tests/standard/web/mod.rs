@@ -11,9 +11,10 @@ use std::collections::BTreeSet;
 use axum::Router;
 use axum::extract::State;
 use dtq::prelude::*;
-use dtq::types::{LimitChanges, Status};
+use dtq::types::Status;
+use dtq::types::limits::LimitChanges;
 use dtq::web::{Access, Role, Site};
-use dtq::{NewSchedule, Timetable};
+use dtq::{NewSchedule, Recurrence};
 use dtq_tests::{Bench, World, http, on_both_stores, task};
 use futures_util::future::select_all;
 use serde_json::{Value, json};
@@ -210,7 +211,7 @@ async fn a_role_permits_what_it_says(w: &World) {
     assert!(store("role: operate").await["address"].is_string());
     // Without a function for the access, everybody may read.
     assert_eq!(payload(&format!("/acme/open/api/v1{task}"), "role: operate").await, Value::Null);
-    let hourly = Timetable::every(std::time::Duration::from_secs(3600)).unwrap();
+    let hourly = Recurrence::every(std::time::Duration::from_secs(3600)).unwrap();
     b.client.schedules().add(NewSchedule::new("hourly", hourly, &web_number::enqueue(7)).unwrap()).await.unwrap();
     let schedules = http::get(&address, "/acme/open/api/v1/schedules", &[]).await.body;
     assert_eq!(

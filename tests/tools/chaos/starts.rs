@@ -3,7 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use dtq::types::{EventCursor, EventKind, QueueName, TaskId};
+use dtq::types::event::{EventCursor, EventKind};
+use dtq::types::{QueueName, TaskId};
 use dtq::{Client, EventQuery};
 
 use crate::limits::OF_CUSTOMER;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dtq::types::{Event, EventCursor, EventKind, QueueName, TaskId};
+use dtq::types::event::{Event, EventCursor, EventKind};
+use dtq::types::{QueueName, TaskId};
 use dtq::{Client, EventQuery};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::{Deferral, NewTask, Policy, Priority};
+use dtq::types::{Delay, NewTask, Policy, Priority};
 use dtq::{Call, Task};
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -110,13 +110,11 @@ pub(crate) fn new_task(planned: &Planned) -> anyhow::Result<NewTask> {
         Design::Permanent => encoded(&permanent::enqueue(key, ms))?,
         Design::Workflow { steps } => encoded(&errand::enqueue(key, ms, steps))?,
     };
-    let task = NewTask {
-        group: planned.design.customer().map(|customer| customer.to_string()),
-        priority: Priority::new(planned.priority)?,
-        deferral: planned.delay.map_or(Deferral::None, Deferral::After),
-        policy: policy(planned),
-        ..NewTask::new(planned.queue.clone(), task, payload)
-    };
+    let mut task = NewTask::new(planned.queue.clone(), task, payload);
+    task.group = planned.design.customer().map(|customer| customer.to_string());
+    task.priority = Priority::new(planned.priority)?;
+    task.delay = planned.delay.map_or(Delay::None, Delay::After);
+    task.policy = policy(planned);
     Ok(task.idempotent(planned.key.as_str()))
 }
 
@@ -125,10 +123,9 @@ fn encoded<T: Task>(call: &Call<T>) -> anyhow::Result<(String, Vec<u8>)> {
 }
 
 fn policy(planned: &Planned) -> Policy {
-    Policy {
-        max_attempts: planned.design.max_attempts(),
-        dead_letter: planned.design.dead_letter(),
-        ttl: planned.ttl,
-        ..Policy::DEFAULT
-    }
+    let mut policy = Policy::DEFAULT;
+    policy.max_attempts = planned.design.max_attempts();
+    policy.dead_letter = planned.design.dead_letter();
+    policy.ttl = planned.ttl;
+    policy
 }

@@ -99,7 +99,7 @@ pub(crate) async fn resumed(ctx: &Context, #[state] ledger: &Ledger, key: String
     for part in ctx.last_checkpoint()?.unwrap_or(0)..3_u32 {
         pause(100).await;
         ctx.checkpoint(&(part + 1))?;
-        ctx.saved().await?;
+        ctx.flush().await?;
     }
     ledger.done(key);
     Ok(())

@@ -3,7 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use dtq::types::{LimitChanges, TaskId};
+use dtq::types::TaskId;
+use dtq::types::limits::LimitChanges;
 use dtq::{Call, EnqueueError, Task};
 use fastrand::Rng;
 use futures_util::future::try_join_all;

@@ -9,7 +9,9 @@ use crate::admin::overview::{Overview, QueueState};
 use crate::client::{Client, Queue};
 use crate::internal::phrases::{count, duration, percent};
 use crate::store::StoreError;
-use crate::types::{Counts, DeadLetter, ErrorGroup, ErrorKind, Failure, Point, Span, Status, TaskId, Timestamp};
+use crate::types::{
+    AttemptCounts, DeadLetter, ErrorGroup, ErrorKind, Failure, SeriesPoint, SeriesSpan, Status, TaskId, Timestamp,
+};
 
 /// A queue fails if, within `WINDOW`, `FAILURES` attempts and `SHARE` percent of all attempts fail.
 const WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -119,7 +121,7 @@ async fn many_dead_letters(
     queue: &Queue,
     state: &QueueState,
     from: Timestamp,
-    counts: &Counts,
+    counts: &AttemptCounts,
 ) -> Result<u64, StoreError> {
     let oldest = queue.dead_letters().page(None, EXAMINED).await?.letters;
     let older = oldest.iter().filter(|letter| letter.at < from).count();
@@ -141,18 +143,18 @@ async fn failed_tasks(queue: &Queue, letters: Vec<DeadLetter>, lasts: bool) -> R
 
 /// The failing points of one series.
 struct Period {
-    span: Span,
+    span: SeriesSpan,
     start: Timestamp,
     end: Timestamp,
     /// True if it reaches the last five minutes, and the queue has not recovered since.
     lasts: bool,
     /// True if it reaches the beginning of the series.
     may_start_earlier: bool,
-    counts: Counts,
+    counts: AttemptCounts,
 }
 
 impl Period {
-    fn latest(points: &[Point], span: Span) -> Option<Self> {
+    fn latest(points: &[SeriesPoint], span: SeriesSpan) -> Option<Self> {
         let (first, last) = latest_run(points, span.step())?.into_inner();
         let later = &points[last + 1..];
         let has_recovered =
@@ -161,7 +163,7 @@ impl Period {
             span,
             start: points[first].at,
             end: points[last].at.plus(span.step()),
-            lasts: span == Span::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_recovered,
+            lasts: span == SeriesSpan::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_recovered,
             may_start_earlier: first <= steps(GAP, span.step()),
             counts: points[first..=last].iter().map(|point| &point.counts).sum(),
         })
@@ -169,16 +171,16 @@ impl Period {
 }
 
 async fn latest_period(queue: &Queue, state: &QueueState) -> Result<Option<Period>, StoreError> {
-    let recent = Period::latest(&state.minutes, Span::Hour);
+    let recent = Period::latest(&state.minutes, SeriesSpan::Hour);
     if recent.is_some() || state.stats.dead_letters == 0 {
         return Ok(recent);
     }
-    Ok(Period::latest(&queue.series(Span::EightHours).await?, Span::EightHours))
+    Ok(Period::latest(&queue.series(SeriesSpan::EightHours).await?, SeriesSpan::EightHours))
 }
 
 /// Reads longer series until one contains the start.
 async fn extend_start(queue: &Queue, mut period: Period) -> Result<Period, StoreError> {
-    for span in Span::ALL {
+    for span in SeriesSpan::ALL {
         if span > period.span && period.may_start_earlier {
             // Sums over longer steps can hide a short period, and show another one.
             let longer = Period::latest(&queue.series(span).await?, span);
@@ -194,8 +196,8 @@ fn steps(time: Duration, step: Duration) -> usize {
 }
 
 /// Returns the first and the last point of the latest incident.
-fn latest_run(points: &[Point], step: Duration) -> Option<RangeInclusive<usize>> {
-    let have_failures = |points: &[Point], at_least: u64| {
+fn latest_run(points: &[SeriesPoint], step: Duration) -> Option<RangeInclusive<usize>> {
+    let have_failures = |points: &[SeriesPoint], at_least: u64| {
         let failures = points.iter().map(|point| point.counts.failures()).sum();
         failures >= at_least && percent(failures, points.iter().map(|point| point.counts.attempts()).sum()) >= SHARE
     };
@@ -271,8 +273,11 @@ async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Re
 }
 
 /// Returns the shortest span that contains an instant.
-pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> Span {
-    Span::ALL.into_iter().find(|span| steps(now.since(at), span.step()) < span.points()).unwrap_or(Span::Week)
+pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> SeriesSpan {
+    SeriesSpan::ALL
+        .into_iter()
+        .find(|span| steps(now.since(at), span.step()) < span.points())
+        .unwrap_or(SeriesSpan::Week)
 }
 
 #[cfg(test)]
@@ -283,10 +288,10 @@ mod tests {
     fn run(minutes: &str) -> Option<RangeInclusive<usize>> {
         let point = |digit: u8| {
             let retried = u64::from(digit - b'0');
-            let counts = Counts { retried, succeeded: 10 - retried, ..Counts::default() };
-            Point { at: Timestamp::default(), counts, sample: None }
+            let counts = AttemptCounts { retried, succeeded: 10 - retried, ..AttemptCounts::default() };
+            SeriesPoint { at: Timestamp::default(), counts, sample: None }
         };
-        latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), Span::Hour.step())
+        latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), SeriesSpan::Hour.step())
     }
 
     #[test]

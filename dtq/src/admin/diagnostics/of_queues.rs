@@ -9,8 +9,8 @@ use crate::client::Client;
 use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
 use crate::store::StoreError;
 use crate::types::{
-    By, Counts, Limit, Missed, Point, QueueLimits, Span, Status, TaskLimit, TaskSummary, Timestamp, WorkerInfo,
-    attempt_limit,
+    AttemptCounts, By, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status, TaskLimit, TaskSummary,
+    Timestamp, WorkerInfo, attempt_limit,
 };
 
 /// Shorter waits and attempts are never reported.
@@ -106,7 +106,7 @@ fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
     Finding { incident: Some(incident), ..finding }
 }
 
-fn recent(queue: &QueueState) -> &[Point] {
+fn recent(queue: &QueueState) -> &[SeriesPoint] {
     &queue.minutes[queue.minutes.len().saturating_sub(RECENT)..]
 }
 
@@ -201,7 +201,8 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
     let by_name: Vec<_> = running.chunk_by(|one, other| one.0 == other.0).collect();
     for attempts in by_name {
         let name = attempts[0].0;
-        let day = client.queue(&queue.name).task_series(name, Span::Day).await?.iter().map(|point| &point.counts).sum();
+        let day =
+            client.queue(&queue.name).task_series(name, SeriesSpan::Day).await?.iter().map(|point| &point.counts).sum();
         let Some(usual) = usual_duration(&day) else { continue };
         let long = &attempts[attempts.partition_point(|(_, time)| *time <= usual * TIMES_AS_LONG)..];
         let Some((_, shortest)) = long.first() else { continue };
@@ -214,14 +215,14 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
 }
 
 /// Returns the time within which 95 % of the attempts ended. The mean stands in for times beyond the last bucket.
-fn usual_duration(counts: &Counts) -> Option<Duration> {
+fn usual_duration(counts: &AttemptCounts) -> Option<Duration> {
     let times = &counts.durations;
     times.quantile(0.95).max(times.mean()).filter(|_| times.count() >= ENOUGH_ATTEMPTS)
 }
 
 fn late_schedules(queue: &QueueState, now: Timestamp) -> impl Iterator<Item = Finding> {
     queue.schedules.iter().filter(|_| queue.limits.paused.is_none()).filter_map(move |info| {
-        let due = info.next.filter(|due| now.since(*due) > Missed::LATE)?;
+        let due = info.next.filter(|due| now.since(*due) > MissedRunPolicy::GRACE_PERIOD)?;
         let headline = format!("The schedule {} is {} late.", info.schedule.spec.id.name(), duration(now.since(due)));
         Some(Finding::new(Kind::LateSchedule, headline, format!("It was due at {}.", minute(due, now))))
     })

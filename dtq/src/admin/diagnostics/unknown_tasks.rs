@@ -40,7 +40,7 @@ impl UnknownTasks {
 /// Returns true when live workers read the queue and none of them has a task with this name.
 pub(crate) fn is_unknown(workers: &[WorkerInfo], queue: &QueueName, task: &str) -> bool {
     let mut readers = workers.iter().filter(|worker| worker.queues.contains(queue)).peekable();
-    readers.peek().is_some() && readers.all(|worker| !worker.may_know(task))
+    readers.peek().is_some() && readers.all(|worker| !worker.may_have_task(task))
 }
 
 /// Returns true when an unfinished task needs another worker than the live ones of its queue.

@@ -9,10 +9,10 @@ use crate::admin::diagnostics::doctor::CheckResult;
 use crate::client::ScheduleInfo;
 use crate::store::{ActionOutcome, CancelOutcome};
 use crate::types::{
-    AuditEntry, DeadLetter, ErrorGroup, Event, Origin, QueueLimits, QueueName, QueueStats, Record, Status, TaskId,
-    TaskLimit, TaskSummary, Timing, WaitingGroup, WorkerId, WorkerInfo, attempt_limit, raw_json,
+    AuditEntry, DeadLetter, ErrorGroup, Event, QueueLimits, QueueName, QueueStats, Record, ScheduleOrigin, Status,
+    TaskId, TaskLimit, TaskSummary, Timing, WaitingGroup, WorkerId, WorkerInfo, attempt_limit, raw_json,
 };
-use crate::workflow::FlowStep;
+use crate::workflow::StepSummary;
 
 /// Returns the object of a worker.
 pub(crate) fn worker(worker: &WorkerInfo) -> Value {
@@ -95,7 +95,7 @@ pub(crate) fn task(task: &TaskSummary, unknown: bool) -> Value {
 }
 
 /// Returns the object of a task's record, with its steps if it is a workflow.
-pub(crate) fn record<'a>(record: &'a Record, steps: &'a [FlowStep]) -> impl Serialize + 'a {
+pub(crate) fn record<'a>(record: &'a Record, steps: &'a [StepSummary]) -> impl Serialize + 'a {
     WithSteps { record, steps }
 }
 
@@ -105,7 +105,7 @@ struct WithSteps<'a> {
     #[serde(flatten)]
     record: &'a Record,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    steps: &'a [FlowStep],
+    steps: &'a [StepSummary],
 }
 
 /// Returns the object of a dead letter.
@@ -178,7 +178,7 @@ pub(crate) fn schedule(info: &ScheduleInfo) -> impl Serialize {
         "id": spec.id.to_string(),
         "queue": spec.id.queue(),
         "task": spec.task,
-        "words": info.words,
+        "words": info.description,
         "cron": cron,
         "tz": zone,
         "every_ms": every,
@@ -204,10 +204,10 @@ struct Shape {
     payload: Box<RawValue>,
 }
 
-pub(crate) fn origin(origin: Origin) -> &'static str {
+pub(crate) fn origin(origin: ScheduleOrigin) -> &'static str {
     match origin {
-        Origin::Code => "code",
-        Origin::Client => "client",
+        ScheduleOrigin::Code => "code",
+        ScheduleOrigin::Client => "client",
     }
 }
 

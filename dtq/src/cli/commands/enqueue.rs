@@ -14,7 +14,7 @@ use crate::client::EnqueueError;
 use crate::internal::times::{duration, utc};
 use crate::task::registration::Registration;
 use crate::task::registry::Registry;
-use crate::types::{Deferral, Idempotency, NewTask, Timestamp, Unique};
+use crate::types::{Delay, Idempotency, NewTask, Timestamp, Unique};
 
 /// Options of a call. Missing options have the values of the task.
 #[derive(Debug, Clone, Args)]
@@ -86,7 +86,7 @@ impl Enqueue {
     /// Enqueues the task and prints its id.
     pub(super) async fn run(&self, session: &mut Session) -> Done {
         let (definition, call) = self.call.checked(session).await?;
-        let call = NamedCall { ttl: self.ttl, deferral: self.deferral(), ..call };
+        let call = NamedCall { ttl: self.ttl, delay: self.delay(), ..call };
         let task = definition.new_task(call).map_err(Failure::usage)?;
         let idempotency = self.idempotency_key.as_deref().map(Idempotency::from);
         let keys = (idempotency, self.unique.as_deref().map(Unique::from), self.call.group.clone());
@@ -119,9 +119,9 @@ impl Enqueue {
         Ok(())
     }
 
-    fn deferral(&self) -> Deferral {
-        let at = self.at.map_or(Deferral::None, Deferral::At);
-        self.delay.map_or(at, Deferral::After)
+    fn delay(&self) -> Delay {
+        let at = self.at.map_or(Delay::None, Delay::At);
+        self.delay.map_or(at, Delay::After)
     }
 }
 

@@ -10,9 +10,9 @@ use crate::cli::output::{Cell, Output, Paint, ago, instant, note, span};
 use crate::cli::session::Session;
 use crate::internal::times::duration;
 use crate::types::{
-    Attempt, ErrorKind, Failure, Progress, QueueName, Record, Requeued, Status, TaskId, Timestamp, attempt_limit,
+    Attempt, ErrorKind, Failure, Progress, QueueName, Record, RequeueInfo, Status, TaskId, Timestamp, attempt_limit,
 };
-use crate::workflow::FlowStep;
+use crate::workflow::StepSummary;
 
 /// The tasks to show.
 #[derive(Debug, Clone, Args)]
@@ -76,7 +76,7 @@ impl Get {
     }
 }
 
-fn show(out: &mut Output, record: &Record, steps: &[FlowStep], now: Timestamp) -> Done {
+fn show(out: &mut Output, record: &Record, steps: &[StepSummary], now: Timestamp) -> Done {
     let text = |bytes: &[u8]| Cell::from(String::from_utf8_lossy(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
     let asked = if record.cancel_requested { ", cancellation requested" } else { "" };
@@ -121,7 +121,7 @@ fn show(out: &mut Output, record: &Record, steps: &[FlowStep], now: Timestamp) -
 }
 
 /// Formats a step of a workflow.
-fn step(FlowStep { name, tasks, ended, error, failed }: &FlowStep) -> Cell {
+fn step(StepSummary { name, tasks, ended, error, failed }: &StepSummary) -> Cell {
     let state = match (tasks, ended) {
         (1, 0) => "has not ended".to_owned(),
         (1, _) if error.is_none() => "succeeded".to_owned(),
@@ -161,7 +161,7 @@ fn began(attempt: &Attempt) -> bool {
 }
 
 /// Formats how often the task was requeued, and the number of attempts before that.
-fn requeued(requeue: Requeued, now: Timestamp) -> Cell {
+fn requeued(requeue: RequeueInfo, now: Timestamp) -> Cell {
     let times = if requeue.times == 1 { "once".to_owned() } else { format!("{} times", requeue.times) };
     let before = if requeue.attempts == 1 { "1 attempt".to_owned() } else { format!("{} attempts", requeue.attempts) };
     format!("{times}, {}; {before} before", instant(requeue.at, now)).into()

@@ -11,7 +11,7 @@ use crate::admin::views;
 use crate::cli::failure::Done;
 use crate::cli::output::{Cell, Paint, Table, escape, instant, number, span, word};
 use crate::cli::session::Session;
-use crate::types::{By, Pause, QueueLimits, QueueName, QueueStats, Status, Timestamp};
+use crate::types::{By, PauseInfo, QueueLimits, QueueName, QueueStats, Status, Timestamp};
 
 /// Commands for queues.
 #[derive(Debug, Subcommand)]
@@ -112,7 +112,7 @@ fn print_held(session: &mut Session, queue: &QueueName, limits: &QueueLimits, no
 }
 
 /// Formats a pause as `since 2026-11-30 13:22:16Z (3m ago) by ann: the bank is down`.
-fn since(pause: &Pause, now: Timestamp) -> String {
+fn since(pause: &PauseInfo, now: Timestamp) -> String {
     let By { actor, reason } = &pause.by;
     let reason = if reason.is_empty() { String::new() } else { format!(": {}", escape(reason)) };
     format!("since {} by {}{reason}", instant(pause.since, now), escape(actor))

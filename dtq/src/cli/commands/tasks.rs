@@ -73,5 +73,5 @@ fn details(def: &TaskDef) -> String {
     let limit = def.concurrency.map(|most| format!("{most} at once"));
     let unique = def.unique.map(|key| format!("unique {key:?}"));
     let key = def.idempotency_key.map(|key| format!("idempotency key {key:?}"));
-    [definition_json::timetable(def), aliases, limit, unique, key].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    [definition_json::recurrence(def), aliases, limit, unique, key].into_iter().flatten().collect::<Vec<_>>().join("; ")
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::reply;
 use crate::types::{
-    Attempt, Deferral, ErrorKind, Failure, Idempotency, NewTask, OnConflict, Policy, Priority, QueueName, Record,
-    Requeued, Status, StepOf, TaskId, TaskSummary, Timestamp, Unique, Until,
+    Attempt, Delay, ErrorKind, Failure, Idempotency, NewTask, OnConflict, Policy, Priority, QueueName, Record,
+    RequeueInfo, Status, TaskId, TaskSummary, Timestamp, Unique, Until, WorkflowStep,
 };
 
 /// The maximum duration that can be stored: a hundred years.
@@ -110,7 +110,7 @@ enum Step {
 }
 
 impl Step {
-    fn of(step: &StepOf) -> Self {
+    fn of(step: &WorkflowStep) -> Self {
         let (queue, id) = (step.workflow.queue().to_string(), place(&step.workflow));
         match step.part {
             None => Self::Of(queue, id, step.number),
@@ -183,9 +183,9 @@ impl Options {
         self.ttl.map(|ttl| began.plus(Duration::from_millis(ttl)))
     }
 
-    fn requeued(&self) -> Option<Requeued> {
+    fn requeued(&self) -> Option<RequeueInfo> {
         let (times, attempts, at) = self.requeued?;
-        Some(Requeued { times, attempts, at: Timestamp::from_millis(at) })
+        Some(RequeueInfo { times, attempts, at: Timestamp::from_millis(at) })
     }
 }
 
@@ -234,10 +234,10 @@ pub(crate) fn how_on_cluster(task: &NewTask, caller: &QueueName) -> String {
 }
 
 fn how_of(task: &NewTask) -> How {
-    let (delay, at) = match task.deferral() {
-        Deferral::None => (None, None),
-        Deferral::After(delay) => (Some(millis(delay)), None),
-        Deferral::At(at) => (None, Some(instant(at))),
+    let (delay, at) = match task.delay() {
+        Delay::None => (None, None),
+        Delay::After(delay) => (Some(millis(delay)), None),
+        Delay::At(at) => (None, Some(instant(at))),
     };
     let on_conflict = task.unique.as_ref().and_then(|unique| match unique.on_conflict {
         OnConflict::Skip => None,

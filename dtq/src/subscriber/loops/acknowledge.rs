@@ -11,7 +11,7 @@ use crate::internal::lock;
 use crate::store::messages::{Ending, Settling};
 use crate::store::{Result, StoreError};
 use crate::subscriber::Settle;
-use crate::types::{ErrorKind, Form, Incoming};
+use crate::types::{ErrorKind, Incoming, SubscriptionForm};
 
 /// Settles a message. Retries until the server applies it or the worker has stopped.
 pub(crate) async fn settle(subscribed: &Arc<Subscribed>, message: &Incoming, ending: Ending) {
@@ -20,7 +20,7 @@ pub(crate) async fn settle(subscribed: &Arc<Subscribed>, message: &Incoming, end
     }
     let def = subscribed.def();
     let delayed_copy = match &ending {
-        Ending::Later { delay, counted } if def.retries_in_process() && def.form != Form::Claiming => {
+        Ending::Later { delay, counted } if def.retries_in_process() && def.form != SubscriptionForm::Claiming => {
             Some((*delay, *counted))
         }
         _ => None,

@@ -14,7 +14,7 @@ use super::subscribed::Subscribed;
 use crate::internal::lock;
 use crate::store::messages::Ending;
 use crate::subscriber::{Message, MessageCall};
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 use crate::task::panics;
 use crate::types::{ErrorKind, Incoming};
 use crate::worker::attempt::blocking::Handler;
@@ -96,7 +96,7 @@ impl Subscribed {
         ending
     }
 
-    fn decide(&self, message: &Message, ended: Ended) -> Ending {
+    fn decide(&self, message: &Message, ended: AttemptOutcome) -> Ending {
         let failure = ended.failure().cloned();
         let ending = decide(ended, message.attempt(), self.def(), fastrand::f64());
         if let Some(failure) = failure {

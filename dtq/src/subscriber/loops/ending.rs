@@ -4,25 +4,25 @@ use std::time::Duration;
 
 use crate::internal::backoff;
 use crate::store::messages::Ending;
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure, SubscriberDef};
 
 /// Returns the ending of a message after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of
 /// the retry delay.
-pub(crate) fn decide(ended: Ended, attempt: u32, def: &SubscriberDef, roll: f64) -> Ending {
+pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, def: &SubscriberDef, roll: f64) -> Ending {
     // A pattern without a channel for copies cannot retry.
     let last = attempt >= def.max_attempts || def.retry_channel().is_none();
     match ended {
-        Ended::Done(_) => Ending::Ack,
-        Ended::Drop(_) => Ending::Drop,
-        Ended::Fatal(failure) => dead(failure),
-        Ended::Again { failure, .. } if last => dead(failure),
-        Ended::Snooze(delay) | Ended::RateLimited { delay, .. } => later(delay, false),
+        AttemptOutcome::Succeeded(_) => Ending::Ack,
+        AttemptOutcome::Drop(_) => Ending::Drop,
+        AttemptOutcome::Failed(failure) => dead(failure),
+        AttemptOutcome::Retry { failure, .. } if last => dead(failure),
+        AttemptOutcome::Snooze(delay) | AttemptOutcome::RateLimited { delay, .. } => later(delay, false),
         // Only a task can be a workflow or have batches.
-        Ended::Suspend(_) | Ended::Each(_) => later(Duration::ZERO, false),
-        Ended::Again { after: Some(delay), .. } => later(delay, true),
-        Ended::Again { after: None, failure } if failure.kind == ErrorKind::Retry => Ending::Retry,
-        Ended::Again { after: None, .. } => later(backoff::delay(&def.backoff, attempt, roll), true),
+        AttemptOutcome::Suspend(_) | AttemptOutcome::Batch(_) => later(Duration::ZERO, false),
+        AttemptOutcome::Retry { after: Some(delay), .. } => later(delay, true),
+        AttemptOutcome::Retry { after: None, failure } if failure.kind == ErrorKind::Retry => Ending::Retry,
+        AttemptOutcome::Retry { after: None, .. } => later(backoff::delay(&def.backoff, attempt, roll), true),
     }
 }
 
@@ -46,15 +46,15 @@ fn dead(failure: Failure) -> Ending {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Backoff, Form};
+    use crate::types::{Backoff, SubscriptionForm};
 
     fn def() -> SubscriberDef {
         let backoff = Backoff::Fixed(Duration::from_secs(5));
-        SubscriberDef { max_attempts: 3, backoff, ..SubscriberDef::new("s", Form::Stream, "s") }
+        SubscriberDef { max_attempts: 3, backoff, ..SubscriberDef::new("s", SubscriptionForm::Stream, "s") }
     }
 
-    fn again(kind: ErrorKind, after: Option<u64>) -> Ended {
-        Ended::Again { after: after.map(Duration::from_secs), failure: Failure::new(kind, "why") }
+    fn again(kind: ErrorKind, after: Option<u64>) -> AttemptOutcome {
+        AttemptOutcome::Retry { after: after.map(Duration::from_secs), failure: Failure::new(kind, "why") }
     }
 
     #[test]
@@ -63,7 +63,7 @@ mod tests {
         assert_eq!(decide(again(ErrorKind::Error, None), 1, &def(), 0.5), later(5, true));
         assert_eq!(decide(again(ErrorKind::Retry, None), 1, &def(), 0.5), Ending::Retry);
         assert_eq!(decide(again(ErrorKind::Retry, Some(9)), 1, &def(), 0.5), later(9, true));
-        assert_eq!(decide(Ended::Snooze(Duration::from_secs(2)), 9, &def(), 0.5), later(2, false));
+        assert_eq!(decide(AttemptOutcome::Snooze(Duration::from_secs(2)), 9, &def(), 0.5), later(2, false));
         let at_once = SubscriberDef { backoff: Backoff::Fixed(Duration::ZERO), ..def() };
         assert_eq!(decide(again(ErrorKind::Panic, None), 1, &at_once, 0.5), Ending::Retry);
     }
@@ -72,7 +72,7 @@ mod tests {
     fn after_the_last_attempt_a_message_becomes_a_dead_letter() {
         let dead = |kind| Ending::Dead { kind, reason: "why".into() };
         assert_eq!(decide(again(ErrorKind::Panic, None), 3, &def(), 0.5), dead(ErrorKind::Panic));
-        let fatal = Ended::Fatal(Failure::new(ErrorKind::Undecodable, "why"));
+        let fatal = AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, "why"));
         assert_eq!(decide(fatal, 1, &def(), 0.5), dead(ErrorKind::Undecodable));
         assert!(over_max_attempts(3, &def()).is_none());
         assert!(matches!(over_max_attempts(4, &def()), Some(Ending::Dead { kind: ErrorKind::WorkerLost, .. })));
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn without_a_channel_for_copies_a_message_becomes_a_dead_letter() {
-        let pattern = SubscriberDef::new("s", Form::Pattern, "a.*");
+        let pattern = SubscriberDef::new("s", SubscriptionForm::Pattern, "a.*");
         assert!(matches!(decide(again(ErrorKind::Error, None), 1, &pattern, 0.5), Ending::Dead { .. }));
     }
 }

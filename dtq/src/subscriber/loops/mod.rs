@@ -25,7 +25,7 @@ use crate::client::Client;
 use crate::internal::lock;
 use crate::store::connect;
 use crate::store::messages::Broker;
-use crate::types::{Form, SubscriberDef, WorkerId};
+use crate::types::{SubscriberDef, SubscriptionForm, WorkerId};
 use crate::worker::config::WorkerConfig;
 use crate::worker::errors::WorkerError;
 use crate::worker::health::readiness::LoopMonitor;
@@ -115,7 +115,7 @@ fn log_start(one: &Subscribed, server: &str) {
     let SubscriberDef { name, form, source, dead_letter, min_idle, .. } = *one.def();
     let dead_letter = dead_letter.unwrap_or("none: failed messages are dropped");
     tracing::info!(subscriber = name, %form, source, server, dead_letter, "subscribed");
-    if form == Form::Stream && min_idle.is_none() {
+    if form == SubscriptionForm::Stream && min_idle.is_none() {
         tracing::warn!(subscriber = name, source, "pending entries of a dead worker are not reclaimed: set min_idle");
     }
     if !form.acknowledges() {

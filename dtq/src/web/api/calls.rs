@@ -5,7 +5,7 @@ use serde_json::value::RawValue;
 use super::fields::Fields;
 use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::internal::times::duration;
-use crate::types::{Deferral, NewTask, QueueName, check_task_name};
+use crate::types::{Delay, NewTask, QueueName, check_task_name};
 use crate::web::Site;
 use crate::web::errors::HttpError;
 
@@ -18,7 +18,7 @@ pub(super) fn read(it: &mut Fields) -> Result<NamedCall, HttpError> {
         priority: it.take("priority")?,
         max_attempts: it.take("max_attempts")?,
         ttl: it.parse("ttl", duration)?,
-        deferral: Deferral::None,
+        delay: Delay::None,
     })
 }
 

@@ -25,7 +25,7 @@ use crate::client::{EnqueueError, Handle};
 use crate::internal::times::{duration, utc};
 use crate::store::StoreError;
 use crate::task::registry::Keys;
-use crate::types::{Deferral, Idempotency, NewTask, OnConflict, Record, TaskId, Unique, WorkerInfo};
+use crate::types::{Delay, Idempotency, NewTask, OnConflict, Record, TaskId, Unique, WorkerInfo};
 use crate::web::Site;
 use crate::web::errors::HttpError;
 use crate::web::extract::{Reply, Shared};
@@ -141,13 +141,13 @@ fn repeatable(error: HttpError, token: &str) -> HttpError {
 
 fn call(it: &mut Fields) -> Result<(NamedCall, Keys), HttpError> {
     let call = calls::read(it)?;
-    let deferral = match (it.parse("delay", duration)?, it.parse("at", utc)?) {
+    let delay = match (it.parse("delay", duration)?, it.parse("at", utc)?) {
         (Some(_), Some(_)) => return Err(invalid("at", "send either `at` or `delay`")),
-        (delay, at) => delay.map(Deferral::After).or(at.map(Deferral::At)).unwrap_or_default(),
+        (delay, at) => delay.map(Delay::After).or(at.map(Delay::At)).unwrap_or_default(),
     };
     let idempotency = it.take::<String>("idempotency_key")?.map(Idempotency::new);
     let keys = (idempotency, it.take::<String>("unique")?.map(Unique::new), it.take("group")?);
-    Ok((NamedCall { deferral, ..call }, keys))
+    Ok((NamedCall { delay, ..call }, keys))
 }
 
 /// Enqueues tasks, and returns the result of each.

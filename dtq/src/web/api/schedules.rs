@@ -15,8 +15,8 @@ use crate::admin::views;
 use crate::client::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
 use crate::internal::suggest;
 use crate::internal::times::duration;
-use crate::schedule::Timetable;
-use crate::types::{Missed, Overlap, ScheduleId, Timing};
+use crate::schedule::Recurrence;
+use crate::types::{MissedRunPolicy, OverlapPolicy, ScheduleId, Timing};
 use crate::web::errors::HttpError;
 use crate::web::extract::{Part, Reply, Shared};
 use crate::web::{Access, Role, Site};
@@ -114,7 +114,7 @@ pub(super) async fn run(
 }
 
 fn acting(site: &Site, access: &Access, reason: String) -> Schedules {
-    site.acting(access).schedules().because(reason)
+    site.acting(access).schedules().reason(reason)
 }
 
 async fn show(site: &Site, access: &Access, id: ScheduleId) -> Reply {
@@ -131,20 +131,22 @@ fn object(info: &mut ScheduleInfo, role: Role) -> impl Serialize {
 
 /// Returns the schedule of a call, with the times in the remaining fields.
 async fn new_schedule(site: &Site, name: &str, call: NamedCall, mut body: Fields) -> Result<NewSchedule, HttpError> {
-    let missed = body.parse("missed", |text| one_of(text, Missed::ALL, Missed::as_str))?.unwrap_or_default();
-    let overlap = body.parse("overlap", |text| one_of(text, Overlap::ALL, Overlap::as_str))?.unwrap_or_default();
-    let (group, timetable) = (body.take("group")?, body.read(timetable)?);
+    let missed =
+        body.parse("missed", |text| one_of(text, MissedRunPolicy::ALL, MissedRunPolicy::as_str))?.unwrap_or_default();
+    let overlap =
+        body.parse("overlap", |text| one_of(text, OverlapPolicy::ALL, OverlapPolicy::as_str))?.unwrap_or_default();
+    let (group, recurrence) = (body.take("group")?, body.read(recurrence)?);
     let definition = site.definition(&call.task).await?;
     let task = definition.scheduled(calls::new_task(site, &definition, call)?, group)?;
-    Ok(NewSchedule::of(name, timetable, task)?.missed(missed).overlap(overlap))
+    Ok(NewSchedule::from_task(name, recurrence, task)?.missed(missed).overlap(overlap))
 }
 
-fn timetable(it: &mut Fields) -> Result<Timetable, HttpError> {
+fn recurrence(it: &mut Fields) -> Result<Recurrence, HttpError> {
     match (it.take::<String>("cron")?, it.take::<String>("tz")?, it.parse("every", duration)?) {
         (Some(cron), zone, None) => {
-            Timetable::cron(&cron, zone.as_deref().unwrap_or(Timing::UTC)).map_err(|error| invalid("cron", error))
+            Recurrence::cron(&cron, zone.as_deref().unwrap_or(Timing::UTC)).map_err(|error| invalid("cron", error))
         }
-        (None, None, Some(every)) => Timetable::every(every).map_err(|error| invalid("every", error)),
+        (None, None, Some(every)) => Recurrence::every(every).map_err(|error| invalid("every", error)),
         _ => Err(invalid("cron", "send either `cron` with an optional `tz`, or `every`")),
     }
 }

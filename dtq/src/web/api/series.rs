@@ -8,7 +8,7 @@ use axum::response::IntoResponse;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::types::{Counts, Histogram, Point, Span};
+use crate::types::{AttemptCounts, Histogram, SeriesPoint, SeriesSpan};
 use crate::web::extract::{OneQueue, Params, Part, Reply, Shared, parsed};
 use crate::web::scale::slots_wanted;
 
@@ -21,7 +21,7 @@ pub(super) struct Which {
 
 pub(super) async fn points(State(site): Shared, Part(it): Part<OneQueue>, Params(which): Params<Which>) -> Reply {
     let queue = site.client.queue(it.name()?);
-    let span: Span = parsed("span", which.span.as_ref(), str::parse)?.unwrap_or_default();
+    let span: SeriesSpan = parsed("span", which.span.as_ref(), str::parse)?.unwrap_or_default();
     let (step, points) = match &which.task {
         Some(task) => (span.of_tasks().step(), queue.task_series(task, span).await?),
         None => (span.step(), queue.series(span).await?),
@@ -30,8 +30,8 @@ pub(super) async fn points(State(site): Shared, Part(it): Part<OneQueue>, Params
     Ok(Json(json!({ "span": span.as_str(), "step_ms": millis(step), "points": points })).into_response())
 }
 
-fn point(Point { at, counts, sample }: &Point) -> Value {
-    let Counts { succeeded, retried, failed, other, waits, durations } = counts;
+fn point(SeriesPoint { at, counts, sample }: &SeriesPoint) -> Value {
+    let AttemptCounts { succeeded, retried, failed, other, waits, durations } = counts;
     let quantile = |times: &Histogram, share| times.quantile(share).map(millis);
     json!({
         "at": at,
@@ -56,7 +56,7 @@ fn millis(time: Duration) -> u64 {
 pub(super) async fn scale(State(site): Shared, Part(it): Part<OneQueue>) -> Reply {
     let name = it.name()?;
     let queue = site.client.queue(&name);
-    let (stats, limits, minutes) = tokio::try_join!(queue.stats(), queue.limits(), queue.series(Span::Hour))?;
+    let (stats, limits, minutes) = tokio::try_join!(queue.stats(), queue.limits(), queue.series(SeriesSpan::Hour))?;
     let wanted = slots_wanted(&site.client, &name, &stats, &limits, &minutes).await?;
     Ok(Json(json!({ "slots_wanted": wanted, "queued": stats.queued, "running": stats.running })).into_response())
 }

@@ -25,7 +25,7 @@ pub(super) async fn cancel(
     let id = it.id()?;
     let outcome = site.acting(&access).cancel(&id, body.read(Fields::reason)?).await?;
     let status = match outcome {
-        CancelOutcome::NotFound => return Err(HttpError::no_task()),
+        CancelOutcome::NotFound => return Err(HttpError::no_task_concurrency()),
         CancelOutcome::Requested => StatusCode::ACCEPTED,
         CancelOutcome::Cancelled | CancelOutcome::AlreadyFinished(_) => StatusCode::OK,
     };
@@ -41,7 +41,7 @@ pub(super) async fn requeue(
     let id = it.id()?;
     let (reason, payload, even_succeeded) =
         body.read(|it| Ok((it.reason()?, calls::payload(it)?, it.take("even_succeeded")?)))?;
-    let record = site.client.get(&id).await?.ok_or_else(HttpError::no_task)?;
+    let record = site.client.get(&id).await?.ok_or_else(HttpError::no_task_concurrency)?;
     let mut requeue = site.acting(&access).requeue([id.clone()]);
     if let Some(payload) = payload {
         site.check_payload(&record.task, payload.as_bytes()).await?;
@@ -54,7 +54,7 @@ pub(super) async fn requeue(
     let name = views::outcome(&outcome);
     let status = match outcome {
         ActionOutcome::Done => return Ok(Json(json!({ "id": id, "outcome": name })).into_response()),
-        ActionOutcome::NotFound => return Err(HttpError::no_task()),
+        ActionOutcome::NotFound => return Err(HttpError::no_task_concurrency()),
         ActionOutcome::Unfit(status) => status,
         _ => record.status,
     };
@@ -74,7 +74,7 @@ pub(super) async fn signal(
     request: Request,
 ) -> Reply {
     let (id, value) = (it.id()?, body::json(request, site.client.limits().max_payload).await?);
-    let task = site.client.get(&id).await?.ok_or_else(HttpError::no_task)?.task;
+    let task = site.client.get(&id).await?.ok_or_else(HttpError::no_task_concurrency)?.task;
     if site.definition(&task).await?.is_workflow() == Some(false) {
         return Err(HttpError::conflict(format!("{task} is no workflow, so it receives no signals")));
     }

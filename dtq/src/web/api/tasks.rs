@@ -87,7 +87,7 @@ async fn find(site: &Site, it: &OneTask, wait: &TaskWait) -> Result<(TaskId, Rec
     let _permit = if wait.is_zero() { None } else { Some(waiting(site)?) };
     match site.client.get_after(&id, wait).await? {
         Some(record) => Ok((id, record)),
-        None => Err(HttpError::no_task()),
+        None => Err(HttpError::no_task_concurrency()),
     }
 }
 

@@ -7,7 +7,7 @@ use super::fields::{Fields, task_link};
 use super::visit::Visit;
 use crate::client::{NewSchedule, ScheduleError};
 use crate::internal::times::duration;
-use crate::schedule::Timetable;
+use crate::schedule::Recurrence;
 use crate::store::{ActionOutcome, RequeueFrom, TaskAction};
 use crate::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
 use crate::web::errors::HttpError;
@@ -16,7 +16,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let (fields, client) = (&visit.fields, visit.client());
     let reason = fields.text("reason");
     let queue = || fields.required::<QueueName>("queue").map(|name| client.queue(name));
-    let (schedules, schedule) = (client.schedules().because(reason), || fields.required::<ScheduleId>("schedule"));
+    let (schedules, schedule) = (client.schedules().reason(reason), || fields.required::<ScheduleId>("schedule"));
     let mut back = fields.back();
     match fields.text("action") {
         "pause" => _ = queue()?.pause(reason).await?,
@@ -53,7 +53,7 @@ async fn on_tasks(visit: &Visit, action: TaskAction) -> Result<Response, HttpErr
 fn applied(outcome: &ActionOutcome) -> Result<(), HttpError> {
     match outcome {
         ActionOutcome::Done | ActionOutcome::Requested => Ok(()),
-        ActionOutcome::NotFound => Err(HttpError::no_task()),
+        ActionOutcome::NotFound => Err(HttpError::no_task_concurrency()),
         outcome => Err(HttpError::conflict(outcome.to_string())),
     }
 }
@@ -84,7 +84,8 @@ fn changed_limits(fields: &Fields) -> Result<LimitChanges, HttpError> {
 async fn changed_schedule(visit: &Visit, id: ScheduleId) -> Result<NewSchedule, HttpError> {
     let spec = visit.client().schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?.schedule.spec;
     let when = visit.fields.text("when");
-    let timetable = duration(when).map_or_else(|_| Timetable::cron(when, visit.fields.text("zone")), Timetable::every);
-    let schedule = NewSchedule::of(spec.id.name(), timetable.map_err(ScheduleError::from)?, spec.new_task())?;
+    let recurrence =
+        duration(when).map_or_else(|_| Recurrence::cron(when, visit.fields.text("zone")), Recurrence::every);
+    let schedule = NewSchedule::from_task(spec.id.name(), recurrence.map_err(ScheduleError::from)?, spec.new_task())?;
     Ok(schedule.missed(spec.missed).overlap(spec.overlap))
 }

@@ -9,7 +9,7 @@ use super::visit::Visit;
 use crate::admin::diagnostics::Finding;
 use crate::admin::diagnostics::incident::span_since;
 use crate::internal::phrases::{date, time_of_day};
-use crate::types::{Point, Span, Timestamp};
+use crate::types::{SeriesPoint, SeriesSpan, Timestamp};
 use crate::web::errors::HttpError;
 
 const DAY: i64 = 86_400;
@@ -33,21 +33,21 @@ pub(super) struct Timeline {
 }
 
 /// Returns the span that the visitor chose, or the one that contains the start of a problem.
-pub(super) fn chosen_span(visit: &Visit, problem: Option<&Finding>) -> Result<Span, HttpError> {
+pub(super) fn chosen_span(visit: &Visit, problem: Option<&Finding>) -> Result<SeriesSpan, HttpError> {
     let start = problem.and_then(|it| it.incident.as_ref()).map_or(visit.now(), |incident| incident.start);
     Ok(visit.fields.optional("span")?.unwrap_or_else(|| span_since(start, visit.now())))
 }
 
 impl Timeline {
     /// Creates an axis that ends now, with one unit for each bar. It marks new versions.
-    pub(super) fn of_span(visit: &Visit, span: Span) -> Self {
+    pub(super) fn of_span(visit: &Visit, span: SeriesSpan) -> Self {
         let (step, width) = (span.step().as_millis() as i64, span.points());
         let start = span.step_start(visit.now(), width - 1);
         let versions = visit.overview().versions.iter().filter(|version| version.since >= start);
         let events = versions.map(|version| (version.since, format!("version {}", version.name))).collect();
         let choice = html! {
             span.choice {
-                @for other in Span::ALL {
+                @for other in SeriesSpan::ALL {
                     @let (number, unit) = other.as_str().split_at(1);
                     a href=(visit.link_with("span", other.as_str())) aria-current=[(other == span).then_some("true")] {
                         (number) " " (unit)
@@ -79,7 +79,11 @@ impl Timeline {
     }
 
     /// Returns a value for each bar. The points may have been read a step later than the axis ends.
-    pub(super) fn values<T: Default + Clone>(&self, points: &[Point], value: impl Fn(&Point) -> T) -> Vec<T> {
+    pub(super) fn values<T: Default + Clone>(
+        &self,
+        points: &[SeriesPoint],
+        value: impl Fn(&SeriesPoint) -> T,
+    ) -> Vec<T> {
         let mut values = vec![T::default(); self.width];
         for point in points {
             if let Some(bar) = self.bar(point.at) {

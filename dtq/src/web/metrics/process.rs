@@ -10,7 +10,7 @@ use crate::client::enqueue_counts;
 use crate::internal::labels::Labels;
 use crate::internal::lock;
 use crate::store::call_counts;
-use crate::types::{Counts, Histogram};
+use crate::types::{AttemptCounts, Histogram};
 use crate::web::Ready;
 use crate::web::extract::Shared;
 use crate::worker::health::counts::ByTask;
@@ -49,7 +49,7 @@ fn calls(all: &mut Metrics) {
 }
 
 fn attempts(all: &mut Metrics, counts: &ByTask, labels: &mut Labels) {
-    let (mut by_task, mut waits) = (BTreeMap::<_, Counts>::new(), BTreeMap::<_, Histogram>::new());
+    let (mut by_task, mut waits) = (BTreeMap::<_, AttemptCounts>::new(), BTreeMap::<_, Histogram>::new());
     for (queue, tasks) in counts {
         let queue = labels.queue(queue.as_str());
         for (task, counts) in tasks {

@@ -44,7 +44,7 @@ impl Metrics {
     /// Adds a value of a histogram.
     pub(super) fn times(&mut self, labels: &[(&str, &str)], times: &Histogram) {
         let mut count = 0;
-        let limits = Histogram::LIMITS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
+        let limits = Histogram::BOUNDS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
         for (limit, bucket) in limits.zip(times.buckets) {
             count += bucket;
             self.sample("_bucket", &[labels, &[("le", &limit)]].concat(), count);

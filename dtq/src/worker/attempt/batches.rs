@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::internal::lock;
 use crate::task::arguments::Payload;
-use crate::task::definition::Batch;
+use crate::task::definition::BatchOptions;
 use crate::types::Delivery;
 use crate::worker::state::WorkerState;
 
@@ -75,7 +75,12 @@ impl Batches {
     }
 
     /// Adds a task to its batch. Returns the batch if the task is its first one: the caller must start it.
-    pub(super) fn add(&self, batch: &Batch, delivery: Delivery, token: CancellationToken) -> Option<Arc<OpenBatch>> {
+    pub(super) fn add(
+        &self,
+        batch: &BatchOptions,
+        delivery: Delivery,
+        token: CancellationToken,
+    ) -> Option<Arc<OpenBatch>> {
         let failures = delivery.lease.attempt.saturating_sub(1);
         let size = if delivery.suspect { 1 } else { (batch.size / SPLIT.saturating_pow(failures)).max(1) };
         let count = |size| usize::try_from(size).unwrap_or(usize::MAX);
@@ -109,7 +114,7 @@ impl Batches {
     /// Before that, tasks that are cancelled `leave` it.
     pub(super) async fn members(
         &self,
-        batch: &Batch,
+        batch: &BatchOptions,
         it: Arc<OpenBatch>,
         worker: &WorkerState,
         leave: impl Fn(Member),

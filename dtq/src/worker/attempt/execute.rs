@@ -17,9 +17,9 @@ use super::{policy, run_handler};
 use crate::context::Context;
 use crate::internal::traces;
 use crate::store::{Settlement, Verdict};
-use crate::task::definition::Batch;
+use crate::task::definition::BatchOptions;
 use crate::task::handler::ExecutionCall;
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 use crate::task::panics;
 use crate::task::registration::Registration;
 use crate::types::{Backoff, Delivery, ErrorKind, Failure};
@@ -82,7 +82,7 @@ impl Executor {
     }
 
     /// Adds a task to its batch. The first task of a batch starts it.
-    fn join_batch(&self, batch: Batch, delivery: Delivery, token: CancellationToken, permits: Permits) {
+    fn join_batch(&self, batch: BatchOptions, delivery: Delivery, token: CancellationToken, permits: Permits) {
         drop(permits);
         let Some(begun) = self.batches.add(&batch, delivery, token) else { return };
         let this = self.clone();
@@ -145,7 +145,7 @@ impl Executor {
         let attempt = self.run(&first, others, registration, CancellationToken::new(), slot);
         let ended = panics::caught(attempt).await.unwrap_or_else(Some);
         let mut each = match ended {
-            Some(Ended::Each(each)) => each.into_iter().map(Some).collect(),
+            Some(AttemptOutcome::Batch(each)) => each.into_iter().map(Some).collect(),
             ended => vec![ended; members.len()],
         }
         .into_iter();
@@ -192,7 +192,7 @@ impl Executor {
         registration: &Registration,
         token: CancellationToken,
         slot: Slot<'_>,
-    ) -> Option<Ended> {
+    ) -> Option<AttemptOutcome> {
         let worker = &*self.worker;
         if worker.stopping.is_cancelled() || token.is_cancelled() {
             return None;
@@ -203,7 +203,7 @@ impl Executor {
             // none.
             checkpoint = match Box::pin(self.checkpoint(delivery, &token)).await? {
                 Ok(checkpoint) => checkpoint,
-                Err(failure) => return Some(Ended::Again { after: None, failure }),
+                Err(failure) => return Some(AttemptOutcome::Retry { after: None, failure }),
             };
         }
         let (states, store, reports) =
@@ -223,7 +223,7 @@ impl Executor {
         let began = Instant::now();
         let identity = Handler { function: registration.def.name, id: &lease.task_id };
         let ended = run_handler(worker, identity, &token, delivery.policy.timeout, handler).await;
-        traces::attempt_ended(span, ended.as_ref().and_then(Ended::failure));
+        traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
         match returned.filter(|returned| !returned.is_cancelled()) {
             Some(returned) => {
@@ -260,10 +260,10 @@ impl Executor {
 
     /// Decides the next status of a task whose attempt ended. A task whose cancellation was requested is
     /// cancelled, unless it succeeded.
-    fn decide(&self, delivery: &Delivery, backoff: &Backoff, ended: Ended) -> Verdict {
+    fn decide(&self, delivery: &Delivery, backoff: &Backoff, ended: AttemptOutcome) -> Verdict {
         let ended = self.check_result_size(ended);
         let lease = &delivery.lease;
-        if !matches!(ended, Ended::Done(_))
+        if !matches!(ended, AttemptOutcome::Succeeded(_))
             && let Some(cancelled) = self.cancelled(delivery)
         {
             return cancelled;
@@ -282,13 +282,13 @@ impl Executor {
     }
 
     /// Turns a result above `max_result` into a permanent failure, because the store might reject it.
-    fn check_result_size(&self, ended: Ended) -> Ended {
+    fn check_result_size(&self, ended: AttemptOutcome) -> AttemptOutcome {
         let limit = self.worker.config.max_result;
         match ended {
-            Ended::Done(Some(result)) if result.len() > limit => {
+            AttemptOutcome::Succeeded(Some(result)) if result.len() > limit => {
                 let size = result.len();
                 let message = format!("the result takes {size} bytes, the limit is {limit} (WorkerConfig::max_result)");
-                Ended::Fatal(Failure::new(ErrorKind::Unencodable, message))
+                AttemptOutcome::Failed(Failure::new(ErrorKind::Unencodable, message))
             }
             ended => ended,
         }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::blocking::Handler;
 use super::state::WorkerState;
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 use crate::task::panics;
 use crate::types::{ErrorKind, Failure};
 
@@ -24,13 +24,13 @@ use crate::types::{ErrorKind, Failure};
 ///
 /// Returns how the handler ended. A panic or a timeout counts as a failure. Returns `None` if the handler was
 /// dropped: it did not stop within `cancel_grace`, or the drain timeout was over.
-pub(crate) async fn run_handler<F: Future<Output = Ended>>(
+pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
     worker: &WorkerState,
     identity: Handler<'_>,
     token: &CancellationToken,
     timeout: Option<Duration>,
     handler: impl FnOnce() -> F,
-) -> Option<Ended> {
+) -> Option<AttemptOutcome> {
     let stopped = async {
         token.cancelled().await;
         tokio::time::sleep(worker.config.cancel_grace).await;
@@ -51,7 +51,7 @@ pub(crate) async fn run_handler<F: Future<Output = Ended>>(
             token.cancel();
             let limit = humantime::format_duration(timeout.unwrap_or_default());
             let failure = Failure::new(ErrorKind::Timeout, format!("ran longer than its timeout of {limit}"));
-            Some(Ended::Again { after: None, failure })
+            Some(AttemptOutcome::Retry { after: None, failure })
         }
         () = stopped => None,
         () = worker.abort.cancelled() => {

@@ -5,21 +5,21 @@ use crate::store::Verdict;
 use crate::types::{Backoff, Policy};
 
 use crate::task::batch;
-use crate::task::outcome::Ended;
+use crate::task::outcome::AttemptOutcome;
 
 /// Returns how to settle a task after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of the
 /// retry delay.
-pub(crate) fn decide(ended: Ended, attempt: u32, policy: &Policy, backoff: &Backoff, roll: f64) -> Verdict {
+pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backoff: &Backoff, roll: f64) -> Verdict {
     match ended {
-        Ended::Done(result) => Verdict::Succeeded { result },
-        Ended::Snooze(delay) => Verdict::Snooze { delay },
-        Ended::RateLimited { delay, failure } => Verdict::RateLimited { delay, failure },
-        Ended::Suspend(suspension) => Verdict::Suspend(suspension),
-        Ended::Drop(reason) => Verdict::Cancelled { reason },
-        Ended::Fatal(failure) => Verdict::Failed { failure },
-        each @ Ended::Each(_) => decide(batch::only(each), attempt, policy, backoff, roll),
-        Ended::Again { failure, .. } if attempt >= policy.max_attempts => Verdict::Failed { failure },
-        Ended::Again { after, failure } => {
+        AttemptOutcome::Succeeded(result) => Verdict::Succeeded { result },
+        AttemptOutcome::Snooze(delay) => Verdict::Snooze { delay },
+        AttemptOutcome::RateLimited { delay, failure } => Verdict::RateLimited { delay, failure },
+        AttemptOutcome::Suspend(suspension) => Verdict::Suspend(suspension),
+        AttemptOutcome::Drop(reason) => Verdict::Cancelled { reason },
+        AttemptOutcome::Failed(failure) => Verdict::Failed { failure },
+        each @ AttemptOutcome::Batch(_) => decide(batch::only(each), attempt, policy, backoff, roll),
+        AttemptOutcome::Retry { failure, .. } if attempt >= policy.max_attempts => Verdict::Failed { failure },
+        AttemptOutcome::Retry { after, failure } => {
             Verdict::Retry { delay: after.unwrap_or_else(|| delay(backoff, attempt, roll)), failure }
         }
     }
@@ -32,8 +32,8 @@ mod tests {
 
     use crate::types::{ErrorKind, Failure};
 
-    fn again() -> Ended {
-        Ended::Again { after: None, failure: Failure::new(ErrorKind::Error, "no") }
+    fn again() -> AttemptOutcome {
+        AttemptOutcome::Retry { after: None, failure: Failure::new(ErrorKind::Error, "no") }
     }
 
     fn delay_of(verdict: Verdict) -> Duration {
@@ -54,7 +54,7 @@ mod tests {
     fn a_requested_delay_replaces_the_backoff_but_adds_no_attempts() {
         let decided = |attempt| {
             let failure = Failure::new(ErrorKind::Retry, "later");
-            let ended = Ended::Again { after: Some(Duration::from_secs(7200)), failure };
+            let ended = AttemptOutcome::Retry { after: Some(Duration::from_secs(7200)), failure };
             decide(ended, attempt, &Policy::DEFAULT, &Backoff::DEFAULT, 0.5)
         };
         assert_eq!(delay_of(decided(1)), Duration::from_secs(7200));
@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn a_snooze_uses_no_attempt() {
-        let verdict = decide(Ended::Snooze(Duration::from_secs(9)), 5, &Policy::DEFAULT, &Backoff::DEFAULT, 0.5);
+        let verdict =
+            decide(AttemptOutcome::Snooze(Duration::from_secs(9)), 5, &Policy::DEFAULT, &Backoff::DEFAULT, 0.5);
         assert_eq!(verdict, Verdict::Snooze { delay: Duration::from_secs(9) });
     }
 }

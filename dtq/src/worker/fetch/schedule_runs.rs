@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::sync::Mutex;
 
 use crate::internal::{failpoint, lock};
-use crate::schedule::{Due, Timetable, TimetableError, due, first_run};
+use crate::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
 use crate::store::{DueSchedule, RunOutcome, ScheduleRun, Store};
-use crate::types::{Missed, Overlap, ScheduleId, ScheduleSpec, Timestamp};
+use crate::types::{MissedRunPolicy, OverlapPolicy, ScheduleId, ScheduleSpec, Timestamp};
 use crate::worker::Liveness;
 
 /// Schedules whose last run failed to start. The failure is logged once.
@@ -58,18 +58,18 @@ async fn run_schedule(store: &dyn Store, due: &DueSchedule) -> Result<(), String
 }
 
 /// Computes which runs of a schedule to start now, and its next run.
-fn compute(one: &DueSchedule) -> Result<ScheduleRun, TimetableError> {
+fn compute(one: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
     let DueSchedule { schedule, now } = one;
-    let timetable = Timetable::of(&schedule.spec.timing)?;
+    let recurrence = Recurrence::from_timing(&schedule.spec.timing)?;
     let spec = &schedule.spec;
     let first = match schedule.next {
         Some(next) if next <= *now => Some(next),
         // The store returns a schedule before its next run if the clock was set back.
-        Some(_) => first_run(&timetable, *now, schedule.last),
-        None => first_run(&timetable, schedule.since.min(*now), schedule.last),
+        Some(_) => first_run(&recurrence, *now, schedule.last),
+        None => first_run(&recurrence, schedule.since.min(*now), schedule.last),
     };
     let Due { runs, count, next } = match first {
-        Some(first) if first <= *now => due(&timetable, first, *now, max_runs(spec)),
+        Some(first) if first <= *now => due(&recurrence, first, *now, max_runs(spec)),
         next => Due { runs: Vec::new(), count: 0, next },
     };
     let runs: Vec<_> = runs.into_iter().filter(|run| !is_skipped(spec, *run, *now)).collect();
@@ -85,14 +85,18 @@ fn compute(one: &DueSchedule) -> Result<ScheduleRun, TimetableError> {
     })
 }
 
-/// Returns how many runs may start in one step. It is 1 for `Overlap::Skip`, because tasks of one step run
+/// Returns how many runs may start in one step. It is 1 for `OverlapPolicy::Skip`, because tasks of one step run
 /// concurrently.
 fn max_runs(spec: &ScheduleSpec) -> usize {
-    if spec.missed == Missed::All && spec.overlap == Overlap::Allow { Missed::MOST } else { 1 }
+    if spec.missed == MissedRunPolicy::All && spec.overlap == OverlapPolicy::Allow {
+        MissedRunPolicy::MAX_RUNS
+    } else {
+        1
+    }
 }
 
 fn is_skipped(spec: &ScheduleSpec, run: Timestamp, now: Timestamp) -> bool {
-    spec.missed == Missed::Skip && now.since(run) > Missed::LATE
+    spec.missed == MissedRunPolicy::Skip && now.since(run) > MissedRunPolicy::GRACE_PERIOD
 }
 
 #[cfg(test)]
@@ -100,12 +104,12 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::types::{Origin, Policy, Priority, Schedule, Timing};
+    use crate::types::{Policy, Priority, Schedule, ScheduleOrigin, Timing};
 
     const HOUR: i64 = 3_600_000;
 
     /// An hourly schedule with the next run at 01:00, `minutes` after midnight.
-    fn tick(missed: Missed, overlap: Overlap, minutes: i64) -> DueSchedule {
+    fn tick(missed: MissedRunPolicy, overlap: OverlapPolicy, minutes: i64) -> DueSchedule {
         let spec = ScheduleSpec {
             id: "a".parse().unwrap(),
             timing: Timing::Cron { expression: "0 * * * *".into(), zone: "UTC".into() },
@@ -120,7 +124,7 @@ mod tests {
         let next = Some(Timestamp::from_millis(HOUR));
         let schedule = Schedule {
             spec,
-            origin: Origin::Client,
+            origin: ScheduleOrigin::Client,
             revision: 3,
             paused: false,
             declared: true,
@@ -142,29 +146,29 @@ mod tests {
 
     #[test]
     fn a_run_in_time_starts_one_task_with_every_policy() {
-        for missed in [Missed::Skip, Missed::Once, Missed::All] {
-            assert_eq!(computed(&tick(missed, Overlap::Allow, 60)), (1, Some(1), Some(2)));
-            assert_eq!(computed(&tick(missed, Overlap::Allow, 61)), (1, Some(1), Some(2)));
+        for missed in [MissedRunPolicy::Skip, MissedRunPolicy::Once, MissedRunPolicy::All] {
+            assert_eq!(computed(&tick(missed, OverlapPolicy::Allow, 60)), (1, Some(1), Some(2)));
+            assert_eq!(computed(&tick(missed, OverlapPolicy::Allow, 61)), (1, Some(1), Some(2)));
         }
     }
 
     #[test]
     fn the_policy_decides_how_many_missed_runs_start() {
         // At 05:30.
-        assert_eq!(computed(&tick(Missed::Skip, Overlap::Allow, 330)), (0, None, Some(6)));
-        assert_eq!(computed(&tick(Missed::Once, Overlap::Allow, 330)), (1, Some(5), Some(6)));
-        assert_eq!(computed(&tick(Missed::All, Overlap::Allow, 330)), (5, Some(5), Some(6)));
-        assert_eq!(computed(&tick(Missed::All, Overlap::Skip, 330)), (1, Some(5), Some(6)));
+        assert_eq!(computed(&tick(MissedRunPolicy::Skip, OverlapPolicy::Allow, 330)), (0, None, Some(6)));
+        assert_eq!(computed(&tick(MissedRunPolicy::Once, OverlapPolicy::Allow, 330)), (1, Some(5), Some(6)));
+        assert_eq!(computed(&tick(MissedRunPolicy::All, OverlapPolicy::Allow, 330)), (5, Some(5), Some(6)));
+        assert_eq!(computed(&tick(MissedRunPolicy::All, OverlapPolicy::Skip, 330)), (1, Some(5), Some(6)));
         // At 05:00 the run of that time is not missed.
-        assert_eq!(computed(&tick(Missed::Skip, Overlap::Allow, 300)), (1, Some(5), Some(6)));
+        assert_eq!(computed(&tick(MissedRunPolicy::Skip, OverlapPolicy::Allow, 300)), (1, Some(5), Some(6)));
         let year = 365 * 24 * 60;
-        assert_eq!(computed(&tick(Missed::All, Overlap::Allow, year)).0, Missed::MOST);
+        assert_eq!(computed(&tick(MissedRunPolicy::All, OverlapPolicy::Allow, year)).0, MissedRunPolicy::MAX_RUNS);
     }
 
     #[test]
     fn a_task_with_the_default_retention_is_kept_until_the_next_run() {
         let hours_kept = |expression: &str, retention| {
-            let mut tick = tick(Missed::Once, Overlap::Allow, 60);
+            let mut tick = tick(MissedRunPolicy::Once, OverlapPolicy::Allow, 60);
             tick.schedule.spec.timing = Timing::Cron { expression: expression.into(), zone: "UTC".into() };
             tick.schedule.spec.policy.retention = retention;
             compute(&tick).unwrap().tasks[0].policy.retention.as_secs() / 3600
@@ -176,11 +180,11 @@ mod tests {
 
     /// Returns the minute of the next run after the clock was set back to `minute`. The latest run was at 05:00.
     fn next_after_step(timing: &Timing, minute: i64) -> i64 {
-        let mut tick = tick(Missed::All, Overlap::Allow, minute);
+        let mut tick = tick(MissedRunPolicy::All, OverlapPolicy::Allow, minute);
         let last = Timestamp::from_millis(5 * HOUR);
         tick.schedule.spec.timing = timing.clone();
         tick.schedule.last = Some(last);
-        tick.schedule.next = Timetable::of(timing).unwrap().next_after(last);
+        tick.schedule.next = Recurrence::from_timing(timing).unwrap().next_after(last);
 
         let run = compute(&tick).unwrap();
         assert_eq!((run.tasks.len(), run.missed), (0, 0));
@@ -199,7 +203,7 @@ mod tests {
 
     #[test]
     fn the_first_run_is_after_the_creation() {
-        let mut fresh = tick(Missed::All, Overlap::Allow, 60);
+        let mut fresh = tick(MissedRunPolicy::All, OverlapPolicy::Allow, 60);
         (fresh.schedule.next, fresh.schedule.since) = (None, Timestamp::from_millis(HOUR));
         assert_eq!(computed(&fresh), (0, None, Some(2)));
     }

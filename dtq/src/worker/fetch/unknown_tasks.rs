@@ -105,5 +105,5 @@ impl UnknownTasks {
 async fn is_known(store: &dyn Store, delivery: &Delivery) -> Result<bool> {
     let queue = delivery.lease.task_id.queue();
     let workers = store.workers().await?;
-    Ok(workers.iter().any(|worker| worker.queues.contains(queue) && worker.may_know(&delivery.task)))
+    Ok(workers.iter().any(|worker| worker.queues.contains(queue) && worker.may_have_task(&delivery.task)))
 }

@@ -9,17 +9,17 @@ use tokio_util::sync::CancellationToken;
 
 use crate::internal::lock;
 use crate::store::{LostAttempt, Measurement, Store, Verdict};
-use crate::types::{Counts, Delivery, QueueName, Status};
+use crate::types::{AttemptCounts, Delivery, QueueName, Status};
 
 /// How often a worker sends its counts.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts by queue and task name.
-pub(crate) type ByTask = BTreeMap<QueueName, BTreeMap<String, Counts>>;
+pub(crate) type ByTask = BTreeMap<QueueName, BTreeMap<String, AttemptCounts>>;
 
 /// The attempts of a worker.
 #[derive(Debug, Default)]
-pub(crate) struct AttemptCounts(Mutex<State>);
+pub(crate) struct AttemptMetrics(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -27,8 +27,8 @@ struct State {
     sent: ByTask,
 }
 
-impl AttemptCounts {
-    fn change(&self, queue: &QueueName, task: &str, change: impl FnOnce(&mut Counts)) {
+impl AttemptMetrics {
+    fn change(&self, queue: &QueueName, task: &str, change: impl FnOnce(&mut AttemptCounts)) {
         let unsent = &mut lock(&self.0).unsent;
         // Allocates only for the first attempt of a name.
         match unsent.get_mut(queue).and_then(|tasks| tasks.get_mut(task)) {
@@ -47,7 +47,7 @@ impl AttemptCounts {
 
     /// Counts the end of an attempt. Does nothing for a task that returns to its queue, such as when its worker stops.
     pub(crate) fn ended(&self, delivery: &Delivery, task: &str, verdict: &Verdict) {
-        let count: fn(&mut Counts) = match verdict {
+        let count: fn(&mut AttemptCounts) = match verdict {
             Verdict::Succeeded { .. } => |counts| counts.succeeded += 1,
             Verdict::Retry { .. } => |counts| counts.retried += 1,
             Verdict::Failed { .. } => |counts| counts.failed += 1,

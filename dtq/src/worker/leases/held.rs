@@ -160,7 +160,7 @@ impl HeldLeases {
         let state = lock(&self.state);
         let started = state.leases.iter().filter_map(|(lease, held)| Some((held.started?, &lease.task_id)));
         let mut oldest: BinaryHeap<_> = started.map(|((task, since), id)| Reverse((since, id, task))).collect();
-        let first = std::iter::from_fn(|| oldest.pop()).take(WorkerInfo::LONGEST);
+        let first = std::iter::from_fn(|| oldest.pop()).take(WorkerInfo::MAX_LONGEST);
         first.map(|Reverse((since, id, task))| RunningTask { id: id.clone(), task: task.to_owned(), since }).collect()
     }
 

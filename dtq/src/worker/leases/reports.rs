@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::context::progress::{AttemptReports, Written};
+use crate::context::progress::{ReportBuffer, Written};
 use crate::store::{BATCH, Report, Result, Store};
 use crate::worker::by_queue::by_queue;
 use crate::worker::health::outage::Outage;
@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// A report that is being sent. If it is dropped without an answer, the waiting attempt gets an error.
 struct Sent {
-    reports: Arc<AttemptReports>,
+    reports: Arc<ReportBuffer>,
     revision: u64,
 }
 
@@ -53,18 +53,14 @@ pub(crate) async fn run(worker: &WorkerState, store: &dyn Store) {
     );
 }
 
-async fn run_queue(
-    worker: &WorkerState,
-    store: &dyn Store,
-    mut attempts: mpsc::UnboundedReceiver<Arc<AttemptReports>>,
-) {
+async fn run_queue(worker: &WorkerState, store: &dyn Store, mut attempts: mpsc::UnboundedReceiver<Arc<ReportBuffer>>) {
     let (mut outage, mut batch) = (worker.outage("send reports"), Vec::new());
     while attempts.recv_many(&mut batch, BATCH).await > 0 {
         contain("reports", send_batch(store, std::mem::take(&mut batch), &mut outage)).await;
     }
 }
 
-async fn send_batch(store: &dyn Store, batch: Vec<Arc<AttemptReports>>, outage: &mut Outage) {
+async fn send_batch(store: &dyn Store, batch: Vec<Arc<ReportBuffer>>, outage: &mut Outage) {
     let taken = batch.into_iter().map(|reports| {
         let (report, revision) = reports.take();
         (report, Sent { reports, revision })

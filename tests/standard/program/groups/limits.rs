@@ -2,8 +2,10 @@
 
 use std::iter::repeat_n;
 
-use dtq::types::{LimitChanges, Overlap, Status};
-use dtq::{NewSchedule, Timetable};
+use dtq::types::Status;
+use dtq::types::limits::LimitChanges;
+use dtq::types::schedule::OverlapPolicy;
+use dtq::{NewSchedule, Recurrence};
 use dtq_tests::World;
 
 use super::tasks::{Act, in_turn, many_documents, one_per_tenant, step_of_tenant};
@@ -81,9 +83,9 @@ async fn steps_and_runs_of_schedules_obey_the_limit_of_their_group(w: &World) {
     let flows = step_of_tenant::enqueue_many([1, 1, 2]).on(&desk.client).await.unwrap();
     flows[2].result(PATIENCE).await.unwrap();
     groups_wait(&desk, &[("1", 2)]).await;
-    let every_second = Timetable::every(Duration::from_secs(1)).unwrap();
+    let every_second = Recurrence::every(Duration::from_secs(1)).unwrap();
     let schedule = NewSchedule::new("often", every_second, &one_per_tenant::enqueue(1, Act::Succeed)).unwrap();
-    desk.client.schedules().add(schedule.overlap(Overlap::Skip)).await.unwrap();
+    desk.client.schedules().add(schedule.overlap(OverlapPolicy::Skip)).await.unwrap();
     groups_wait(&desk, &[("1", 3)]).await;
     desk.release();
     for flow in &flows {
@@ -94,7 +96,8 @@ async fn steps_and_runs_of_schedules_obey_the_limit_of_their_group(w: &World) {
 async fn a_changed_limit_applies_to_the_next_start(w: &World) {
     let desk = Desk::new(w);
     let queue = desk.client.queue(QUEUE);
-    let limit = async |most| queue.set_limits(LimitChanges::new().task("one_per_tenant", most), "").await.unwrap();
+    let limit =
+        async |most| queue.set_limits(LimitChanges::new().task_concurrency("one_per_tenant", most), "").await.unwrap();
     let _workers = workers(&desk, 3).await;
     one_per_tenant::enqueue_many((1..=4).map(|n| (n, Act::WaitForRelease))).on(&desk.client).await.unwrap();
     groups_wait(&desk, &[("3", 1), ("4", 1)]).await;

@@ -10,7 +10,8 @@ mod turns;
 use std::time::Duration;
 
 use dtq::store::EventQuery;
-use dtq::types::{EventCursor, EventKind, QueueStats, TaskId};
+use dtq::types::event::{EventCursor, EventKind};
+use dtq::types::{QueueStats, TaskId};
 use dtq_tests::{Desk, PATIENCE, Program, eventually, on_both_stores, promptly, queue};
 
 const QUEUE: &str = "groups";

@@ -2,7 +2,7 @@
 
 use std::iter::repeat_n;
 
-use dtq::types::LimitChanges;
+use dtq::types::limits::LimitChanges;
 use dtq_tests::World;
 
 use super::tasks::{Act, in_turn, one_per_tenant};

@@ -101,9 +101,9 @@ impl Limits {
             None => changes,
         };
         let changes = self.task.iter().fold(changes, |changes, (name, limit)| match limit {
-            Some(Limit::AtMost(most)) => changes.task(name, *most),
-            Some(Limit::Unlimited) => changes.no_task(name),
-            None => changes.task_as_declared(name),
+            Some(Limit::AtMost(most)) => changes.task_concurrency(name, *most),
+            Some(Limit::Unlimited) => changes.no_task_concurrency(name),
+            None => changes.task_concurrency_as_declared(name),
         });
         self.rate.iter().fold(changes, |changes, (name, rate)| match rate {
             Some(Limit::AtMost(rate)) if name.is_empty() => changes.rate(*rate),

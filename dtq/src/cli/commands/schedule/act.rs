@@ -28,7 +28,7 @@ pub(in crate::cli) struct Selection {
 
 impl Selection {
     fn schedules(&self, session: &Session) -> Schedules {
-        session.acting().schedules().because(&*self.reason)
+        session.acting().schedules().reason(&*self.reason)
     }
 
     /// Enqueues a task of each schedule, and prints its id.

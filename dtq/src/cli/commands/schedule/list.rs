@@ -64,7 +64,7 @@ fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
             schedule.enqueued.into(),
             schedule.skipped.into(),
             views::origin(schedule.origin).into(),
-            (&info.words).into(),
+            (&info.description).into(),
         ]);
     }
     table

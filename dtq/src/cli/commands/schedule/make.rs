@@ -11,8 +11,8 @@ use crate::cli::failure::{Done, Failure};
 use crate::cli::session::Session;
 use crate::client::NewSchedule;
 use crate::internal::times::{absolute, duration};
-use crate::schedule::Timetable;
-use crate::types::{Missed, Overlap, Timing};
+use crate::schedule::Recurrence;
+use crate::types::{MissedRunPolicy, OverlapPolicy, Timing};
 
 /// The schedule to add or to change.
 #[derive(Debug, Clone, Args)]
@@ -55,7 +55,7 @@ pub(in crate::cli) struct Make {
     json: bool,
 }
 
-/// The values of [`Missed`]. They have no help texts, so that the help of the command stays short.
+/// The values of [`MissedRunPolicy`]. They have no help texts, so that the help of the command stays short.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum MissedArg {
     Skip,
@@ -77,18 +77,18 @@ impl Make {
 
     /// Adds or changes the schedule, and prints its next run.
     pub(super) async fn run(&self, session: &mut Session, change: bool) -> Done {
-        let timetable = match (&self.cron, self.every) {
-            (Some(expression), _) => Timetable::cron(expression, &self.tz),
-            (None, every) => Timetable::every(every.unwrap_or_default()),
+        let recurrence = match (&self.cron, self.every) {
+            (Some(expression), _) => Recurrence::cron(expression, &self.tz),
+            (None, every) => Recurrence::every(every.unwrap_or_default()),
         };
-        let timetable = timetable.map_err(Failure::usage)?;
-        let words = timetable.to_string();
-        let next = timetable.next_after(session.now().await?);
+        let recurrence = recurrence.map_err(Failure::usage)?;
+        let words = recurrence.to_string();
+        let next = recurrence.next_after(session.now().await?);
         let task = self.call.scheduled(session).await?;
-        let schedule = NewSchedule::of(&self.name, timetable, task).map_err(Failure::usage)?;
+        let schedule = NewSchedule::from_task(&self.name, recurrence, task).map_err(Failure::usage)?;
         let schedule = schedule.missed(self.missed()).overlap(self.overlap());
         let id = schedule.id().clone();
-        let schedules = session.acting().schedules().because(&*self.reason);
+        let schedules = session.acting().schedules().reason(&*self.reason);
         let done = match change {
             true => schedules.change(schedule).await,
             false => schedules.add(schedule).await.map(drop),
@@ -104,18 +104,18 @@ impl Make {
         session.out.line(&format!("{id}: {words}{next}"))
     }
 
-    fn missed(&self) -> Missed {
+    fn missed(&self) -> MissedRunPolicy {
         match self.missed {
-            MissedArg::Skip => Missed::Skip,
-            MissedArg::Once => Missed::Once,
-            MissedArg::All => Missed::All,
+            MissedArg::Skip => MissedRunPolicy::Skip,
+            MissedArg::Once => MissedRunPolicy::Once,
+            MissedArg::All => MissedRunPolicy::All,
         }
     }
 
-    fn overlap(&self) -> Overlap {
+    fn overlap(&self) -> OverlapPolicy {
         match self.overlap {
-            OverlapArg::Allow => Overlap::Allow,
-            OverlapArg::Skip => Overlap::Skip,
+            OverlapArg::Allow => OverlapPolicy::Allow,
+            OverlapArg::Skip => OverlapPolicy::Skip,
         }
     }
 }

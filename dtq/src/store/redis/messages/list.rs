@@ -19,7 +19,7 @@ use crate::store::messages::{Ending, Inbox, Settling, Tidied};
 use crate::store::redis::connection::server::Connections;
 use crate::store::redis::reply;
 use crate::store::{BATCH, Result};
-use crate::types::{Form, Incoming, SubscriberDef, WorkerId};
+use crate::types::{Incoming, SubscriberDef, SubscriptionForm, WorkerId};
 
 const READ: &str = "read messages";
 const TIDY: &str = "tidy messages";
@@ -59,7 +59,8 @@ impl ListInbox {
         let consumer = message_keys::consumer(worker);
         let shared = ListState {
             def,
-            processing: (def.form == Form::ReliableList).then(|| message_keys::processing_of(list) + &consumer),
+            processing: (def.form == SubscriptionForm::ReliableList)
+                .then(|| message_keys::processing_of(list) + &consumer),
             deliveries: message_keys::deliveries_of(list) + &consumer,
             consumer,
             consumers: message_keys::consumers(list),

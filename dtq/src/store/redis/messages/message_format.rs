@@ -4,7 +4,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::headers;
-use crate::types::{Form, Incoming, SubscriberDef, header};
+use crate::types::{Incoming, SubscriberDef, SubscriptionForm, header};
 
 /// Headers in order.
 pub(super) type Headers = Vec<(String, Bytes)>;
@@ -25,7 +25,7 @@ pub(super) fn of_entry(def: &SubscriberDef, id: String, all: Vec<(Bytes, Bytes)>
     let (source, id) = (def.source.to_owned(), Some(id));
     let mut message = Incoming { source, id, headers, fields, payload, deliveries, ..Incoming::default() };
     // In a claiming subscription, a repeated delivery may be an ordinary retry. See `stream/unfinished.rs`.
-    let was_lost = deliveries > 1 && def.form != Form::Claiming;
+    let was_lost = deliveries > 1 && def.form != SubscriptionForm::Claiming;
     message.suspect = (was_lost || is_marked(&message.headers)) && is_suspect_after_loss(def, message.attempt());
     message
 }
@@ -156,7 +156,7 @@ pub(super) fn parts(member: &Bytes) -> Option<Vec<Bytes>> {
 mod tests {
     use super::*;
 
-    const DEF: SubscriberDef = SubscriberDef::new("s", Form::Stream, "s");
+    const DEF: SubscriberDef = SubscriberDef::new("s", SubscriptionForm::Stream, "s");
 
     fn read(fields: &[(&'static str, &'static str)]) -> Incoming {
         let fields = fields.iter().map(|(name, value)| (Bytes::from(*name), Bytes::from(*value))).collect();

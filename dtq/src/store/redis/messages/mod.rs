@@ -26,7 +26,7 @@ use super::connection::server::Connections;
 use super::reply;
 use crate::store::messages::{Broker, Inbox, Outgoing, Published};
 use crate::store::{BATCH, Result};
-use crate::types::{Form, SubscriberDef, WorkerId};
+use crate::types::{SubscriberDef, SubscriptionForm, WorkerId};
 
 const MOVE: &str = "move due messages";
 
@@ -55,9 +55,15 @@ impl Broker for RedisBroker {
     fn open(&self, def: &SubscriberDef, worker: &WorkerId) -> Arc<dyn Inbox> {
         let connections = self.connections.clone();
         match def.form {
-            Form::Stream | Form::Claiming => Arc::new(stream::StreamInbox::new(connections, *def, worker)),
-            Form::ReliableList | Form::List => Arc::new(list::ListInbox::new(connections, *def, worker)),
-            Form::Channel | Form::Pattern | Form::Sharded => Arc::new(pubsub::ChannelInbox::new(connections, *def)),
+            SubscriptionForm::Stream | SubscriptionForm::Claiming => {
+                Arc::new(stream::StreamInbox::new(connections, *def, worker))
+            }
+            SubscriptionForm::ReliableList | SubscriptionForm::List => {
+                Arc::new(list::ListInbox::new(connections, *def, worker))
+            }
+            SubscriptionForm::Channel | SubscriptionForm::Pattern | SubscriptionForm::Sharded => {
+                Arc::new(pubsub::ChannelInbox::new(connections, *def))
+            }
         }
     }
 

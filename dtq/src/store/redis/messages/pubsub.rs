@@ -15,7 +15,7 @@ use crate::store::redis::connection::server::Connections;
 use crate::store::redis::connection::socket::Connection;
 use crate::store::redis::reply;
 use crate::store::{Result, StoreError};
-use crate::types::{Form, Incoming, SubscriberDef};
+use crate::types::{Incoming, SubscriberDef, SubscriptionForm};
 
 const READ: &str = "listen";
 
@@ -68,8 +68,8 @@ impl ChannelInbox {
         let buffer = Buffer { messages: sender, lost: lost.clone() };
         let mut connection = self.connections.listening(READ, Arc::new(buffer)).await?;
         let mut subscribe = redis::cmd(match self.def.form {
-            Form::Pattern => "PSUBSCRIBE",
-            Form::Sharded => "SSUBSCRIBE",
+            SubscriptionForm::Pattern => "PSUBSCRIBE",
+            SubscriptionForm::Sharded => "SSUBSCRIBE",
             _ => "SUBSCRIBE",
         });
         subscribe.arg(self.def.source);
@@ -88,7 +88,7 @@ impl ChannelInbox {
 
     /// Publishes a copy to the configured channel, or to the channel of the message if there is none.
     async fn send(&self, channel: &str, value: &[u8]) -> Result<()> {
-        let mut publish = redis::cmd(if self.def.form == Form::Sharded { "SPUBLISH" } else { "PUBLISH" });
+        let mut publish = redis::cmd(if self.def.form == SubscriptionForm::Sharded { "SPUBLISH" } else { "PUBLISH" });
         publish.arg(channel).arg(value);
         let heard = reply::int(&self.connections.run("publish", &publish).await?).unwrap_or(0);
         if heard == 0 {
@@ -174,7 +174,7 @@ impl Inbox for ChannelInbox {
             None => Err(StoreError::Rejected {
                 operation: "publish",
                 store: self.connections.address().to_owned(),
-                detail: "a pattern is not a channel to which copies can be published: set back_to".into(),
+                detail: "a pattern is not a channel to which copies can be published: set retry_to".into(),
             }),
         }
     }

@@ -11,7 +11,9 @@ use crate::store::redis::RedisStore;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest, Result};
-use crate::types::{By, GroupLimits, Limit, Pause, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup};
+use crate::types::{
+    By, GroupLimits, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup,
+};
 
 pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<bool> {
     const OPERATION: &str = "pause";
@@ -117,7 +119,7 @@ fn read(answer: Value) -> Option<QueueLimits> {
     let mut limits = QueueLimits {
         paused: stored
             .paused
-            .map(|(since, actor, reason)| Pause { since: Timestamp::from_millis(since), by: By { actor, reason } }),
+            .map(|(since, actor, reason)| PauseInfo { since: Timestamp::from_millis(since), by: By { actor, reason } }),
         max_depth: stored.depth,
         concurrency: stored.concurrency,
         rate: stored.rate.map(Rate::of_parts),

@@ -10,7 +10,7 @@ use crate::store::redis::lease_token::Token;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::{Report, Result};
-use crate::types::{LogLine, Progress, Record, Share, Timestamp};
+use crate::types::{Fraction, LogLine, Progress, Record, Timestamp};
 
 const OPERATION: &str = "report";
 
@@ -75,7 +75,7 @@ fn progress(text: &str) -> Option<Progress> {
     let mut words = text.splitn(4, ' ');
     let attempt = words.next()?.parse().ok()?;
     let at = Timestamp::from_millis(words.next()?.parse().ok()?);
-    let done = Share::from_millionths(words.next()?.parse().ok()?);
+    let done = Fraction::from_millionths(words.next()?.parse().ok()?);
     Some(Progress { done, message: words.next()?.to_owned(), attempt, at })
 }
 
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn texts_keep_their_spaces_and_breaks() {
         let it = progress("2 17 250000 a b\nc ").unwrap();
-        assert_eq!((it.attempt, it.done, it.message.as_str()), (2, Share::of(0.25), "a b\nc "));
+        assert_eq!((it.attempt, it.done, it.message.as_str()), (2, Fraction::new(0.25), "a b\nc "));
         assert_eq!(line("17 3 ").unwrap().text, "");
         assert_eq!(line("17 3  a").unwrap().text, " a");
         assert!(progress("2 17").is_none() && line("x 3 a").is_none());

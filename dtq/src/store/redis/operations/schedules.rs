@@ -14,7 +14,7 @@ use crate::store::{
     Declaration, DeclareOutcome, Declared, DueSchedule, Result, RunOutcome, ScheduleAction, ScheduleOutcome,
     ScheduleRequest, ScheduleRun, Schedules,
 };
-use crate::types::{Origin, Overlap, QueueName, Schedule, ScheduleId, ScheduleSpec, Timestamp};
+use crate::types::{OverlapPolicy, QueueName, Schedule, ScheduleId, ScheduleOrigin, ScheduleSpec, Timestamp};
 
 const UNEXPECTED: &str = "an unexpected reply";
 
@@ -168,7 +168,7 @@ fn read(id: ScheduleId, now: Timestamp, text: &Bytes) -> Option<Schedule> {
     let queue = id.queue().clone();
     Some(Schedule {
         spec: schedule_text::read(id, std::str::from_utf8(&text[head + 1..body]).ok()?, text.slice(body + 1..))?,
-        origin: if state.origin == "code" { Origin::Code } else { Origin::Client },
+        origin: if state.origin == "code" { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
         revision: state.revision,
         paused: state.paused,
         declared: state.origin != "code" || is_declared,
@@ -190,7 +190,7 @@ fn definition(spec: &ScheduleSpec) -> Vec<u8> {
 }
 
 fn skips_overlaps(spec: &ScheduleSpec) -> u8 {
-    u8::from(spec.overlap == Overlap::Skip)
+    u8::from(spec.overlap == OverlapPolicy::Skip)
 }
 
 fn instant(at: Option<Timestamp>) -> String {

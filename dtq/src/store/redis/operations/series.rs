@@ -8,7 +8,7 @@ use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
 use crate::store::{BATCH, Measurement, Result, SeriesOf, SeriesQuery, StoredPoints};
-use crate::types::{QueueName, Span, Timestamp};
+use crate::types::{QueueName, SeriesSpan, Timestamp};
 
 pub(super) async fn add(store: &RedisStore, queue: &QueueName, measurement: &Measurement) -> Result<()> {
     for additions in point_text::additions(measurement).chunks(BATCH) {
@@ -22,7 +22,7 @@ pub(super) async fn add(store: &RedisStore, queue: &QueueName, measurement: &Mea
     Ok(())
 }
 
-fn with_span(call: &mut Cmd, span: Span) -> &mut Cmd {
+fn with_span(call: &mut Cmd, span: SeriesSpan) -> &mut Cmd {
     call.arg(span.as_str()).arg(task_format::millis(span.step())).arg(span.points())
 }
 

@@ -11,7 +11,7 @@ use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
 use crate::store::{Heartbeat, Result};
-use crate::types::{QueueName, RunningTask, Timestamp, Version, WorkerId, WorkerInfo};
+use crate::types::{ProgramVersion, QueueName, RunningTask, Timestamp, WorkerId, WorkerInfo};
 
 const HEARTBEAT: &str = "heartbeat";
 
@@ -82,7 +82,7 @@ async fn present(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Resu
         .arg(task_format::millis(ttl))
         .arg(task_format::json(&about))
         .arg(&worker.version)
-        .arg(Version::KEPT);
+        .arg(ProgramVersion::MAX_KEPT);
     let answer = store.router.call(HEARTBEAT, &LIBRARY.heartbeat, &call).await?;
     let now = reply::int(&answer).ok_or_else(|| store.router.corrupt(HEARTBEAT, "an unexpected reply"))?;
     Ok(Timestamp::from_millis(now))
@@ -104,13 +104,13 @@ pub(super) async fn workers(store: &RedisStore) -> Result<Vec<WorkerInfo>> {
     Ok(workers)
 }
 
-pub(super) async fn versions(store: &RedisStore) -> Result<Vec<Version>> {
+pub(super) async fn versions(store: &RedisStore) -> Result<Vec<ProgramVersion>> {
     const OPERATION: &str = "versions";
     let mut command = redis::cmd("LRANGE");
     command.arg(store.keys.versions()).arg(0).arg(-1);
     let version = |text: &String| {
         let (since, name) = text.split_once(' ')?;
-        Some(Version { name: name.to_owned(), since: Timestamp::from_millis(since.parse().ok()?) })
+        Some(ProgramVersion { name: name.to_owned(), since: Timestamp::from_millis(since.parse().ok()?) })
     };
     reply::texts(store.router.run(OPERATION, &command).await?)
         .and_then(|texts| texts.iter().map(version).collect())

@@ -10,7 +10,7 @@ use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::Keyed;
 use crate::store::sqlite::task_format::{Head, LocalId, OPEN, millis, place, status_code};
 use crate::store::{Enqueued, Full, Refusal};
-use crate::types::{Deferral, EventKind, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
+use crate::types::{Delay, EventKind, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
 
 const INSERT: &str =
     "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
@@ -86,13 +86,13 @@ fn merge(step: &mut Step<'_>, mut head: Head, call: &NewTask, rule: OnConflict) 
         OnConflict::Debounce { max_wait, .. } => head.enqueued_at.plus(max_wait),
         _ => Timestamp::MAX,
     };
-    let due = due(call.deferral(), step.now).map(|due| due.min(latest)).filter(|due| *due > step.now);
+    let due = due(call.delay(), step.now).map(|due| due.min(latest)).filter(|due| *due > step.now);
 
     // The group changes last, because a parked task is found by its group.
     merge_lifetime(step, &mut head, &call.policy)?;
     if reschedules && (due.is_some() || !is_queued) {
         step.reschedule(&head, due.unwrap_or(step.now))?;
-        step.record_delay(head.seq, due.map_or(Some(Duration::ZERO), |_| delay(call.deferral())))?;
+        step.record_delay(head.seq, due.map_or(Some(Duration::ZERO), |_| delay(call.delay())))?;
     } else if !is_queued {
         step.set_due(&head, Timestamp::from_millis(head.key))?;
     } else if replaces && has_other_group(step, &head, call)? {
@@ -126,7 +126,7 @@ pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
     let turn = step.queue.next_turn();
     // A task that expires before it is due is checked at its expiry.
     let limit = task.policy.ttl.map(|ttl| step.now.plus(ttl));
-    let due = due(task.deferral(), step.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
+    let due = due(task.delay(), step.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
     let (status, key) = match due {
         Some(due) => (Status::Pending, due.as_millis()),
         None => (Status::Queued, place(task.priority, turn)),
@@ -158,27 +158,27 @@ pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
     step.queue.moved(None, status);
     step.queue.event(EventKind::Queued, 1, id);
     if status == Status::Pending {
-        step.record_delay(seq, delay(task.deferral()))?;
+        step.record_delay(seq, delay(task.delay()))?;
         step.queue.wakes.due_at(key);
     }
     Ok(id.in_queue(&task.queue))
 }
 
 /// Returns the length of the delay, or `None` if the task waits for an instant.
-fn delay(deferral: Deferral) -> Option<Duration> {
-    match deferral {
-        Deferral::None => Some(Duration::ZERO),
-        Deferral::After(delay) => Some(delay),
-        Deferral::At(_) => None,
+fn delay(delay: Delay) -> Option<Duration> {
+    match delay {
+        Delay::None => Some(Duration::ZERO),
+        Delay::After(delay) => Some(delay),
+        Delay::At(_) => None,
     }
 }
 
 /// Returns the time at which the task becomes ready, or `None` for immediately.
-fn due(deferral: Deferral, now: Timestamp) -> Option<Timestamp> {
-    let due = match deferral {
-        Deferral::None => return None,
-        Deferral::After(delay) => Timestamp::from_millis(now.as_millis().saturating_add(millis(delay))),
-        Deferral::At(at) => at,
+fn due(delay: Delay, now: Timestamp) -> Option<Timestamp> {
+    let due = match delay {
+        Delay::None => return None,
+        Delay::After(delay) => Timestamp::from_millis(now.as_millis().saturating_add(millis(delay))),
+        Delay::At(at) => at,
     };
     (due > now).then_some(due)
 }

@@ -15,7 +15,9 @@ use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::task_format::{
     Body, HEAD_AND_BODY, Head, LocalId, TURN_MASK, head, head_and_body, status_code,
 };
-use crate::types::{Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, Requeued, Status, TaskId, Timestamp};
+use crate::types::{
+    Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp,
+};
 
 /// The columns that only the record of a task needs.
 struct Tail {
@@ -66,7 +68,11 @@ fn record(id: TaskId, head: Head, body: Body, tail: Tail, attempts: Vec<Attempt>
     let waiting = matches!(head.status, Status::Pending | Status::Retrying);
     let Tail { requeues, earlier, discarded_at, .. } = tail;
     Record {
-        requeued: head.was_requeued().then_some(Requeued { times: requeues, attempts: earlier, at: head.requeued_at }),
+        requeued: head.was_requeued().then_some(RequeueInfo {
+            times: requeues,
+            attempts: earlier,
+            at: head.requeued_at,
+        }),
         discarded_at,
         id,
         task: body.name,

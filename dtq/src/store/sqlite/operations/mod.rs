@@ -49,8 +49,8 @@ use crate::store::{
     SeriesQuery, Settled, Settlement, Signal, Store, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
 };
 use crate::types::{
-    AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, QueueStats, Record, TaskId, Timestamp, Version,
-    WorkerId, WorkerInfo,
+    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
+    Timestamp, WorkerId, WorkerInfo,
 };
 
 #[async_trait]
@@ -255,7 +255,7 @@ impl Store for SqliteStore {
         self.write("farewell", move |txn| workers::farewell(txn, &worker)).await
     }
 
-    async fn versions(&self) -> Result<Vec<Version>> {
+    async fn versions(&self) -> Result<Vec<ProgramVersion>> {
         self.read("versions", workers::versions).await
     }
 

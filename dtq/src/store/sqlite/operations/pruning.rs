@@ -15,7 +15,7 @@ use crate::store::{PruneRequest, Pruned, RECORD_OVERHEAD, SMALL_PAYLOAD};
 use crate::types::{AuditAction, Status};
 
 /// The number of tasks and of bytes after which a call stops.
-const MOST_TASKS: usize = 1024;
+const MAX_TASKS: usize = 1024;
 const MOST_BYTES: u64 = 4 << 20;
 
 /// The start of a payload that was pruned.
@@ -79,7 +79,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> Outcome<Pruned> 
     }
 
     let mut tasks = 0;
-    for record in next_records(&step, request.min_age, MOST_TASKS)? {
+    for record in next_records(&step, request.min_age, MAX_TASKS)? {
         if step.queue.retained() <= request.keep || before - step.queue.retained() >= MOST_BYTES {
             break;
         }

@@ -8,7 +8,9 @@ use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::limits::{limit_of, rate_at, read_groups, read_rate, running, set_by_hand};
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
-use crate::types::{AuditAction, By, Limit, Pause, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup};
+use crate::types::{
+    AuditAction, By, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup,
+};
 
 /// Pauses or resumes a queue. Returns false if it is already in that state.
 pub(super) fn pause(txn: &mut Txn<'_>, request: &PauseRequest) -> Outcome<bool> {
@@ -130,7 +132,7 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> Outcome<QueueLimits>
     let read = |row: &rusqlite::Row<'_>| {
         let by = By { actor: row.get(2)?, reason: row.get(3)? };
         let since = row.get::<_, Option<i64>>(1)?.map(Timestamp::from_millis);
-        let paused = since.map(|since| Pause { since, by });
+        let paused = since.map(|since| PauseInfo { since, by });
         let (max_depth, concurrency, rate) = (row.get(4)?, row.get(5)?, rate_at(row, 6)?);
         let limits = QueueLimits { paused, max_depth, concurrency, rate, ..QueueLimits::default() };
         Ok((row.get(0)?, limits))

@@ -9,7 +9,7 @@ use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::{Head, StoredReports};
-use crate::types::{LogLine, Progress, Share, Timestamp};
+use crate::types::{Fraction, LogLine, Progress, Timestamp};
 
 /// The reported data in the record of a task.
 #[derive(Default)]
@@ -64,7 +64,7 @@ fn write_lines(step: &Step<'_>, head: &Head, grant: i64, report: &Report) -> Out
         n += 1;
         insert.execute(params![head.seq, n, step.now.as_millis(), head.attempt, text])?;
     }
-    let kept = i64::try_from(LogLine::KEPT).unwrap_or(i64::MAX);
+    let kept = i64::try_from(LogLine::MAX_KEPT).unwrap_or(i64::MAX);
     if n > kept {
         step.prepare("DELETE FROM log WHERE task = ?1 AND n <= ?2")?.execute([head.seq, n - kept])?;
     }
@@ -105,7 +105,7 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> Outcome<Reports> {
             let progress = match row.get::<_, Option<u32>>(0)? {
                 None => None,
                 Some(done) => Some(Progress {
-                    done: Share::from_millionths(done),
+                    done: Fraction::from_millionths(done),
                     message: row.get(1)?,
                     attempt: row.get(2)?,
                     at: Timestamp::from_millis(row.get(3)?),

@@ -6,7 +6,7 @@ use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::task_format::millis;
 use crate::store::{BATCH, DUE_SCHEDULE_HIDDEN, DueSchedule, RunOutcome, ScheduleRun, UNDECLARED_KEPT, schedule_text};
-use crate::types::{AuditAction, Overlap, QueueName, Timestamp};
+use crate::types::{AuditAction, OverlapPolicy, QueueName, Timestamp};
 
 /// Returns the schedules to check now. Each is hidden from other claims for a while, so that one worker at a time
 /// processes it.
@@ -78,7 +78,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> Outcome<RunO
 
 fn skips(stored: &StoredSchedule, run: &ScheduleRun) -> bool {
     let spec = schedule_text::read(run.id.clone(), &stored.spec, stored.payload.clone());
-    spec.is_some_and(|spec| spec.overlap == Overlap::Skip)
+    spec.is_some_and(|spec| spec.overlap == OverlapPolicy::Skip)
 }
 
 /// Returns true if the task of the previous run is unfinished.

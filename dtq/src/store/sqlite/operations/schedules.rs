@@ -7,7 +7,7 @@ use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::Step;
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::{Schedules, schedule_text};
-use crate::types::{Origin, QueueName, Schedule, ScheduleId, TaskId, Timestamp};
+use crate::types::{QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
 
 /// The columns that [`StoredSchedule::read`] reads.
 const COLUMNS: &str =
@@ -106,7 +106,7 @@ impl StoredSchedule {
         let number = |number| u64::try_from(number).unwrap_or(0);
         Ok(Schedule {
             spec,
-            origin: if self.in_code { Origin::Code } else { Origin::Client },
+            origin: if self.in_code { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
             revision: number(self.revision),
             paused: self.paused,
             declared: !self.in_code || (self.left_at.is_none() && self.declared(now)),

@@ -8,7 +8,7 @@ use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::Txn;
 use crate::store::sqlite::errors::Outcome;
 use crate::store::{BATCH, Measurement, SeriesOf, SeriesQuery, StoredPoints};
-use crate::types::{QueueName, Span, Timestamp};
+use crate::types::{QueueName, SeriesSpan, Timestamp};
 
 /// Merges a measurement into the current points. Deletes expired points of any queue, more than it can add.
 pub(super) fn add(txn: &mut Txn<'_>, queue: &QueueName, measurement: &Measurement) -> Outcome<()> {
@@ -59,7 +59,7 @@ pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> Outcome<StoredPoints
 }
 
 pub(super) fn take_sampling_turn(txn: &mut Txn<'_>) -> Outcome<Option<Timestamp>> {
-    let minute = Span::Hour.step_start(txn.now, 0).as_millis();
+    let minute = SeriesSpan::Hour.step_start(txn.now, 0).as_millis();
     let changed = txn.conn.prepare_cached("UPDATE sampled SET at = ?1 WHERE at <> ?1")?.execute([minute])?;
     Ok((changed > 0).then_some(txn.now))
 }

@@ -224,7 +224,7 @@ impl<'t> Step<'t> {
         Ok(())
     }
 
-    /// Records a failed attempt. The latest [`Attempt::KEPT`] are kept.
+    /// Records a failed attempt. The latest [`Attempt::MAX_KEPT`] are kept.
     pub(crate) fn add_attempt(&mut self, head: &Head, started_at: Timestamp, failure: &Failure) -> Outcome<()> {
         let count = "SELECT coalesce(max(n), 0) + 1 FROM attempts WHERE task = ?1";
         let n: i64 = self.prepare(count)?.query_row([head.seq], |row| row.get(0))?;
@@ -239,7 +239,7 @@ impl<'t> Step<'t> {
             failure.kind.as_str(),
             failure.message,
         ])?;
-        let kept = i64::try_from(Attempt::KEPT).unwrap_or(i64::MAX);
+        let kept = i64::try_from(Attempt::MAX_KEPT).unwrap_or(i64::MAX);
         if n > kept {
             self.prepare("DELETE FROM attempts WHERE task = ?1 AND n <= ?2")?.execute([head.seq, n - kept])?;
         }

@@ -10,7 +10,7 @@ use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::Txn;
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::task_format::millis;
-use crate::types::{EventKind, QueueName, Timestamp, Version, WorkerId, WorkerInfo};
+use crate::types::{EventKind, ProgramVersion, QueueName, Timestamp, WorkerId, WorkerInfo};
 
 /// How long the row of a worker that is gone is kept. It is longer than any lease, so all its tasks were reclaimed
 /// before.
@@ -53,14 +53,14 @@ fn note_version(txn: &Txn<'_>, worker: i64, version: &str) -> Outcome<()> {
                AND NOT EXISTS (SELECT 1 FROM workers WHERE version = ?1 AND (expires_at > ?2 OR seq = ?3))";
     txn.conn.prepare_cached(sql)?.execute(params![version, txn.now.as_millis(), worker])?;
     let sql = "DELETE FROM versions WHERE seq <= (SELECT max(seq) FROM versions) - ?1";
-    txn.conn.prepare_cached(sql)?.execute([i64::try_from(Version::KEPT).unwrap_or(i64::MAX)])?;
+    txn.conn.prepare_cached(sql)?.execute([i64::try_from(ProgramVersion::MAX_KEPT).unwrap_or(i64::MAX)])?;
     Ok(())
 }
 
 /// Returns the starts of versions, oldest first.
-pub(super) fn versions(view: &View<'_>) -> Outcome<Vec<Version>> {
+pub(super) fn versions(view: &View<'_>) -> Outcome<Vec<ProgramVersion>> {
     let mut statement = view.conn.prepare_cached("SELECT name, since FROM versions ORDER BY seq")?;
-    let read = |row: &Row<'_>| Ok(Version { name: row.get(0)?, since: Timestamp::from_millis(row.get(1)?) });
+    let read = |row: &Row<'_>| Ok(ProgramVersion { name: row.get(0)?, since: Timestamp::from_millis(row.get(1)?) });
     Ok(statement.query_map((), read)?.collect::<rusqlite::Result<_>>()?)
 }
 

@@ -18,7 +18,7 @@ use crate::store::sqlite::engine::waiters::Wake;
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::task_format::{Head, LocalId, StoredReports, status_code, status_of};
 use crate::store::{Advance, Enqueued, History, Message, Refusal, Signal, Suspension};
-use crate::types::{EventKind, NewTask, QueueName, Status, StepOf, TaskId, Timestamp};
+use crate::types::{EventKind, NewTask, QueueName, Status, TaskId, Timestamp, WorkflowStep};
 
 /// Returns the history of a workflow.
 pub(super) fn history(view: &View<'_>, workflow: &TaskId) -> Outcome<History> {
@@ -137,7 +137,7 @@ fn run_again(step: &mut Step<'_>, workflow: &Head, task: &NewTask, head: &Head) 
 
 /// Ends a step that another task does. `why`: why its end would not count.
 fn end_as(step: &mut Step<'_>, workflow: &Head, task: &NewTask, id: TaskId, why: Option<&str>) -> Outcome<()> {
-    let Some(StepOf { number, part, .. }) = &task.step else { return Ok(()) };
+    let Some(WorkflowStep { number, part, .. }) = &task.step else { return Ok(()) };
     let sql = "SELECT status, result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
                FROM tasks WHERE seq = ?1";
     let read = |row: &Row<'_>| Ok((status_of(row.get(0)?, 0)?, row.get(1)?, row.get::<_, Option<String>>(2)?));
@@ -217,8 +217,8 @@ impl Step<'_> {
     }
 
     /// Stores the step of a workflow that a task performs.
-    fn begin_step(&self, seq: i64, workflow: i64, of: Option<&StepOf>) -> Outcome<()> {
-        let Some(StepOf { number, part, .. }) = of else { return Ok(()) };
+    fn begin_step(&self, seq: i64, workflow: i64, of: Option<&WorkflowStep>) -> Outcome<()> {
+        let Some(WorkflowStep { number, part, .. }) = of else { return Ok(()) };
         let insert = "INSERT INTO steps (task, workflow, number, part) VALUES (?1, ?2, ?3, ?4)";
         self.prepare(insert)?.execute(params![seq, workflow, number, part.map(|(part, _)| part)])?;
         self.note(seq, StoredReports::STEP)

@@ -10,7 +10,7 @@ use crate::admin::diagnostics::Kind;
 use crate::admin::overview::{QueueState, read_each};
 use crate::internal::phrases::{count, minute, number, percent, time_of_day};
 use crate::store::StoreError;
-use crate::types::{DeadLetter, ErrorGroup, Span, Timestamp};
+use crate::types::{DeadLetter, ErrorGroup, SeriesSpan, Timestamp};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::forms::{Form, requeue_or_discard};
@@ -119,7 +119,7 @@ fn head(visit: &Visit, errors: &[SameError<'_>], total: u64) -> Markup {
     sentence(tone, &headline, &detail, html! {})
 }
 
-fn table(visit: &Visit, span: Span, errors: &[SameError<'_>]) -> Markup {
+fn table(visit: &Visit, span: SeriesSpan, errors: &[SameError<'_>]) -> Markup {
     let timeline = Timeline::of_span(visit, span);
     let series = |error: &SameError<'_>| {
         let mut counts = vec![0; span.points()];

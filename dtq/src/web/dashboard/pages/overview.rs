@@ -8,7 +8,7 @@ use crate::admin::diagnostics::Kind;
 use crate::admin::overview::{QueueState, read_each};
 use crate::internal::phrases::{count, count_are, duration, number};
 use crate::store::StoreError;
-use crate::types::{Point, Span};
+use crate::types::{SeriesPoint, SeriesSpan};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::queue_link;
 use crate::web::dashboard::findings;
@@ -69,7 +69,7 @@ fn no_tasks(visit: &Visit) -> Markup {
 }
 
 /// Returns the timeline: queues with problems first, then the busiest ones.
-async fn queues(visit: &Visit, span: Span) -> Result<Markup, StoreError> {
+async fn queues(visit: &Visit, span: SeriesSpan) -> Result<Markup, StoreError> {
     let mut queues: Vec<_> = visit.overview().queues.iter().collect();
     queues.sort_by_cached_key(|queue| {
         let problem = visit.snapshot.findings.iter().position(|finding| finding.queue.as_ref() == Some(&queue.name));
@@ -95,12 +95,20 @@ async fn queues(visit: &Visit, span: Span) -> Result<Markup, StoreError> {
 }
 
 /// Returns the time series of a queue.
-pub(super) async fn points(visit: &Visit, queue: &QueueState, span: Span) -> Result<Vec<Point>, StoreError> {
-    if span == Span::Hour { Ok(queue.minutes.clone()) } else { visit.client().queue(&queue.name).series(span).await }
+pub(super) async fn points(
+    visit: &Visit,
+    queue: &QueueState,
+    span: SeriesSpan,
+) -> Result<Vec<SeriesPoint>, StoreError> {
+    if span == SeriesSpan::Hour {
+        Ok(queue.minutes.clone())
+    } else {
+        visit.client().queue(&queue.name).series(span).await
+    }
 }
 
 /// Returns the succeeded and the failed attempts.
-pub(super) fn attempts(timeline: &Timeline, points: &[Point]) -> Bars {
+pub(super) fn attempts(timeline: &Timeline, points: &[SeriesPoint]) -> Bars {
     Bars {
         up: Series::counts("succeeded", timeline.values(points, |point| point.counts.succeeded)),
         down: Series::counts("failed", timeline.values(points, |point| point.counts.failures())),
@@ -109,7 +117,7 @@ pub(super) fn attempts(timeline: &Timeline, points: &[Point]) -> Bars {
 }
 
 /// `busiest` is the highest bar of all queues.
-fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[Point], busiest: u64) -> Markup {
+fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[SeriesPoint], busiest: u64) -> Markup {
     let QueueState { name, stats, limits, .. } = queue;
     let finding = visit.findings_of(name).next();
     let has = |kinds: &[Kind]| visit.findings_of(name).any(|finding| kinds.contains(&finding.kind));

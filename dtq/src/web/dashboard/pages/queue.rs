@@ -9,7 +9,7 @@ use super::{activity, overview};
 use crate::admin::overview::QueueState;
 use crate::internal::phrases::{count, duration, number, percent, time_of_day};
 use crate::store::StoreError;
-use crate::types::{Counts, Point, QueueName, Sample, Span};
+use crate::types::{AttemptCounts, QueueName, QueueSample, SeriesPoint, SeriesSpan};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::tasks_link;
 use crate::web::dashboard::findings;
@@ -131,11 +131,11 @@ impl<'a> Chart<'a> {
     }
 }
 
-fn charts(visit: &Visit, queue: &QueueState, span: Span, points: &[Point]) -> Markup {
+fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesPoint]) -> Markup {
     let (timeline, stats, limits) = (Timeline::of_span(visit, span), &queue.stats, &queue.limits);
     let last = points.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default();
-    let per_step = if span == Span::Hour { "per min".into() } else { format!("per {}", duration(span.step())) };
-    let sampled = |unit, value: fn(Sample) -> u64| {
+    let per_step = if span == SeriesSpan::Hour { "per min".into() } else { format!("per {}", duration(span.step())) };
+    let sampled = |unit, value: fn(QueueSample) -> u64| {
         let up = Series::counts(unit, timeline.values(points, |point| point.sample.map_or(0, value)));
         Bars { up, ..Bars::default() }
     };
@@ -178,7 +178,12 @@ fn charts(visit: &Visit, queue: &QueueState, span: Span, points: &[Point]) -> Ma
 /// Returns the chart of how long the tasks had waited when they started. `last` is the last complete step.
 ///
 /// It shows the mean, because the buckets are too wide for quantiles of long waits.
-fn waiting_time(timeline: &Timeline, queue: &QueueState, points: &[Point], last: &Counts) -> Chart<'static> {
+fn waiting_time(
+    timeline: &Timeline,
+    queue: &QueueState,
+    points: &[SeriesPoint],
+    last: &AttemptCounts,
+) -> Chart<'static> {
     let up = Series::new("s", timeline.values(points, |point| Some(point.counts.waits.mean()?.as_secs_f64())));
     Chart {
         unit: "mean",
@@ -194,7 +199,7 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
     let (time, counts) = visit.client().queue(&queue.name).task_counts().await?;
     let mut tasks: Vec<_> = counts.into_iter().collect();
     tasks.sort_by_key(|(_, counts)| Reverse(counts.attempts()));
-    let busy = |counts: &Counts| counts.durations.sum.as_millis() as u64;
+    let busy = |counts: &AttemptCounts| counts.durations.sum.as_millis() as u64;
     let all_busy = tasks.iter().map(|(_, counts)| busy(counts)).sum();
     let limit = |name: &str| queue.limits.tasks.iter().find(|limit| limit.task == name)?.limit().bound();
     Ok(html! {

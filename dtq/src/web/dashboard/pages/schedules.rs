@@ -8,9 +8,9 @@ use crate::admin::diagnostics::Kind;
 use crate::admin::overview::read_each;
 use crate::client::ScheduleInfo;
 use crate::internal::phrases::{count, count_are, duration, minute, number};
-use crate::schedule::Timetable;
+use crate::schedule::Recurrence;
 use crate::store::StoreError;
-use crate::types::{Missed, Origin, Schedule, ScheduleId, Status, Timestamp, Timing};
+use crate::types::{MissedRunPolicy, Schedule, ScheduleId, ScheduleOrigin, Status, Timestamp, Timing};
 use crate::web::dashboard::charts::Row;
 use crate::web::dashboard::fields::{queue_link, schedule_link, task_link};
 use crate::web::dashboard::findings;
@@ -79,14 +79,14 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
     let (schedule, name) = (&info.schedule, id.name());
     let (tone, headline, next_run) = match pause(&visit, schedule) {
         Some(reason) => (Tone::Warning, format!("{name} is {reason}."), None),
-        None => (Tone::Plain, format!("{name} runs {}.", info.words), info.next),
+        None => (Tone::Plain, format!("{name} runs {}.", info.description), info.next),
     };
     let detail = next_run.map(|at| format!("The next run is at {} UTC.", minute(at, visit.now()))).unwrap_or_default();
     let table = table(&visit, &[info]).await;
     let facts = html! {
         (fact("Task", html! { (schedule.spec.task) " in " a href=(queue_link(id.queue())) { (id.queue()) } }))
         (fact("So far", format!("{}, {} skipped", count(schedule.enqueued, "run"), number(schedule.skipped))))
-        @if schedule.origin == Origin::Code { (fact("Declared", "in the code of its task; change its times there")) }
+        @if schedule.origin == ScheduleOrigin::Code { (fact("Declared", "in the code of its task; change its times there")) }
         (next(buttons(&visit, schedule)))
     };
     Ok(Page::new("Schedules", name, html! { (sentence(tone, &headline, &detail, facts)) (table) }))
@@ -105,7 +105,7 @@ fn buttons(visit: &Visit, schedule: &Schedule) -> Markup {
         } @else {
             (form().ask("Pause", "Runs are skipped until you resume the schedule.", &[("pause-schedule", "Pause")]))
         }
-        @if schedule.origin == Origin::Client {
+        @if schedule.origin == ScheduleOrigin::Client {
             @let form = form().input("When", "when", &when).input("Time zone", "zone", zone);
             (form.ask("Change", "Write a cron expression, or an interval such as 15m.", &[("change-schedule", "Change")]))
         }
@@ -143,7 +143,7 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
     };
     let late = info.next.map(|next| now.since(next)).filter(|late| late.as_secs() > 0);
     let cells = html! {
-        td.note colspan="2" title=(info.words) { (info.words) }
+        td.note colspan="2" title=(info.description) { (info.description) }
         (Cell::time(info.next, now).on_phones("next")) (Cell::time(schedule.last, now))
         td.note.key {
             @if let Some((id, result)) = schedule.last_task.as_ref().zip(result) {
@@ -152,7 +152,7 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
                 span.zero { (NONE) }
             }
         }
-        (Cell::text(late.map_or("0".into(), duration)).amber_if(late > Some(Missed::LATE)))
+        (Cell::text(late.map_or("0".into(), duration)).amber_if(late > Some(MissedRunPolicy::GRACE_PERIOD)))
     };
     let kind = if pause.is_some() { Row::DEEP } else { Row::PLAIN };
     row(kind, name, timeline.lines(kind, lines), cells)
@@ -160,8 +160,8 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
 
 /// Computes the runs on the time axis. The store keeps only the last one.
 fn planned_runs(schedule: &Schedule, now: Timestamp) -> Vec<Timestamp> {
-    let Ok(timetable) = Timetable::of(&schedule.spec.timing) else { return Vec::new() };
-    let first = timetable.next_after(now.minus(DAY / 2).max(schedule.since));
-    let runs = std::iter::successors(first, |run| timetable.next_after(run.plus(CLOSEST)));
+    let Ok(recurrence) = Recurrence::from_timing(&schedule.spec.timing) else { return Vec::new() };
+    let first = recurrence.next_after(now.minus(DAY / 2).max(schedule.since));
+    let runs = std::iter::successors(first, |run| recurrence.next_after(run.plus(CLOSEST)));
     runs.take_while(|run| *run < now.plus(DAY / 2)).collect()
 }

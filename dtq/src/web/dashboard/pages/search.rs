@@ -4,7 +4,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 
 use super::tasks::table;
 use crate::admin::overview::read_each;
-use crate::types::{MAX_KEY, TaskId, TaskSummary};
+use crate::types::{MAX_KEY_LEN, TaskId, TaskSummary};
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
 use crate::web::dashboard::filter::Filter;
 use crate::web::dashboard::layout::Page;
@@ -41,7 +41,7 @@ fn link_by_name(visit: &Visit, text: &str) -> Option<String> {
 /// Returns the tasks of all queues that have this text as their idempotency key.
 async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
     let is_filter = Filter::parse(text, visit.now()).is_ok_and(|filter| filter.tasks.text.is_none());
-    if is_filter || text.len() > MAX_KEY {
+    if is_filter || text.len() > MAX_KEY_LEN {
         return Ok(Vec::new());
     }
     let client = visit.client();

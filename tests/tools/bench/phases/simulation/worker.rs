@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use dtq::store::{Claim, Heartbeat, Settlement, Verdict, Wait};
-use dtq::types::{Delivery, QueueName, Timestamp, WorkerId, WorkerInfo};
+use dtq::types::worker::{WorkerId, WorkerInfo};
+use dtq::types::{Delivery, QueueName, Timestamp};
 use dtq::{Client, WorkerConfig};
 use tokio::time::sleep;
 

@@ -14,7 +14,7 @@ use crate::store::redis::messages::{message_format, move_due};
 use crate::store::redis::reply;
 use crate::store::redis::reply::Entry;
 use crate::store::{Result, StoreError};
-use crate::types::{Form, Incoming, header};
+use crate::types::{Incoming, SubscriptionForm, header};
 
 const OPERATION: &str = "read messages";
 
@@ -45,12 +45,12 @@ impl StreamInbox {
 
     async fn read_available(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
         let StreamState { def, delayed, .. } = &*self.shared;
-        let moved = match def.form == Form::Claiming || def.retries_in_process() {
+        let moved = match def.form == SubscriptionForm::Claiming || def.retries_in_process() {
             true => Ok(()),
             false => move_due(&self.connections, delayed, def.source, "XADD").await,
         };
         let found = match def.min_idle {
-            Some(idle) if def.form == Form::Claiming => {
+            Some(idle) if def.form == SubscriptionForm::Claiming => {
                 Ok(self.find_suspects(self.claim(max, idle, block).await?).await)
             }
             Some(idle) => match self.abandoned(max, idle).await? {

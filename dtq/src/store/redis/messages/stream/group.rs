@@ -6,7 +6,7 @@ use super::StreamInbox;
 use crate::internal::lock;
 use crate::store::redis::reply;
 use crate::store::{Result, StoreError};
-use crate::types::Start;
+use crate::types::StartPosition;
 
 const OPERATION: &str = "make consumer group";
 const BEGINNING: &str = "0";
@@ -43,10 +43,10 @@ impl StreamInbox {
         let known = lock(&self.shared.origin).clone();
         let first = known.is_none();
         let origin = match (known, def.start) {
-            (_, Start::Beginning) => BEGINNING.to_owned(),
+            (_, StartPosition::Beginning) => BEGINNING.to_owned(),
             (Some(origin), _) => origin,
-            (None, Start::After(id)) => id.to_owned(),
-            (None, Start::New) => self.latest().await?.unwrap_or_else(|| BEGINNING.to_owned()),
+            (None, StartPosition::After(id)) => id.to_owned(),
+            (None, StartPosition::New) => self.latest().await?.unwrap_or_else(|| BEGINNING.to_owned()),
         };
         *lock(&self.shared.origin) = Some(origin.clone());
         // The ids of a stream that was deleted and created again may start at a lower value.

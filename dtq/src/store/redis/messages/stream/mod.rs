@@ -27,7 +27,7 @@ use crate::store::messages::{Ending, Inbox, Settling, Tidied};
 use crate::store::redis::connection::server::Connections;
 use crate::store::redis::reply;
 use crate::store::{BATCH, Result};
-use crate::types::{Form, Incoming, SubscriberDef, WorkerId, header};
+use crate::types::{Incoming, SubscriberDef, SubscriptionForm, WorkerId, header};
 
 /// The longest delay of a retry of a pending entry. An instant further away may not exist.
 const LONGEST_DELAY: Duration = Duration::from_secs(366 * 24 * 3600);
@@ -108,7 +108,7 @@ impl StreamInbox {
     /// Returns the commands that settle a message, in order.
     fn steps(&self, message: &Incoming, id: &str, ending: &Ending) -> Vec<Step> {
         let StreamState { def, delayed, .. } = &*self.shared;
-        let claiming = def.form == Form::Claiming;
+        let claiming = def.form == SubscriptionForm::Claiming;
         let first = match ending {
             Ending::Retry | Ending::Later { .. } if claiming => return Vec::new(),
             Ending::Release if claiming => return vec![self.give_back(message, id)],
@@ -187,7 +187,9 @@ impl Inbox for StreamInbox {
         match (ending, self.shared.def.min_idle) {
             // The delay is longer than the idle time after which the entry is claimed. The entry is renewed until the
             // rest of the delay has passed.
-            (Ending::Later { delay, .. }, Some(idle)) if self.shared.def.form == Form::Claiming && *delay > idle => {
+            (Ending::Later { delay, .. }, Some(idle))
+                if self.shared.def.form == SubscriptionForm::Claiming && *delay > idle =>
+            {
                 self.shared.parked.park(id, Instant::now() + (*delay - idle).min(LONGEST_DELAY));
             }
             _ => self.shared.unsettled.release(id.as_bytes()),

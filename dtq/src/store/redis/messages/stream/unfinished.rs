@@ -12,7 +12,7 @@ use crate::store::messages::Ending;
 use crate::store::redis::messages::message_format::is_suspect_after_loss;
 use crate::store::redis::messages::message_keys;
 use crate::store::redis::messages::steps::Step;
-use crate::types::{Form, Incoming};
+use crate::types::{Incoming, SubscriptionForm};
 
 /// How much longer than `min_idle` the set is kept. It may contain entries that another program has acknowledged.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
@@ -46,7 +46,7 @@ impl StreamInbox {
     /// Returns the command that removes a settled entry from the set. A released suspect stays one.
     pub(super) fn unmark(&self, message: &Incoming, id: &str, ending: &Ending) -> Option<Step> {
         let StreamState { def, .. } = &*self.shared;
-        let is_marked = def.form == Form::Claiming && message.deliveries > 1;
+        let is_marked = def.form == SubscriptionForm::Claiming && message.deliveries > 1;
         let stays = message.suspect && *ending == Ending::Release;
         let key = || message_keys::unfinished(def.source, def.group);
         (is_marked && !stays).then(|| Step::new("SREM", &key(), [Bytes::from(id.to_owned())]))

@@ -28,7 +28,7 @@ const SHOWN_BYTES: usize = 16 << 10;
 
 /// Returns the task in the field `id`.
 pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record, HttpError> {
-    visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(HttpError::no_task)
+    visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(HttpError::no_task_concurrency)
 }
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
@@ -83,7 +83,7 @@ fn state(task: &Record, now: Timestamp) -> (Tone, String, String) {
     let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
     let (due, finished) = (time(task.due_at), time(task.finished_at));
     let limit = attempt_limit(task.policy.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
-    let attempts = count(task.attempts_in_all(), "attempt");
+    let attempts = count(task.total_attempts(), "attempt");
     let plain = |state: &str, detail: &str| (Tone::Plain, state.to_owned(), detail.to_owned());
     match (task.status, task.waits_for.as_deref()) {
         (Status::Pending, None | Some("")) => plain("is delayed", &format!("It starts at {due}.")),

@@ -4,12 +4,12 @@ use maud::{Markup, html};
 
 use crate::internal::phrases::{count, number};
 use crate::web::dashboard::parts::excerpt;
-use crate::workflow::FlowStep;
+use crate::workflow::StepSummary;
 
 /// The number of steps that are shown: the latest ones.
 const SHOWN: usize = 100;
 
-pub(super) fn section(steps: &[FlowStep]) -> Markup {
+pub(super) fn section(steps: &[StepSummary]) -> Markup {
     let earlier = steps.len().saturating_sub(SHOWN);
     html! {
         @if !steps.is_empty() {
@@ -24,7 +24,7 @@ pub(super) fn section(steps: &[FlowStep]) -> Markup {
     }
 }
 
-fn item(step: &FlowStep) -> Markup {
+fn item(step: &StepSummary) -> Markup {
     let is_unfinished = step.ended < step.tasks;
     html! {
         li.failed[step.failed > 0].unfinished[is_unfinished] {

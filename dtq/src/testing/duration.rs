@@ -8,24 +8,24 @@ use std::time::Duration;
     label = "not a duration",
     note = "write text such as `\"10m\"` or `\"1h30m\"`, or a `std::time::Duration`"
 )]
-pub trait Span {
+pub trait IntoDuration {
     /// Returns the duration.
     ///
     /// # Panics
     /// Panics when the text is not a duration.
-    fn span(self) -> Duration;
+    fn into_duration(self) -> Duration;
 }
 
-impl Span for Duration {
-    fn span(self) -> Duration {
+impl IntoDuration for Duration {
+    fn into_duration(self) -> Duration {
         self
     }
 }
 
-impl Span for &str {
+impl IntoDuration for &str {
     #[track_caller]
     #[allow(clippy::panic, reason = "a test fails by it")]
-    fn span(self) -> Duration {
+    fn into_duration(self) -> Duration {
         // A closure would hide the test's line from the panic.
         match humantime::parse_duration(self) {
             Ok(duration) => duration,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::Timetable;
+use dtq::Recurrence;
 
 #[path = "../../dtq-macros/src/cron.rs"]
 mod cron;
@@ -70,7 +70,7 @@ const PIECES: [&str; 58] = [
 ];
 
 fn agree(text: &str) {
-    let (macros, library) = (cron::check(text), Timetable::cron(text, "UTC"));
+    let (macros, library) = (cron::check(text), Recurrence::cron(text, "UTC"));
     // The macros check the syntax only.
     let library = library.map(drop).or_else(|error| match error.to_string().contains("never matches") {
         true => Ok(()),
@@ -142,18 +142,18 @@ fn junk_is_refused_at_once_and_what_is_rare_is_found() {
         "* * * *",
     ];
     for text in junk.into_iter().chain([long.as_str()]) {
-        assert!(Timetable::cron(text, "Europe/Berlin").is_err(), "{text}");
+        assert!(Recurrence::cron(text, "Europe/Berlin").is_err(), "{text}");
     }
     for interval in [Duration::ZERO, Duration::from_nanos(1)] {
-        assert!(Timetable::every(interval).is_err());
+        assert!(Recurrence::every(interval).is_err());
     }
     // 1 August 2026, and 29 February 2028.
     let from = dtq::types::Timestamp::from_millis(1_785_542_400_000);
-    let leap = Timetable::cron("0 0 29 2 *", "Europe/Berlin").unwrap().next_after(from).unwrap();
+    let leap = Recurrence::cron("0 0 29 2 *", "Europe/Berlin").unwrap().next_after(from).unwrap();
     assert_eq!(leap.to_string(), "2028-02-28T23:00:00.000Z");
-    let sparse = Timetable::cron("0 0 29 2 */6", "America/New_York").unwrap();
+    let sparse = Recurrence::cron("0 0 29 2 */6", "America/New_York").unwrap();
     assert!(sparse.next_after(leap).unwrap() > leap);
-    assert!(Timetable::cron("* * * * *", &"Europe/".repeat(2_000)).unwrap_err().to_string().len() < 250);
+    assert!(Recurrence::cron("* * * * *", &"Europe/".repeat(2_000)).unwrap_err().to_string().len() < 250);
     let used = cpu_time() - began;
     assert!(used < Duration::from_millis(100), "{used:?}");
 }

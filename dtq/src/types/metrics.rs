@@ -1,15 +1,16 @@
-//! Time series of a queue.
+//! The time series of a queue: attempts, their durations, and the size of the queue. See
+//! [`Queue::series`](crate::Queue::series).
 
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::counts::Counts;
+pub use super::counts::{AttemptCounts, Histogram};
 use super::timestamp::Timestamp;
 
 /// The state of a queue at one time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Sample {
+pub struct QueueSample {
     /// The number of ready tasks.
     pub ready: u64,
     /// The number of running tasks.
@@ -23,19 +24,20 @@ pub struct Sample {
 /// One step of a time series.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Point {
+pub struct SeriesPoint {
     /// The start of the step.
     pub at: Timestamp,
     /// The attempts that workers reported in the step. They report every 10 s.
-    pub counts: Counts,
+    pub counts: AttemptCounts,
     /// The maximum of each number in the samples of the step. Workers and `dtq serve` sample a queue once a minute while
     /// it has unfinished tasks.
-    pub sample: Option<Sample>,
+    pub sample: Option<QueueSample>,
 }
 
 /// The time that a series covers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Span {
+#[non_exhaustive]
+pub enum SeriesSpan {
     /// One hour, in steps of 1 min.
     #[default]
     Hour,
@@ -47,7 +49,7 @@ pub enum Span {
     Week,
 }
 
-impl Span {
+impl SeriesSpan {
     /// All spans, the shortest first.
     pub const ALL: [Self; 4] = [Self::Hour, Self::EightHours, Self::Day, Self::Week];
 
@@ -102,7 +104,7 @@ impl Span {
     }
 }
 
-impl FromStr for Span {
+impl FromStr for SeriesSpan {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

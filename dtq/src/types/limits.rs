@@ -1,16 +1,17 @@
-//! Pause and limits of a queue.
+//! The limits of queues and tasks, and whether a queue is paused. See [`Queue::limits`](crate::Queue::limits) and
+//! [`Queue::set_limits`](crate::Queue::set_limits).
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use super::audit::By;
-use super::rate::Rate;
+pub use super::rate::Rate;
 use super::timestamp::Timestamp;
 
 /// When, by whom and why a queue was paused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Pause {
+pub struct PauseInfo {
     /// When it was paused, by the store's clock.
     pub since: Timestamp,
     /// By whom, and why.
@@ -48,9 +49,9 @@ impl<T: fmt::Display> fmt::Display for Limit<T> {
 /// Changes to the limits of a queue. Limits that are not named keep their value.
 ///
 /// ```
-/// use dtq::types::LimitChanges;
+/// use dtq::types::limits::LimitChanges;
 ///
-/// let changes = LimitChanges::new().depth(10_000).task("charge", 5).no_concurrency();
+/// let changes = LimitChanges::new().depth(10_000).task_concurrency("charge", 5).no_concurrency();
 /// assert_eq!(changes.to_string(), "depth=10000 concurrency=none charge=5");
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -72,8 +73,8 @@ impl LimitChanges {
 
     /// Sets the depth limit: the maximum number of ready and delayed tasks. With zero the queue accepts no tasks.
     #[must_use]
-    pub fn depth(mut self, most: u32) -> Self {
-        self.depth = Some(Limit::AtMost(most));
+    pub fn depth(mut self, max: u32) -> Self {
+        self.depth = Some(Limit::AtMost(max));
         self
     }
 
@@ -86,8 +87,8 @@ impl LimitChanges {
 
     /// Sets the concurrency limit of the queue across all workers. With zero no task starts.
     #[must_use]
-    pub fn concurrency(mut self, most: u32) -> Self {
-        self.concurrency = Some(Limit::AtMost(most));
+    pub fn concurrency(mut self, max: u32) -> Self {
+        self.concurrency = Some(Limit::AtMost(max));
         self
     }
 
@@ -115,19 +116,19 @@ impl LimitChanges {
     /// Sets the concurrency limit of a task across all workers. It replaces the limit that the workers declare. With
     /// zero no task with this name starts.
     #[must_use]
-    pub fn task(self, name: impl Into<String>, most: u32) -> Self {
-        self.of_task(name.into(), Some(Limit::AtMost(most)))
+    pub fn task_concurrency(self, name: impl Into<String>, max: u32) -> Self {
+        self.of_task(name.into(), Some(Limit::AtMost(max)))
     }
 
     /// Removes the concurrency limit of a task, also the one that the workers declare.
     #[must_use]
-    pub fn no_task(self, name: impl Into<String>) -> Self {
+    pub fn no_task_concurrency(self, name: impl Into<String>) -> Self {
         self.of_task(name.into(), Some(Limit::Unlimited))
     }
 
     /// Restores the concurrency limit that the workers declare for a task (`#[dtq::task(concurrency = ..)]`).
     #[must_use]
-    pub fn task_as_declared(self, name: impl Into<String>) -> Self {
+    pub fn task_concurrency_as_declared(self, name: impl Into<String>) -> Self {
         self.of_task(name.into(), None)
     }
 
@@ -208,6 +209,7 @@ impl GroupLimits {
 
 /// A group of a task with waiting tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct WaitingGroup {
     /// The group, such as `7` for `group = "{tenant}"`.
     pub group: String,
@@ -271,7 +273,7 @@ impl TaskLimit {
 #[non_exhaustive]
 pub struct QueueLimits {
     /// Set while the queue is paused.
-    pub paused: Option<Pause>,
+    pub paused: Option<PauseInfo>,
     /// The depth limit.
     pub max_depth: Option<u32>,
     /// The number of pending, queued and retrying tasks.

@@ -11,7 +11,7 @@ use super::timestamp::Timestamp;
 #[non_exhaustive]
 pub struct Progress {
     /// The fraction of the work that is done.
-    pub done: Share,
+    pub done: Fraction,
     /// A message of the task, truncated to [`Progress::MAX_MESSAGE`] bytes.
     pub message: String,
     /// The attempt that reported it.
@@ -27,13 +27,13 @@ impl Progress {
 
 /// A fraction from 0 to 1, stored in millionths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Share(u32);
+pub struct Fraction(u32);
 
-impl Share {
+impl Fraction {
     const WHOLE: u32 = 1_000_000;
 
     /// Converts a number from 0.0 to 1.0. Other numbers are clamped, and NaN becomes 0.0.
-    pub fn of(fraction: f64) -> Self {
+    pub fn new(fraction: f64) -> Self {
         // The cast converts NaN to 0.
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bounded in this line")]
         Self((fraction.clamp(0.0, 1.0) * f64::from(Self::WHOLE)).round() as u32)
@@ -51,26 +51,26 @@ impl Share {
     }
 
     /// Returns the fraction as a number from 0.0 to 1.0.
-    pub fn fraction(self) -> f64 {
+    pub fn as_f64(self) -> f64 {
         f64::from(self.0) / f64::from(Self::WHOLE)
     }
 }
 
 /// Formats the fraction in percent, with one decimal.
-impl fmt::Display for Share {
+impl fmt::Display for Fraction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.1} %", self.fraction() * 100.0)
+        write!(f, "{:.1} %", self.as_f64() * 100.0)
     }
 }
 
 /// Serializes the fraction as a number from 0.0 to 1.0.
-impl Serialize for Share {
+impl Serialize for Fraction {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_f64(self.fraction())
+        serializer.serialize_f64(self.as_f64())
     }
 }
 
-/// One line of a task's log. Stores keep the latest [`LogLine::KEPT`] lines of a task.
+/// One line of a task's log. Stores keep the latest [`LogLine::MAX_KEPT`] lines of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct LogLine {
@@ -86,7 +86,7 @@ impl LogLine {
     /// The maximum length of a line in bytes.
     pub const MAX_TEXT: usize = 512;
     /// The number of lines that are kept for a task: the latest ones.
-    pub const KEPT: usize = 100;
+    pub const MAX_KEPT: usize = 100;
 }
 
 #[cfg(test)]
@@ -94,10 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_bounded_and_survives() {
+    fn a_fraction_is_bounded_and_survives() {
         for (given, kept) in [(0.4, 0.4), (-1.0, 0.0), (7.0, 1.0), (f64::NAN, 0.0), (f64::INFINITY, 1.0)] {
-            assert_eq!(Share::of(given).fraction().to_bits(), f64::to_bits(kept), "{given}");
+            assert_eq!(Fraction::new(given).as_f64().to_bits(), f64::to_bits(kept), "{given}");
         }
-        assert_eq!(Share::of(0.123).to_string(), "12.3 %");
+        assert_eq!(Fraction::new(0.123).to_string(), "12.3 %");
     }
 }
