@@ -183,7 +183,7 @@ pub(crate) fn call(
 ) -> TokenStream {
     let given = params.iter().map(|param| match param {
         Param::Lent(place) => quote_spanned!(function::at(*place)=> &__ctx),
-        Param::Flow(place) => quote_spanned!(function::at(*place)=> #private::flow(&__ctx)),
+        Param::Flow(place) => quote_spanned!(function::at(*place)=> &#private::current_flow()),
         Param::State(ty) => {
             let of = function::item_of(ty, quote!(#private::SharedState), of);
             quote!(#of(&__ctx))

@@ -5,25 +5,26 @@ use std::time::Duration;
 pub use crate::client::{Call, CallMany, KeyLookup};
 pub use crate::context::Context;
 pub use crate::context::shared_state::StateType;
+pub use crate::handler::batch::{each, only};
 pub use crate::register;
+pub use crate::registry::Registration;
 pub use crate::subscriber::{FromMessage, Message, Subscriber, SubscriberOutput, SubscriberRegistration, unreadable};
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
-pub use crate::task::batch::{each, only};
 pub use crate::task::definition::{BatchOptions, Task, TaskDef};
-pub use crate::task::handler::{permanent_if, settled};
 pub use crate::task::keys::key;
 pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, Storable};
-pub use crate::task::registration::Registration;
+pub use crate::task::outcome::{permanent_if, settled};
 pub use crate::types::limits::Rate;
 pub use crate::types::schedule::{MissedRunPolicy, OverlapPolicy};
 pub use crate::types::subscriber::{DelayedRetry, StartPosition, SubscriberDef, SubscriptionForm};
 pub use crate::types::{Backoff, Idempotency, OnConflict, Unique, Until};
 pub use crate::worker::app::App;
+pub use crate::workflow::attempt::current_flow;
 
 #[cfg(feature = "linkme")]
-pub use crate::subscriber::linked::SUBSCRIBERS;
+pub use crate::registry::linked::TASKS;
 #[cfg(feature = "linkme")]
-pub use crate::task::linked::TASKS;
+pub use crate::subscriber::linked::SUBSCRIBERS;
 #[cfg(not(feature = "linkme"))]
 pub use inventory;
 #[cfg(feature = "linkme")]
@@ -34,11 +35,6 @@ pub use crate::cli::{Connect, DEFAULT_CONNECT, SetUp, main, setup_result, tool};
 
 #[cfg(feature = "sqlite")]
 pub use crate::testing::{TestApp, TestReturn, run as test};
-
-/// Returns the [`Flow`](crate::Flow) of a workflow.
-pub fn flow(ctx: &Context) -> &crate::Flow {
-    ctx.flow()
-}
 
 /// The return type of [`Task::write`].
 pub type Written = Result<(), serde_json::Error>;

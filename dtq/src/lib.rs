@@ -41,8 +41,11 @@ pub mod admin;
 mod cli;
 mod client;
 mod context;
+mod handler;
 mod internal;
 pub mod prelude;
+#[doc(hidden)]
+pub mod registry;
 mod schedule;
 #[doc(hidden)]
 pub mod store;
@@ -56,9 +59,9 @@ pub mod web;
 mod worker;
 mod workflow;
 
-// The project's own tests use these. They are not public API and may change in any release.
+// The project's own tests use this and the hidden modules. They are not public API and may change in any release.
 #[doc(hidden)]
-pub use {internal::clock, task::registry};
+pub use internal::clock;
 
 pub use internal::signals::shutdown_signal;
 
@@ -71,6 +74,8 @@ pub use client::{
 };
 pub use context::Context;
 pub use context::once::{OnceFuture, OnceValue};
+pub use registry::RegistryError;
+pub use registry::middleware::Next;
 pub use schedule::{Recurrence, RecurrenceError};
 #[cfg(feature = "redis")]
 pub use store::connect::{Credentials, CredentialsProvider, RedisOptions};
@@ -81,12 +86,10 @@ pub use subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,
 };
 pub use task::definition::{BatchOptions, Task, TaskDef};
-pub use task::errors::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
-pub use task::middleware::Next;
 pub use task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, TaskOutput};
-pub use task::registry::RegistryError;
 #[cfg(feature = "sqlite")]
 pub use testing::TestApp;
+pub use types::task_error::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
 pub use types::{Idempotency, OnConflict, Unique, Until};
 pub use worker::app::App;
 pub use worker::{

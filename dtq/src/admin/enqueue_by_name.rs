@@ -6,9 +6,9 @@ use serde::Deserialize;
 
 use crate::client::{Client, EnqueueError, new_task};
 use crate::internal::suggest;
+use crate::registry::payload_check::{self, PayloadError};
+use crate::registry::{Keys, Registration, Registry};
 use crate::store::StoreError;
-use crate::task::payload_check::{self, PayloadError};
-use crate::task::registry::{Keys, Registration, Registry};
 use crate::types::{Delay, NewTask, Policy, Priority, QueueName, WorkerInfo};
 
 /// The arguments in messages about a task whose arguments are unknown.

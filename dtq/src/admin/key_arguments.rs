@@ -6,8 +6,9 @@ use serde_json::Value;
 
 use crate::admin::RequeueError;
 use crate::client::Client;
-use crate::task::registration::Registration;
-use crate::task::{definition_json, linked};
+use crate::registry::Registration;
+use crate::registry::linked;
+use crate::task::definition_json;
 use crate::types::Record;
 
 /// The fields of a task's definition that name these arguments. `task/definition_json.rs` writes them.

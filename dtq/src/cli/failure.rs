@@ -1,6 +1,6 @@
 //! Errors of a command, with their exit codes.
 
-use crate::task::errors::BoxError;
+use crate::types::task_error::BoxError;
 
 /// Exit codes. They are stable for scripts and supervisors, and [`super::args::EXIT_CODES`] documents them.
 pub(super) mod exit {

@@ -21,8 +21,8 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::admin::unavailable::Unavailable;
 use crate::client::Client;
+use crate::registry::{Registry, RegistryError};
 use crate::store::connect;
-use crate::task::registry::{Registry, RegistryError};
 use crate::worker::app::App;
 
 use args::{Command, ProgramArgs, StoreArgs, ToolArgs, WorkerArgs, parse_as};

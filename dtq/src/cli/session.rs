@@ -7,8 +7,8 @@ use super::output::{Output, note};
 use crate::admin::unavailable::{FLEET, Unavailable};
 use crate::client::Client;
 use crate::internal::suggest;
+use crate::registry::Registry;
 use crate::store::StoreError;
-use crate::task::registry::Registry;
 use crate::types::{QueueName, QueueStats, TaskId, Timestamp};
 
 /// A client of the store, the program's tasks if it has any, and the output.

@@ -9,7 +9,7 @@ use tracing::Dispatch;
 use tracing::dispatcher;
 use tracing::subscriber::NoSubscriber;
 
-use crate::task::errors::{BoxError, IntoTaskError};
+use crate::types::task_error::{BoxError, IntoTaskError};
 
 /// The future of the set-up function.
 pub type SetUp<'a> = Pin<Box<dyn Future<Output = Result<Kept, BoxError>> + 'a>>;

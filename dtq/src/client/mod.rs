@@ -32,21 +32,18 @@ pub use current::ClientScope;
 pub use errors::{EnqueueError, ResultError};
 pub use handle::Handle;
 pub use queue::Queue;
+pub(crate) use request::CallGuard;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
 pub use together::Calls;
 pub use validation::ClientLimits;
-
-use serde::Serialize;
-use uuid::Uuid;
 
 use crate::internal::{failpoint, traces};
 #[cfg(feature = "redis")]
 use crate::store::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
 use crate::store::connect::SqliteOptions;
-use crate::store::{CancelOutcome, CancelRequest, Enqueued, EventQuery, Signal, Store, StoreError, Warning, connect};
+use crate::store::{CancelOutcome, CancelRequest, Enqueued, EventQuery, Store, StoreError, Warning, connect};
 use crate::types::{By, EventPage, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
-use crate::workflow::StepSummary;
 
 use batching::Batcher;
 use completion::Watch;
@@ -229,34 +226,6 @@ impl Client {
     /// Cancels a task. The reason is kept in its record, and in the audit log with the name of the client's user.
     pub async fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
         self.inner.store.cancel(CancelRequest { id: id.clone(), by: self.by(reason) }).await
-    }
-
-    /// Returns the steps that a [workflow](crate::Flow) has called, in order. Returns none for other tasks.
-    pub async fn steps(&self, workflow: &TaskId) -> Result<Vec<StepSummary>, StoreError> {
-        let history = self.inner.store.history(workflow).await?;
-        crate::workflow::steps(history).map_err(|detail| StoreError::Corrupt {
-            operation: "history",
-            store: self.inner.store.address().to_owned(),
-            detail,
-        })
-    }
-
-    /// Sends a signal to a [workflow](crate::Flow), which receives it with [`Flow::signal`](crate::Flow::signal). Returns false
-    /// if the workflow is finished or unknown.
-    ///
-    /// # Errors
-    /// Returns an error if the value cannot be encoded, or if the store fails.
-    pub async fn signal<T: Serialize + ?Sized>(
-        &self,
-        workflow: &TaskId,
-        name: impl Into<String>,
-        value: &T,
-    ) -> Result<bool, EnqueueError> {
-        let name = name.into();
-        let message = crate::store::Message::signal(&name, value);
-        let message = message.map_err(|detail| EnqueueError::Unencodable { task: name, detail })?;
-        let signal = Signal { workflow: workflow.clone(), id: Uuid::new_v4().simple().to_string(), message };
-        self.inner.store.signal(signal).await.map_err(|cause| EnqueueError::Store { tasks: 1, cause })
     }
 
     /// Returns a handle to a task that was enqueued elsewhere. `T` is its result type.

@@ -15,9 +15,8 @@ use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 
 use crate::store::Store;
-use crate::task::errors::{ClassifiedError, IntoTaskError, TaskError};
+use crate::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use crate::types::{Delivery, Lease, Priority, QueueName, TaskId, Timestamp};
-use crate::workflow::Flow;
 use once::{OnceFuture, OnceResults, OnceValue};
 use progress::{PendingReports, Reporting, Written};
 use shared_state::States;
@@ -26,8 +25,6 @@ use shared_state::States;
 #[derive(Clone)]
 pub struct Context {
     inner: Arc<Inner>,
-    /// Of a workflow.
-    flow: Option<Flow>,
 }
 
 struct Inner {
@@ -78,7 +75,7 @@ impl Context {
             reporting: Reporting::new(Some(pending_reports), checkpoint),
             expires: left.and_then(|left| Instant::now().checked_add(left)),
         };
-        Self { inner: Arc::new(inner), flow: None }
+        Self { inner: Arc::new(inner) }
     }
 
     /// Creates a context without a worker, for unit tests that call a task's function directly.
@@ -101,7 +98,7 @@ impl Context {
             reporting: Reporting::new(None, None),
             expires: None,
         };
-        Self { inner: Arc::new(inner), flow: None }
+        Self { inner: Arc::new(inner) }
     }
 
     /// Returns the task's name.
@@ -296,19 +293,6 @@ impl Context {
     /// Returns the worker's store, or `None` for a detached context.
     pub(crate) fn store(&self) -> Option<Arc<dyn Store>> {
         self.inner.once.store.clone()
-    }
-
-    pub(crate) fn with_flow(&self, flow: Flow) -> Self {
-        Self { inner: self.inner.clone(), flow: Some(flow) }
-    }
-
-    /// Returns what a workflow awaits.
-    ///
-    /// # Panics
-    /// Panics for the context of another task, or for a detached one.
-    #[allow(clippy::panic, reason = "the worker sets it; a panic here becomes a failed attempt")]
-    pub(crate) fn flow(&self) -> &Flow {
-        self.flow.as_ref().unwrap_or_else(|| panic!("a workflow runs only on a worker or in a `TestApp`"))
     }
 
     pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {

@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 
 use crate::internal::{backoff, codec, lock};
 use crate::store::{OnceEnd, OnceRequest, OnceState, Result as StoreResult, Store};
-use crate::task::errors::{ClassifiedError, IntoTaskError, TaskError};
 use crate::types::Lease;
+use crate::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 
 /// The future of [`Context::once`](crate::Context::once).
 pub type OnceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClassifiedError>> + Send + 'a>>;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::internal::{codec, lock};
 use crate::store::Report;
-use crate::task::errors::{ClassifiedError, TaskError};
+use crate::types::task_error::{ClassifiedError, TaskError};
 use crate::types::{Fraction, Lease, LogLine, Progress, QueueName, cut};
 
 /// The largest encoded checkpoint in bytes.

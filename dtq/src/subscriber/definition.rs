@@ -1,11 +1,7 @@
-//! The `Subscriber` trait and its registration.
+//! The `Subscriber` trait.
 
-use std::any::TypeId;
-
-use super::handler;
-use super::message::{Message, MessageCall};
+use super::message::Message;
 use crate::context::shared_state::StateType;
-use crate::task::handler::HandlerFuture;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::SubscriberDef;
 
@@ -25,26 +21,4 @@ pub trait Subscriber: 'static {
     /// Handles one message. The future of a plain function ([`SubscriberDef::blocking`]) must be ready at the first
     /// poll.
     fn handler(message: Message) -> impl Future<Output = AttemptOutcome> + Send;
-}
-
-/// A subscriber that is linked into the program or registered explicitly.
-#[derive(Debug, Clone, Copy)]
-pub struct SubscriberRegistration {
-    /// Its options.
-    pub(crate) def: SubscriberDef,
-    /// The types of its `#[state]` parameters.
-    pub(crate) state: &'static [StateType],
-    /// The generated function that handles a message.
-    pub(crate) handler: fn(MessageCall) -> HandlerFuture,
-    /// The type that implements [`Subscriber`].
-    pub(crate) identity: fn() -> TypeId,
-}
-
-impl SubscriberRegistration {
-    /// Creates the registration of a subscriber.
-    pub const fn of<S: Subscriber>() -> Self {
-        // The function that is not selected is not compiled.
-        let handler = if S::DEF.blocking { handler::run_blocking::<S> } else { handler::run::<S> };
-        Self { def: S::DEF, state: S::STATE, handler, identity: TypeId::of::<S> }
-    }
 }

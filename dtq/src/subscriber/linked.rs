@@ -1,4 +1,4 @@
-//! The subscribers of all crates of a program, collected by the linker. See `task/linked.rs`.
+//! The subscribers of all crates of a program, collected by the linker. See `registry/linked.rs`.
 
 use super::SubscriberRegistration;
 

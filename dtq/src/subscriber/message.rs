@@ -9,9 +9,9 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::shared_state::States;
+use crate::handler::threads::Thread;
 use crate::store::StoreError;
 use crate::store::messages::{Ending, Settling};
-use crate::task::threads::Thread;
 use crate::types::{Incoming, SubscriberDef, SubscriptionForm};
 
 /// A delivered message. Cheap to clone.

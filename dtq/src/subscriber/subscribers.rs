@@ -2,9 +2,9 @@
 
 use std::panic::Location;
 
-use super::definition::SubscriberRegistration;
 use super::linked;
 use super::order_key::OrderKey;
+use super::registration::SubscriberRegistration;
 use crate::context::shared_state::States;
 use crate::types::SubscriberDef;
 

@@ -7,8 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::arguments::{Fields, Payload};
-use super::handler::not_ready;
-use super::outcome::AttemptOutcome;
+use super::outcome::{AttemptOutcome, not_ready};
 use crate::context::Context;
 use crate::context::shared_state::StateType;
 use crate::schedule::{Recurrence, RecurrenceError};

@@ -9,7 +9,8 @@ use serde::Serialize;
 
 use crate::internal::codec;
 use crate::store::Suspension;
-use crate::types::Failure;
+use crate::types::task_error::{Directive, IntoTaskError, TaskError};
+use crate::types::{ErrorKind, Failure};
 
 /// How an attempt ended, as [middleware](crate::App::middleware) sees it. A [`TaskError`](crate::TaskError) converts into
 /// it.
@@ -144,6 +145,68 @@ impl<T, E> IntoOutcome for Result<T, E> {
 
     fn into_outcome(self) -> Result<Outcome<T>, E> {
         self.map(Outcome::Ack)
+    }
+}
+
+/// The error for a handler written by hand that awaits although it is a plain function.
+pub(crate) fn not_ready() -> AttemptOutcome {
+    AttemptOutcome::Failed(Failure::new(ErrorKind::Error, "a handler whose definition is `blocking` must not await"))
+}
+
+/// Converts the return value of a handler into the end of the attempt.
+pub fn settled<T: Storable, E: IntoTaskError<M>, M>(outcome: Result<Outcome<T>, E>) -> AttemptOutcome {
+    ended(outcome.map_err(IntoTaskError::into_task_error))
+}
+
+/// Converts the return value of a handler for a task with `permanent_if = rule`. When `rule` returns true, the error is
+/// permanent, whatever directive the handler gave it.
+pub fn permanent_if<T, E, M>(outcome: Result<Outcome<T>, E>, rule: fn(&E) -> bool) -> AttemptOutcome
+where
+    T: Storable,
+    E: IntoTaskError<M>,
+{
+    ended(outcome.map_err(|error| {
+        let permanent = rule(&error);
+        let error = error.into_task_error();
+        if permanent { error.made_permanent() } else { error }
+    }))
+}
+
+fn ended<T: Storable>(returned: Result<Outcome<T>, TaskError>) -> AttemptOutcome {
+    match returned {
+        Ok(outcome) => acknowledged(outcome),
+        Err(error) => error.into(),
+    }
+}
+
+fn acknowledged<T: Storable>(outcome: Outcome<T>) -> AttemptOutcome {
+    match outcome {
+        Outcome::Ack(value) => match value.stored() {
+            Ok(bytes) => AttemptOutcome::Succeeded(bytes),
+            Err(error) => AttemptOutcome::Failed(Failure::new(ErrorKind::Unencodable, format!("result: {error}"))),
+        },
+        Outcome::Retry => AttemptOutcome::Retry { after: None, failure: requested() },
+        Outcome::RetryAfter(delay) => AttemptOutcome::Retry { after: Some(delay), failure: requested() },
+        Outcome::Drop => AttemptOutcome::Drop("dropped by its handler".into()),
+        Outcome::Snooze(delay) => AttemptOutcome::Snooze(delay),
+    }
+}
+
+fn requested() -> Failure {
+    Failure::new(ErrorKind::Retry, "the handler requested a retry")
+}
+
+/// Ends an attempt with an error.
+impl From<TaskError> for AttemptOutcome {
+    fn from(error: TaskError) -> Self {
+        let failure = |kind| Failure::new(kind, error.to_string());
+        match error.directive() {
+            Directive::Permanent => Self::Failed(failure(ErrorKind::Permanent)),
+            Directive::Retry => Self::Retry { after: None, failure: failure(ErrorKind::Error) },
+            Directive::RetryAfter(delay) => Self::Retry { after: Some(delay), failure: failure(ErrorKind::Error) },
+            Directive::Snooze(delay) => Self::Snooze(delay),
+            Directive::RateLimited(delay) => Self::RateLimited { delay, failure: failure(ErrorKind::RateLimited) },
+        }
     }
 }
 

@@ -9,8 +9,8 @@ use super::report::{AttemptReport, DrainReport};
 use super::{TestApp, shown};
 use crate::context::shared_state::States;
 use crate::internal::lock;
+use crate::registry::{Registry, RegistryError};
 use crate::store::{Claimed, EventQuery};
-use crate::task::registry::{Registry, RegistryError};
 use crate::types::{Delivery, EventCursor, EventKind, Lease, TaskId};
 use crate::worker::{ManualWorker, WorkerConfig};
 

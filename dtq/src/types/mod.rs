@@ -28,6 +28,7 @@ mod record_json;
 pub mod schedule;
 mod status;
 pub mod subscriber;
+pub(crate) mod task_error;
 mod timestamp;
 pub mod worker;
 mod workflow;

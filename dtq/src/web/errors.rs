@@ -9,8 +9,8 @@ use serde_json::{Map, Value, json};
 use crate::admin::RequeueError;
 use crate::admin::enqueue_by_name::KeyError;
 use crate::client::{EnqueueError, ScheduleError};
+use crate::registry::PayloadError;
 use crate::store::StoreError;
-use crate::task::registry::PayloadError;
 
 /// When a client should repeat a request that may succeed later, in seconds.
 const RETRY_AFTER: u32 = 5;

@@ -5,12 +5,12 @@ use std::future::Future;
 use super::errors::WorkerError;
 use crate::context::Context;
 use crate::context::shared_state::States;
+use crate::registry::Registration;
+use crate::registry::middleware::{Middleware, Next};
+use crate::registry::{Registry, RegistryError};
 use crate::subscriber::{Subscriber, SubscriberRegistration, Subscribers};
 use crate::task::definition::Task;
-use crate::task::middleware::{Middleware, Next};
 use crate::task::outcome::AttemptOutcome;
-use crate::task::registration::Registration;
-use crate::task::registry::{Registry, RegistryError};
 use crate::types::SubscriberDef;
 
 /// The set-up of a worker: shared state, and tasks and subscribers that are registered explicitly. A

@@ -1,8 +1,8 @@
 //! The error of a worker that does not start.
 
+use crate::registry::RegistryError;
 use crate::store::StoreError;
 use crate::subscriber::SubscriberError;
-use crate::task::registry::RegistryError;
 
 /// Why a worker did not start.
 #[derive(Debug, thiserror::Error)]

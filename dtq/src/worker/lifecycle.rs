@@ -11,24 +11,23 @@ use tokio::task::JoinHandle;
 use super::app::App;
 use super::attempt::execute::Executor;
 use super::attempt::settle;
+use super::claim::ClaimLoop;
 use super::config::WorkerConfig;
 use super::errors::WorkerError;
-use super::fetch::Fetcher;
-use super::fetch::capacity::Capacity;
 use super::health::liveness::Liveness;
 use super::health::readiness::{LoopMonitor, Readiness};
 use super::health::supervise::supervise;
 use super::leases::renewal;
 use super::state::WorkerState;
+use super::state::capacity::Capacity;
+use super::subscriptions::{self, SubscriberStats};
 use crate::client::Client;
 use crate::context::shared_state::States;
+use crate::handler::panics;
+use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::store::messages::Broker;
 use crate::subscriber::Subscribers;
-use crate::subscriber::loops;
-use crate::subscriber::loops::SubscriberStats;
-use crate::task::panics;
-use crate::task::registry::Registry;
 use crate::types::WorkerId;
 
 /// The most task names in the first log line of a worker.
@@ -58,7 +57,7 @@ impl Worker {
             config.queues = registry.queues().into_iter().map(|queue| (queue, 1)).collect();
         }
         config.check().map_err(WorkerError::Config)?;
-        let broker = loops::broker(&client, &subscribers, &config)?;
+        let broker = subscriptions::broker(&client, &subscribers, &config)?;
         Ok(Self { client, registry, subscribers, broker, states, config })
     }
 
@@ -129,12 +128,12 @@ pub struct ShutdownReport {
 #[derive(Debug)]
 pub struct RunningWorker {
     worker: Arc<WorkerState>,
-    fetch: JoinHandle<()>,
+    claim: JoinHandle<()>,
     settle: JoinHandle<()>,
     /// Resolves when the renewal thread has ended.
     renewal_ended: oneshot::Receiver<()>,
     readiness: Readiness,
-    subscribed: loops::Running,
+    subscribed: subscriptions::Running,
 }
 
 /// What can be observed of a worker, also after it has stopped.
@@ -145,7 +144,7 @@ pub(crate) struct Observed {
     pub(crate) liveness: Liveness,
     pub(crate) counts: Arc<super::health::counts::AttemptMetrics>,
     pub(crate) subscribers: Vec<Arc<std::sync::Mutex<SubscriberStats>>>,
-    pub(crate) slots: Arc<super::attempt::slots::Slots>,
+    pub(crate) slots: Arc<super::state::slots::Slots>,
     pub(crate) concurrency: usize,
 }
 
@@ -167,14 +166,14 @@ impl RunningWorker {
         let ends_renewal = worker.leaving.clone().drop_guard();
         // Created before a message can take a slot.
         let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency);
-        let subscribed = loops::Running::launch(subscribers, broker, &worker, &monitor)?;
+        let subscribed = subscriptions::Running::launch(subscribers, broker, &worker, &monitor)?;
         let (finished, when_finished) = mpsc::unbounded_channel();
         let executor = Executor::new(worker.clone(), finished, Duration::MAX);
-        let fetchers = Fetcher::all(&executor, &monitor, capacity.shared(!subscribers.is_empty()));
-        let fetch = tokio::spawn(async move {
+        let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscribers.is_empty()));
+        let claim = tokio::spawn(async move {
             // The settler ends when the last executor is dropped, and a worker that only has subscribers has no claim loop.
             let executor = executor;
-            join_all(fetchers.iter().map(|fetcher| supervise("fetch", || fetcher.run()))).await;
+            join_all(claim_loops.iter().map(|claim_loop| supervise("claim", || claim_loop.run()))).await;
             executor.worker.stopping.cancelled().await;
         });
         let watching = worker.clone();
@@ -191,7 +190,7 @@ impl RunningWorker {
             settling.tracker.close();
             settling.tracker.wait().await;
         });
-        Ok(Self { worker, fetch, settle, renewal_ended, readiness, subscribed })
+        Ok(Self { worker, claim, settle, renewal_ended, readiness, subscribed })
     }
 
     /// Returns the worker's id, which is random for each start.
@@ -239,16 +238,16 @@ impl RunningWorker {
         tracing::info!(worker = %worker.id, "worker stops: no more claims, waiting for running tasks");
         worker.stopping.cancel();
         let drain = async {
-            let _ = (&mut self.fetch).await;
+            let _ = (&mut self.claim).await;
             worker.tracker.close();
             worker.tracker.wait().await;
         };
         let drained = tokio::time::timeout(worker.config.drain_timeout, drain).await.is_ok();
         worker.tracker.close();
         worker.abort.cancel();
-        self.fetch.abort();
+        self.claim.abort();
         let last = async {
-            // The settler ends when the fetcher and all attempts have dropped their senders.
+            // The settler ends when the claim loops and all attempts have dropped their senders.
             worker.tracker.wait().await;
             let _ = (&mut self.settle).await;
         };

@@ -9,16 +9,16 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::attempt::execute::Executor;
 use super::attempt::settle::Finished;
+use super::claim::{claim_request, schedule_runs};
 use super::config::WorkerConfig;
 use super::declared_schedules::DeclaredSchedules;
-use super::fetch::capacity::Capacity;
-use super::fetch::{claim_request, schedule_runs};
 use super::leases::reports;
 use super::state::WorkerState;
+use super::state::capacity::Capacity;
 use crate::client::Client;
 use crate::context::shared_state::States;
+use crate::registry::Registry;
 use crate::store::{BATCH, Claim, Claimed, Result, Settled, Settlement, Store};
-use crate::task::registry::Registry;
 use crate::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
 
 /// A worker that the caller drives step by step.

@@ -4,10 +4,10 @@
 pub(crate) mod app;
 pub(crate) mod attempt;
 mod by_queue;
+mod claim;
 pub(crate) mod config;
 mod declared_schedules;
 pub(crate) mod errors;
-pub(crate) mod fetch;
 pub(crate) mod health;
 mod leases;
 pub(crate) mod lifecycle;
@@ -15,8 +15,8 @@ pub(crate) mod lifecycle;
 mod manual;
 mod pruning;
 pub(crate) mod state;
+mod subscriptions;
 
-pub use crate::subscriber::loops::SubscriberStats;
 pub use config::{QueueOrder, WorkerConfig};
 pub use errors::WorkerError;
 pub use health::liveness::Liveness;
@@ -24,3 +24,4 @@ pub use health::readiness::Readiness;
 pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 #[cfg(feature = "sqlite")]
 pub(crate) use manual::{ManualWorker, tick};
+pub use subscriptions::SubscriberStats;

@@ -12,17 +12,25 @@ use super::Flow;
 use super::calls::{Next, Stop};
 use super::replay::Replay;
 use super::steps::{Batch, Decision, call_of};
+use crate::client::CallGuard;
 use crate::context::Context;
+use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::internal::{codec, lock, traces};
 use crate::store::{ActionRequest, Advance, Store, StoreError, Suspension, TaskAction};
-use crate::task::handler::{ExecutionCall, HandlerFuture};
+use crate::task::definition::Task;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::{By, ErrorKind, Failure, QueueName, TaskId};
 
 /// Decodes the arguments and calls the task function.
-pub(crate) type Function = fn(Context, Bytes) -> HandlerFuture;
+type Function = fn(Context, Bytes) -> HandlerFuture;
 
-pub(crate) fn run(call: ExecutionCall, function: Function) -> HandlerFuture {
+/// Runs an attempt of a workflow.
+pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
+    start(call, handler::call_async::<T>)
+}
+
+/// Not generic over the task, so that it is compiled once.
+fn start(call: ExecutionCall, function: Function) -> HandlerFuture {
     Box::pin(async move { attempt(call, function).await.unwrap_or_else(|failed| failed) })
 }
 
@@ -54,7 +62,8 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<AttemptOutco
     let replay = Replay::new(history, ctx.claimed_at()).map_err(again)?;
     let was_requeued = replay.was_requeued();
     let flow = Flow::new(id.clone(), replay);
-    let (decided, context) = (Arc::new(Mutex::new(None)), ctx.with_flow(flow.clone()));
+    let decided = Arc::new(Mutex::new(None));
+    let context = ctx.clone();
     let slot = decided.clone();
     let execute = move || {
         let decision = execute(&flow, function(context, payload));
@@ -172,12 +181,18 @@ thread_local! {
 }
 
 /// Marks the thread of a workflow until it is dropped.
-struct Executing;
+struct Executing {
+    _calls: CallGuard,
+}
 
 impl Executing {
     fn begin(flow: &Flow) -> Self {
         EXECUTED.with(|executed| executed.replace(Some(flow.clone())));
-        Self
+
+        // Otherwise each execution would enqueue another task.
+        let flow = flow.clone();
+        let refusal = "it awaited a call: write `flow.run(charge::enqueue(..))`, or `flow.enqueue(..)`";
+        Self { _calls: CallGuard::new(move || flow.replay().refuse(refusal.to_owned())) }
     }
 }
 
@@ -187,15 +202,13 @@ impl Drop for Executing {
     }
 }
 
-/// Called when a call is awaited. Returns true in a workflow, and ends its attempt. Otherwise each execution would enqueue
-/// another task.
-pub(crate) fn refuse_call() -> bool {
-    let flow = EXECUTED.with(|flow| flow.borrow().clone());
-    if let Some(flow) = &flow {
-        flow.replay()
-            .refuse("it awaited a call: write `flow.run(charge::enqueue(..))`, or `flow.enqueue(..)`".to_owned());
-    }
-    flow.is_some()
+/// Returns the handle of the workflow that this thread executes.
+///
+/// # Panics
+/// Panics outside of a workflow's attempt.
+#[allow(clippy::panic, reason = "the worker sets it; a panic here becomes a failed attempt")]
+pub fn current_flow() -> Flow {
+    EXECUTED.with_borrow(Clone::clone).unwrap_or_else(|| panic!("a workflow runs only on a worker or in a `TestApp`"))
 }
 
 /// Adds the remedy to the message of a panic about Tokio.

@@ -6,8 +6,10 @@
 
 pub(crate) mod attempt;
 pub(crate) mod calls;
+mod client;
 mod replay;
 mod steps;
+mod summary;
 mod waits;
 
 use std::fmt;
@@ -15,17 +17,16 @@ use std::panic::Location;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::{Call, CallMany, Calls, ClientLimits};
 use crate::internal::lock;
-use crate::store::History;
 use crate::task::definition::Task;
 use crate::types::{TaskId, Timestamp, WorkflowStep};
 use calls::Called;
 use replay::{Replay, Wanted};
-pub use waits::{FlowFuture, StepError};
+pub use summary::{StepError, StepSummary};
+pub use waits::FlowFuture;
 
 /// The handle with which a workflow calls tasks and waits for them.
 ///
@@ -157,30 +158,6 @@ impl Flow {
     fn replay(&self) -> MutexGuard<'_, Replay> {
         lock(&self.replay)
     }
-}
-
-/// Returns the steps in a history.
-///
-/// # Errors
-/// Returns an error if a newer version wrote the history.
-pub(crate) fn steps(history: History) -> Result<Vec<StepSummary>, String> {
-    Ok(Replay::new(history, Timestamp::default())?.steps())
-}
-
-/// A step of a workflow, for people.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct StepSummary {
-    /// The name of the step, or of its task.
-    pub name: String,
-    /// The number of its tasks: 1, or more for [`Flow::run_many`].
-    pub tasks: u32,
-    /// How many of them have ended.
-    pub ended: u32,
-    /// How many of these have not succeeded.
-    pub failed: u32,
-    /// The error of the first of them.
-    pub error: Option<StepError>,
 }
 
 impl fmt::Debug for Flow {

@@ -9,10 +9,9 @@ use std::panic::Location;
 use std::task::Waker;
 use std::time::Duration;
 
-use super::StepSummary;
 use super::calls::{Called, Next, Stop, uptime};
 use super::steps::{Batch, Decision, Entry, Step, call_of, end, parse};
-use super::waits::StepEnd;
+use super::summary::{StepEnd, StepSummary};
 use crate::store::{History, Message};
 use crate::types::{NewTask, Timestamp};
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::calls::Called;
-use super::waits::{StepEnd, StepError};
+use super::summary::{StepEnd, StepError};
 use crate::store::{BATCH, Message};
 use crate::types::{NewTask, TaskId, Timestamp};
 

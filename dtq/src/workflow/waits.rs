@@ -5,13 +5,12 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Flow;
 use super::replay::Value;
+use super::summary::{StepEnd, StepError};
 use crate::internal::codec;
-use crate::types::TaskId;
 
 /// How a future reads its value. Returns an error if the stored value has another type.
 pub(super) type Read<T> = fn(Value) -> Result<T, String>;
@@ -65,24 +64,6 @@ impl<T> fmt::Debug for FlowFuture<T> {
         f.debug_tuple("Wait").field(&self.id).finish()
     }
 }
-
-/// Why a step of a workflow has no result: it failed for good, expired, or was cancelled.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
-#[non_exhaustive]
-#[error("step `{task}` {status}{}{message}", if message.is_empty() { "" } else { ": " })]
-pub struct StepError {
-    /// The name of the task.
-    pub task: String,
-    /// The id of the task. Its record has all attempts.
-    pub id: TaskId,
-    /// The status of the task: `failed`, `cancelled` or `expired`.
-    pub status: String,
-    /// The message of its last error.
-    pub message: String,
-}
-
-/// How a step ended: its result as JSON, or its error.
-pub(super) type StepEnd = Result<String, StepError>;
 
 fn result<T: DeserializeOwned>(end: StepEnd) -> Result<Result<T, StepError>, String> {
     match end {

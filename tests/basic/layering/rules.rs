@@ -19,18 +19,28 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The folders of `dtq/src`. A file imports from its own line and from the lines above it.
-const LAYERS: &[&[&str]] = &[
-    &["types"],
-    &["internal"],
-    &["schedule"],
-    &["store"],
-    &["task", "context", "client", "workflow"],
-    &["admin"],
-    &["subscriber", "worker"],
-    &["web"],
-    &["testing", "cli"],
+/// The folders of `dtq/src`. A file imports from its own folder and from the folders before it.
+const LAYERS: &[&str] = &[
+    "types",
+    "internal",
+    "schedule",
+    "store",
+    "context",
+    "task",
+    "client",
+    "handler",
+    "workflow",
+    "registry",
+    "subscriber",
+    "admin",
+    "worker",
+    "web",
+    "testing",
+    "cli",
 ];
+
+/// The folders of `dtq/src/worker`, by the same rule.
+const WORKER_LAYERS: &[&str] = &["health", "state", "attempt", "claim", "leases", "subscriptions"];
 
 /// Names that only one part of the library may use. `store/connect.rs` chooses a store, so it knows both.
 const OWNED: &[(&str, &str)] = &[
@@ -51,13 +61,19 @@ const OWNED: &[(&str, &str)] = &[
 pub(super) fn check_library(file: &str, text: &str) -> Vec<Violation> {
     let code = code_of(text);
     let mut found = Vec::new();
-    let layer = |folder: &str| LAYERS.iter().position(|layer| layer.contains(&folder));
-    if let Some(own) = file.split_once('/').and_then(|(folder, _)| layer(folder)) {
-        for at in words(&code, "crate::") {
-            let path = &code[at + "crate::".len()..];
-            let folder = path.split(|char: char| !is_word(char)).next().unwrap_or_default();
-            if layer(folder).is_none_or(|other| other > own) {
-                found.push(violation(file, &code, at, format!("this folder may not import crate::{folder}")));
+    let module = module_of(file);
+    if file.contains('/') && module[0] != "bin" {
+        if !LAYERS.contains(&module[0]) {
+            found.push(violation(file, &code, 0, format!("add the folder {} to LAYERS", module[0])));
+        }
+        for (at, target) in imports(&module, &code) {
+            if !may_import(&module, &target) {
+                found.push(violation(
+                    file,
+                    &code,
+                    at,
+                    format!("this folder may not import crate::{}", target.join("::")),
+                ));
             }
         }
     }
@@ -69,6 +85,41 @@ pub(super) fn check_library(file: &str, text: &str) -> Vec<Violation> {
         }
     }
     found
+}
+
+/// Returns the module path of a file, such as `["worker", "claim"]` for `worker/claim/mod.rs`.
+fn module_of(file: &str) -> Vec<&str> {
+    file.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect()
+}
+
+/// Returns the position and the absolute path of each path that begins with `crate::` or `super::`.
+fn imports<'a>(module: &[&'a str], code: &'a str) -> Vec<(usize, Vec<&'a str>)> {
+    let starts = words(code, "crate::").chain(words(code, "super::")).filter(|&at| !code[..at].ends_with("::"));
+    let resolve = |at: usize| {
+        let text = code[at..].split(|char| !is_word(char) && char != ':').next().unwrap_or_default();
+        let mut path = module.to_vec();
+        for segment in text.split("::") {
+            match segment {
+                "crate" => path.clear(),
+                "super" => drop(path.pop()),
+                name => path.push(name),
+            }
+        }
+        // In an inline module, such as `mod tests`, `super` may be the file itself.
+        let is_own_item = text.starts_with("super") && !LAYERS.contains(&path[0]);
+        (!is_own_item).then_some((at, path))
+    };
+    starts.filter_map(resolve).collect()
+}
+
+fn may_import(module: &[&str], target: &[&str]) -> bool {
+    let rank = |layers: &[&str], folder: &str| layers.iter().position(|layer| *layer == folder);
+    match (module, target) {
+        (["worker", own, ..], ["worker", other, ..]) if WORKER_LAYERS.contains(own) => {
+            rank(WORKER_LAYERS, other) <= rank(WORKER_LAYERS, own)
+        }
+        _ => rank(LAYERS, target[0]).is_some_and(|other| Some(other) <= rank(LAYERS, module[0])),
+    }
 }
 
 /// Checks one file of the macros.

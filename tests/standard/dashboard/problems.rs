@@ -129,7 +129,7 @@ async fn one_failing_task_is_found_in_a_busy_queue(w: &World) {
     fail_many(w, 9, || task("resize"), "no such format").await;
     count_attempts(w, "default", 300, 0).await;
     let failed =
-        Measurement::AttemptCounts([("resize".into(), AttemptCounts { failed: 9, ..AttemptCounts::default() })].into());
+        Measurement::Counts([("resize".into(), AttemptCounts { failed: 9, ..AttemptCounts::default() })].into());
     w.store().add_to_series(&queue("default"), failed).await.unwrap();
     assert_eq!(problems(w).await, ["The task resize is failing in default."]);
     open(w, "/").await.follow("Open tasks").await.shows("no such format");

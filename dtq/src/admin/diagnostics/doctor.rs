@@ -8,8 +8,8 @@ use crate::admin::overview::{Effort, Overview};
 use crate::client::Client;
 use crate::internal::clock::Clock;
 use crate::internal::times::span;
+use crate::registry::Registry;
 use crate::store::{Description, StoreError};
-use crate::task::registry::Registry;
 use crate::types::{Timestamp, WorkerInfo};
 
 /// Clock differences above this limit are reported.

@@ -10,9 +10,9 @@ use crate::cli::failure::{Done, Failure, exit};
 use crate::cli::output::{Table, note, number, prose, word};
 use crate::cli::session::Session;
 use crate::client::Client;
+use crate::handler;
+use crate::registry::Registry;
 use crate::store::StoreError;
-use crate::task::handler;
-use crate::task::registry::Registry;
 use crate::types::{QueueName, Status, TaskId, TaskSummary};
 
 /// Tasks listed at once.

@@ -12,8 +12,8 @@ use crate::cli::output::note;
 use crate::cli::session::{Session, unknown};
 use crate::client::EnqueueError;
 use crate::internal::times::{duration, utc};
-use crate::task::registration::Registration;
-use crate::task::registry::Registry;
+use crate::registry::Registration;
+use crate::registry::Registry;
 use crate::types::{Delay, Idempotency, NewTask, Timestamp, Unique};
 
 /// Options of a call. Missing options have the values of the task.

@@ -6,9 +6,9 @@ use super::check;
 use crate::cli::failure::Done;
 use crate::cli::output::{Output, Table, number, prose, word};
 use crate::cli::session::Session;
+use crate::registry::Registry;
 use crate::task::definition::TaskDef;
 use crate::task::definition_json;
-use crate::task::registry::Registry;
 use crate::types::QueueName;
 
 /// Output options and checks.

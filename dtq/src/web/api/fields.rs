@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::internal::suggest;
-use crate::task::payload_check::without_position;
+use crate::registry::payload_check::without_position;
 use crate::web::errors::HttpError;
 use crate::web::extract::Params;
 

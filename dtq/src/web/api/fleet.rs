@@ -10,7 +10,7 @@ use super::lists::{limit, page, partial_page, to_list};
 use crate::admin::diagnostics::doctor;
 use crate::admin::unavailable::Unavailable;
 use crate::admin::views;
-use crate::task::registry::Registry;
+use crate::registry::Registry;
 use crate::types::AuditEntry;
 use crate::web::extract::{Params, Reply, Shared};
 use crate::web::{Access, Role};

@@ -12,20 +12,20 @@ use tracing::field::Empty;
 use super::batches::{Batches, Member};
 use super::blocking::Handler;
 use super::settle::Finished;
-use super::slots::Slot;
 use super::{policy, run_handler};
 use crate::context::Context;
+use crate::handler::ExecutionCall;
+use crate::handler::panics;
 use crate::internal::traces;
+use crate::registry::Registration;
 use crate::store::{Settlement, Verdict};
 use crate::task::definition::BatchOptions;
-use crate::task::handler::ExecutionCall;
 use crate::task::outcome::AttemptOutcome;
-use crate::task::panics;
-use crate::task::registration::Registration;
 use crate::types::{Backoff, Delivery, ErrorKind, Failure};
-use crate::worker::fetch::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
 use crate::worker::health::outage::shown;
 use crate::worker::state::WorkerState;
+use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
+use crate::worker::state::slots::Slot;
 
 /// Runs the attempts of a worker.
 #[derive(Clone)]

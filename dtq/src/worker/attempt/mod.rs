@@ -5,7 +5,6 @@ pub(crate) mod blocking;
 pub(crate) mod execute;
 pub(crate) mod policy;
 pub(crate) mod settle;
-pub(crate) mod slots;
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -15,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::blocking::Handler;
 use super::state::WorkerState;
+use crate::handler::panics;
 use crate::task::outcome::AttemptOutcome;
-use crate::task::panics;
 use crate::types::{ErrorKind, Failure};
 
 /// Runs the handler of a task or message with timeout, cancellation, shutdown and panic handling. `token`

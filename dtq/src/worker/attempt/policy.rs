@@ -4,7 +4,7 @@ use crate::internal::backoff::delay;
 use crate::store::Verdict;
 use crate::types::{Backoff, Policy};
 
-use crate::task::batch;
+use crate::handler::batch;
 use crate::task::outcome::AttemptOutcome;
 
 /// Returns how to settle a task after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of the

@@ -12,10 +12,10 @@ use crate::internal::failpoint;
 use crate::store::{BATCH, Result, Settled, Settlement, Verdict};
 use crate::types::Status;
 use crate::worker::by_queue::by_queue;
-use crate::worker::fetch::capacity::{self, UnsettledPermit};
 use crate::worker::health::outage::Outage;
 use crate::worker::health::supervise::contain;
 use crate::worker::state::WorkerState;
+use crate::worker::state::capacity::{self, UnsettledPermit};
 
 /// A finished attempt and its share of the worker's capacity, which is free once the store has settled the
 /// attempt. Tasks of a batch have none, so the limit on unsettled tasks does not apply to them.

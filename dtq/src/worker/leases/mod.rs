@@ -1,5 +1,4 @@
 //! The worker's own thread: renews leases, sends heartbeats, and reports progress.
 
-pub(crate) mod held;
 pub(crate) mod renewal;
 pub(crate) mod reports;

@@ -7,7 +7,7 @@ use crate::internal::{failpoint, lock};
 use crate::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
 use crate::store::{DueSchedule, RunOutcome, ScheduleRun, Store};
 use crate::types::{MissedRunPolicy, OverlapPolicy, ScheduleId, ScheduleSpec, Timestamp};
-use crate::worker::Liveness;
+use crate::worker::health::liveness::Liveness;
 
 /// Schedules whose last run failed to start. The failure is logged once.
 pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::internal::lock;
 use crate::types::{Lease, QueueName, RunningTask, TaskId, Timestamp, WorkerInfo};
-use crate::worker::fetch::isolation::IsolationGuard;
+use crate::worker::state::isolation::IsolationGuard;
 
 #[derive(Debug)]
 struct HeldLease {

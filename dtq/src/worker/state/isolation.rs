@@ -101,7 +101,7 @@ impl Drop for IsolationGuard {
 mod tests {
     use super::*;
     use crate::types::Lease;
-    use crate::worker::leases::held::HeldLeases;
+    use crate::worker::state::leases::HeldLeases;
 
     #[test]
     fn a_running_task_keeps_suspects_waiting_until_its_probation_ends() {

@@ -9,10 +9,10 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, MaybeDone};
 use tokio::sync::Semaphore;
 
-use super::capacity::{Capacity, FunctionPermit, Permits};
+use crate::registry::Registry;
 use crate::store::FunctionLimit;
 use crate::task::definition::TaskDef;
-use crate::task::registry::Registry;
+use crate::worker::state::capacity::{Capacity, FunctionPermit, Permits};
 
 /// Returns true if a task needs a thread as soon as it is claimed. A batch takes its thread when it starts.
 pub(super) fn needs_thread(def: &TaskDef) -> bool {

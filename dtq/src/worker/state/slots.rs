@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::task::threads::Threads;
-use crate::worker::fetch::capacity::{FunctionPermit, RunningPermit};
+use crate::handler::threads::Threads;
 use crate::worker::health::liveness::Liveness;
 use crate::worker::health::readiness::LoopMonitor;
+use crate::worker::state::capacity::{FunctionPermit, RunningPermit};
 
 /// How long a function may continue after its attempt has ended, before the worker logs that it hangs.
 const HANG_THRESHOLD: Duration = Duration::from_secs(1);

@@ -2,13 +2,14 @@
 
 use std::any::TypeId;
 
-use super::batch;
-use super::definition::{Task, TaskDef};
-use super::handler;
-use super::handler::{ExecutionCall, HandlerFuture};
-use super::keys;
-use super::keys::Keys;
 use crate::context::shared_state::StateType;
+use crate::handler;
+use crate::handler::batch;
+use crate::handler::{ExecutionCall, HandlerFuture};
+use crate::task::definition::{Task, TaskDef};
+use crate::task::keys;
+use crate::task::keys::Keys;
+use crate::workflow;
 
 /// A registered task. The linker collects registrations, and an app can add some.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +34,7 @@ impl Registration {
             state: T::STATE,
             // The function that is not selected is not compiled.
             handler: match T::DEF {
-                TaskDef { workflow: true, .. } => handler::run_workflow::<T>,
+                TaskDef { workflow: true, .. } => workflow::attempt::run::<T>,
                 TaskDef { batch: Some(_), .. } => batch::run::<T>,
                 TaskDef { blocking: true, .. } => handler::run_blocking::<T>,
                 _ => handler::run::<T>,

@@ -1,5 +1,11 @@
 //! The state that all loops and attempts of a worker share.
 
+pub(crate) mod capacity;
+pub(crate) mod isolation;
+pub(crate) mod leases;
+pub(crate) mod slots;
+mod unknown_tasks;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -8,21 +14,21 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::attempt::slots::Slots;
+use self::isolation::Isolation;
+use self::leases::HeldLeases;
+use self::slots::Slots;
+use self::unknown_tasks::UnknownTasks;
 use super::config::WorkerConfig;
-use super::fetch::isolation::Isolation;
-use super::fetch::unknown_tasks::UnknownTasks;
 use super::health::contact::StoreContact;
 use super::health::counts::AttemptMetrics;
 use super::health::liveness::Liveness;
 use super::health::outage::{Outage, SharedOutage};
-use super::leases::held::HeldLeases;
 use super::pruning::Pruner;
 use crate::client::Client;
 use crate::context::progress::PendingReports;
 use crate::context::shared_state::States;
+use crate::registry::Registry;
 use crate::store::Store;
-use crate::task::registry::Registry;
 use crate::types::{Timestamp, WorkerId, WorkerInfo};
 
 #[derive(Debug)]

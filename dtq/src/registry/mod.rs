@@ -1,22 +1,27 @@
 //! The tasks of a program by name. Invalid definitions are reported when the program starts.
 
+pub(crate) mod linked;
+pub(crate) mod middleware;
+pub(crate) mod payload_check;
+mod registration;
+
 use std::collections::BTreeMap;
 use std::panic::Location;
 use std::sync::Arc;
 
-use super::definition::TaskDef;
-use super::middleware::Middleware;
-use super::{definition_json, linked};
+use self::middleware::Middleware;
 use crate::client::new_task;
 use crate::context::shared_state::States;
 use crate::schedule::RecurrenceError;
+use crate::task::definition::TaskDef;
+use crate::task::definition_json;
 use crate::types::{NameError, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name};
 
-pub use super::handler::{ExecutionCall, HandlerFuture};
-pub use super::keys::Keys;
-pub use super::payload_check::PayloadError;
-pub use super::registration::Registration;
+pub use self::payload_check::PayloadError;
+pub use self::registration::Registration;
 pub use crate::context::shared_state::StateType;
+pub use crate::handler::{ExecutionCall, HandlerFuture};
+pub use crate::task::keys::Keys;
 
 /// An error in the tasks of a worker, which prevents its start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

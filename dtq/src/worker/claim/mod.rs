@@ -1,11 +1,8 @@
 //! The claim loop. It claims at most as many tasks as the worker has capacity for.
 
-pub(crate) mod capacity;
 mod functions;
-pub(crate) mod isolation;
 mod queue;
 pub(crate) mod schedule_runs;
-pub(crate) mod unknown_tasks;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -18,15 +15,15 @@ use super::attempt::execute::Executor;
 use super::config::{QueueOrder, WorkerConfig};
 use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
+use super::state::capacity::{Capacity, Permits};
 use crate::internal::failpoint;
 use crate::store::{BATCH, Claim, Claimed, DueSchedule, FunctionLimit, LostAttempt, Result, StoreError, Wait};
 use crate::types::{Delivery, QueueName, Status, WorkerId};
-use capacity::{Capacity, Permits};
 use functions::{Functions, ThreadRequest, needs_thread};
 use queue::{Queue, SCHEDULE_INTERVAL};
 use schedule_runs::FailedRuns;
 
-pub(crate) struct Fetcher {
+pub(crate) struct ClaimLoop {
     executor: Executor,
     monitor: LoopMonitor,
     capacity: Capacity,
@@ -43,7 +40,7 @@ const MAX_ROUNDS: usize = 4;
 /// How long a stopping worker tries to notify another one.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Fetcher {
+impl ClaimLoop {
     /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others. The
     /// first claims only when a thread is free, so that the store need not skip any task.
     pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, capacity: Capacity) -> Vec<Self> {
@@ -54,7 +51,7 @@ impl Fetcher {
         let for_functions = capacity.for_functions(executor.worker.slots.functions.clone());
         let loops = [(functions, for_functions), (others, capacity)];
         let used = loops.into_iter().filter(|(queues, _)| !queues.is_empty());
-        let fetcher = |(queues, capacity)| Self {
+        let claim_loop = |(queues, capacity)| Self {
             executor: executor.clone(),
             monitor: monitor.for_another_loop(),
             capacity,
@@ -63,7 +60,7 @@ impl Fetcher {
             failed_runs: FailedRuns::default(),
             idle: AtomicBool::new(false),
         };
-        used.map(fetcher).collect()
+        used.map(claim_loop).collect()
     }
 
     fn worker(&self) -> &WorkerState {

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 
-use super::definition::Task;
-use super::handler::{ExecutionCall, HandlerFuture, not_ready, undecodable};
-use super::outcome::AttemptOutcome;
+use super::{ExecutionCall, HandlerFuture, undecodable};
+use crate::task::definition::Task;
+use crate::task::outcome::{AttemptOutcome, not_ready};
 use crate::types::{ErrorKind, Failure};
 
 /// Runs an attempt of each task in the call.

@@ -4,11 +4,11 @@ use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 
-use super::handler::{ExecutionCall, HandlerFuture};
-use super::outcome::AttemptOutcome;
-use super::panics;
 use super::registration::Registration;
 use crate::context::Context;
+use crate::handler::panics;
+use crate::handler::{ExecutionCall, HandlerFuture};
+use crate::task::outcome::AttemptOutcome;
 
 type Function = dyn Fn(Context, Next) -> HandlerFuture + Send + Sync;
 

@@ -8,7 +8,7 @@ use std::sync::Once;
 
 use futures_util::FutureExt;
 
-use super::outcome::AttemptOutcome;
+use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure};
 
 thread_local! {

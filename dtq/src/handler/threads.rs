@@ -7,9 +7,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Span;
 
-use super::outcome::AttemptOutcome;
 use super::panics;
 use crate::client::Client;
+use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure};
 
 /// The threads of one worker. They do not belong to the program's runtime, so that hanging functions neither block its

@@ -4,9 +4,9 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::internal::lock;
+use crate::registry::Registry;
 use crate::store::{Claimed, DeclaredLimits, LimitsDeclaration, Result, Store};
 use crate::task::definition::TaskDef;
-use crate::task::registry::Registry;
 use crate::types::{GroupLimits, QueueName, Rate};
 
 /// How often a worker repeats the declaration of its tasks' concurrency limits. The repetition restores the

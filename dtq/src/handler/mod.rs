@@ -1,0 +1,79 @@
+//! Runs a task function: decodes its arguments, gives a plain function a thread, and catches panics. The code is generic
+//! over the task, so it is kept small.
+
+pub(crate) mod batch;
+pub(crate) mod panics;
+pub(crate) mod threads;
+
+use std::future::Future;
+use std::pin::Pin;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+
+use crate::context::Context;
+use crate::task::definition::Task;
+use crate::task::outcome::{AttemptOutcome, not_ready};
+use crate::types::{ErrorKind, Failure};
+use threads::Thread;
+
+/// One attempt to run.
+#[derive(Debug)]
+pub struct ExecutionCall {
+    /// The context of the handler.
+    pub ctx: Context,
+    /// The encoded arguments.
+    pub payload: Bytes,
+    /// The encoded arguments of the other tasks in the batch.
+    pub(crate) others: Vec<Bytes>,
+    /// The thread for a plain function.
+    pub(crate) thread: Thread,
+}
+
+/// A running handler.
+pub type HandlerFuture = Pin<Box<dyn Future<Output = AttemptOutcome> + Send>>;
+
+/// Runs an attempt of an async function.
+pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
+    call_async::<T>(call.ctx, call.payload)
+}
+
+/// Decodes the arguments and calls an async function.
+pub(crate) fn call_async<T: Task>(ctx: Context, payload: Bytes) -> HandlerFuture {
+    Box::pin(async move {
+        // The arguments are moved into the handler before the first await. Otherwise this future would also require
+        // them to be `Send`.
+        let running = match T::from_payload(&payload) {
+            Ok(args) => T::handler(ctx, args),
+            Err(error) => return undecodable(&error),
+        };
+        running.await
+    })
+}
+
+/// Runs an attempt of a plain function, on a thread of its own.
+pub(crate) fn run_blocking<T: Task>(call: ExecutionCall) -> HandlerFuture {
+    let ExecutionCall { ctx, payload, thread, .. } = call;
+    Box::pin(thread.run(move || {
+        match T::from_payload(&payload) {
+            // Polls once without a runtime: a plain function may start its own runtime, which is not possible inside
+            // `block_on`.
+            Ok(args) => T::handler(ctx, args).now_or_never().unwrap_or_else(not_ready),
+            Err(error) => undecodable(&error),
+        }
+    }))
+}
+
+fn undecodable(error: &str) -> AttemptOutcome {
+    AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, misfit(error)))
+}
+
+/// Returns the error message for stored arguments that cannot be decoded, with a remedy where there is one. `error` is
+/// the decoder's message.
+pub(crate) fn misfit(error: &str) -> String {
+    let remedy = match error.starts_with("missing field") {
+        true => "; mark a new argument `#[arg(default)]`, or a renamed one `#[arg(alias = \"its old name\")]`",
+        false => "",
+    };
+    format!("the stored arguments do not fit the function: {error}{remedy}")
+}
