@@ -27,7 +27,7 @@ groups:
           summary: "Tasks are waiting, and no worker is running."
 
       - alert: DtqTasksWait
-        expr: dtq_queue_oldest_ready_seconds > 300 unless dtq_queue_paused > 0
+        expr: dtq_queue_oldest_queued_seconds > 300 unless dtq_queue_paused > 0
         for: 1m
         labels:
           severity: warning

@@ -123,11 +123,11 @@ async fn a_signal_or_a_time_resumes(w: &World) {
 
     let (asked, late) =
         (flow_approval::enqueue().on(&b.client).await.unwrap(), flow_approval::enqueue().on(&b.client).await.unwrap());
-    b.reaches(&asked, Status::Pending).await;
-    b.reaches(&late, Status::Pending).await;
+    b.reaches(&asked, Status::Waiting).await;
+    b.reaches(&late, Status::Waiting).await;
     let record = asked.record().await.unwrap().unwrap();
     assert_eq!((record.waits_for.as_deref(), record.due_at.is_some()), (Some("signal approved"), true));
-    let listed = b.client.queue("default").tasks().status(Status::Pending).list(10).await.unwrap();
+    let listed = b.client.queue("default").tasks().status(Status::Waiting).list(10).await.unwrap();
     assert!(listed.len() == 2 && listed.iter().all(|task| task.waits_for == record.waits_for), "{listed:?}");
     assert!(b.client.signal(asked.id(), "approved", &17).await.unwrap(), "a value of another type is ignored");
     assert!(b.client.signal(asked.id(), "approved", &"bob").await.unwrap());
@@ -373,7 +373,7 @@ async fn a_deadline_begins_again_after_each_requeue(w: &World) {
     let handle = flow_gateway_with_deadline::enqueue().on(&b.client).await.unwrap();
     for round in 1..=3 {
         b.probe.noted("stubborn", round).await;
-        b.reaches(&handle, Status::Pending).await;
+        b.reaches(&handle, Status::Waiting).await;
         w.advance(HOUR + HOUR / 10);
         b.reaches(&handle, Status::DeadLettered).await;
         b.probe.open(1);
@@ -476,7 +476,7 @@ async fn an_early_signal_and_a_limit_keep_the_history(w: &World) {
     assert!(b.client.signal(handle.id(), "go", &()).await.unwrap());
     let worker = b.worker_with(Bench::config().queues(["default", "limited"].map(dtq_tests::queue))).await;
     b.probe.noted("waits", 1).await;
-    b.reaches(&handle, Status::Pending).await;
+    b.reaches(&handle, Status::Waiting).await;
     handle.cancel("").await.unwrap();
     b.probe.noted("cancelled", 1).await;
     b.reaches(&handle, Status::Cancelled).await;

@@ -141,7 +141,7 @@ impl<'w> Bench<'w> {
         let waited = Cell::new(None);
         eventually(&format!("{} ends", handle.id()), || async {
             let record = self.w.get(handle.id()).await?;
-            let waits = matches!(record.status, Status::Retrying | Status::Pending);
+            let waits = matches!(record.status, Status::Retrying | Status::Delayed | Status::Waiting);
             if waits && waited.replace(record.due_at) != record.due_at {
                 self.w.advance(Duration::from_secs(3600));
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dtq::store::{Signal, Suspension, Verdict};
 use dtq::types::{Delivery, Status, TaskId};
 
 use crate::{TaskBuilder, World, task};
@@ -21,7 +22,7 @@ pub struct Brought {
 impl World {
     /// Makes a task and brings it into a status, in a queue named after that status.
     ///
-    /// `pending` and `retrying` tasks are due in an hour.
+    /// `delayed`, `retrying` and `waiting` tasks are due in an hour.
     pub async fn bring_to(&self, status: Status) -> Brought {
         self.bring(status, task("brought").queue(&format!("at-{status}"))).await
     }
@@ -33,15 +34,15 @@ impl World {
     pub async fn bring(&self, status: Status, task: TaskBuilder) -> Brought {
         const HOUR: Duration = Duration::from_secs(3600);
         let brought = match status {
-            Status::Pending => self.waiting(task.delay(HOUR)).await,
-            Status::Queued => self.waiting(task).await,
+            Status::Delayed => self.enqueued(task.delay(HOUR)).await,
+            Status::Queued => self.enqueued(task).await,
             Status::Cancelled => {
-                let brought = self.waiting(task).await;
+                let brought = self.enqueued(task).await;
                 self.cancel(&brought.id).await;
                 brought
             }
             Status::Expired => {
-                let brought = self.waiting(task.ttl(LIFE)).await;
+                let brought = self.enqueued(task.ttl(LIFE)).await;
                 self.advance(LIFE + Duration::from_secs(1));
                 let queue = brought.id.queue().clone();
                 let claimed = self.claim_with(dtq::store::Claim { queue, ..crate::want(1) }).await;
@@ -54,6 +55,7 @@ impl World {
         if let Some(delivery) = &brought.delivery {
             match status {
                 Status::Retrying => self.retry(delivery, HOUR).await,
+                Status::Waiting => self.suspend(delivery, HOUR).await,
                 Status::Succeeded => self.succeed(delivery).await,
                 Status::Failed | Status::DeadLettered => self.fail(delivery).await,
                 _ => {}
@@ -63,7 +65,16 @@ impl World {
         brought
     }
 
-    async fn waiting(&self, task: TaskBuilder) -> Brought {
+    /// Turns a running task into a workflow without steps, and suspends it.
+    pub async fn suspend(&self, delivery: &Delivery, time: Duration) {
+        let workflow = delivery.lease.task_id.clone();
+        let signal = Signal { id: workflow.to_string(), workflow, message: r#""timer""#.into() };
+        assert!(self.store().signal(signal).await.expect("signal"));
+        let suspension = Suspension { until: Some(self.now().plus(time)), seen: 1, known: 0, waits_for: String::new() };
+        self.settle_to(delivery, Verdict::Suspend(suspension), Status::Waiting).await;
+    }
+
+    async fn enqueued(&self, task: TaskBuilder) -> Brought {
         Brought { id: self.enqueue(task).await, delivery: None }
     }
 

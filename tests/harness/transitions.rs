@@ -2,21 +2,22 @@
 
 use dtq::types::Status;
 
-use Status::{Cancelled, DeadLettered, Expired, Failed, Pending, Queued, Retrying, Running, Succeeded};
+use Status::{Cancelled, DeadLettered, Delayed, Expired, Failed, Queued, Retrying, Running, Succeeded, Waiting};
 
 /// Every transition except a requeue, which leads from each finished status to `queued`.
 pub const TRANSITIONS: &[(Status, Status)] = &[
-    (Pending, Queued), // its delay is over
-    (Pending, Cancelled),
-    (Pending, Expired),
+    (Delayed, Queued), // its delay is over
+    (Delayed, Cancelled),
+    (Delayed, Expired),
     (Queued, Running),
-    (Queued, Pending), // a later call with its unique key rescheduled it
+    (Queued, Delayed), // a later call with its unique key rescheduled it
     (Queued, Cancelled),
     (Queued, Expired),
     (Running, Running),  // reclaimed from a lost worker, attempt + 1
     (Running, Queued),   // released at a shutdown, same attempt
-    (Running, Pending),  // snoozed, same attempt
+    (Running, Delayed),  // snoozed, same attempt
     (Running, Retrying), // failed, with attempts left
+    (Running, Waiting),  // a workflow is suspended
     (Running, Succeeded),
     (Running, Failed), // for good, without dead letters
     (Running, DeadLettered),
@@ -24,4 +25,6 @@ pub const TRANSITIONS: &[(Status, Status)] = &[
     (Retrying, Queued), // its backoff is over, attempt + 1
     (Retrying, Cancelled),
     (Retrying, Expired),
+    (Waiting, Queued), // its timer has ended, or a message has arrived
+    (Waiting, Cancelled),
 ];

@@ -144,7 +144,7 @@ impl World {
 
     /// Snoozes it.
     pub async fn snooze(&self, delivery: &Delivery, delay: Duration) {
-        self.settle_to(delivery, Verdict::Snooze { delay }, Status::Pending).await;
+        self.settle_to(delivery, Verdict::Snooze { delay }, Status::Delayed).await;
     }
 
     /// Releases it.

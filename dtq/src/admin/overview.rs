@@ -65,11 +65,6 @@ pub(crate) struct QueueState {
 }
 
 impl QueueState {
-    /// Returns the number of ready, delayed and retrying tasks.
-    pub(crate) fn waiting(&self) -> u64 {
-        self.stats.unfinished() - self.stats.running
-    }
-
     /// Returns the attempts of the last complete minute.
     #[cfg(feature = "web")]
     pub(crate) fn last_minute(&self) -> crate::types::AttemptCounts {

@@ -35,7 +35,7 @@ impl Tasks {
     /// Selects tasks that wait: retrying, pending and queued ones.
     #[must_use]
     pub fn waiting(self) -> Self {
-        UNFINISHED[..3].iter().fold(self, |tasks, &status| tasks.status(status))
+        UNFINISHED[..4].iter().fold(self, |tasks, &status| tasks.status(status))
     }
 
     /// Selects tasks with this name.
@@ -276,12 +276,15 @@ impl Tasks {
     /// Returns false if a task has joined the selection since a bulk action began. Lists do not show since when a task is
     /// running or retrying.
     fn had(&self, task: &TaskSummary, since: Since) -> bool {
-        let status_before = if task.attempt > 1 { Status::Retrying } else { Status::Pending };
+        let status_before = if task.attempt > 1 { Status::Retrying } else { Status::Delayed };
         let was_requeued = task.requeues > 0 && task.attempt == 1;
         let waited_in_selection = self.wants(status_before) && !was_requeued;
         !since.contains(task.enqueued_at)
             && task.finished_at.is_none_or(|at| !since.contains(at))
-            && task.ready_at.is_none_or(|at| !since.contains(at) || waited_in_selection)
+            && task
+                .status_since
+                .filter(|_| task.status == Status::Queued)
+                .is_none_or(|at| !since.contains(at) || waited_in_selection)
     }
 
     fn wants(&self, status: Status) -> bool {
@@ -296,7 +299,7 @@ impl Tasks {
 
 /// The statuses of unfinished tasks, in the order in which most tasks pass through them. Reading them in this order
 /// finds tasks whose status changes meanwhile.
-const UNFINISHED: [Status; 4] = [Status::Retrying, Status::Pending, Status::Queued, Status::Running];
+const UNFINISHED: [Status; 5] = [Status::Retrying, Status::Delayed, Status::Waiting, Status::Queued, Status::Running];
 
 /// Tasks read at once. Calls that cancel or count tasks read the newest first. Tasks that are enqueued meanwhile are
 /// then not in the remaining pages, so that the call ends.

@@ -16,7 +16,7 @@ pub(super) struct TaskArgs {
     #[arg(long, value_name = "QUEUE")]
     pub(super) queue: Vec<QueueName>,
 
-    /// Only this status: pending, queued, running, retrying, succeeded, failed, dead_lettered, cancelled, expired; can
+    /// Only this status: delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired; can
     /// be repeated
     #[arg(long, value_name = "STATUS", value_parser = status)]
     pub(super) status: Vec<Status>,

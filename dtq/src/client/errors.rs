@@ -80,7 +80,7 @@ pub enum EnqueueError {
     },
     /// The queue has reached its depth limit.
     #[error(
-        "queue {queue:?} is full: it holds {depth} ready and scheduled tasks, and its limit is {limit}; try again later, \
+        "queue {queue:?} is full: its backlog is {depth} tasks, and its limit is {limit}; try again later, \
          or raise the limit with Queue::set_limits{}",
         match .accepted.len() { 0 => String::new(), some => format!(" ({some} tasks of this call were accepted)") }
     )]
@@ -229,7 +229,7 @@ impl ResultError {
 fn unfinished(status: Option<Status>) -> String {
     match status {
         None => String::new(),
-        Some(Status::Pending) => ": it is not due yet".into(),
+        Some(Status::Delayed) => ": it is not due yet".into(),
         Some(Status::Queued) => {
             ": it waits for a worker. Does one run for its queue, with the same DTQ_URL? The worker of a \
              `#[dtq::main]` program starts after the set-up function, so do not wait for results there"

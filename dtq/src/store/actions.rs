@@ -50,6 +50,9 @@ pub enum TaskAction {
         /// A payload that replaces the stored one.
         payload: Option<Bytes>,
     },
+    /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. A
+    /// task whose time to live has ended expires instead.
+    RunNow,
     /// Removes dead letters from the list. Their records are marked as discarded and kept for the rest of their
     /// retention.
     Discard,
@@ -67,6 +70,7 @@ impl TaskAction {
     pub const fn audited_as(&self) -> AuditAction {
         match self {
             Self::Requeue { .. } => AuditAction::Requeue,
+            Self::RunNow => AuditAction::RunNow,
             Self::Discard => AuditAction::Discard,
             Self::Purge => AuditAction::PurgeDeadLetters,
             Self::Cancel { .. } => AuditAction::Cancel,

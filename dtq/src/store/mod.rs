@@ -132,8 +132,8 @@ pub trait Store: Send + Sync + 'static {
     ///    idempotency key refers to that task for its retention from now. If either of them is a step of a workflow,
     ///    the call is refused instead.
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
-    ///    pending, queued and retrying tasks. The limit does not apply to retries, requeues and tasks of schedules.
-    /// 4. Otherwise the task is stored with its keys, as `queued`, or as `pending` if it is delayed. Event: `Queued`.
+    ///    the backlog. The limit does not apply to retries, requeues and tasks of schedules.
+    /// 4. Otherwise the task is stored with its keys, as `queued`, or as `delayed` if it is not due. Event: `Queued`.
     ///    If `OnConflict` delays the other task instead, the event is `RetryScheduled`.
     ///
     /// If a caller repeats the call, tasks without a key are stored again. If the store itself repeats a call because
@@ -150,7 +150,7 @@ pub trait Store: Send + Sync + 'static {
     /// are processed after the queue is resumed.
     ///
     /// One transition performs these steps in order:
-    /// 1. Promotes due `pending` and `retrying` tasks to `queued` (at most [`BATCH`]). A promoted retry's attempt
+    /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`]). A promoted retry's attempt
     ///    increases by one. Event: `Retried` for a retry, `Queued` for a delayed task.
     /// 2. If `Claim::holding` is set, redelivers tasks of this queue that the worker owns but does not list there. They
     ///    keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
@@ -167,7 +167,7 @@ pub trait Store: Send + Sync + 'static {
     ///    A store may skip this step in some claims. It runs at least every second, and always if
     ///    `Claim::sweep` is set. [`Claimed::lost`] lists the lost attempts, so that the worker can log them.
     /// 4. Moves queued tasks to `running` until `max` tasks are delivered. Event: `Started`. A task past its time to
-    ///    live becomes `expired` instead. Pending and retrying tasks are checked for this when they are due.
+    ///    live becomes `expired` instead. Delayed and retrying tasks are checked for this when they are due.
     ///
     ///    The claim starts no more tasks than the queue's concurrency limit permits across all workers. It skips a task
     ///    whose own limit is reached, whose name is in [`Claim::unknown`], or that exceeds [`Claim::functions`]. A
@@ -209,7 +209,7 @@ pub trait Store: Send + Sync + 'static {
     /// queue after their own timeout at the latest.
     async fn wait(&self, wait: Wait) -> Result<()>;
 
-    /// Cancels a task. A pending, queued or retrying task is cancelled immediately (event: `Cancelled`). For a running
+    /// Cancels a task. A task in the backlog is cancelled immediately (event: `Cancelled`). For a running
     /// task the cancellation is requested: its worker learns of it from [`Store::cancellations`] or the next renewal.
     ///
     /// After the request, the task ends as succeeded if its function succeeds, and as cancelled otherwise. Settlements
@@ -334,7 +334,7 @@ pub trait Store: Send + Sync + 'static {
     ///
     /// - queued: the order in which they will be claimed
     /// - running: enqueued or claimed first, depending on the store
-    /// - pending, retrying: due first
+    /// - delayed, retrying, waiting: due first
     /// - dead letters, without the discarded ones: failed first
     /// - other finished tasks: end of retention first
     ///

@@ -438,7 +438,8 @@ impl Verdict {
         match self {
             Self::Succeeded { .. } => Status::Succeeded,
             Self::Retry { .. } => Status::Retrying,
-            Self::Snooze { .. } | Self::Suspend(_) => Status::Pending,
+            Self::Snooze { .. } => Status::Delayed,
+            Self::Suspend(_) => Status::Waiting,
             Self::Failed { .. } if dead_letter => Status::DeadLettered,
             Self::Failed { .. } => Status::Failed,
             Self::Cancelled { .. } => Status::Cancelled,

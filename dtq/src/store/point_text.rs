@@ -35,7 +35,7 @@ pub(super) fn additions(measurement: &Measurement) -> Vec<Addition> {
     };
     match measurement {
         Measurement::Sample(sample) => {
-            add("", vec![1, sample.ready, sample.running, micros(sample.oldest), sample.expired]);
+            add("", vec![1, sample.queued, sample.running, micros(sample.oldest), sample.expired]);
         }
         Measurement::Counts(tasks) => {
             add("", numbers(&tasks.values().sum()));
@@ -64,11 +64,17 @@ pub(super) fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
     // Lua writes large numbers with an exponent.
     let mut numbers = serde_json::from_str::<Vec<f64>>(text).ok()?.into_iter();
     let mut next = || numbers.next().unwrap_or_default() as u64;
-    let [sampled, ready, running, oldest, expired, succeeded, retried, failed, other] = std::array::from_fn(|_| next());
+    let [sampled, queued, running, oldest, expired, succeeded, retried, failed, other] =
+        std::array::from_fn(|_| next());
     let mut times = || Histogram { sum: Duration::from_micros(next()), buckets: std::array::from_fn(|_| next()) };
     Some(SeriesPoint {
         at,
         counts: AttemptCounts { succeeded, retried, failed, other, waits: times(), durations: times() },
-        sample: (sampled > 0).then_some(QueueSample { ready, running, oldest: Duration::from_micros(oldest), expired }),
+        sample: (sampled > 0).then_some(QueueSample {
+            queued,
+            running,
+            oldest: Duration::from_micros(oldest),
+            expired,
+        }),
     })
 }

@@ -28,7 +28,7 @@ async fn sample(store: &dyn Store, queue: &QueueName, now: Timestamp) -> Result<
         return Ok(());
     }
     let oldest = now.since(store.oldest_ready(queue).await?.unwrap_or(now));
-    let sample = QueueSample { ready: stats.queued, running: stats.running, oldest, expired: stats.expired };
+    let sample = QueueSample { queued: stats.queued, running: stats.running, oldest, expired: stats.expired };
     store.add_to_series(queue, Measurement::Sample(sample)).await
 }
 

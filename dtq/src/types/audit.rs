@@ -35,6 +35,8 @@ pub enum AuditAction {
     Cancel,
     /// Finished tasks were requeued.
     Requeue,
+    /// Delayed or retrying tasks were queued before they were due.
+    RunNow,
     /// Dead letters were discarded.
     Discard,
     /// Dead letters were deleted.
@@ -64,9 +66,10 @@ pub enum AuditAction {
 }
 
 impl AuditAction {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Cancel,
         Self::Requeue,
+        Self::RunNow,
         Self::Discard,
         Self::PurgeDeadLetters,
         Self::Prune,
@@ -86,6 +89,7 @@ impl AuditAction {
         match self {
             Self::Cancel => "cancel",
             Self::Requeue => "requeue",
+            Self::RunNow => "run_now",
             Self::Discard => "discard",
             Self::PurgeDeadLetters => "purge_dead_letters",
             Self::Prune => "prune",

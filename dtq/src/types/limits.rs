@@ -276,7 +276,7 @@ pub struct QueueLimits {
     pub paused: Option<PauseInfo>,
     /// The depth limit.
     pub max_depth: Option<u32>,
-    /// The number of pending, queued and retrying tasks.
+    /// The number of delayed, queued, retrying and waiting tasks.
     pub depth: u64,
     /// The concurrency limit of the queue.
     pub concurrency: Option<u32>,

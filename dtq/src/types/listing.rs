@@ -28,11 +28,11 @@ pub struct TaskSummary {
     pub priority: Priority,
     /// When it was enqueued.
     pub enqueued_at: Timestamp,
-    /// Since when a ready task is ready. `None` in a summary that was made from a [`Record`].
-    pub ready_at: Option<Timestamp>,
+    /// When the task got its status. `None` for a running task, and in a summary that was made from a [`Record`].
+    pub status_since: Option<Timestamp>,
     /// The first [`TaskSummary::PAYLOAD_START`] bytes of the payload.
     pub payload_start: String,
-    /// When a pending or retrying task becomes ready.
+    /// When a delayed, retrying or waiting task becomes ready.
     pub due_at: Option<Timestamp>,
     /// The steps and signals that a suspended [workflow](crate::Flow) waits for, for people. Empty if it only waits for a time.
     pub waits_for: Option<String>,
@@ -67,7 +67,7 @@ impl From<&Record> for TaskSummary {
             max_attempts: record.policy.max_attempts,
             priority: record.priority,
             enqueued_at: record.enqueued_at,
-            ready_at: None,
+            status_since: None,
             payload_start: Self::start_of(&record.payload),
             due_at: record.due_at,
             waits_for: record.waits_for.clone(),

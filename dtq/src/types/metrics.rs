@@ -11,8 +11,8 @@ use super::timestamp::Timestamp;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueSample {
-    /// The number of ready tasks.
-    pub ready: u64,
+    /// The number of queued tasks.
+    pub queued: u64,
     /// The number of running tasks.
     pub running: u64,
     /// How long the oldest ready task has been ready.

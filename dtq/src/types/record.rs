@@ -187,7 +187,7 @@ pub struct Record {
     pub result: Option<Bytes>,
     /// When it was enqueued.
     pub enqueued_at: Timestamp,
-    /// When a pending or retrying task becomes ready, or when it expires, if that is earlier.
+    /// When a delayed, retrying or waiting task becomes ready, or when it expires, if that is earlier.
     pub due_at: Option<Timestamp>,
     /// The steps and signals that a suspended [workflow](crate::Flow) waits for, for people. Empty if it only waits for a time.
     pub waits_for: Option<String>,
@@ -237,17 +237,19 @@ impl Record {
     }
 }
 
-/// Counts of one queue. The first five are current, the others are totals since the queue was created.
+/// Counts of one queue. The first six are current, the others are totals since the queue was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QueueStats {
     /// Delayed tasks that are not due yet.
-    pub pending: u64,
+    pub delayed: u64,
     /// Ready tasks.
     pub queued: u64,
     /// Tasks that are leased to workers.
     pub running: u64,
     /// Tasks that wait for a retry.
     pub retrying: u64,
+    /// Suspended workflows.
+    pub waiting: u64,
     /// Dead letters that are kept. One whose retention is over counts until a worker of the queue deletes it.
     pub dead_letters: u64,
     /// Tasks that succeeded.
@@ -268,10 +270,11 @@ impl QueueStats {
     /// Returns the count of one status.
     pub const fn of(&self, status: Status) -> u64 {
         match status {
-            Status::Pending => self.pending,
+            Status::Delayed => self.delayed,
             Status::Queued => self.queued,
             Status::Running => self.running,
             Status::Retrying => self.retrying,
+            Status::Waiting => self.waiting,
             Status::Succeeded => self.succeeded,
             Status::Failed => self.failed,
             Status::DeadLettered => self.dead_lettered,
@@ -282,7 +285,12 @@ impl QueueStats {
 
     /// Returns the number of tasks that are not finished.
     pub const fn unfinished(&self) -> u64 {
-        self.pending + self.queued + self.running + self.retrying
+        self.backlog() + self.running
+    }
+
+    /// Returns the number of tasks that are neither finished nor running. A depth limit applies to this number.
+    pub const fn backlog(&self) -> u64 {
+        self.delayed + self.queued + self.retrying + self.waiting
     }
 }
 

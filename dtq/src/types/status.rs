@@ -1,4 +1,4 @@
-//! The nine statuses of a task.
+//! The statuses of a task.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,19 +8,21 @@ use serde::{Serialize, Serializer};
 /// The status of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Status {
-    /// Delayed: enqueued, but not due yet.
-    Pending,
-    /// Ready: waits for a worker.
+    /// Not due yet: it was enqueued with a delay, or it snoozed.
+    Delayed,
+    /// Ready for a worker.
     Queued,
     /// Leased to a worker.
     Running,
-    /// Failed, and waits for a retry.
+    /// Failed, and its retry is not due yet.
     Retrying,
+    /// A suspended [workflow](crate::Flow), which continues after a step, a signal or a timer.
+    Waiting,
     /// Succeeded.
     Succeeded,
-    /// Failed for good, with dead letters disabled.
+    /// Failed permanently, with dead letters disabled.
     Failed,
-    /// Failed for good and kept as a dead letter.
+    /// Failed permanently and kept as a dead letter.
     DeadLettered,
     /// Cancelled before it finished, or dropped by its handler.
     Cancelled,
@@ -30,11 +32,12 @@ pub enum Status {
 
 impl Status {
     /// Every status, in the order in which a task can reach them.
-    pub const ALL: [Self; 9] = [
-        Self::Pending,
+    pub const ALL: [Self; 10] = [
+        Self::Delayed,
         Self::Queued,
         Self::Running,
         Self::Retrying,
+        Self::Waiting,
         Self::Succeeded,
         Self::Failed,
         Self::DeadLettered,
@@ -42,13 +45,20 @@ impl Status {
         Self::Expired,
     ];
 
+    /// The statuses of tasks that are not finished.
+    pub const UNFINISHED: [Self; 5] = [Self::Running, Self::Retrying, Self::Queued, Self::Delayed, Self::Waiting];
+
+    /// The statuses of a queue's backlog: the tasks that are neither finished nor running.
+    pub const BACKLOG: [Self; 4] = [Self::Retrying, Self::Queued, Self::Delayed, Self::Waiting];
+
     /// Returns the name used in stores, JSON and the command line.
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Pending => "pending",
+            Self::Delayed => "delayed",
             Self::Queued => "queued",
             Self::Running => "running",
             Self::Retrying => "retrying",
+            Self::Waiting => "waiting",
             Self::Succeeded => "succeeded",
             Self::Failed => "failed",
             Self::DeadLettered => "dead_lettered",
@@ -60,6 +70,14 @@ impl Status {
     /// Returns true when the task is finished. It then runs again only when it is requeued.
     pub const fn is_terminal(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed | Self::DeadLettered | Self::Cancelled | Self::Expired)
+    }
+
+    /// The statuses of tasks that a claim promotes to `queued` when they are due.
+    pub(crate) const WITH_DUE_TIME: [Self; 3] = [Self::Delayed, Self::Retrying, Self::Waiting];
+
+    /// Returns true if the status is one of [`Status::WITH_DUE_TIME`].
+    pub(crate) fn has_due_time(self) -> bool {
+        Self::WITH_DUE_TIME.contains(&self)
     }
 }
 

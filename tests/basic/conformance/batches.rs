@@ -116,7 +116,7 @@ async fn one_ends(w: &World, like: &TaskBuilder, asked: bool, verdict: Verdict) 
     let rest = w.drain(want(BATCH)).await;
     let expected = match status {
         Status::Retrying => vec![2],
-        Status::Pending | Status::Queued => vec![1],
+        Status::Delayed | Status::Queued => vec![1],
         _ => vec![],
     };
     assert_eq!(rest.iter().map(|delivery| delivery.lease.attempt).collect::<Vec<_>>(), expected, "{status}");

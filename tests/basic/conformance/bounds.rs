@@ -47,7 +47,7 @@ async fn a_thousand_tasks_due_at_once_are_promoted_in_bounded_steps(w: &World) {
     let first = w.claim_with(want(1)).await;
     assert_eq!(first.deliveries.len(), 1);
     assert!(first.more, "the rest is ready, whether promoted or not");
-    let promoted = 1000 - usize::try_from(w.stats().await.pending).unwrap();
+    let promoted = 1000 - usize::try_from(w.stats().await.delayed).unwrap();
     assert!(promoted <= BATCH, "{promoted} were promoted in one step");
     assert_eq!(w.drain(want(BATCH)).await.len(), 999);
 }

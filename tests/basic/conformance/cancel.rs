@@ -15,7 +15,7 @@ const HOURS: Duration = Duration::from_secs(2 * 3600);
 const WORKED: Duration = Duration::from_secs(7);
 
 async fn a_task_that_does_not_run_is_cancelled_at_once(w: &World) {
-    for status in [Status::Pending, Status::Queued, Status::Retrying] {
+    for status in [Status::Delayed, Status::Queued, Status::Retrying] {
         let id = w.bring_to(status).await.id;
         assert_eq!(w.cancel(&id).await, CancelOutcome::Cancelled, "{status}");
         let record = w.record(&id).await;
@@ -28,7 +28,7 @@ async fn a_task_that_does_not_run_is_cancelled_at_once(w: &World) {
 }
 
 async fn a_task_that_was_cancelled_is_never_delivered(w: &World) {
-    for status in [Status::Pending, Status::Queued, Status::Retrying] {
+    for status in [Status::Delayed, Status::Queued, Status::Retrying] {
         let id = w.bring_to(status).await.id;
         w.cancel(&id).await;
         let claim = dtq::store::Claim { queue: id.queue().clone(), sweep: true, ..dtq_tests::want(10) };
@@ -40,7 +40,7 @@ async fn a_task_that_was_cancelled_is_never_delivered(w: &World) {
 }
 
 async fn the_reason_is_kept_in_the_record(w: &World) {
-    for status in [Status::Pending, Status::Queued, Status::Retrying] {
+    for status in [Status::Delayed, Status::Queued, Status::Retrying] {
         let id = w.bring_to(status).await.id;
         w.cancel(&id).await;
         let failure = w.record(&id).await.last_failure().cloned().expect("a reason");

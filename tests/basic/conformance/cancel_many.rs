@@ -15,7 +15,7 @@ fn client(w: &World) -> Client {
     Client::with_store(w.store()).acting_as("ann")
 }
 
-/// Four tasks with one name: pending, queued, running and retrying.
+/// Four tasks with one name: delayed, queued, running and retrying.
 async fn one_of_each(w: &World, name: &str) {
     for n in 0..2 {
         let held = w.running(task(name)).await;
@@ -29,7 +29,7 @@ async fn one_of_each(w: &World, name: &str) {
 
 async fn everything_unfinished_is_cancelled(w: &World) {
     one_of_each(w, "a").await;
-    w.bring(Status::Pending, task("b")).await;
+    w.bring(Status::Delayed, task("b")).await;
     let report = client(w).queue(DEFAULT).tasks().cancel("moot").await.expect("cancel");
     assert_eq!(report, BulkReport { done: 4, requested: 1, ..BulkReport::default() });
     let stats = w.stats().await;
@@ -44,7 +44,7 @@ async fn only_what_matches_is(w: &World) {
     let tasks = client(w).queue(DEFAULT).tasks();
     let report = tasks.clone().task("b").cancel("x").await.expect("cancel");
     assert_eq!((report.done, w.status(&queued).await), (1, Status::Cancelled));
-    let report = tasks.clone().status(Status::Pending).status(Status::Retrying).cancel("x").await.expect("cancel");
+    let report = tasks.clone().status(Status::Delayed).status(Status::Retrying).cancel("x").await.expect("cancel");
     assert_eq!(report, BulkReport { done: 2, ..BulkReport::default() });
     let report = tasks.clone().status(Status::Running).cancel("x").await.expect("cancel");
     assert_eq!(report, BulkReport { requested: 1, ..BulkReport::default() });
@@ -83,7 +83,7 @@ async fn many_are_cancelled_in_bounded_steps(w: &World) {
     assert_eq!(entries.iter().map(|entry| entry.tasks).sum::<u64>(), 1300);
     for entry in &entries {
         assert!(entry.tasks <= BATCH as u64 && entry.action == AuditAction::Cancel);
-        assert_eq!(entry.target, "retrying or pending or queued or running tasks");
+        assert_eq!(entry.target, "retrying or delayed or waiting or queued or running tasks");
     }
 }
 
@@ -91,7 +91,7 @@ async fn a_task_that_moved_on_is_left_alone(w: &World) {
     let held = w.running(task("a")).await;
     let id = held.lease.task_id.clone();
     let only = |status| TaskAction::Cancel { statuses: vec![status] };
-    for status in [Status::Queued, Status::Pending, Status::Retrying] {
+    for status in [Status::Queued, Status::Delayed, Status::Retrying] {
         assert_eq!(w.act_on(&id, only(status)).await, ActionOutcome::Unfit(Status::Running));
     }
     assert!(!w.record(&id).await.cancel_requested);

@@ -96,7 +96,7 @@ async fn a_cancellation_wins_over_a_retry(w: &World) {
     let stores = pair(w).await;
     let verdicts = [
         (Verdict::Retry { delay: Duration::from_secs(3600), failure: failure("again") }, Status::Retrying),
-        (Verdict::Snooze { delay: Duration::from_secs(3600) }, Status::Pending),
+        (Verdict::Snooze { delay: Duration::from_secs(3600) }, Status::Delayed),
         (Verdict::Release, Status::Queued),
     ];
     for round in 0..ROUNDS {

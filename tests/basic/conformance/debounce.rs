@@ -46,7 +46,7 @@ async fn a_task_that_is_ready_waits_again(w: &World) {
     assert!(w.claim_with(want(0)).await.deliveries.is_empty());
     assert_eq!(w.status(&id).await, Status::Queued);
     w.enqueue_again(call(1)).await;
-    assert_eq!(w.status(&id).await, Status::Pending);
+    assert_eq!(w.status(&id).await, Status::Delayed);
     w.advance(10 * MINUTE);
     assert_eq!(w.claim_one().await.payload.as_ref(), b"1");
 }

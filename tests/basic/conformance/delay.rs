@@ -8,14 +8,14 @@ use dtq_tests::{World, on_both_stores, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-async fn a_delayed_task_is_pending_until_it_is_due(w: &World) {
+async fn a_delayed_task_is_delayed_until_it_is_due(w: &World) {
     let id = w.enqueue(task("a").delay(MINUTE)).await;
-    assert_eq!((w.status(&id).await, w.stats().await.pending), (Status::Pending, 1));
+    assert_eq!((w.status(&id).await, w.stats().await.delayed), (Status::Delayed, 1));
     w.advance(MINUTE / 2);
     assert!(w.claim(10).await.is_empty());
     w.advance(MINUTE / 2);
     assert_eq!(w.claim_one().await.lease.task_id, id);
-    assert_eq!(w.stats().await.pending, 0);
+    assert_eq!(w.stats().await.delayed, 0);
 }
 
 async fn a_delay_counts_from_acceptance(w: &World) {
@@ -27,7 +27,7 @@ async fn a_delay_counts_from_acceptance(w: &World) {
 async fn a_task_can_be_due_at_an_instant(w: &World) {
     let now = w.record(&w.enqueue(task("probe").queue("other")).await).await.enqueued_at;
     let id = w.enqueue(task("a").at(now.plus(MINUTE))).await;
-    assert_eq!((w.status(&id).await, w.record(&id).await.due_at), (Status::Pending, Some(now.plus(MINUTE))));
+    assert_eq!((w.status(&id).await, w.record(&id).await.due_at), (Status::Delayed, Some(now.plus(MINUTE))));
     w.advance(MINUTE / 2);
     assert!(w.claim(10).await.is_empty());
     w.advance(MINUTE / 2);
@@ -97,7 +97,7 @@ async fn nothing_waiting_means_nothing_due(w: &World) {
 async fn a_wait_of_a_century_is_kept(w: &World) {
     let century = Duration::from_secs(100 * 365 * 86_400);
     let id = w.enqueue(task("a").delay(century)).await;
-    assert_eq!(w.status(&id).await, Status::Pending);
+    assert_eq!(w.status(&id).await, Status::Delayed);
     w.assert_left(w.claim_with(want(1)).await.next_due, century);
 }
 
@@ -105,7 +105,7 @@ async fn an_endless_delay_does_not_overflow(w: &World) {
     let id = w.enqueue(task("a").delay(Duration::MAX)).await;
     let far = w.enqueue(task("a").at(Timestamp::from_millis(i64::MAX))).await;
     assert!(w.claim(10).await.is_empty());
-    assert_eq!((w.status(&id).await, w.status(&far).await), (Status::Pending, Status::Pending));
+    assert_eq!((w.status(&id).await, w.status(&far).await), (Status::Delayed, Status::Delayed));
 }
 
 async fn a_waiting_task_is_not_mistaken_for_a_lost_one(w: &World) {
@@ -119,7 +119,7 @@ async fn a_waiting_task_is_not_mistaken_for_a_lost_one(w: &World) {
 }
 
 on_both_stores! {
-    a_delayed_task_is_pending_until_it_is_due,
+    a_delayed_task_is_delayed_until_it_is_due,
     a_delay_counts_from_acceptance,
     a_task_can_be_due_at_an_instant,
     an_instant_in_the_past_means_at_once,

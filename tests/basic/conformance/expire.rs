@@ -54,7 +54,7 @@ async fn a_delayed_task_expires_when_its_time_ends_and_not_when_it_is_due(w: &Wo
     assert_eq!(w.status(&id).await, Status::Expired);
     assert_eq!(w.events_of(&id).await.last(), Some(&EventKind::Expired));
     assert!(!w.events_of(&id).await.contains(&EventKind::Started));
-    assert_eq!((w.stats().await.pending, w.stats().await.queued, w.stats().await.expired), (0, 0, 1));
+    assert_eq!((w.stats().await.delayed, w.stats().await.queued, w.stats().await.expired), (0, 0, 1));
 }
 
 async fn a_retrying_task_expires_when_its_time_ends_and_not_when_it_is_due(w: &World) {

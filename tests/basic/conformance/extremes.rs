@@ -44,7 +44,7 @@ async fn an_endless_retry_or_snooze_waits(w: &World) {
     w.snooze(&two, Duration::MAX).await;
     w.advance(Duration::from_secs(86_400));
     assert!(w.sweep(10).await.is_empty());
-    assert_eq!((w.stats().await.retrying, w.stats().await.pending), (1, 1));
+    assert_eq!((w.stats().await.retrying, w.stats().await.delayed), (1, 1));
 }
 
 async fn an_endless_lease_is_held_and_renewed(w: &World) {

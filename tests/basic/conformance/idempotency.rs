@@ -51,8 +51,8 @@ async fn in_status(w: &World, status: Status) {
     assert!(w.enqueue_again(keyed()).await.is_new(), "{status}");
 }
 
-async fn a_pending_task_is_in_progress(w: &World) {
-    in_status(w, Status::Pending).await;
+async fn a_delayed_task_is_in_progress(w: &World) {
+    in_status(w, Status::Delayed).await;
 }
 
 async fn a_queued_task_is_in_progress(w: &World) {
@@ -176,7 +176,7 @@ async fn tasks_with_and_without_keys_mix_in_a_batch(w: &World) {
         assert_eq!(answer.is_new(), n % 4 != 0, "{n}");
     }
     let stats = w.stats().await;
-    assert_eq!((stats.queued, stats.pending), (21, 10));
+    assert_eq!((stats.queued, stats.delayed), (21, 10));
     let events = w.events(&[queue(dtq_tests::DEFAULT)]).await;
     assert_eq!(events.iter().filter(|event| event.kind == EventKind::Queued).count(), 31);
     w.advance(HOUR);
@@ -213,7 +213,7 @@ async fn odd_keys_are_kept_apart(w: &World) {
 }
 
 on_both_stores! {
-    a_pending_task_is_in_progress,
+    a_delayed_task_is_in_progress,
     a_queued_task_is_in_progress,
     a_running_task_is_in_progress,
     a_retrying_task_is_in_progress,

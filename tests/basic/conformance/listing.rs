@@ -36,11 +36,11 @@ async fn in_all_ways(w: &World, query: &TaskQuery) -> Vec<TaskId> {
     whole
 }
 
-/// The summary of a task's record. A record does not say since when its task is ready.
+/// The summary of a task's record. A record does not say when its task got its status.
 async fn of_record(w: &World, id: &TaskId, listed: &TaskSummary) -> TaskSummary {
-    assert_eq!(listed.ready_at.is_some(), listed.status == Status::Queued);
+    assert_eq!(listed.status_since.is_some(), listed.status != Status::Running);
     let mut summary = TaskSummary::from(&w.record(id).await);
-    summary.ready_at = listed.ready_at;
+    summary.status_since = listed.status_since;
     summary
 }
 
@@ -75,7 +75,7 @@ async fn what_happened_before_is_reported_too(w: &World) {
     assert_eq!(w.record(&first.lease.task_id).await.requeued.expect("lives").times, 2);
     w.retry(&held, HOUR).await;
     let listed = w.list(all(DEFAULT, &[Status::Retrying])).await;
-    assert_eq!(listed, [TaskSummary::from(&w.record(&first.lease.task_id).await)]);
+    assert_eq!(listed, [of_record(w, &first.lease.task_id, &listed[0]).await]);
 }
 
 async fn queued_tasks_stand_in_the_order_in_which_they_are_delivered(w: &World) {
@@ -103,7 +103,7 @@ async fn waiting_tasks_stand_in_the_order_in_which_they_come_due(w: &World) {
     }
     expected.sort();
     let expected: Vec<_> = expected.into_iter().map(|(_, id)| id).collect();
-    assert_eq!(in_all_ways(w, &all(DEFAULT, &[Status::Pending])).await, expected);
+    assert_eq!(in_all_ways(w, &all(DEFAULT, &[Status::Delayed])).await, expected);
     assert_eq!(in_all_ways(w, &all(DEFAULT, &[Status::Retrying])).await.len(), 5);
 }
 
@@ -111,7 +111,7 @@ async fn tasks_that_come_due_at_once_are_paged_too(w: &World) {
     let at = w.now().plus(HOUR);
     let tasks = (0..300).map(|_| task("a").at(at).build()).collect();
     let mut expected = w.enqueue_new(tasks).await;
-    let mut query = TaskQuery { limit: 40, ..all(DEFAULT, &[Status::Pending]) };
+    let mut query = TaskQuery { limit: 40, ..all(DEFAULT, &[Status::Delayed]) };
     let mut seen = Vec::new();
     loop {
         let page = w.store().list(query.clone()).await.expect("list");
@@ -172,12 +172,12 @@ async fn all_statuses_are_listed_one_after_the_other(w: &World) {
         w.enqueue(task("a").delay(if n % 2 == 0 { HOUR } else { Duration::ZERO })).await;
     }
     w.claim(1).await;
-    let order = [Status::Running, Status::Queued, Status::Pending, Status::Queued];
+    let order = [Status::Running, Status::Queued, Status::Delayed, Status::Queued];
     for limit in [1, 2, 100] {
         let listed = w.list(TaskQuery { limit, ..all(DEFAULT, &order) }).await;
         let statuses: Vec<_> = listed.iter().map(|task| task.status).collect();
-        let [running, queued, pending, _] = order;
-        assert_eq!(statuses, [running, queued, queued, pending, pending, pending], "a status is listed once");
+        let [running, queued, delayed, _] = order;
+        assert_eq!(statuses, [running, queued, queued, delayed, delayed, delayed], "a status is listed once");
     }
     assert_eq!(w.list(all("never", &[])).await, []);
 }
@@ -225,7 +225,7 @@ async fn a_task_whose_status_stays_is_listed_once_while_others_come_and_go(w: &W
     let passing = || task("passing").queue("churn").priority(6);
     w.enqueue_many(100, passing).await;
     let mut seen = Vec::new();
-    let mut query = TaskQuery { limit: 9, ..all("churn", &[Status::Queued, Status::Running, Status::Pending]) };
+    let mut query = TaskQuery { limit: 9, ..all("churn", &[Status::Queued, Status::Running, Status::Delayed]) };
     loop {
         let page = w.store().list(query.clone()).await.expect("list");
         seen.extend(ids(&page.tasks));
@@ -306,7 +306,7 @@ async fn a_requeued_task_is_ready_since_the_requeue(w: &World) {
     w.advance(HOUR);
     w.requeue(&id).await;
     let listed = w.tasks().list(1).await.unwrap().remove(0);
-    w.assert_passed(listed.ready_at.unwrap().since(listed.enqueued_at), HOUR);
+    w.assert_passed(listed.status_since.unwrap().since(listed.enqueued_at), HOUR);
 }
 
 async fn text_is_found_in_the_start_of_the_payload_and_in_the_error(w: &World) {

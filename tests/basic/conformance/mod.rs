@@ -57,6 +57,7 @@ mod report;
 mod requeue;
 mod requeue_history;
 mod retry;
+mod run_now;
 mod schedule_runs;
 mod schedules;
 mod series;

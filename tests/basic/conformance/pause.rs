@@ -51,7 +51,7 @@ async fn what_runs_finishes(w: &World) {
     w.snooze(&held[3], SECOND).await;
     w.release(&held[4]).await;
     let stats = w.stats().await;
-    assert_eq!((stats.pending, stats.queued, stats.running, stats.retrying), (1, 1, 0, 1));
+    assert_eq!((stats.delayed, stats.queued, stats.running, stats.retrying), (1, 1, 0, 1));
     w.advance(SECOND * 5);
     assert!(w.claim(10).await.is_empty());
     w.resume(DEFAULT).await;
@@ -63,7 +63,7 @@ async fn what_comes_due_waits_for_the_resume(w: &World) {
     w.pause(DEFAULT).await;
     w.advance(SECOND * 60);
     assert!(w.claim(1).await.is_empty());
-    assert_eq!(w.status(&id).await, Status::Pending);
+    assert_eq!(w.status(&id).await, Status::Delayed);
     w.resume(DEFAULT).await;
     assert_eq!(w.claim_one().await.lease.task_id, id);
 }

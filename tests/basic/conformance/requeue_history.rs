@@ -83,7 +83,7 @@ async fn a_snooze_a_release_and_a_reclaim_keep_the_history(w: &World) {
     let held = in_its_second_life(w, 5).await;
     let before = lives_of(w, &held.lease.task_id).await;
     w.snooze(&held, Duration::from_secs(1)).await;
-    assert_eq!(lives_of(w, &held.lease.task_id).await, before, "pending");
+    assert_eq!(lives_of(w, &held.lease.task_id).await, before, "delayed");
     w.advance(Duration::from_secs(2));
     let held = w.claim_one().await;
     w.release(&held).await;
@@ -108,7 +108,7 @@ async fn every_end_keeps_count(w: &World) {
             match status {
                 Status::Succeeded => w.succeed(&held).await,
                 Status::Retrying => w.retry(&held, DAY).await,
-                Status::Pending => w.snooze(&held, DAY).await,
+                Status::Delayed => w.snooze(&held, DAY).await,
                 Status::Queued => w.release(&held).await,
                 Status::DeadLettered => w.fail(&held).await,
                 _ => {}

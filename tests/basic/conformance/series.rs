@@ -100,7 +100,7 @@ async fn task_names_are_counted_apart(w: &World) {
 
 async fn queues_with_unfinished_tasks_are_sampled_once_a_minute(w: &World) {
     let last = async |name, span| {
-        let QueueSample { ready, running, oldest, .. } = read(w, name, span).await.pop().unwrap().sample?;
+        let QueueSample { queued: ready, running, oldest, .. } = read(w, name, span).await.pop().unwrap().sample?;
         Some((ready, running, (oldest + MINUTE / 2).as_secs() / 60))
     };
     w.succeed(&w.running(task("a").queue("empty")).await).await;

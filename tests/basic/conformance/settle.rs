@@ -119,7 +119,7 @@ async fn mixed_verdicts_are_settled_in_one_batch(w: &World) {
         assert_eq!(settled, Settled::Applied(w.status(&delivery.lease.task_id).await));
     }
     let stats = w.stats().await;
-    assert_eq!((stats.queued, stats.pending, stats.retrying, stats.running), (1, 1, 1, 0));
+    assert_eq!((stats.queued, stats.delayed, stats.retrying, stats.running), (1, 1, 1, 0));
 }
 
 async fn answers_stand_in_the_order_of_the_settlements_across_queues(w: &World) {

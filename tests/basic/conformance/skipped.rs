@@ -91,7 +91,7 @@ async fn a_task_that_was_skipped_is_rescheduled(w: &World) {
     let (held, [holder, second]) = held_back(w, [unique(OnConflict::Reschedule), task("a")]).await;
     let again = unique(OnConflict::Reschedule).delay(LONG);
     assert_eq!(w.enqueue_again(again).await, existing(&holder));
-    assert_eq!((w.status(&holder).await, counts(w).await), (Status::Pending, (1, 1)));
+    assert_eq!((w.status(&holder).await, counts(w).await), (Status::Delayed, (1, 1)));
     w.succeed(&held).await;
     let next = w.claim_one().await;
     assert_eq!(next.lease.task_id, second);

@@ -9,13 +9,13 @@ use dtq_tests::{World, on_both_stores, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-async fn a_snoozed_task_is_pending_until_it_is_due(w: &World) {
+async fn a_snoozed_task_is_delayed_until_it_is_due(w: &World) {
     let first = w.running(task("a")).await;
-    assert_eq!(w.settle(&first, Verdict::Snooze { delay: MINUTE }).await, Settled::Applied(Status::Pending));
+    assert_eq!(w.settle(&first, Verdict::Snooze { delay: MINUTE }).await, Settled::Applied(Status::Delayed));
     let record = w.record(&first.lease.task_id).await;
-    assert_eq!((record.status, record.attempt), (Status::Pending, 1));
+    assert_eq!((record.status, record.attempt), (Status::Delayed, 1));
     w.assert_passed(record.due_at.unwrap().since(first.claimed_at), MINUTE);
-    assert_eq!((w.stats().await.pending, w.stats().await.running), (1, 0));
+    assert_eq!((w.stats().await.delayed, w.stats().await.running), (1, 0));
     w.advance(MINUTE / 2);
     let claimed = w.claim_with(want(1)).await;
     assert!(claimed.deliveries.is_empty());
@@ -84,11 +84,11 @@ async fn a_snoozed_task_can_be_cancelled(w: &World) {
     assert_eq!(w.cancel(&first.lease.task_id).await, CancelOutcome::Cancelled);
     w.advance(MINUTE * 2);
     assert!(w.claim(1).await.is_empty());
-    assert_eq!(w.stats().await.pending, 0);
+    assert_eq!(w.stats().await.delayed, 0);
 }
 
 on_both_stores! {
-    a_snoozed_task_is_pending_until_it_is_due,
+    a_snoozed_task_is_delayed_until_it_is_due,
     a_snooze_keeps_the_attempt_and_changes_the_token,
     a_snooze_is_no_failure,
     a_snooze_is_reported_as_scheduled_and_then_queued,

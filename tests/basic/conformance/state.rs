@@ -7,7 +7,7 @@ use dtq::types::event::EventKind;
 use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique};
 use dtq_tests::{LEASE, TRANSITIONS, World, existing, failure, on_both_stores, task, want};
 
-use Status::{Cancelled, DeadLettered, Expired, Failed, Pending, Queued, Retrying, Running, Succeeded};
+use Status::{Cancelled, DeadLettered, Delayed, Expired, Failed, Queued, Retrying, Running, Succeeded, Waiting};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -28,12 +28,12 @@ async fn start(w: &World, from: Status, to: Status) -> (TaskId, Option<Delivery>
 fn verdict(to: Status) -> Option<Verdict> {
     Some(match to {
         Queued => Verdict::Release,
-        Pending => Verdict::Snooze { delay: HOUR },
+        Delayed => Verdict::Snooze { delay: HOUR },
         Retrying => Verdict::Retry { delay: HOUR, failure: failure("x") },
         Succeeded => Verdict::Succeeded { result: None },
         Failed | DeadLettered => Verdict::Failed { failure: failure("x") },
         Cancelled => Verdict::Cancelled { reason: "x".into() },
-        Running | Expired => return None,
+        Running | Waiting | Expired => return None,
     })
 }
 
@@ -48,18 +48,19 @@ async fn cause(w: &World, id: &TaskId, delivery: Option<&Delivery>, from: Status
             w.advance(LEASE * 2);
             assert_eq!(claim_from(w, id, 1).await[0].lease.attempt, 2);
         }
+        (Running, Waiting) => w.suspend(delivery.unwrap(), HOUR).await,
         (Running, _) => {
             let settled = w.settle(delivery.unwrap(), verdict(to).unwrap()).await;
             assert_eq!(settled, Settled::Applied(to));
         }
         (_, Cancelled) => assert_eq!(w.cancel(id).await, CancelOutcome::Cancelled),
-        (Queued, Pending) => {
+        (Queued, Delayed) => {
             let later = Unique::new("k").on_conflict(OnConflict::Reschedule);
             let later = task("mover").queue(id.queue().as_str()).unique(later).delay(HOUR);
             assert_eq!(w.enqueue_again(later).await, existing(id));
         }
         (Queued, Running) => assert_eq!(claim_from(w, id, 1).await.len(), 1),
-        (Pending | Retrying, Queued) => {
+        (Delayed | Retrying | Waiting, Queued) => {
             // Promoted without being delivered: by a claim that is full with an older task of higher priority.
             let first = task("first").queue(id.queue().as_str()).priority(9);
             w.enqueue(first).await;
@@ -88,7 +89,7 @@ async fn every_move_keeps_the_counts_right(w: &World) {
         cause(w, &id, delivery.as_ref(), from, to).await;
         let stats = w.stats_of(id.queue().as_str()).await;
         // The transition itself may need a second, running task.
-        let helper = matches!((from, to), (Pending | Retrying, Queued));
+        let helper = matches!((from, to), (Delayed | Retrying | Waiting, Queued));
         assert_eq!(stats.unfinished(), u64::from(!to.is_terminal()) + u64::from(helper), "{from} to {to}: {stats:?}");
         assert_eq!(stats.of(to), 1, "{from} to {to}: {stats:?}");
     }
@@ -105,7 +106,7 @@ async fn every_transition_writes_an_event(w: &World) {
             (Retrying, Queued) => &[EventKind::Retried],
             (_, Queued) => &[EventKind::Queued],
             (_, Running) => &[EventKind::Started],
-            (_, Pending | Retrying) => &[EventKind::RetryScheduled],
+            (_, Delayed | Retrying | Waiting) => &[EventKind::RetryScheduled],
             (_, Succeeded) => &[EventKind::Succeeded],
             (_, Failed) => &[EventKind::Failed],
             (_, DeadLettered) => &[EventKind::DeadLettered],
@@ -120,7 +121,7 @@ async fn every_transition_writes_an_event(w: &World) {
 async fn with_old_lease(w: &World, status: Status) -> Delivery {
     let new = task("mover").queue(&format!("at-{status}"));
     match status {
-        Queued | Pending => {
+        Queued | Delayed => {
             let delivery = w.running(new).await;
             match status {
                 Queued => w.release(&delivery).await,
@@ -155,7 +156,7 @@ async fn nothing_settles(w: &World, status: Status) {
 }
 
 async fn what_does_not_run_cannot_be_settled(w: &World) {
-    for status in [Pending, Queued, Retrying] {
+    for status in [Delayed, Queued, Retrying, Waiting] {
         nothing_settles(w, status).await;
     }
 }
@@ -180,7 +181,7 @@ async fn what_is_finished_is_never_claimed_or_cancelled(w: &World) {
 
 async fn time_alone_changes_no_status(w: &World) {
     let mut brought = Vec::new();
-    for status in [Pending, Queued, Running, Retrying] {
+    for status in Status::UNFINISHED {
         brought.push((status, w.bring_to(status).await.id));
     }
     // Promotion, reclaiming and expiry only happen in claims.

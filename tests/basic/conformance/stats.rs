@@ -34,7 +34,7 @@ async fn counts_add_up_over_many_tasks(w: &World) {
         }
     }
     let expected = QueueStats {
-        pending: 4,
+        delayed: 4,
         queued: 8,
         running: 2,
         retrying: 2,

@@ -144,7 +144,7 @@ async fn until_started_a_key_is_free_from_the_claim_on(w: &World) {
 }
 
 async fn until_started_a_key_is_held_while_the_task_waits(w: &World) {
-    for status in [Status::Pending, Status::Queued] {
+    for status in [Status::Delayed, Status::Queued] {
         let id = w.bring(status, holds(Until::Started)).await.id;
         assert_held_by(w, &id).await;
         w.cancel(&id).await;

@@ -18,7 +18,7 @@ fn refused(holder: &TaskId) -> Enqueued {
 }
 
 async fn a_skipped_submission_changes_nothing(w: &World) {
-    for status in [Status::Pending, Status::Queued, Status::Running, Status::Retrying] {
+    for status in [Status::Delayed, Status::Queued, Status::Running, Status::Retrying] {
         let brought = w.bring(status, unique(OnConflict::Skip)).await;
         let before = w.snapshot(&brought.id).await;
         let again = w.enqueue_again(unique(OnConflict::Skip).payload("other").delay(MINUTE).priority(9)).await;
@@ -65,7 +65,7 @@ async fn replaced(w: &World, status: Status) -> TaskId {
 }
 
 async fn newest_arguments_run(w: &World) {
-    for status in [Status::Pending, Status::Queued, Status::Retrying] {
+    for status in [Status::Delayed, Status::Queued, Status::Retrying] {
         let id = replaced(w, status).await;
         w.advance(MINUTE * 60);
         let held = w.claim_one().await;
@@ -141,7 +141,7 @@ async fn put_off(w: &World, status: Status, task: TaskBuilder) -> TaskId {
 }
 
 async fn a_waiting_task_takes_the_new_due_time(w: &World) {
-    for status in [Status::Pending, Status::Queued, Status::Retrying] {
+    for status in [Status::Delayed, Status::Queued, Status::Retrying] {
         let attempt = if status == Status::Retrying { 2 } else { 1 };
         let id = put_off(w, status, unique(OnConflict::Error).payload("\"old\"")).await;
         assert_eq!(w.events_of(&id).await.last(), Some(&EventKind::RetryScheduled), "{status}");
@@ -161,7 +161,7 @@ async fn a_waiting_task_takes_the_new_due_time(w: &World) {
 }
 
 async fn a_waiting_task_can_be_brought_forward(w: &World) {
-    for status in [Status::Pending, Status::Retrying] {
+    for status in [Status::Delayed, Status::Retrying] {
         let id = w.bring(status, unique(OnConflict::Error)).await.id;
         assert!(w.claim(1).await.is_empty());
         assert_eq!(w.enqueue_again(unique(OnConflict::Reschedule)).await, existing(&id));
@@ -179,7 +179,7 @@ async fn a_task_that_is_rescheduled_keeps_all_but_its_time_to_live(w: &World) {
     let policy = unique(OnConflict::Error).payload("\"old\"").priority(8).max_attempts(3);
     let id = put_off(w, Status::Queued, policy.clone().ttl(MINUTE * 300)).await;
     let record = w.record(&id).await;
-    assert_eq!((record.status, record.policy, record.priority.level()), (Status::Pending, policy.build().policy, 8));
+    assert_eq!((record.status, record.policy, record.priority.level()), (Status::Delayed, policy.build().policy, 8));
     assert_eq!((record.payload.as_ref(), record.unique_key.as_deref()), (&b"\"old\""[..], Some("k")));
     w.cancel(&id).await;
     w.enqueue(unique(OnConflict::Error)).await;

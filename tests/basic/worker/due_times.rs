@@ -17,7 +17,7 @@ async fn a_time_after_the_year_2286_is_kept(w: &World) {
     for at in [32_503_680_000_000, 99_999_999_999_999].map(Timestamp::from_millis) {
         let handle = runs_late::enqueue().at(at).on(&client).await.unwrap();
         let record = handle.record().await.unwrap().unwrap();
-        assert_eq!((record.status, record.due_at), (Status::Pending, Some(at)));
+        assert_eq!((record.status, record.due_at), (Status::Delayed, Some(at)));
         assert!(w.claim(1).await.is_empty());
     }
     let error = runs_late::enqueue().at(Timestamp::from_millis(100_000_000_000_000)).on(&client).await.unwrap_err();

@@ -89,10 +89,10 @@ async fn a_delayed_task_runs_when_it_is_due(w: &World) {
     let past = says::enqueue("past".into()).at(enqueued_at).on(&b.client).await.unwrap();
     soon.result(PATIENCE).await.unwrap();
     past.result(PATIENCE).await.unwrap();
-    assert_eq!(late.status().await.unwrap(), Some(Status::Pending));
+    assert_eq!(late.status().await.unwrap(), Some(Status::Delayed));
     w.advance(5 * MINUTE);
     at.result(PATIENCE).await.unwrap();
-    assert_eq!(late.status().await.unwrap(), Some(Status::Pending));
+    assert_eq!(late.status().await.unwrap(), Some(Status::Delayed));
     w.advance(5 * MINUTE);
     late.result(PATIENCE).await.unwrap();
     assert_eq!(b.probe.notes().last().unwrap(), "late");

@@ -103,7 +103,7 @@ async fn a_full_queue_is_an_error_that_says_what_to_do(w: &World) {
     let error = wide::enqueue().on(&b.client).await.unwrap_err();
     let EnqueueError::QueueFull { queue: name, depth, limit, accepted } = &error else { panic!("{error:?}") };
     assert_eq!((name, *depth, *limit, accepted.len()), (&queue(DEFAULT), 2, 2, 0));
-    let expected = "queue \"default\" is full: it holds 2 ready and scheduled tasks, and its limit is 2; try again later, or \
+    let expected = "queue \"default\" is full: its backlog is 2 tasks, and its limit is 2; try again later, or \
                 raise the limit with Queue::set_limits";
     assert_eq!(error.to_string(), expected);
     // A call with a known key does not need space in the queue.

@@ -155,7 +155,7 @@ async fn a_snooze_burns_no_attempt(w: &World) {
     assert_eq!((record.status, record.attempt, record.attempts.len()), (Status::Succeeded, 1, 0));
     assert_eq!(b.probe.count("snooze 1"), 4);
     let handle = fails_as::enqueue("snooze".into()).max_attempts(1).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::Pending).await;
+    let record = b.reaches(&handle, Status::Delayed).await;
     assert_eq!((record.attempt, record.attempts.len()), (1, 0), "an error may ask for it, too");
     worker.stop().await;
 }

@@ -63,7 +63,7 @@ async fn a_workflow_cancels_a_step_that_has_not_reached_its_queue() {
     let moving = cluster.begin_move("{a}", 0).unwrap();
     let first = worker(store(&cluster.url()), &probe, config(&["b"])).await;
     let handle = calls_another_node::enqueue(false).on(&client).await.unwrap();
-    let waits = || async { handle.record().await.unwrap().filter(|it| it.status == Status::Pending) };
+    let waits = || async { handle.record().await.unwrap().filter(|it| it.status == Status::Waiting) };
     eventually("the workflow waits", waits).await;
     first.stop().await;
     moving.finish().unwrap();
@@ -160,7 +160,7 @@ async fn the_end_of_a_step_that_cannot_be_stored_is_repeated_after_a_repair() {
     let worker = b.worker_with(config(&QUEUES)).await;
     let handle = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
     b.probe.noted("step", 1).await;
-    b.reaches(&handle, Status::Pending).await;
+    b.reaches(&handle, Status::Waiting).await;
 
     let messages = handle.id().to_string().replace("b:", "dtq:{b}:messages:");
     w.server_of("b").command::<()>(&["SET", &messages, "of the wrong type"]);

@@ -27,7 +27,7 @@ async fn a_sound_store_is_fine(w: &World) {
 async fn a_queue_that_no_worker_reads_is_found(w: &World) {
     let desk = Desk::new(w);
     w.bring(Status::Queued, task("a")).await;
-    w.bring(Status::Pending, task("a").queue("left-alone")).await;
+    w.bring(Status::Delayed, task("a").queue("left-alone")).await;
     w.bring(Status::Succeeded, task("a").queue("empty")).await;
     w.beat(WorkerInfo { queues: vec![queue("default")], ..info("w1") }, std::time::Duration::from_secs(3600)).await;
     let ended = desk.dtq(&["doctor", "--quiet"]);

@@ -43,7 +43,7 @@ async fn a_workflow_is_shown_with_what_it_waits_for(w: &World) {
     dtq_tests::eventually("it waits for its step", waits).await;
     let id = errand.id().to_string();
     let shown = tidy(&desk.answer(&["get", &id]));
-    assert!(shown.contains("status: pending\nattempts: 0\n"), "{shown}");
+    assert!(shown.contains("status: waiting\nattempts: 0\n"), "{shown}");
     assert!(
         shown.contains("waits for: errand_step\n") && shown.contains("step: errand_step has not ended\n"),
         "{shown}"

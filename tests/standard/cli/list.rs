@@ -30,14 +30,14 @@ async fn tasks_are_listed_with_where_they_are(w: &World) {
 async fn they_are_narrowed_down(w: &World) {
     let desk = Desk::new(w);
     w.bring(Status::Queued, task("charge")).await;
-    w.bring(Status::Pending, task("charge").queue("later")).await;
+    w.bring(Status::Delayed, task("charge").queue("later")).await;
     w.bring(Status::DeadLettered, task("report").queue("dead")).await;
     let tasks = |arguments: &[&str]| {
         let listed = desk.json(&[&["list"], arguments].concat());
         listed.iter().map(|task| task["queue"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(tasks(&[]), ["dead", "default", "later"]);
-    assert_eq!(tasks(&["--status", "pending", "--status", "dead-lettered"]), ["dead", "later"]);
+    assert_eq!(tasks(&["--status", "delayed", "--status", "dead-lettered"]), ["dead", "later"]);
     assert_eq!(tasks(&["--queue", "later", "--queue", "dead"]), ["later", "dead"]);
     assert_eq!(tasks(&["--task", "charge"]), ["default", "later"]);
     assert_eq!(tasks(&["--enqueued-from", "1h"]), ["dead", "default", "later"]);

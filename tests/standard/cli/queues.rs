@@ -13,21 +13,21 @@ async fn queues_are_listed_with_their_counts(w: &World) {
     let desk = Desk::new(w);
     assert_eq!(desk.dtq(&["queue", "list"]).out, "", "no heading over nothing");
     w.bring(Status::Queued, task("a").queue("high")).await;
-    w.bring(Status::Pending, task("a").queue("high")).await;
+    w.bring(Status::Delayed, task("a").queue("high")).await;
     w.bring(Status::DeadLettered, task("a")).await;
     // The column widths do not depend on the run, so this is the exact output.
     let shown = lines(
         "
-        queue    ready  running  delayed  retrying  succeeded  failed  dead letters
-        default      0        0        0         0          0       0             1
-        high         1        0        1         0          0       0             0
+        queue    queued  running  delayed  retrying  waiting  succeeded  failed  dead letters
+        default       0        0        0         0        0          0       0             1
+        high          1        0        1         0        0          0       0             0
         ",
     );
     assert_eq!(desk.answer(&["queue", "list"]), shown);
     same_in_a_users_program(&desk, &["queue", "list"]);
     let listed = desk.json(&["queue", "list"]);
     assert_eq!(listed[0]["queue"], "default");
-    assert_eq!((&listed[1]["queued"], &listed[1]["pending"], &listed[1]["retries"]), (&1.into(), &1.into(), &0.into()));
+    assert_eq!((&listed[1]["queued"], &listed[1]["delayed"], &listed[1]["retries"]), (&1.into(), &1.into(), &0.into()));
 }
 
 async fn one_queue_is_shown_in_full(w: &World) {
@@ -37,10 +37,11 @@ async fn one_queue_is_shown_in_full(w: &World) {
     let shown = lines(
         "
         queue:          high
-        pending:        0
+        delayed:        0
         queued:         0
         running:        0
         retrying:       1
+        waiting:        0
         succeeded:      0 ever
         failed:         0 ever
         dead_lettered:  0 ever, 0 now

@@ -18,8 +18,8 @@ async fn status_shows_a_summary(w: &World) {
     assert!(["SQLite 3.", "Redis ", "Valkey "].iter().any(|product| first.starts_with(product)), "{first}");
     let expected = lines(
         "
-        queue ready oldest running delayed retrying dead letters
-        default 1 SPAN 0 0 0 0
+        queue queued oldest running delayed retrying waiting dead letters
+        default 1 SPAN 0 0 0 0 0
 
         1 worker, 3 of 8 slots busy
         worker running seen queues

@@ -22,7 +22,7 @@ pub(super) struct Left {
     ready: i64,
     /// Claimed: entries that are pending; running rows.
     held: i64,
-    /// Delayed: entries of the sorted set; pending or retrying rows.
+    /// Delayed: entries of the sorted set; delayed or retrying rows.
     scheduled: i64,
 }
 
@@ -196,7 +196,7 @@ impl<'w> Scene<'w> {
             let sql = format!("SELECT count(*) FROM tasks WHERE status IN ({codes})");
             file.query_row(&sql, (), |row| row.get(0)).unwrap()
         };
-        // The codes of `task_format.rs`: 2 pending, 3 queued, 4 running, 5 retrying.
+        // The codes of `task_format.rs`: 2 delayed, 3 queued, 4 running, 5 retrying.
         Left { ready: count("3"), held: count("4"), scheduled: count("2, 5") }
     }
 }

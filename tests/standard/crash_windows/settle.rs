@@ -48,7 +48,7 @@ pub(super) async fn retrying_with_a_lost_reply(w: &World) {
 pub(super) async fn snoozed_with_a_lost_reply(w: &World) {
     let scene = Scene::on(w);
     let task = scene.enqueue("snoozes").await;
-    let frozen = view(Status::Pending, 1, SCHEDULED, &[Queued, Started, RetryScheduled], &ONCE);
+    let frozen = view(Status::Delayed, 1, SCHEDULED, &[Queued, Started, RetryScheduled], &ONCE);
     let events = [Queued, Started, RetryScheduled, Queued, Started, Succeeded];
     let end = view(Status::Succeeded, 1, NOTHING, &events, &["started 1", "ended 1", "started 1", "ended 1"]);
     settled_with_a_lost_reply(&scene, &task, frozen, end).await;

@@ -68,7 +68,7 @@ async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
     assert_eq!(page.press("Requeue with this payload", &[("payload", "{")]).await.status, 422);
     let ready = page.press("Requeue with this payload", &[("payload", payload), ("reason", "corrected")]).await;
     ready
-        .shows("a is ready.")
+        .shows("a is queued.")
         .shows("9007199254740993,")
         .shows("1e-320")
         .shows("ann requeued 1 task in default: “corrected”");
@@ -89,7 +89,7 @@ async fn a_task_that_disappears_between_two_clicks_gives_a_sentence(w: &World) {
 async fn a_schedule_is_run_paused_and_changed(w: &World) {
     w.add(every(3600, "default:nightly")).await;
     let page = open(w, "/schedules").await.follow("nightly").await;
-    page.press("Run now", &[]).await.shows(" is ready.");
+    page.press("Run now", &[]).await.shows(" is queued.");
     page.press("Pause", &[]).await.shows("nightly is paused.").press("Resume", &[]).await.shows("The next run is at");
     assert_eq!(page.press("Change", &[("when", "61 * * * *")]).await.status, 422);
     page.press("Change", &[("when", "30 2 * * *"), ("zone", "Europe/Berlin")])
@@ -113,7 +113,7 @@ async fn tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_t
     let dead = w.bring(Status::DeadLettered, task("a")).await.id;
     w.enqueue(task("a")).await;
     w.enqueue_many(3, || task("a").delay(HOUR)).await;
-    let (ready, waiting) = (open(w, "/tasks?filter=status:ready").await, open(w, "/queue?name=default").await);
+    let (ready, waiting) = (open(w, "/tasks?filter=status:queued").await, open(w, "/queue?name=default").await);
     w.advance(2 * HOUR);
     w.requeue(&dead).await;
     w.claim(0).await;

@@ -57,7 +57,7 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     minutes(w, 1, 50, 0).await;
     assert_eq!(problems(w).await, [format!("default failed from {start} to {end}.")]);
     w.advance(3 * HOUR);
-    open(w, "/").await.shows("10 dead letters are left.").press("Requeue one", &[]).await.shows("charge is ready.");
+    open(w, "/").await.shows("10 dead letters are left.").press("Requeue one", &[]).await.shows("charge is queued.");
     assert_eq!(open(w, "/").await.press("Requeue 9", &[]).await.headline(), "9 requeued.");
     let later = w.claim_one().await;
     w.fail(&later).await;
@@ -225,7 +225,7 @@ async fn damaged_data_hides_only_its_part_of_a_page() {
     w.server().command::<()>(&["SET", "dtq:{default}:series:1h", "no series"]);
     open(w, "/tasks").await.press("Cancel all", &[]).await.shows("damaged cannot be read; nothing was changed");
     open(w, "/").await.shows("damaged cannot be read.").shows("No worker reads default.");
-    open(w, "/queue?name=default").await.shows("Manual actions cannot be shown").shows("Waiting time");
+    open(w, "/queue?name=default").await.shows("Manual actions cannot be shown").shows("Time in queue");
     assert!(!get(&site(w, Role::Read), "/").await.html.contains("127.0.0.1"));
 }
 

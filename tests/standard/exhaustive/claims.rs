@@ -41,7 +41,7 @@ fn is_lost(state: &State, number: usize) -> bool {
     let named = task.entries[task.entry];
     let found_again = match task.status {
         Status::Unknown | Status::Ended(_) => true,
-        Status::Pending | Status::Retrying => task.due.is_some(),
+        Status::Delayed | Status::Retrying => task.due.is_some(),
         Status::Queued => named == Entry::Ready,
         // With a lease, or ready to be reclaimed when it has ended.
         Status::Running => matches!(named, Entry::Held { .. }),

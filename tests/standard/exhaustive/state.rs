@@ -39,7 +39,7 @@ pub(super) struct Task {
 pub(super) enum Status {
     #[default]
     Unknown,
-    Pending,
+    Delayed,
     Queued,
     Running,
     Retrying,
@@ -171,7 +171,7 @@ impl Worker {
 
 impl Task {
     pub(super) fn waits(&self) -> bool {
-        matches!(self.status, Status::Pending | Status::Retrying)
+        matches!(self.status, Status::Delayed | Status::Retrying)
     }
 
     /// Appends an entry to the queue; `None` when the model has no space for it.

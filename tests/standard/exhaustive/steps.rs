@@ -60,7 +60,7 @@ fn enqueue(state: &mut State, number: usize, delayed: bool) -> Option<()> {
     let task = &mut state.tasks[number];
     task.attempt = 1;
     if delayed {
-        (task.status, task.due) = (Status::Pending, Some(0));
+        (task.status, task.due) = (Status::Delayed, Some(0));
     } else {
         (task.status, task.entry) = (Status::Queued, task.append()?);
     }
@@ -70,7 +70,7 @@ fn enqueue(state: &mut State, number: usize, delayed: bool) -> Option<()> {
 /// Writes only the record. Other steps find the entries and places in the schedule.
 fn cancel(task: &mut Task) -> Option<()> {
     match task.status {
-        Status::Pending | Status::Queued | Status::Retrying => task.end(End::Cancelled),
+        Status::Delayed | Status::Queued | Status::Retrying => task.end(End::Cancelled),
         Status::Running => task.asked_to_stop = true,
         Status::Unknown | Status::Ended(_) => return None,
     }

@@ -24,6 +24,10 @@ impl Model {
         self.dead_letters[queue].retain(|&(dead, ..)| dead != number);
         match hand {
             Hand::Requeue(_) => self.requeue(number),
+            Hand::RunNow if !self.promote_task(number) => {
+                return Answer::ActionOutcome(ActionOutcome::Unfit(Status::Expired));
+            }
+            Hand::RunNow => {}
             Hand::Discard => self.task(number).discarded = true,
             Hand::Purge => self.tasks[number] = None,
         }
@@ -55,6 +59,7 @@ impl Model {
 /// Why an action skips a task.
 fn refusal(task: &Task, hand: Hand) -> Option<ActionOutcome> {
     let fits = match hand {
+        Hand::RunNow => matches!(task.status, Status::Delayed | Status::Retrying),
         Hand::Requeue(RequeueFrom::Finished) => task.status.is_terminal(),
         Hand::Requeue(RequeueFrom::Unsuccessful) => task.status.is_terminal() && task.status != Status::Succeeded,
         Hand::Requeue(RequeueFrom::DeadLetters) | Hand::Discard | Hand::Purge => task.status == Status::DeadLettered,

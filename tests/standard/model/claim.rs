@@ -34,34 +34,43 @@ impl Model {
 
         handed.extend(taken.into_iter().map(|task| self.take_over(task, wish)));
         handed.extend(chosen.iter().map(|&task| self.grant(task, wish, false)));
-        let waiting = [Status::Pending, Status::Retrying].map(|status| self.of_status(wish.queue, status)).concat();
+        let waiting = [Status::Delayed, Status::Retrying, Status::Waiting]
+            .map(|status| self.of_status(wish.queue, status))
+            .concat();
         let later = waiting.into_iter().any(|number| self.task(number).due < Ticks::MAX);
         Answer::Claimed { handed, more: ready.len() > chosen.len(), later, paused: false }
     }
 
     fn promote(&mut self, queue: usize) {
-        for (status, event) in [(Status::Pending, EventKind::Queued), (Status::Retrying, EventKind::Retried)] {
+        // A workflow that is resumed by an expiring step is promoted by the next claim.
+        for status in [Status::Waiting, Status::Delayed, Status::Retrying] {
             for number in self.of_status(queue, status) {
-                let now = self.now;
-                let task = self.task(number);
-                if task.due > now {
-                    continue;
+                if self.task(number).due <= self.now {
+                    self.promote_task(number);
                 }
-                task.settled_by = None;
-                if self.is_overdue(number) {
-                    self.finish(number, Status::Expired, None);
-                    continue;
-                }
-                self.change(number, Status::Queued);
-                self.becomes_ready(number);
-                let task = self.task(number);
-                task.attempt += u32::from(status == Status::Retrying);
-                if std::mem::take(&mut task.suspended) {
-                    self.send(number, false);
-                }
-                self.event(number, event);
             }
         }
+    }
+
+    /// Returns false if the task expires instead.
+    pub(super) fn promote_task(&mut self, number: usize) -> bool {
+        let task = self.task(number);
+        let is_retry = task.status == Status::Retrying;
+        task.settled_by = None;
+        if self.is_overdue(number) {
+            self.finish(number, Status::Expired, None);
+            return false;
+        }
+
+        self.change(number, Status::Queued);
+        self.becomes_ready(number);
+        let task = self.task(number);
+        task.attempt += u32::from(is_retry);
+        if std::mem::take(&mut task.suspended) {
+            self.send(number, false);
+        }
+        self.event(number, if is_retry { EventKind::Retried } else { EventKind::Queued });
+        true
     }
 
     /// Ends the lost tasks without attempts left, and returns the others.

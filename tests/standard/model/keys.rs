@@ -87,7 +87,7 @@ impl Model {
             if due <= now {
                 return;
             }
-            self.change(number, Status::Pending);
+            self.change(number, Status::Delayed);
             let task = self.task(number);
             task.place = None;
             task.settled_by = None;

@@ -135,7 +135,7 @@ impl Model {
         self.made += 1;
         let ready = due <= now;
         let expires = new.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
-        let status = if ready { Status::Queued } else { Status::Pending };
+        let status = if ready { Status::Queued } else { Status::Delayed };
         self.tasks[number] = Some(Task {
             new: new.clone(),
             status,
@@ -180,7 +180,7 @@ impl Model {
     }
 
     fn purge(&mut self, queue: usize) -> u64 {
-        let waiting = [Status::Pending, Status::Queued, Status::Retrying].map(|status| self.of_status(queue, status));
+        let waiting = Status::BACKLOG.map(|status| self.of_status(queue, status));
         waiting.concat().into_iter().filter(|&number| self.cancel(number) == Cancelled::Now).count() as u64
     }
 
@@ -289,7 +289,7 @@ impl Model {
         match task.status {
             status if status.is_terminal() => Cancelled::Finished(status),
             status if status == Status::Running || has_called => {
-                if !task.cancel_requested && matches!(status, Status::Pending | Status::Retrying) {
+                if !task.cancel_requested && matches!(status, Status::Delayed | Status::Retrying | Status::Waiting) {
                     (task.suspended, task.due) = (false, now);
                 }
                 task.cancel_requested = true;
@@ -431,7 +431,7 @@ impl SeenTask {
             status: task.status,
             attempt: task.attempt,
             attempts: task.attempts.iter().map(|&(attempt, (kind, words))| (attempt, kind, words.to_owned())).collect(),
-            due: matches!(task.status, Status::Pending | Status::Retrying) && task.due < Ticks::MAX,
+            due: matches!(task.status, Status::Delayed | Status::Retrying | Status::Waiting) && task.due < Ticks::MAX,
             finished: task.status.is_terminal(),
             result: task.result.then(|| RESULT.to_owned()),
             cancel_requested: task.cancel_requested && task.status == Status::Running,
@@ -457,10 +457,11 @@ fn event_of(status: Status) -> EventKind {
 
 fn count(stats: &mut QueueStats, status: Status) -> &mut u64 {
     match status {
-        Status::Pending => &mut stats.pending,
+        Status::Delayed => &mut stats.delayed,
         Status::Queued => &mut stats.queued,
         Status::Running => &mut stats.running,
         Status::Retrying => &mut stats.retrying,
+        Status::Waiting => &mut stats.waiting,
         Status::Succeeded => &mut stats.succeeded,
         Status::Failed => &mut stats.failed,
         Status::DeadLettered => &mut stats.dead_lettered,

@@ -91,7 +91,7 @@ impl Model {
                 self.note(number, AGAIN);
                 self.put_off(number, Status::Retrying, delay)
             }
-            End::Snooze(delay) => self.put_off(number, Status::Pending, delay),
+            End::Snooze(delay) => self.put_off(number, Status::Delayed, delay),
             End::Suspend { until, misses_a_message } => self.suspend(number, until, misses_a_message, wakes),
             End::Release => {
                 self.change(number, Status::Queued);
@@ -109,7 +109,7 @@ impl Model {
         (task.expires, task.new.ttl, task.attempt) = (Ticks::MAX, None, 1);
         task.suspended = !is_awake && !task.cancel_requested;
         let delay = if task.suspended { until } else { Some(0) };
-        self.put_off(number, Status::Pending, delay.unwrap_or(Ticks::MAX))
+        self.put_off(number, Status::Waiting, delay.unwrap_or(Ticks::MAX))
     }
 
     fn ended(&mut self, number: usize, status: Status, failure: Option<Why>) -> Status {

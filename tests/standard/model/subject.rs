@@ -154,6 +154,7 @@ impl<'r> Store<'r> {
                 let (targets, by) = (vec![id.into()], By::new("tests", "by hand"));
                 let action = match *hand {
                     Hand::Requeue(from) => TaskAction::Requeue { from, payload: None },
+                    Hand::RunNow => TaskAction::RunNow,
                     Hand::Discard => TaskAction::Discard,
                     Hand::Purge => TaskAction::Purge,
                 };

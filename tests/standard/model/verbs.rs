@@ -127,6 +127,7 @@ pub(super) enum End {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Hand {
     Requeue(RequeueFrom),
+    RunNow,
     Discard,
     Purge,
 }
@@ -189,6 +190,7 @@ fn hand() -> impl Strategy<Value = Hand> {
         2 => Just(Hand::Requeue(RequeueFrom::DeadLetters)),
         2 => Just(Hand::Requeue(RequeueFrom::Unsuccessful)),
         1 => Just(Hand::Requeue(RequeueFrom::Finished)),
+        3 => Just(Hand::RunNow),
         2 => Just(Hand::Discard),
         1 => Just(Hand::Purge),
     ]

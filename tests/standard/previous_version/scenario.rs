@@ -119,7 +119,7 @@ async fn start_workflow(w: &World) -> String {
     let advance = Advance { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps: vec![step] };
     assert!(w.store().advance(advance).await.unwrap());
     let suspension = Suspension { until: None, seen: 0, known: 1, waits_for: "step".into() };
-    w.settle_to(&held, Verdict::Suspend(suspension), Status::Pending).await;
+    w.settle_to(&held, Verdict::Suspend(suspension), Status::Waiting).await;
     format!("{held:#?}")
 }
 

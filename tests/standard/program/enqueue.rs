@@ -13,7 +13,7 @@ fn enqueue(desk: &Desk, arguments: &[&str]) -> Ended {
 
 async fn total(desk: &Desk, queue: &str) -> u64 {
     let stats = desk.client.queue(queue).stats().await.unwrap();
-    stats.pending + stats.queued + stats.running
+    stats.delayed + stats.queued + stats.running
 }
 
 async fn what_is_enqueued_by_hand_runs(w: &World) {
@@ -37,7 +37,7 @@ async fn options_given_by_hand_are_the_tasks(w: &World) {
     );
     let id: TaskId = answer["id"].as_str().unwrap().parse().unwrap();
     let record = desk.client.get(&id).await.unwrap().unwrap();
-    assert_eq!((record.status, record.priority.level(), record.policy.max_attempts), (Status::Pending, 9, 2));
+    assert_eq!((record.status, record.priority.level(), record.policy.max_attempts), (Status::Delayed, 9, 2));
     assert_eq!(record.payload, r#"{"n":1}"#);
     w.assert_same_step(record.due_at.unwrap(), record.enqueued_at.plus(Duration::from_secs(3600)));
 }
@@ -53,7 +53,7 @@ async fn a_time_and_a_time_to_live_can_be_given_by_hand(w: &World) {
     let soon = Timestamp::from(std::time::SystemTime::now() + Duration::from_secs(86_400));
     let at = soon.to_string();
     let later = record(&["--at", &at]).await;
-    assert_eq!((later.status, later.due_at, later.policy.ttl), (Status::Pending, Some(soon), None));
+    assert_eq!((later.status, later.due_at, later.policy.ttl), (Status::Delayed, Some(soon), None));
     let now = record(&["--at", "2026-05-01T08:00:00Z", "--ttl", "1h"]).await;
     assert_eq!((now.status, now.policy.ttl), (Status::Queued, Some(Duration::from_secs(3600))));
 }

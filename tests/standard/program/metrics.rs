@@ -100,7 +100,7 @@ async fn the_metrics_of_the_store_name_200_queues(w: &World) {
     ] {
         assert_eq!(sum(&fleet, start), value, "{start}");
     }
-    assert_eq!(sum(&fleet, r#"dtq_queue_oldest_ready_seconds{queue="other"}"#) / 60, 30);
+    assert_eq!(sum(&fleet, r#"dtq_queue_oldest_queued_seconds{queue="other"}"#) / 60, 30);
     assert!(sum(&fleet, r#"dtq_schedule_late_seconds{schedule="default:often"}"#) >= 20 * 60);
 }
 

@@ -100,7 +100,7 @@ async fn raw_keys_a_listing_writes_nothing() {
         for order in [ListOrder::OldestFirst, ListOrder::NewestFirst] {
             let (statuses, filter) = (Vec::new(), TaskFilter::default());
             let query = TaskQuery { queue: queue("all"), statuses, filter, order, after: None, limit: 2 };
-            assert_eq!(w.list(query).await.len(), 9);
+            assert_eq!(w.list(query).await.len(), Status::ALL.len());
         }
     })
     .await;

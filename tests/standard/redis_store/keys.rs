@@ -72,7 +72,7 @@ async fn raw_keys_nothing_is_left_of_drained_tasks_without_retention() {
 #[tokio::test]
 async fn raw_keys_nothing_unfinished_has_a_time_to_live() {
     let w = World::redis().await;
-    for status in [Status::Pending, Status::Queued, Status::Running, Status::Retrying] {
+    for status in [Status::Delayed, Status::Queued, Status::Running, Status::Retrying] {
         w.bring_to(status).await;
     }
     let held = w.running(task("renewed")).await;

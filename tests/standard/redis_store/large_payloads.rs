@@ -38,7 +38,7 @@ async fn each_call_handles_few_tasks_when_they_are_large() {
     let payload = "x".repeat(BYTES);
     let new = |n| task("large").payload(format!("\"{n}{payload}\"")).delay(hour).max_attempts(3).build();
     let ids = in_many_calls(w, "enqueue", w.enqueue_new((0..TASKS).map(new).collect())).await;
-    assert_listed(w, Status::Pending).await;
+    assert_listed(w, Status::Delayed).await;
 
     w.advance(hour);
     in_many_calls(w, "promote and claim", w.drain(want(100))).await;

@@ -47,7 +47,7 @@ async fn a_task_has_the_options_of_its_definition_or_of_the_request(w: &World) {
 
     let options = json!({ "task": "x", "queue": "high", "priority": 1, "max_attempts": 9, "ttl": "2h", "delay": "1h" });
     let record = w.record(&id_of(&api.expect(202, POST, options).await)).await;
-    assert_eq!((record.id.queue().as_str(), record.priority.level(), record.status), ("high", 1, Status::Pending));
+    assert_eq!((record.id.queue().as_str(), record.priority.level(), record.status), ("high", 1, Status::Delayed));
     assert_eq!((record.policy.max_attempts, record.policy.ttl), (9, Some(Duration::from_secs(7200))));
     let at = w.now().plus(Duration::from_secs(900));
     let id = id_of(&api.expect(202, POST, with(number(1), "at", at.to_string())).await);

@@ -138,7 +138,7 @@ async fn pages_show_each_task_once(w: &World) {
     }
     let (mut found, mut next) = (Vec::new(), String::new());
     loop {
-        let page = read(&address, &format!("/tasks?limit=2&status=queued,pending{next}")).await;
+        let page = read(&address, &format!("/tasks?limit=2&status=queued,delayed{next}")).await;
         let items = page["items"].as_array().unwrap();
         assert!(items.len() <= 2);
         found.extend(items.iter().map(|item| item["id"].as_str().unwrap().to_owned()));

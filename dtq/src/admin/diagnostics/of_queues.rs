@@ -140,7 +140,7 @@ fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let By { actor, reason } = &pause.by;
     let reason = if reason.is_empty() { String::new() } else { format!(": “{reason}”") };
     let headline = format!("{} has been paused since {}", queue.name, minute(pause.since, now));
-    Some(Finding::new(Kind::Paused, headline, format!("by {actor}{reason}. {}", waiting(queue.waiting()))))
+    Some(Finding::new(Kind::Paused, headline, format!("by {actor}{reason}. {}", waiting(queue.stats.backlog()))))
 }
 
 fn stopped(queue: &QueueState) -> Option<Finding> {
@@ -163,7 +163,7 @@ fn behind(queue: &QueueState) -> Option<Finding> {
     let oldest = queue.oldest.filter(|oldest| *oldest > PATIENCE)?;
     // One minute may lack its sample.
     let before = queue.minutes.iter().rev().skip(RECENT).take(2).find_map(|point| point.sample)?;
-    (before.ready > 0 && oldest > before.oldest + PATIENCE / 2 && queue.stats.queued >= before.ready).then(|| {
+    (before.queued > 0 && oldest > before.oldest + PATIENCE / 2 && queue.stats.queued >= before.queued).then(|| {
         let detail = format!("The oldest task has waited {}.", duration(oldest));
         Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)
     })

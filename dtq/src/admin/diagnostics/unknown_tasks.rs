@@ -60,7 +60,7 @@ pub(crate) async fn find(
     if stats.unfinished() == stats.running || !is_unknown(workers, queue, "") {
         return Ok(Vec::new());
     }
-    let waiting = [Status::Queued, Status::Retrying, Status::Pending];
+    let waiting = [Status::Queued, Status::Retrying, Status::Delayed, Status::Waiting];
     let waiting = waiting.into_iter().fold(client.queue(queue).tasks(), Tasks::status).list(most).await?;
     Ok(by_name(waiting.into_iter().filter(|task| is_unknown(workers, queue, &task.task))))
 }

@@ -23,7 +23,7 @@ const READS: usize = 16;
 
 /// The statuses of unfinished tasks, in the order in which most tasks pass through them. A task whose status changes
 /// during the check is then found.
-const UNFINISHED: [Status; 4] = [Status::Retrying, Status::Pending, Status::Queued, Status::Running];
+const UNFINISHED: [Status; 5] = [Status::Retrying, Status::Delayed, Status::Waiting, Status::Queued, Status::Running];
 
 /// Tasks with the same name that cannot run for the same reason.
 type Misfits = BTreeMap<(QueueName, String, String), (u64, TaskId)>;

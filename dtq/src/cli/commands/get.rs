@@ -152,7 +152,7 @@ pub(super) fn of_most(count: u32, most: u32) -> String {
 
 /// Returns true when the current attempt of a task has not started.
 pub(super) fn precedes_attempt(status: Status) -> bool {
-    matches!(status, Status::Pending | Status::Queued | Status::Expired)
+    matches!(status, Status::Delayed | Status::Queued | Status::Waiting | Status::Expired)
 }
 
 /// Returns false for the entry of a task that was cancelled while it waited.
@@ -186,6 +186,6 @@ pub(super) fn paint(status: Status) -> Paint {
         Status::Succeeded => Paint::Good,
         Status::Running | Status::Retrying => Paint::Busy,
         Status::Failed | Status::DeadLettered | Status::Expired => Paint::Bad,
-        Status::Pending | Status::Queued | Status::Cancelled => Paint::Plain,
+        Status::Delayed | Status::Queued | Status::Waiting | Status::Cancelled => Paint::Plain,
     }
 }

@@ -126,10 +126,11 @@ pub(super) fn dead_letters(stats: &QueueStats) -> Cell {
 fn table(counts: &[(QueueName, QueueStats)]) -> Table {
     let mut table = Table::new(&[
         word("queue"),
-        number("ready"),
+        number("queued"),
         number("running"),
         number("delayed"),
         number("retrying"),
+        number("waiting"),
         number("succeeded"),
         number("failed"),
         number("dead letters"),
@@ -139,8 +140,9 @@ fn table(counts: &[(QueueName, QueueStats)]) -> Table {
             queue.into(),
             stats.queued.into(),
             stats.running.into(),
-            stats.pending.into(),
+            stats.delayed.into(),
             stats.retrying.into(),
+            stats.waiting.into(),
             stats.succeeded.into(),
             Cell::painted(stats.failed, if stats.failed > 0 { Paint::Bad } else { Paint::Plain }),
             dead_letters(stats),

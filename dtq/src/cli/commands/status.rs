@@ -104,11 +104,12 @@ impl Status {
 fn queue_table(queues: &[QueueState]) -> Table {
     let mut table = Table::new(&[
         word("queue"),
-        number("ready"),
+        number("queued"),
         number("oldest"),
         number("running"),
         number("delayed"),
         number("retrying"),
+        number("waiting"),
         number("dead letters"),
     ]);
     for QueueState { name, stats, oldest, .. } in queues {
@@ -117,8 +118,9 @@ fn queue_table(queues: &[QueueState]) -> Table {
             stats.queued.into(),
             oldest.map(span).unwrap_or_default().into(),
             stats.running.into(),
-            stats.pending.into(),
+            stats.delayed.into(),
             stats.retrying.into(),
+            stats.waiting.into(),
             queue::dead_letters(stats),
         ]);
     }

@@ -20,7 +20,7 @@ pub(crate) struct Function {
 }
 
 /// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 24] = [
+const MODULES: [(&str, &str); 25] = [
     ("parse_options", include_str!("lua/parse_options.lua")),
     ("trim_before", include_str!("lua/trim_before.lua")),
     ("queue", include_str!("lua/queue.lua")),
@@ -41,6 +41,7 @@ const MODULES: [(&str, &str); 24] = [
     ("schedules", include_str!("lua/schedules.lua")),
     ("clock_steps", include_str!("lua/clock_steps.lua")),
     ("once", include_str!("lua/once.lua")),
+    ("actions", include_str!("lua/actions.lua")),
     ("dead", include_str!("lua/dead.lua")),
     ("steps", include_str!("lua/steps.lua")),
     ("series", include_str!("lua/series.lua")),
@@ -99,7 +100,7 @@ macro_rules! operations {
 }
 
 operations! {
-    enqueue claim may_start settle renew report cancel requeue discard prune get find_by_key stats list list_finished
+    enqueue claim may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list list_finished
     begin_once end_once advance history steps signal pause set_limits limits beat heartbeat farewell workers
     declare_schedules change_schedule run_schedule schedules
     oldest_ready add_to_series series take_sampling_turn queue_heartbeat exchange list_queue

@@ -315,7 +315,7 @@ impl Parts {
             result,
             enqueued_at: enqueued_at(id),
             due_at: instant(known.due)
-                .filter(|_| matches!(status, Status::Pending | Status::Retrying))
+                .filter(|_| status.has_due_time())
                 .filter(|due| known.suspended.is_none() || *due < Timestamp::NEVER),
             waits_for: known.suspended,
             finished_at: instant(known.ended),
@@ -361,17 +361,18 @@ struct Listed {
     name: String,
     options: Options,
     record: Known,
-    ready: Option<i64>,
+    since: Option<i64>,
 }
 
 /// Parses a summary. Also returns the task's retention.
 pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
     let mut lines = text.splitn(2, |byte| *byte == b'\n');
-    let Listed { status: name, name: task, options, record: known, ready } =
+    let Listed { status: name, name: task, options, record: known, since } =
         serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).ok()?;
-    let (ready_at, payload_start) = (ready.map(Timestamp::from_millis), TaskSummary::start_of(lines.next()?));
+    let status_since = since.map(Timestamp::from_millis);
+    let payload_start = TaskSummary::start_of(lines.next()?);
     let record = Parts { status: status(&name)?, name: task, options, known }.record(id, Bytes::new(), None);
-    Some((TaskSummary { ready_at, payload_start, ..TaskSummary::from(&record) }, record.policy.retention))
+    Some((TaskSummary { status_since, payload_start, ..TaskSummary::from(&record) }, record.policy.retention))
 }
 
 #[cfg(test)]

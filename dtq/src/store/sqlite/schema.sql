@@ -9,10 +9,11 @@ CREATE TABLE queues (
     name          TEXT    NOT NULL UNIQUE,
     turn          INTEGER NOT NULL, -- the last number assigned, for the order of ready tasks and for grants
     last_dead     INTEGER NOT NULL, -- the key of the newest dead letter
-    pending       INTEGER NOT NULL DEFAULT 0, -- the first four are current counts, the others totals
+    delayed       INTEGER NOT NULL DEFAULT 0, -- the first five are current counts, the others totals
     queued        INTEGER NOT NULL DEFAULT 0,
     running       INTEGER NOT NULL DEFAULT 0,
     retrying      INTEGER NOT NULL DEFAULT 0,
+    waiting       INTEGER NOT NULL DEFAULT 0,
     succeeded     INTEGER NOT NULL DEFAULT 0,
     failed        INTEGER NOT NULL DEFAULT 0,
     dead_lettered INTEGER NOT NULL DEFAULT 0,
@@ -39,13 +40,13 @@ CREATE TABLE tasks (
     queue         INTEGER NOT NULL, -- queues.id
     status        INTEGER NOT NULL, -- codes: task_format.rs
     key           INTEGER NOT NULL, -- the order within the status: the order of start (queued), or the instant at which the
-                                    -- status ends by itself: due (pending, retrying), end of the lease (running),
+                                    -- status ends by itself: due (delayed, retrying, waiting), end of the lease (running),
                                     -- end of retention (finished)
     token         INTEGER NOT NULL, -- the number of the latest grant
     settled       INTEGER NOT NULL, -- the verdict that ended that grant, to recognize a repeated settlement
     attempt       INTEGER NOT NULL,
     priority      INTEGER NOT NULL,
-    started_at    INTEGER NOT NULL, -- of the latest attempt; of a queued task, when it became ready
+    started_at    INTEGER NOT NULL, -- of the latest attempt; of a task in the backlog, when it got its status
     finished_at   INTEGER NOT NULL, -- once the status is terminal
     enqueued_at   INTEGER NOT NULL,
     max_attempts  INTEGER NOT NULL,
@@ -62,7 +63,7 @@ CREATE TABLE tasks (
     grp           TEXT,             -- its group
     noted         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
     traceparent   TEXT,             -- the trace of the caller that enqueued it
-    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a pending or
+    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a delayed or
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
                                     -- (NULL until it is renewed)
     merged_at     INTEGER,          -- when the latest call was merged into it; the time to live then counts from there

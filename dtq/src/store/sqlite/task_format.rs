@@ -180,7 +180,7 @@ pub(crate) struct Head {
     pub(crate) settled: i64,
     pub(crate) attempt: u32,
     pub(crate) priority: Priority,
-    /// When the latest attempt began. For a queued task, when it became ready.
+    /// When the latest attempt began. For a task in the backlog, when it got its status.
     pub(crate) started_at: Timestamp,
     pub(crate) enqueued_at: Timestamp,
     pub(crate) policy: Policy,
@@ -241,6 +241,13 @@ impl Head {
     /// Returns when a queued task became ready.
     pub(crate) fn ready_at(&self) -> Timestamp {
         self.started_at.max(self.requeued_at)
+    }
+
+    /// Returns when the task is due, unless it has no due time or waits without a timer.
+    pub(crate) fn due_at(&self) -> Option<Timestamp> {
+        let due = Timestamp::from_millis(self.key);
+        let is_indefinite = self.noted.is_suspended() && due >= Timestamp::NEVER;
+        (self.status.has_due_time() && !is_indefinite).then_some(due)
     }
 
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
@@ -351,7 +358,7 @@ fn duration(millis: i64) -> Duration {
 /// Returns the stored code of a status. Codes begin at 2, because SQLite stores 0 and 1 in another width.
 pub(crate) const fn status_code(status: Status) -> i64 {
     match status {
-        Status::Pending => 2,
+        Status::Delayed => 2,
         Status::Queued => 3,
         Status::Running => 4,
         Status::Retrying => 5,
@@ -360,12 +367,13 @@ pub(crate) const fn status_code(status: Status) -> i64 {
         Status::DeadLettered => 8,
         Status::Cancelled => 9,
         Status::Expired => 10,
+        Status::Waiting => 11,
     }
 }
 
 /// The code of a discarded dead letter. Its status is still dead-lettered, but it is outside the index range of the
 /// list.
-pub(crate) const DISCARDED: i64 = 11;
+pub(crate) const DISCARDED: i64 = 12;
 
 pub(crate) fn status_of(code: i64, column: usize) -> rusqlite::Result<Status> {
     let code = if code == DISCARDED { status_code(Status::DeadLettered) } else { code };

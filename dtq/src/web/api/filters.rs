@@ -8,7 +8,7 @@ use crate::web::errors::HttpError;
 /// Takes statuses that are separated by commas. The default is those of unfinished tasks.
 pub(super) fn statuses(it: &mut Fields) -> Result<Vec<Status>, HttpError> {
     let given = it.parse("status", |text| text.split(',').map(str::parse::<Status>).collect())?;
-    Ok(given.unwrap_or_else(|| vec![Status::Running, Status::Queued, Status::Retrying, Status::Pending]))
+    Ok(given.unwrap_or_else(|| Status::UNFINISHED.to_vec()))
 }
 
 /// Reads a filter of tasks. A time such as `2h` counts back from `now`.

@@ -43,7 +43,7 @@ fn point(SeriesPoint { at, counts, sample }: &SeriesPoint) -> Value {
         "wait_p95_ms": quantile(waits, 0.95),
         "duration_p50_ms": quantile(durations, 0.5),
         "duration_p95_ms": quantile(durations, 0.95),
-        "queued": sample.map(|it| it.ready),
+        "queued": sample.map(|it| it.queued),
         "running": sample.map(|it| it.running),
         "oldest_ready_ms": sample.map(|it| millis(it.oldest)),
     })

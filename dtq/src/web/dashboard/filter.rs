@@ -8,8 +8,8 @@ use crate::types::{QueueName, QueueStats, Status, TaskFilter, Timestamp};
 use crate::web::errors::HttpError;
 
 /// The statuses of a filter that names none, in the order of a list. The store knows their current numbers.
-pub(super) const COUNTED: [Status; 5] =
-    [Status::Running, Status::Retrying, Status::Queued, Status::Pending, Status::DeadLettered];
+pub(super) const COUNTED: [Status; 6] =
+    [Status::Running, Status::Retrying, Status::Queued, Status::Delayed, Status::Waiting, Status::DeadLettered];
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Filter {
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_filter_has_prefixes_and_free_text() {
         let parse = |text| Filter::parse(text, Timestamp::from_millis(5000));
-        let filter = parse("queue:a,b connect: status:ready,queued task:a::b older:2s timed").unwrap();
+        let filter = parse("queue:a,b connect: status:queued,queued task:a::b older:2s timed").unwrap();
         assert_eq!((filter.queues.len(), filter.statuses), (2, vec![Status::Queued]));
         let TaskFilter { task, text, enqueued_before, .. } = filter.tasks;
         assert_eq!((task.as_deref(), text.as_deref()), (Some("a::b"), Some("connect: timed")));

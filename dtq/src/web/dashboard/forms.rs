@@ -105,10 +105,10 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
     let form = Form::new(visit).hidden("queue", &queue.name);
     if queue.limits.paused.is_some() {
         let (label, effect) =
-            (format!("Resume {}", queue.name), format!("{} can start.", count(queue.stats.queued, "ready task")));
+            (format!("Resume {}", queue.name), format!("{} can start.", count(queue.stats.queued, "queued task")));
         return form.ask(&label, &effect, &[("resume", &label)]);
     }
-    let (running, ready) = (count(queue.stats.running, "running task"), count(queue.stats.queued, "ready task"));
+    let (running, ready) = (count(queue.stats.running, "running task"), count(queue.stats.queued, "queued task"));
     let label = format!("Pause {}", queue.name);
     let effect = format!("{running} will continue. {ready} will wait until you resume the queue.");
     form.ask(&label, &effect, &[("pause", &label)])

@@ -56,8 +56,6 @@ pub(super) fn or_notice(what: &str, part: Result<Markup, StoreError>) -> Markup 
 /// Returns the word that pages and filters use for a status.
 pub(super) fn status_word(status: Status) -> &'static str {
     match status {
-        Status::Queued => "ready",
-        Status::Pending => "delayed",
         Status::DeadLettered => "dead-letter",
         status => status.as_str(),
     }

@@ -87,7 +87,7 @@ fn queues(all: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
     for (queue, group) in groups {
         all.value(&[("queue", queue)], group.slots_wanted);
     }
-    all.gauge("dtq_queue_oldest_ready_seconds", "How long the oldest ready task has waited.");
+    all.gauge("dtq_queue_oldest_queued_seconds", "How long the oldest ready task has waited.");
     for (queue, group) in groups {
         let oldest = group.queues.iter().filter_map(|it| it.oldest).max();
         all.value(&[("queue", queue)], oldest.unwrap_or_default().as_secs_f64());

@@ -79,7 +79,7 @@ async fn beside_schedule(args: &Args, setting: &Setting, standing: usize) -> any
     ledger.all_ran().await;
     worker.stop().await;
     let drained = span.end(setting)?;
-    let left = client.queue("bench").stats().await?.pending;
+    let left = client.queue("bench").stats().await?.delayed;
     let missing = standing.saturating_sub(usize::try_from(left)?);
     let line = |line: Line| line.with("standing_tasks", standing as f64);
     Ok(vec![

@@ -142,7 +142,7 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
         number("declared"),
         number("set"),
         number("rate"),
-        number("waiting"),
+        number("queued"),
     ];
     let mut table = Table::new(&headings);
     for task in &limits.tasks {
@@ -164,12 +164,12 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
 
 /// Prints the groups of a task with the most waiting tasks.
 fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> Done {
-    let mut table = Table::new(&[word("group"), number("waiting"), word("held for")]);
+    let mut table = Table::new(&[word("group"), number("queued"), word("held for")]);
     for WaitingGroup { group, waiting, held_until } in &task.busiest_groups {
         let held = held_until.map(|until| span(until.since(now))).unwrap_or_default();
         table.row([group.into(), (*waiting).into(), held.into()]);
     }
-    session.out.write(&format!("\n{} has {} groups with waiting tasks\n", escape(&task.task), task.waiting_groups))?;
+    session.out.write(&format!("\n{} has {} groups with queued tasks\n", escape(&task.task), task.waiting_groups))?;
     session.out.table(&table, "")
 }
 

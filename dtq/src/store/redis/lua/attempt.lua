@@ -50,9 +50,9 @@ local function suspend(q, it, time, seen, known, waits_for)
     or redis.call('LLEN', q.root .. 'entries:' .. it.id) < tonumber(known)
   it.suspended, it.options.ttl = not is_awake and waits_for or nil, nil
   it.attempt = 1 -- It has made progress, so the next failure is the first.
-  due.add(q, it, 'pending', is_awake and q.now or time, is_awake and 0 or nil)
+  due.add(q, it, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', it.id, it.attempt)
-  return 'pending'
+  return 'waiting'
 end
 
 -- Ends the attempt of a running task, and returns the new status of the task.
@@ -91,9 +91,9 @@ function attempt.close(q, it, outcome, started, delay, kind, text)
     return 'queued'
   end
   if outcome == 'snooze' then
-    due.add(q, it, 'pending', q.now + delay, delay)
+    due.add(q, it, 'delayed', q.now + delay, delay)
     queue.event(q, 'retry_scheduled', it.id, it.attempt)
-    return 'pending'
+    return 'delayed'
   end
 
   task.add_failure(q, it, started, kind, text)

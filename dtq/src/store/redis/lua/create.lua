@@ -47,7 +47,7 @@ local function merge(q, holder, options, changes)
     task.write(q, holder.id, holder.record, holder.payload)
     due.set(q, holder.id, holder.record.due)
   elseif changes.time then
-    due.add(q, holder, 'pending', changes.time, changes.delay)
+    due.add(q, holder, 'delayed', changes.time, changes.delay)
   elseif moves then
     task.make_ready(q, holder, task.priority(holder))
   else
@@ -111,7 +111,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     -- now if the clock went back.
     time = due_time(q, how, math.min(ready.time(id), q.now + 1))
     local it = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
-    due.add(q, it, 'pending', time, how.delay)
+    due.add(q, it, 'delayed', time, how.delay)
   else
     id = ready.add(q, priority, name, payload, text ~= '' and text or nil)
   end

@@ -1,4 +1,4 @@
--- due.lua: delayed and retrying tasks, and the times of schedules and rates.
+-- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
 --
 --   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
 --          that wait for a time, or `~` for a queue that does (see limits.lua)
@@ -51,13 +51,31 @@ function due.remove(q, member)
   end)
 end
 
--- Stores a delayed or retrying task. A task that expires before it is due is checked when it expires.
--- status: `pending` or `retrying`. delay: the length of the wait in ms, or nil if the task waits for an instant.
+-- Stores a task until it is due. A task that expires before it is due is checked when it expires.
+-- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an instant.
 function due.add(q, it, status, time, delay)
   time = math.min(time, task.deadline(it) or time)
   task.write_delayed(q, it, status, time, delay)
   due.set(q, it.id, time)
   queue.count(q, status, 1)
+end
+
+-- Makes a task ready, or calls `expire(it)` if its time to live has ended. The caller removes the task from `due`.
+-- Returns whether it is ready.
+function due.promote_task(q, it, expire)
+  queue.count(q, it.status, -1)
+  if (task.deadline(it) or math.huge) <= q.now then
+    expire(it)
+    return false
+  end
+
+  local is_retry = it.status == 'retrying'
+  if is_retry then it.attempt = it.attempt + 1 end
+  if it.record.suspended then redis.call('RPUSH', q.root .. 'messages:' .. it.id, q.now .. ' "timer"') end
+  if is_retry or reports.has(it, 'f') then it.from = it.record.from end
+  task.make_ready(q, it, task.priority(it))
+  queue.event(q, is_retry and 'retried' or 'queued', it.id, it.attempt)
+  return true
 end
 
 -- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(it)` for tasks whose time to live has
@@ -70,16 +88,7 @@ function due.promote(q, expire, schedule, reached)
     if kind ~= '@' then redis.call('ZREM', q.root .. 'due', member) end
     if kind == '@' then schedule(name) elseif kind == '~' then reached(name) end
     if it and it.record.due then
-      queue.count(q, it.status, -1)
-      if (task.deadline(it) or math.huge) <= q.now then
-        expire(it)
-      else
-        if it.status == 'retrying' then it.attempt = it.attempt + 1 end
-        if it.record.suspended then redis.call('RPUSH', q.root .. 'messages:' .. it.id, q.now .. ' "timer"') end
-        if it.status == 'retrying' or reports.has(it, 'f') then it.from = it.record.from end
-        task.make_ready(q, it, task.priority(it))
-        queue.event(q, it.status == 'retrying' and 'retried' or 'queued', it.id, it.attempt)
-      end
+      due.promote_task(q, it, expire)
       bytes = bytes + #it.payload
       if bytes >= ready.BYTES then break end
     elseif not name then

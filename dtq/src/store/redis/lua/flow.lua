@@ -1,5 +1,5 @@
 -- flow.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits, it is
--- *suspended*: a `pending` task that a message resumes, or its due time if there is one.
+-- *suspended*: a `waiting` task that a message resumes, or its due time if there is one.
 --
 --   flow:<id>       hash, exists once the workflow has started or has a message: `wakes`, how often a message could resume
 --                   it; `<number>`, how many tasks of a call of many have ended

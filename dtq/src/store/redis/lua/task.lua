@@ -5,7 +5,8 @@
 -- payload, if it has one:
 --
 --   tasks         hash: a record for each unfinished task about which there is more to say
---                   status         `pending` or `retrying`: the record has the payload, and `name`, `options`, `due`
+--                   status         `delayed`, `retrying` or `waiting`: the record has the payload, `name`, `options` and `due`
+--                   since          with `due`: when the task got its status
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
@@ -249,11 +250,11 @@ local function own_options(it)
   return own
 end
 
--- Writes the record of a task that is delayed or waits for a retry.
+-- Writes the record of a task that is delayed, retrying or waiting.
 function task.write_delayed(q, it, status, time, delay)
   local record = it.record
   task.write(q, it.id, {
-    status = status, name = it.name, options = own_options(it) or {}, due = time, delay = delay, from = it.from,
+    status = status, name = it.name, options = own_options(it) or {}, due = time, delay = delay, since = q.now, from = it.from,
     failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = it.suspended,
   }, it.payload)
 end

@@ -36,6 +36,7 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
                 .arg(payload.as_deref().unwrap_or_default());
             (&LIBRARY.requeue, with_targets(call, step))
         }
+        TaskAction::RunNow => (&LIBRARY.run_now, with_targets(begin(store, &LIBRARY.run_now, step), step)),
         TaskAction::Discard | TaskAction::Purge => {
             let mut call = begin(store, &LIBRARY.discard, step);
             call.arg(u8::from(step.action == TaskAction::Purge));
@@ -72,10 +73,7 @@ fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status]) ->
     let reason = Failure::new(ErrorKind::Cancelled, step.by.reason.as_str()).message;
     let mut call = begin(store, &LIBRARY.cancel, step);
     call.arg(reason).arg(statuses.iter().map(|status| format!("{status} ")).collect::<String>());
-    for target in &step.targets {
-        call.arg(task_format::place(&target.id));
-    }
-    call
+    with_targets(call, step)
 }
 
 fn outcome(queue: &QueueName, answer: &str) -> Option<ActionOutcome> {

@@ -61,8 +61,9 @@ fn read_stats(answer: Value) -> Option<QueueStats> {
     while let (Some(name), Some(value)) = (values.next(), values.next()) {
         let count = reply::text(value)?.parse().unwrap_or(0);
         match reply::text(name)?.as_str() {
-            "pending" => stats.pending = count,
+            "delayed" => stats.delayed = count,
             "retrying" => stats.retrying = count,
+            "waiting" => stats.waiting = count,
             "succeeded" => stats.succeeded = count,
             "failed" => stats.failed = count,
             "dead_lettered" => stats.dead_lettered = count,

@@ -90,7 +90,7 @@ pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<Queu
     let detail = || format!("the limits of {queue:?} cannot be read");
     let mut limits = read(answer).ok_or_else(|| store.router.corrupt(OPERATION, detail()))?;
     let stats = inspect::stats(store, queue).await?;
-    limits.depth = stats.pending + stats.queued + stats.retrying;
+    limits.depth = stats.backlog();
     limits.running = stats.running;
     Ok(limits)
 }

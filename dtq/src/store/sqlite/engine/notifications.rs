@@ -47,11 +47,11 @@ impl Notifications {
     }
 }
 
-/// Returns the due time of the first pending or retrying task.
+/// Returns the due time of the first delayed, retrying or waiting task.
 pub(crate) fn first_due(conn: &Connection, queue: i64) -> Outcome<Option<i64>> {
     let mut earliest = conn.prepare_cached("SELECT min(key) FROM tasks WHERE queue = ?1 AND status = ?2")?;
     let mut of = |status| earliest.query_row([queue, status_code(status)], |row| row.get::<_, Option<i64>>(0));
-    Ok([of(Status::Pending)?, of(Status::Retrying)?].into_iter().flatten().min())
+    Ok([of(Status::Delayed)?, of(Status::Retrying)?, of(Status::Waiting)?].into_iter().flatten().min())
 }
 
 #[cfg(test)]

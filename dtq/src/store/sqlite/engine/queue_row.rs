@@ -42,22 +42,22 @@ pub(crate) struct Queue {
 impl Queue {
     /// Reads the queue with this name.
     pub(crate) fn load(conn: &Connection, name: &QueueName) -> Outcome<Option<Self>> {
-        let sql = "SELECT id, turn, last_dead, pending, queued, running, retrying, succeeded, failed, dead_lettered,
-                   cancelled, expired, retries, dead_letters, schedules_at, paused_at IS NOT NULL, max_depth,
-                   concurrency, by_name, rate, used_until, retained, prune_from FROM queues WHERE name = ?1";
+        let sql = "SELECT id, turn, last_dead, schedules_at, paused_at IS NOT NULL, max_depth, concurrency, by_name,
+                   rate, used_until, retained, prune_from, delayed, queued, running, retrying, waiting, succeeded, failed,
+                   dead_lettered, cancelled, expired, retries, dead_letters FROM queues WHERE name = ?1";
         let read = |row: &Row<'_>| {
             let queue = Self::new(row.get(0)?, name.clone(), row.get(1)?, row.get(2)?);
             Ok(Self {
-                counts: read_counts(row, 3)?,
-                schedules_at: row.get(14)?,
-                paused: row.get(15)?,
-                max_depth: row.get(16)?,
-                concurrency: row.get(17)?,
-                by_name: row.get(18)?,
-                rate: rate_at(row, 19)?,
-                used_until: row.get(20)?,
-                retained: row.get::<_, i64>(21)?.unsigned_abs(),
-                prune_from: row.get(22)?,
+                counts: read_counts(row, 12)?,
+                schedules_at: row.get(3)?,
+                paused: row.get(4)?,
+                max_depth: row.get(5)?,
+                concurrency: row.get(6)?,
+                by_name: row.get(7)?,
+                rate: rate_at(row, 8)?,
+                used_until: row.get(9)?,
+                retained: row.get::<_, i64>(10)?.unsigned_abs(),
+                prune_from: row.get(11)?,
                 ..queue
             })
         };
@@ -95,9 +95,9 @@ impl Queue {
         }
     }
 
-    /// Returns the number of ready, delayed and retrying tasks.
+    /// Returns the size of the backlog.
     pub(crate) fn depth(&self) -> u64 {
-        self.counts.pending + self.counts.queued + self.counts.retrying
+        self.counts.backlog()
     }
 
     /// Counts tasks that start towards the rate.
@@ -143,15 +143,15 @@ impl Queue {
         if !std::mem::take(&mut self.changed) {
             return Ok(());
         }
-        let sql = "UPDATE queues SET turn = ?2, last_dead = ?3, pending = ?4, queued = ?5, running = ?6, retrying = ?7,
+        let sql = "UPDATE queues SET turn = ?2, last_dead = ?3, delayed = ?4, queued = ?5, running = ?6, retrying = ?7,
                    succeeded = ?8, failed = ?9, dead_lettered = ?10, cancelled = ?11, expired = ?12, retries = ?13,
-                   schedules_at = ?14, dead_letters = ?15, retained = ?16, prune_from = ?17 WHERE id = ?1";
+                   schedules_at = ?14, dead_letters = ?15, retained = ?16, prune_from = ?17, waiting = ?18 WHERE id = ?1";
         let c = &self.counts;
         conn.prepare_cached(sql)?.execute(params![
             self.id,
             self.turn,
             self.last_dead,
-            stored(c.pending),
+            stored(c.delayed),
             stored(c.queued),
             stored(c.running),
             stored(c.retrying),
@@ -165,6 +165,7 @@ impl Queue {
             stored(c.dead_letters),
             stored(self.retained),
             self.prune_from,
+            stored(c.waiting),
         ])?;
         Ok(())
     }
@@ -228,10 +229,11 @@ impl Queue {
     fn count(&mut self, status: Status) -> &mut u64 {
         let counts = &mut self.counts;
         match status {
-            Status::Pending => &mut counts.pending,
+            Status::Delayed => &mut counts.delayed,
             Status::Queued => &mut counts.queued,
             Status::Running => &mut counts.running,
             Status::Retrying => &mut counts.retrying,
+            Status::Waiting => &mut counts.waiting,
             Status::Succeeded => &mut counts.succeeded,
             Status::Failed => &mut counts.failed,
             Status::DeadLettered => &mut counts.dead_lettered,
@@ -261,20 +263,21 @@ impl Queue {
     }
 }
 
-/// Reads the eleven counts, starting at column `first`.
+/// Reads the twelve counts, starting at column `first`.
 pub(crate) fn read_counts(row: &Row<'_>, first: usize) -> rusqlite::Result<QueueStats> {
     Ok(QueueStats {
-        pending: count(row, first)?,
+        delayed: count(row, first)?,
         queued: count(row, first + 1)?,
         running: count(row, first + 2)?,
         retrying: count(row, first + 3)?,
-        succeeded: count(row, first + 4)?,
-        failed: count(row, first + 5)?,
-        dead_lettered: count(row, first + 6)?,
-        cancelled: count(row, first + 7)?,
-        expired: count(row, first + 8)?,
-        retries: count(row, first + 9)?,
-        dead_letters: count(row, first + 10)?,
+        waiting: count(row, first + 4)?,
+        succeeded: count(row, first + 5)?,
+        failed: count(row, first + 6)?,
+        dead_lettered: count(row, first + 7)?,
+        cancelled: count(row, first + 8)?,
+        expired: count(row, first + 9)?,
+        retries: count(row, first + 10)?,
+        dead_letters: count(row, first + 11)?,
     })
 }
 

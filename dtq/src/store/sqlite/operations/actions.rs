@@ -31,11 +31,14 @@ fn one(step: &mut Step<'_>, request: &ActionRequest, target: &Target) -> Outcome
     let Some(head) = step.known(&target.id)? else {
         return Ok((ActionOutcome::NotFound, false));
     };
-    if let TaskAction::Cancel { statuses } = &request.action {
-        return cancel(step, &head, statuses, &request.by.reason);
-    }
-    if let Some(refusal) = refusal(step, &head, &request.action, target)? {
-        return Ok((refusal, false));
+    match &request.action {
+        TaskAction::Cancel { statuses } => return cancel(step, &head, statuses, &request.by.reason),
+        TaskAction::RunNow => return run_now(step, &head),
+        action => {
+            if let Some(refusal) = refusal(step, &head, action, target)? {
+                return Ok((refusal, false));
+            }
+        }
     }
     match &request.action {
         TaskAction::Requeue { payload, .. } => requeue(step, &head, payload.as_deref())?,
@@ -43,6 +46,18 @@ fn one(step: &mut Step<'_>, request: &ActionRequest, target: &Target) -> Outcome
         _ => discard(step, &head)?,
     }
     Ok((ActionOutcome::Done, true))
+}
+
+/// Promotes a delayed or retrying task before it is due.
+fn run_now(step: &mut Step<'_>, head: &Head) -> Outcome<Reply> {
+    if !matches!(head.status, Status::Delayed | Status::Retrying) {
+        return Ok((ActionOutcome::Unfit(head.status), false));
+    }
+    if super::claim::promote_task(step, head)? {
+        Ok((ActionOutcome::Done, true))
+    } else {
+        Ok((ActionOutcome::Unfit(Status::Expired), false))
+    }
 }
 
 /// Cancels a waiting task, or requests the cancellation of a running one. The record keeps the reason.

@@ -83,36 +83,45 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
 /// Promotes due tasks, earliest first.
 fn promote(step: &mut Step<'_>) -> Outcome<()> {
     for head in due(step)? {
-        if head.expired(step.now) {
-            step.finish(&head, &TaskEnd::by_store(&head, Status::Expired, None))?;
-            continue;
-        }
-        if head.noted.is_suspended() {
-            step.end_timer(&head)?;
-        }
-        let retry = head.status == Status::Retrying;
-        let attempt = if retry { head.attempt.saturating_add(1) } else { head.attempt };
-        step.make_ready(&head, attempt, head.settled, step.now)?;
-        step.queue.event(if retry { EventKind::Retried } else { EventKind::Queued }, attempt, head.id());
+        promote_task(step, &head)?;
     }
     Ok(())
 }
 
+/// Makes a task ready, or lets it expire if its time to live has ended. Returns true if it is ready.
+pub(super) fn promote_task(step: &mut Step<'_>, head: &Head) -> Outcome<bool> {
+    if head.expired(step.now) {
+        step.finish(head, &TaskEnd::by_store(head, Status::Expired, None))?;
+        return Ok(false);
+    }
+
+    if head.noted.is_suspended() {
+        step.end_timer(head)?;
+    }
+    let is_retry = head.status == Status::Retrying;
+    let attempt = if is_retry { head.attempt.saturating_add(1) } else { head.attempt };
+    step.make_ready(head, attempt, head.settled, step.now)?;
+    step.queue.event(if is_retry { EventKind::Retried } else { EventKind::Queued }, attempt, head.id());
+    Ok(true)
+}
+
 fn due(step: &Step<'_>) -> Outcome<Vec<Head>> {
-    // The index returns each half in order, so the merge stops at the limit.
+    // The index returns each part in order, so the merge stops at the limit.
     let sql = concat!(
         "SELECT ",
         head!(),
-        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key <= ?4 UNION ALL SELECT ",
+        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key <= ?5 UNION ALL SELECT ",
         head!(),
-        " FROM tasks WHERE queue = ?1 AND status = ?3 AND key <= ?4 ORDER BY key LIMIT ?5"
+        " FROM tasks WHERE queue = ?1 AND status = ?3 AND key <= ?5 UNION ALL SELECT ",
+        head!(),
+        " FROM tasks WHERE queue = ?1 AND status = ?4 AND key <= ?5 ORDER BY key LIMIT ?6"
     );
-    let (pending, retrying) = (status_code(Status::Pending), status_code(Status::Retrying));
-    let params = params![step.queue.id, pending, retrying, step.now.as_millis(), limit(BATCH)];
+    let [delayed, retrying, waiting] = Status::WITH_DUE_TIME.map(status_code);
+    let params = params![step.queue.id, delayed, retrying, waiting, step.now.as_millis(), limit(BATCH)];
     Ok(step.prepare(sql)?.query_map(params, Head::read)?.collect::<rusqlite::Result<_>>()?)
 }
 
-/// Returns the time until the next pending or retrying task, or the next run of a schedule, is due, or a task may start by
+/// Returns the time until the next task, or the next run of a schedule, is due, or a task may start by
 /// the rate of its name.
 fn next_due(step: &Step<'_>, next_start: Option<Timestamp>) -> Outcome<Option<Duration>> {
     let due = [first_due(step.conn, step.queue.id)?, step.queue.schedules_at()].into_iter().flatten().min();

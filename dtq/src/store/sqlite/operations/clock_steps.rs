@@ -52,7 +52,7 @@ fn restart_tasks(step: &Step<'_>) -> Outcome<()> {
     step.conn.execute(sql, [step.queue.id, status_code(Status::Running)])?;
 
     let sql = "UPDATE tasks SET key = ?3 + wait_ms WHERE queue = ?1 AND status = ?2 AND key - ?3 > wait_ms";
-    for status in [Status::Pending, Status::Retrying, Status::Running] {
+    for status in [Status::Delayed, Status::Retrying, Status::Waiting, Status::Running] {
         step.conn.execute(sql, [step.queue.id, status_code(status), step.now.as_millis()])?;
     }
     Ok(())

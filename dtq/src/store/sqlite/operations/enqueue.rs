@@ -128,7 +128,7 @@ pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
     let limit = task.policy.ttl.map(|ttl| step.now.plus(ttl));
     let due = due(task.delay(), step.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
     let (status, key) = match due {
-        Some(due) => (Status::Pending, due.as_millis()),
+        Some(due) => (Status::Delayed, due.as_millis()),
         None => (Status::Queued, place(task.priority, turn)),
     };
     let (policy, keyed) = (&task.policy, Keyed::of(task));
@@ -157,7 +157,7 @@ pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
     }
     step.queue.moved(None, status);
     step.queue.event(EventKind::Queued, 1, id);
-    if status == Status::Pending {
+    if status == Status::Delayed {
         step.record_delay(seq, delay(task.delay()))?;
         step.queue.wakes.due_at(key);
     }

@@ -65,7 +65,7 @@ impl Tail {
 }
 
 fn record(id: TaskId, head: Head, body: Body, tail: Tail, attempts: Vec<Attempt>, notes: Reports) -> Record {
-    let waiting = matches!(head.status, Status::Pending | Status::Retrying);
+    let due_at = head.due_at();
     let Tail { requeues, earlier, discarded_at, .. } = tail;
     Record {
         requeued: head.was_requeued().then_some(RequeueInfo {
@@ -83,9 +83,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: Tail, attempts: Vec<Attempt>
         payload: body.payload,
         result: tail.result,
         enqueued_at: head.enqueued_at,
-        due_at: waiting
-            .then(|| Timestamp::from_millis(head.key))
-            .filter(|due| !head.noted.is_suspended() || *due < Timestamp::NEVER),
+        due_at,
         waits_for: None,
         finished_at: head.status.is_terminal().then_some(tail.finished_at),
         attempts,
@@ -119,8 +117,8 @@ pub(super) fn read_failure(row: &Row<'_>, first: usize) -> rusqlite::Result<Fail
 /// Returns the counts of a queue. Each transition updates them, so this reads one row.
 pub(super) fn stats(view: &View<'_>, queue: &QueueName) -> Outcome<QueueStats> {
     let sql =
-        "SELECT pending, queued, running, retrying, succeeded, failed, dead_lettered, cancelled, expired, retries,
-               dead_letters FROM queues WHERE name = ?1";
+        "SELECT delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired,
+               retries, dead_letters FROM queues WHERE name = ?1";
     let counts = view.conn.prepare_cached(sql)?.query_row([queue.as_str()], |row| read_counts(row, 0)).optional()?;
     Ok(counts.unwrap_or_default())
 }
@@ -144,10 +142,13 @@ pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> Outcome<Option
 /// Returns the time until the first task or schedule is due.
 pub(super) fn next_due(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Duration>> {
     let sql = "SELECT schedules_at, (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?2),
-               (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?3) FROM queues WHERE name = ?1";
-    let params = params![queue.as_str(), status_code(Status::Pending), status_code(Status::Retrying)];
-    let first =
-        |row: &Row<'_>| Ok([row.get::<_, Option<i64>>(0)?, row.get(1)?, row.get(2)?].into_iter().flatten().min());
+               (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?3),
+               (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?4) FROM queues WHERE name = ?1";
+    let [delayed, retrying, waiting] = Status::WITH_DUE_TIME.map(status_code);
+    let params = params![queue.as_str(), delayed, retrying, waiting];
+    let first = |row: &Row<'_>| {
+        Ok([row.get::<_, Option<i64>>(0)?, row.get(1)?, row.get(2)?, row.get(3)?].into_iter().flatten().min())
+    };
     let due = view.conn.prepare_cached(sql)?.query_row(params, first).optional()?.flatten();
     Ok(due.map(|due| Timestamp::from_millis(due).since(view.now)))
 }

@@ -136,7 +136,6 @@ fn statement(status: Status, newest: bool) -> String {
 }
 
 fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Outcome<TaskSummary> {
-    let waiting = matches!(head.status, Status::Pending | Status::Retrying);
     let finished_at = head.status.is_terminal().then_some(row.get(HEAD + 1).map(Timestamp::from_millis)?);
     Ok(TaskSummary {
         id: head.id().in_queue(&query.queue),
@@ -146,11 +145,13 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Out
         max_attempts: head.policy.max_attempts,
         priority: head.priority,
         enqueued_at: head.enqueued_at,
-        ready_at: (head.status == Status::Queued).then(|| head.ready_at()),
+        status_since: match head.status {
+            Status::Running => None,
+            Status::Queued => Some(head.ready_at()),
+            _ => finished_at.or(Some(head.started_at)),
+        },
         payload_start: TaskSummary::start_of(payload(row)?),
-        due_at: waiting
-            .then(|| Timestamp::from_millis(head.key))
-            .filter(|due| !head.noted.is_suspended() || *due < Timestamp::NEVER),
+        due_at: head.due_at(),
         waits_for: workflows::waits_for(view, &head)?,
         finished_at,
         failure: last_failure(view, head.seq)?,

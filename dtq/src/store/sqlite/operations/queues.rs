@@ -140,7 +140,7 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> Outcome<QueueLimits>
     let found = view.conn.prepare_cached(sql)?.query_row([queue.as_str()], read).optional()?;
     let Some((id, mut limits)) = found else { return Ok(QueueLimits::default()) };
     let stats = stats(view, queue)?;
-    limits.depth = stats.pending + stats.queued + stats.retrying;
+    limits.depth = stats.backlog();
     limits.running = stats.running;
     limits.tasks = tasks(view, id)?;
     Ok(limits)

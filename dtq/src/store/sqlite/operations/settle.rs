@@ -61,7 +61,7 @@ fn apply(step: &mut Step<'_>, head: &Head, settlement: &Settlement) -> Outcome<S
             step.add_attempt(head, head.started_at, failure)?;
             delay_task(step, head, Status::Retrying, *delay, settled)
         }
-        Verdict::Snooze { delay } => delay_task(step, head, Status::Pending, *delay, settled),
+        Verdict::Snooze { delay } => delay_task(step, head, Status::Delayed, *delay, settled),
         Verdict::RateLimited { delay, failure } => {
             step.add_attempt(head, head.started_at, failure)?;
             step.note(head.seq, StoredReports::REFUSED)?;

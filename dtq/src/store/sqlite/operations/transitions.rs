@@ -87,7 +87,7 @@ impl<'t> Step<'t> {
 
     /// Delays a task, which keeps its attempt.
     pub(crate) fn delay(&mut self, head: &Head, status: Status, due: Timestamp, settled: i64) -> Outcome<()> {
-        self.reopen(head, status, due_or_expiry(head, due), head.attempt, settled, head.started_at)
+        self.reopen(head, status, due_or_expiry(head, due), head.attempt, settled, self.now)
     }
 
     /// Stores the length of a task's delay, or `None` if the task waits for an instant. See `clock_steps.rs`.
@@ -148,7 +148,7 @@ impl<'t> Step<'t> {
     /// Changes the due time of a waiting task. A ready task becomes delayed again.
     pub(crate) fn reschedule(&mut self, head: &Head, due: Timestamp) -> Outcome<()> {
         if head.status == Status::Queued {
-            self.delay(head, Status::Pending, due, head.settled)?;
+            self.delay(head, Status::Delayed, due, head.settled)?;
         } else {
             self.set_due(head, due)?;
         }

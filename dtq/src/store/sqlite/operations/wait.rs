@@ -58,7 +58,7 @@ fn until_work(view: &View<'_>, wait: &Wait) -> Outcome<Option<Option<Duration>>>
             return Ok(None);
         }
         next = next.into_iter().chain(first).min();
-        for status in [Status::Pending, Status::Retrying, Status::Running] {
+        for status in [Status::Delayed, Status::Retrying, Status::Waiting, Status::Running] {
             match first_key(view, state.id, status)? {
                 Some(key) if key <= view.now.as_millis() => return Ok(None),
                 key => next = next.into_iter().chain(key).min(),

@@ -236,7 +236,7 @@ impl Step<'_> {
         let waits = number(wakes) == suspension.seen && head.cancel_reason.is_none();
         let due = if waits { suspension.until.unwrap_or(Timestamp::NEVER).min(Timestamp::NEVER) } else { self.now };
         // It has made progress, so the next failure is the first.
-        self.reopen(head, Status::Pending, due.as_millis(), 1, settled, head.started_at)?;
+        self.reopen(head, Status::Waiting, due.as_millis(), 1, settled, self.now)?;
         self.prepare("UPDATE tasks SET ttl_ms = NULL WHERE seq = ?1")?.execute([head.seq])?;
         if waits {
             self.note(head.seq, StoredReports::SUSPENDED)?;
@@ -246,7 +246,7 @@ impl Step<'_> {
             self.record_delay(head.seq, Some(Duration::ZERO))?;
         }
         self.queue.event(EventKind::RetryScheduled, 1, head.id());
-        Ok(Status::Pending)
+        Ok(Status::Waiting)
     }
 
     /// Called when a suspended workflow is due: the time has come for which it waits.
@@ -264,7 +264,7 @@ impl Step<'_> {
 
     /// Makes a waiting workflow ready whose cancellation was requested, because it has to cancel its steps.
     pub(super) fn resume_to_cancel(&mut self, head: &Head) -> Outcome<()> {
-        if matches!(head.status, Status::Pending | Status::Retrying) {
+        if head.status.has_due_time() {
             let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, noted = noted & ~?3 WHERE seq = ?1";
             let now = self.now.as_millis();
             self.prepare(sql)?.execute([head.seq, now, StoredReports::SUSPENDED])?;
@@ -277,10 +277,12 @@ impl Step<'_> {
     fn resume(&mut self, seq: i64) -> Outcome<()> {
         let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, noted = noted & ~?3
                    WHERE seq = ?1 AND status = ?4 AND noted & ?3 <> 0 RETURNING queue";
-        let (now, pending) = (self.now.as_millis(), status_code(Status::Pending));
+        let now = self.now.as_millis();
         let resumed = self
             .prepare(sql)?
-            .query_row(params![seq, now, StoredReports::SUSPENDED, pending], |row| row.get::<_, i64>(0));
+            .query_row(params![seq, now, StoredReports::SUSPENDED, status_code(Status::Waiting)], |row| {
+                row.get::<_, i64>(0)
+            });
         match resumed.optional()? {
             Some(queue) if queue == self.queue.id => self.queue.wakes.due_at(now),
             Some(queue) => {

@@ -87,7 +87,7 @@ async fn queues(visit: &Visit, span: SeriesSpan) -> Result<Markup, StoreError> {
         @for (queue, points) in queues.iter().zip(&series) { (queue_row(visit, &timeline, queue, points, busiest)) }
     };
     Ok(html! {
-        (timeline.table("Queue", heads(&["Per min", "Ready", "Oldest", "Running", "Retrying", "Dead letters"]), rows))
+        (timeline.table("Queue", heads(&["Per min", "Queued", "Oldest", "Running", "Retrying", "Dead letters"]), rows))
         @if hidden > 0 {
             p.more { a href=(visit.link_with("queues", "all")) { (count(hidden as u64, "more queue")) } }
         }
@@ -140,7 +140,7 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
     let dead_letters = Cell::number(stats.dead_letters).red_if(has_failed);
     let cells = html! {
         (Cell::number(queue.last_minute().succeeded))
-        (Cell::number(stats.queued).amber_if(has(&[Kind::Paused, Kind::Stopped, Kind::NoWorker])).on_phones("ready"))
+        (Cell::number(stats.queued).amber_if(has(&[Kind::Paused, Kind::Stopped, Kind::NoWorker])).on_phones("queued"))
         (Cell::text(queue.oldest.map_or("0".into(), duration)).amber_if(has(&[Kind::Behind])))
         @match limits.concurrency {
             Some(limit) => (Cell::text(format!("{} of {}", number(stats.running), number(limit.into())))),

@@ -71,7 +71,7 @@ fn backlog(queue: &QueueState) -> (&'static str, String) {
 
 /// Returns the change of the number of ready tasks per minute, over up to five minutes.
 fn growth(queue: &QueueState) -> f64 {
-    let recent = queue.minutes.iter().rev().take(6).filter_map(|point| Some((point.at, point.sample?.ready)));
+    let recent = queue.minutes.iter().rev().take(6).filter_map(|point| Some((point.at, point.sample?.queued)));
     let mut samples = recent.take_while(|(_, ready)| *ready > 0);
     let (Some((to, after)), Some((from, before))) = (samples.next(), samples.last()) else { return 0.0 };
     (after as f64 - before as f64) / to.since(from).div_duration_f64(MINUTE)
@@ -81,7 +81,7 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
     let limits = [
         ("Running tasks", "concurrency", queue.limits.concurrency.map(|limit| limit.to_string())),
         ("Starts, such as 50/s", "rate", queue.limits.rate.map(|rate| rate.to_string())),
-        ("Waiting tasks", "depth", queue.limits.max_depth.map(|limit| limit.to_string())),
+        ("Backlog", "depth", queue.limits.max_depth.map(|limit| limit.to_string())),
     ];
     let form = limits.into_iter().fold(Form::new(visit).hidden("queue", &queue.name), |form, (label, name, value)| {
         let value = value.unwrap_or_default();
@@ -91,9 +91,10 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
 }
 
 fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {
-    let (name, tasks) = (queue.name.as_str(), count(queue.waiting(), "waiting task"));
+    let (name, tasks) = (queue.name.as_str(), count(queue.stats.backlog(), "task"));
     let effect = format!("Cancels {tasks}, enqueued until {}. Running tasks continue.", time_of_day(visit.now()));
-    let form = Form::bulk(visit, &format!("queue:{name} status:ready,delayed,retrying"), queue.waiting(), name);
+    let form =
+        Form::bulk(visit, &format!("queue:{name} status:queued,delayed,retrying,waiting"), queue.stats.backlog(), name);
     form.ask("Purge", &effect, &[("cancel", &format!("Purge {name}"))])
 }
 
@@ -147,14 +148,14 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
         ..Chart::new(Row::BOTH, "Attempts", overview::attempts(&timeline, points), 0)
     };
     let ready = Chart {
-        status: Some("ready"),
+        status: Some("queued"),
         limit: limits.max_depth.map(|limit| number(limit.into())),
         note: match growth(queue).round() as i64 {
             0 => String::new(),
             more @ 1.. => format!("{} more every minute", number(more.unsigned_abs())),
             fewer => format!("{} fewer every minute", number(fewer.unsigned_abs())),
         },
-        ..Chart::new(Row::HIGH, "Ready", sampled("ready", |sample| sample.ready), stats.queued)
+        ..Chart::new(Row::HIGH, "Queued", sampled("queued", |sample| sample.queued), stats.queued)
     };
     let is_at_limit = limits.concurrency.is_some_and(|limit| stats.running >= limit.into());
     let running = Chart {
@@ -189,8 +190,8 @@ fn waiting_time(
         unit: "mean",
         now: html! { (last.waits.mean().map_or("–".into(), duration)) },
         highest: duration(Duration::from_secs_f64(up.highest())),
-        note: queue.oldest.map(|time| format!("the oldest ready task: {}", duration(time))).unwrap_or_default(),
-        ..Chart::new(Row::HIGH, "Waiting time", Bars { up, ..Bars::default() }, 0)
+        note: queue.oldest.map(|time| format!("the oldest queued task: {}", duration(time))).unwrap_or_default(),
+        ..Chart::new(Row::HIGH, "Time in queue", Bars { up, ..Bars::default() }, 0)
     }
 }
 
@@ -232,7 +233,7 @@ fn groups(visit: &Visit, queue: &QueueState) -> Markup {
     html! {
         @if !groups.is_empty() {
             table {
-                thead { tr { th { "Group" } th { "Task" } (heads(&["Ready", "Rate limited until"])) } }
+                thead { tr { th { "Group" } th { "Task" } (heads(&["Queued", "Rate limited until"])) } }
                 tbody { @for (task, group) in groups.iter().take(20) { tr {
                     th title=(group.group) { (group.group) } td { (task.task) }
                     (Cell::number(group.waiting)) (Cell::time(group.held_until, visit.now()))

@@ -156,7 +156,7 @@ pub(super) fn table(visit: &Visit, tasks: &[TaskSummary], next: Option<String>) 
 }
 
 fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
-    let has_started = task.attempt > 1 || !matches!(task.status, Status::Queued | Status::Pending | Status::Expired);
+    let has_started = task.attempt > 1 || !matches!(task.status, Status::Queued | Status::Delayed | Status::Expired);
     let limit = attempt_limit(task.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
     html! {
         tr {

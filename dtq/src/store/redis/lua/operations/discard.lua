@@ -1,18 +1,22 @@
 -- discard.lua: removes dead letters from the list, or deletes them.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 whether the records are
---        deleted, too (1 or 0), then for each task: id, and the time at which it finished when it was looked at, or
---        empty
+--        deleted, too (1 or 0), then the tasks (see ../actions.lua)
 -- Reply  for each task, see requeue.lua
 
+local actions = require('actions')
 local dead = require('dead')
 local queue = require('queue')
 local task = require('task')
 
 return function(KEYS, ARGV)
-  local q, is_deleted = queue.open(KEYS[1], ARGV[1]), ARGV[5] == '1'
+  local q = queue.open(KEYS[1], ARGV[1])
+  local is_deleted = ARGV[5] == '1'
 
   local function discard(it)
+    local refusal = dead.refusal(it, 'dead_lettered ', false)
+    if refusal then return refusal end
+
     dead.unlist(q, it)
     if is_deleted then
       dead.delete(q, it)
@@ -23,5 +27,5 @@ return function(KEYS, ARGV)
     return 'done'
   end
 
-  return dead.each(q, ARGV, 6, is_deleted and 'purge_dead_letters' or 'discard', 'dead_lettered ', false, discard)
+  return actions.apply(q, is_deleted and 'purge_dead_letters' or 'discard', ARGV, 6, discard)
 end

@@ -29,8 +29,8 @@ local REMEMBERED = 600000
 
 -- Returns how many tasks the depth limit still permits, and the depth.
 local function room(q, priorities, limit)
-  local counters = redis.call('HMGET', q.root .. 'counters', 'pending', 'retrying')
-  local depth = ready.count(q, priorities) + (counters[1] or 0) + (counters[2] or 0)
+  local counters = redis.call('HMGET', q.root .. 'counters', 'delayed', 'retrying', 'waiting')
+  local depth = ready.count(q, priorities) + (counters[1] or 0) + (counters[2] or 0) + (counters[3] or 0)
   return math.max(0, limit - depth), depth
 end
 

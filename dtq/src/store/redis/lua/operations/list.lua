@@ -1,6 +1,6 @@
 -- list.lua: lists tasks with a status whose tasks are in a sorted key.
 -- KEYS   1 root
--- ARGV   1 status: queued, running, pending, retrying or dead_lettered, 2 the position in the last reply, or empty,
+-- ARGV   1 status: queued, running, delayed, retrying, waiting or dead_lettered, 2 the position in the last reply, or empty,
 --        3 maximum number of tasks to examine, 4 `newest` to start with the newest
 -- Reply  time of the store, position to continue from (empty at the end), then for each task: id, its position,
 --        summary (see summary.lua)
@@ -138,7 +138,7 @@ return function(KEYS, ARGV)
   end
   local list = list_streams
   if status == 'dead_lettered' then list = list_dead end
-  if status == 'pending' or status == 'retrying' then list = list_due end
+  if status == 'delayed' or status == 'retrying' or status == 'waiting' then list = list_due end
   if not list(q, c, cursor) then reply[2] = c.reached end
   return reply
 end

@@ -2,16 +2,21 @@
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 statuses that are allowed,
 --        with a space after each, 6 whether discarded dead letters are allowed (1 or 0), 7 whether 8 replaces the
---        arguments (1 or 0), then for each task: id, and the time at which it finished when it was looked at, or
---        empty
+--        arguments (1 or 0), then the tasks (see ../actions.lua)
 -- Reply  for each task: `done`, `not_found`, `changed` (it finished again meanwhile), `discarded`, its status if that
 --        is not allowed, or why it cannot run again (see ../dead.lua)
 
+local actions = require('actions')
 local dead = require('dead')
 local queue = require('queue')
 
 return function(KEYS, ARGV)
-  local q, payload = queue.open(KEYS[1], ARGV[1]), ARGV[7] == '1' and ARGV[8] or nil
-  local function requeue(it) return dead.requeue(q, it, payload) end
-  return dead.each(q, ARGV, 9, 'requeue', ARGV[5], ARGV[6] == '1', requeue)
+  local q = queue.open(KEYS[1], ARGV[1])
+  local payload = ARGV[7] == '1' and ARGV[8] or nil
+
+  local function requeue(it)
+    return dead.refusal(it, ARGV[5], ARGV[6] == '1') or dead.requeue(q, it, payload)
+  end
+
+  return actions.apply(q, 'requeue', ARGV, 9, requeue)
 end

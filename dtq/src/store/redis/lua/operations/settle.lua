@@ -22,9 +22,9 @@ local WIDTH = 8
 local LEADS_TO = {
   succeeded = { succeeded = 0 },
   retry = { retrying = 0, queued = 1, running = 1 },
-  snooze = { pending = 0 },
+  snooze = { delayed = 0 },
   rate_limited = { queued = 0, running = 0 },
-  suspend = { pending = 0, queued = 0, running = 0 }, -- Its attempts count from 1 again.
+  suspend = { waiting = 0, queued = 0, running = 0 }, -- Its attempts count from 1 again.
   release = { queued = 0, running = 0 },
   failed = { failed = 0, dead_lettered = 0 },
   cancelled = { cancelled = 0 },

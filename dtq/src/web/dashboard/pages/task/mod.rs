@@ -86,9 +86,10 @@ fn state(task: &Record, now: Timestamp) -> (Tone, String, String) {
     let attempts = count(task.total_attempts(), "attempt");
     let plain = |state: &str, detail: &str| (Tone::Plain, state.to_owned(), detail.to_owned());
     match (task.status, task.waits_for.as_deref()) {
-        (Status::Pending, None | Some("")) => plain("is delayed", &format!("It starts at {due}.")),
-        (Status::Pending, Some(waits)) => plain("is waiting", &format!("It waits for {waits}.")),
-        (Status::Queued, _) => plain("is ready", "It waits for a worker."),
+        (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
+        (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
+        (Status::Waiting, Some(waits)) => plain("is waiting", &format!("It waits for {waits}.")),
+        (Status::Queued, _) => plain("is queued", "It is ready for a worker."),
         (Status::Running, _) if task.cancel_requested => plain("is running", "Its cancellation was requested."),
         (Status::Running, _) => plain("is running", &format!("This is attempt {}{limit}.", task.attempt)),
         (Status::Retrying, _) => {

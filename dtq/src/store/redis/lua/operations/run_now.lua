@@ -1,0 +1,24 @@
+-- run_now.lua: promotes delayed and retrying tasks before they are due.
+-- KEYS   1 root
+-- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, then the tasks (see ../actions.lua)
+-- Reply  for each task, or for the first ones if the payloads are large: `done`, `not_found`, `expired` if its time to live
+--        has ended, or its status if nothing changed
+
+local actions = require('actions')
+local attempt = require('attempt')
+local due = require('due')
+local queue = require('queue')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1], ARGV[1])
+
+  local function expire(it) attempt.expire(q, it) end
+
+  local function run_now(it)
+    if it.status ~= 'delayed' and it.status ~= 'retrying' then return it.status end
+    due.remove(q, it.id)
+    return due.promote_task(q, it, expire) and 'done' or 'expired'
+  end
+
+  return actions.apply(q, 'run_now', ARGV, 5, run_now)
+end
