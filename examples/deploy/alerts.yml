@@ -19,7 +19,7 @@ groups:
           summary: "{{ $value }} queues cannot be read: a node is down, or data is damaged. `dtq doctor` names them."
 
       - alert: DtqNoWorker
-        expr: dtq_fleet_workers == 0 and sum without (queue) (dtq_queue_slots_wanted) > 0
+        expr: dtq_fleet_workers == 0 and sum without (queue) (dtq_queue_desired_slots) > 0
         for: 5m
         labels:
           severity: critical

@@ -108,6 +108,6 @@ spec:
         # KEDA runs in another namespace, so the host includes this one.
         url: http://dtq-serve.dtq.svc:8420/api/v1/queues/default/scale
         authMode: bearer
-        valueLocation: slots_wanted
+        valueLocation: desired_slots
         # The concurrency of one worker.
         targetValue: "32"

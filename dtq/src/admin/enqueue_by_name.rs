@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
-
 use crate::client::{Client, EnqueueError, new_task};
 use crate::internal::suggest;
 use crate::registry::payload_check::{self, PayloadError};
 use crate::registry::{Keys, Registration, Registry};
 use crate::store::StoreError;
+use crate::task::definition_json::DefinitionView;
 use crate::types::{Delay, NewTask, Policy, Priority, QueueName, WorkerInfo};
 
 /// The arguments in messages about a task whose arguments are unknown.
@@ -31,32 +30,12 @@ pub(crate) enum Definition<'a> {
     /// The program has the task function.
     Own(&'a Registration),
     /// A worker has stored the definition.
-    Stored(Box<Stored>),
+    Stored(Box<DefinitionView>),
     /// The task gets default options.
     Unknown,
 }
 
-/// The fields of a stored definition that a call needs. `task/definition_json.rs` writes them.
-#[derive(Deserialize)]
-pub(crate) struct Stored {
-    name: String,
-    aliases: Vec<String>,
-    queue: String,
-    priority: u8,
-    max_attempts: u32,
-    timeout_ms: Option<u64>,
-    retention_ms: u64,
-    ttl_ms: Option<u64>,
-    dead_letter: bool,
-    workflow: bool,
-    idempotency_key: Option<String>,
-    unique: Option<String>,
-    group: Option<String>,
-    arguments: Vec<String>,
-    argument_aliases: Vec<String>,
-}
-
-impl Stored {
+impl DefinitionView {
     fn policy(&self) -> Policy {
         Policy {
             max_attempts: self.max_attempts,
@@ -177,6 +156,21 @@ impl<'a> Definition<'a> {
         }
         Ok(idempotency.into_iter().fold(NewTask { unique, group, ..task }, NewTask::idempotent))
     }
+}
+
+/// Returns the definitions that workers have stored, by name. Those of this program replace them.
+#[cfg(feature = "web")]
+pub(crate) async fn all_definitions(
+    client: &Client,
+    own: Option<&Registry>,
+) -> Result<Vec<DefinitionView>, StoreError> {
+    let mut stored = client.store().definitions(None).await?;
+    stored.extend(own.into_iter().flat_map(Registry::definitions));
+    // A definition is also stored under each of its aliases.
+    let without_aliases = |(name, json): (String, String)| {
+        serde_json::from_str(&json).ok().filter(|definition: &DefinitionView| definition.name == name)
+    };
+    Ok(stored.into_iter().filter_map(without_aliases).collect())
 }
 
 /// Returns a sentence about a task name that is not among the names of the live workers, if there are any.

@@ -1,26 +1,16 @@
 //! The arguments from which a task builds its keys and its group. A requeue must not change them, because the stored task
 //! keeps its keys and its group.
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::admin::RequeueError;
 use crate::client::Client;
 use crate::registry::Registration;
 use crate::registry::linked;
-use crate::task::definition_json;
+use crate::task::definition_json::DefinitionView;
 use crate::types::Record;
 
-/// The fields of a task's definition that name these arguments. `task/definition_json.rs` writes them.
-#[derive(Deserialize)]
-struct Templates {
-    idempotency_key: Option<String>,
-    unique: Option<String>,
-    group: Option<String>,
-    argument_aliases: Vec<String>,
-}
-
-impl Templates {
+impl DefinitionView {
     /// Returns the first argument in a template whose value differs.
     fn changed_argument<'t>(&self, template: &'t str, old: &Value, new: &Value) -> Option<&'t str> {
         let differs = |argument: &&str| match (old.get(argument), new.get(argument)) {
@@ -51,12 +41,13 @@ pub(super) async fn check_unchanged(client: &Client, task: &Record, payload: &[u
     let name = task.task.as_str();
     let function = linked::tasks().find(|function| function.def.has_name(name));
     let definition = match &function {
-        Some(function) => Some(definition_json::object(&function.def).to_string()),
-        None => client.store().definitions(Some(name)).await?.remove(name),
+        Some(function) => Some(DefinitionView::new(&function.def)),
+        None => {
+            let stored = client.store().definitions(Some(name)).await?.remove(name);
+            stored.and_then(|json| serde_json::from_str(&json).ok())
+        }
     };
-    let Some(templates) = definition.and_then(|json| serde_json::from_str::<Templates>(&json).ok()) else {
-        return Ok(());
-    };
+    let Some(templates) = definition else { return Ok(()) };
 
     let old = serde_json::from_slice(&task.payload).unwrap_or_default();
     let new = serde_json::from_slice(payload).unwrap_or_default();

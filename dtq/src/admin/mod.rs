@@ -4,6 +4,8 @@
 
 #[cfg(feature = "cli")]
 mod audit;
+#[cfg(feature = "web")]
+pub(crate) mod autoscaling;
 mod bulk;
 mod dead_letters;
 #[cfg(feature = "cli")]
@@ -17,7 +19,6 @@ mod series;
 mod tasks;
 #[cfg(feature = "cli")]
 pub(crate) mod unavailable;
-#[cfg(feature = "cli")]
 pub(crate) mod views;
 
 pub(crate) use bulk::BulkPart;

@@ -4,12 +4,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use serde_json::{Value, json};
 
 use crate::admin::diagnostics::unknown_tasks;
 use crate::admin::diagnostics::unknown_tasks::UnknownTasks;
 use crate::admin::unavailable::{FLEET, Unavailable};
-use crate::admin::views;
 use crate::client::{Client, ScheduleInfo};
 use crate::store::{Description, StoreError};
 use crate::types::{
@@ -143,23 +141,6 @@ impl Overview {
     pub(crate) fn memory(&self) -> Option<(u64, u64)> {
         let setting = |name| self.store.settings.iter().find(|(key, _)| *key == name)?.1.parse::<u64>().ok();
         setting("used_memory").zip(setting("maxmemory").filter(|limit| *limit > 0))
-    }
-
-    /// Returns the JSON object.
-    pub(crate) fn object(&self) -> Value {
-        let queue = |it: &QueueState| {
-            let mut queue = views::queue(&it.name, &it.stats);
-            queue["next_waits_ms"] = it.oldest.map(|wait| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)).into();
-            queue["unknown_tasks"] = it.unknown.iter().map(|tasks| tasks.shape(self.now())).collect();
-            queue
-        };
-        json!({
-            "store": { "address": self.address, "product": self.store.product, "version": self.store.version },
-            "at": self.now(),
-            "queues": self.queues.iter().map(queue).collect::<Vec<_>>(),
-            "unavailable": self.missing().map(|(name, _)| name).collect::<Vec<_>>(),
-            "workers": self.workers.iter().map(views::worker).collect::<Vec<_>>(),
-        })
     }
 }
 

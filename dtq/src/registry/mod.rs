@@ -14,7 +14,7 @@ use crate::client::new_task;
 use crate::context::shared_state::States;
 use crate::schedule::RecurrenceError;
 use crate::task::definition::TaskDef;
-use crate::task::definition_json;
+use crate::task::definition_json::DefinitionView;
 use crate::types::{NameError, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name};
 
 pub use self::payload_check::PayloadError;
@@ -153,7 +153,10 @@ impl Registry {
 
     /// Returns the definitions as JSON, by name and by alias.
     pub(crate) fn definitions(&self) -> BTreeMap<String, String> {
-        let entry = |name: &str| Some((name.to_owned(), definition_json::object(&self.get(name)?.def).to_string()));
+        let entry = |name: &str| {
+            let json = serde_json::to_string(&DefinitionView::new(&self.get(name)?.def)).ok()?;
+            Some((name.to_owned(), json))
+        };
         self.all_names().filter_map(entry).collect()
     }
 

@@ -1,39 +1,74 @@
-//! The JSON form of a task's definition. `--json` prints it, workers store it, and `admin/enqueue_by_name.rs` reads it.
+//! The JSON form of a task's definition. Workers store it, so that programs without the task function can enqueue the task.
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::definition::TaskDef;
 use crate::types::Backoff;
 
-/// Returns the object of a task definition.
-pub(crate) fn object(def: &TaskDef) -> Value {
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    json!({
-        "name": def.name,
-        "aliases": def.aliases,
-        "queue": def.queue,
-        "priority": def.priority,
-        "max_attempts": def.max_attempts,
-        "timeout_ms": def.timeout.map(millis),
-        "retention_ms": millis(def.retention),
-        "ttl_ms": def.ttl.map(millis),
-        "dead_letter": def.dead_letter,
-        "concurrency": def.concurrency,
-        "backoff": backoff(&def.backoff),
-        "idempotency_key": def.idempotency_key,
-        "unique": def.unique,
-        "group": def.group,
-        "workflow": def.workflow,
-        "blocking": def.blocking,
-        "batch": def.batch.is_some(),
-        "arguments": def.arguments,
-        "argument_aliases": def.argument_aliases,
-        "schedule": recurrence(def),
-        "file": def.location.file(),
-        "line": def.location.line(),
-    })
+/// The options and arguments of a task function.
+// A worker of another version may have stored it, so a new field must be optional.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct DefinitionView {
+    pub(crate) name: String,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) queue: String,
+    pub(crate) priority: u8,
+    pub(crate) max_attempts: u32,
+    pub(crate) timeout_ms: Option<u64>,
+    pub(crate) retention_ms: u64,
+    pub(crate) ttl_ms: Option<u64>,
+    pub(crate) dead_letter: bool,
+    pub(crate) concurrency: Option<u32>,
+    pub(crate) backoff: String,
+    /// A template over the arguments, such as `order-{order}`.
+    pub(crate) idempotency_key: Option<String>,
+    /// The template of the unique key.
+    pub(crate) unique: Option<String>,
+    /// The template of the group.
+    pub(crate) group: Option<String>,
+    pub(crate) workflow: bool,
+    pub(crate) blocking: bool,
+    pub(crate) batch: bool,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) argument_aliases: Vec<String>,
+    pub(crate) schedule: Option<String>,
+    /// The source file of the task function.
+    pub(crate) file: String,
+    pub(crate) line: u32,
+}
+
+impl DefinitionView {
+    pub(crate) fn new(def: &TaskDef) -> Self {
+        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+        Self {
+            name: def.name.to_owned(),
+            aliases: owned(def.aliases),
+            queue: def.queue.to_owned(),
+            priority: def.priority,
+            max_attempts: def.max_attempts,
+            timeout_ms: def.timeout.map(millis),
+            retention_ms: millis(def.retention),
+            ttl_ms: def.ttl.map(millis),
+            dead_letter: def.dead_letter,
+            concurrency: def.concurrency,
+            backoff: backoff(&def.backoff),
+            idempotency_key: def.idempotency_key.map(str::to_owned),
+            unique: def.unique.map(str::to_owned),
+            group: def.group.map(str::to_owned),
+            workflow: def.workflow,
+            blocking: def.blocking,
+            batch: def.batch.is_some(),
+            arguments: owned(def.arguments),
+            argument_aliases: owned(def.argument_aliases),
+            schedule: recurrence(def),
+            file: def.location.file().to_owned(),
+            line: def.location.line(),
+        }
+    }
 }
 
 pub(crate) fn backoff(backoff: &Backoff) -> String {

@@ -24,7 +24,6 @@ mod options;
 mod progress;
 mod rate;
 mod record;
-mod record_json;
 pub mod schedule;
 mod status;
 pub mod subscriber;
@@ -51,8 +50,6 @@ pub(crate) use {event::*, limits::*, metrics::*, schedule::*, subscriber::*, wor
 pub(crate) use name::check_task_name;
 pub(crate) use options::attempt_limit;
 pub(crate) use record::cut;
-#[cfg(feature = "cli")]
-pub(crate) use record_json::raw_json;
 
 // Parts of the store contract.
 #[doc(hidden)]

@@ -9,6 +9,7 @@ use super::timestamp::Timestamp;
 /// The progress of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct Progress {
     /// The fraction of the work that is done.
     pub done: Fraction,
@@ -73,6 +74,7 @@ impl Serialize for Fraction {
 /// One line of a task's log. Stores keep the latest [`LogLine::MAX_KEPT`] lines of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct LogLine {
     /// When the store received it. Lines that were sent together have the same time.
     pub at: Timestamp,

@@ -107,6 +107,7 @@ impl FromStr for ErrorKind {
 /// One failure in a task's record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct Failure {
     /// The kind.
     pub kind: ErrorKind,
@@ -148,6 +149,7 @@ impl fmt::Display for Failure {
 /// One attempt that ended without success. Stores keep the latest [`Attempt::MAX_KEPT`] attempts of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct Attempt {
     /// The number of the attempt; the first is 1.
     #[serde(rename = "attempt")]

@@ -98,6 +98,7 @@ impl WorkerInfo {
 
 /// A task that a worker is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct RunningTask {
     /// The task's id.
     pub id: TaskId,

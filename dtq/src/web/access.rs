@@ -32,9 +32,9 @@ pub enum Role {
 impl Role {
     /// The roles that see the state of all queues.
     pub(super) const READERS: &[Self] = &[Self::Read, Self::Operate];
-    const ALL: [Self; 3] = [Self::Read, Self::Submit, Self::Operate];
+    pub(super) const ALL: [Self; 3] = [Self::Read, Self::Submit, Self::Operate];
 
-    const fn as_str(self) -> &'static str {
+    pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
             Self::Submit => "submit",

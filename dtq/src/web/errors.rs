@@ -4,37 +4,101 @@ use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use utoipa::ToSchema;
 
 use crate::admin::RequeueError;
 use crate::admin::enqueue_by_name::KeyError;
 use crate::client::{EnqueueError, ScheduleError};
 use crate::registry::PayloadError;
 use crate::store::StoreError;
+use crate::types::{Status, TaskId, Timestamp};
 
 /// When a client should repeat a request that may succeed later, in seconds.
 const RETRY_AFTER: u32 = 5;
 
 /// An error response.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{detail}")]
 pub(super) struct HttpError {
     status: StatusCode,
     /// What is wrong, and what to do about it.
     detail: String,
     /// The part of the body that is wrong, as a JSON pointer.
     pointer: Option<String>,
-    /// Further fields of the response.
-    fields: Map<String, Value>,
+    extensions: Box<Extensions>,
+}
+
+/// An error, as in RFC 9457.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Problem {
+    title: &'static str,
+    status: u16,
+    /// What is wrong, and what to do about it.
+    detail: String,
+    /// The first invalid field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    errors: Vec<FieldError>,
+    #[serde(flatten)]
+    #[schema(inline)]
+    extensions: Extensions,
+}
+
+#[derive(Serialize, ToSchema)]
+struct FieldError {
+    /// A JSON pointer into the body of the request.
+    pointer: String,
+    detail: String,
+}
+
+/// The fields that only some errors have.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub(super) struct Extensions {
+    /// The task that has the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) id: Option<TaskId>,
+    /// The status that does not permit the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) task_status: Option<Status>,
+    /// Why an action was not applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) outcome: Option<&'static str>,
+    /// The line of a syntax error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) line: Option<usize>,
+    /// The column of a syntax error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) column: Option<usize>,
+    /// The size in bytes of what is too large.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) size: Option<usize>,
+    /// The size limit or depth limit that was exceeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) limit: Option<u64>,
+    /// The depth of a full queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) depth: Option<u64>,
+    /// When to repeat the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) retry_after_ms: Option<u32>,
+    /// The token with which the request is safe to repeat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) token: Option<String>,
+    /// The store may have the task in spite of the error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) may_be_stored: Option<bool>,
+    /// The `as_of` with which a bulk action is safe to repeat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) as_of: Option<Timestamp>,
 }
 
 impl HttpError {
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
-        Self { status, detail: detail.into(), pointer: None, fields: Map::new() }
+        Self { status, detail: detail.into(), pointer: None, extensions: Box::default() }
     }
 
-    /// Adds a field to the response.
-    pub(super) fn with(mut self, name: &str, value: impl Serialize) -> Self {
-        self.fields.insert(name.to_owned(), json!(value));
+    /// Sets further fields of the response.
+    pub(super) fn with(mut self, set: impl FnOnce(&mut Extensions)) -> Self {
+        set(&mut self.extensions);
         self
     }
 
@@ -46,15 +110,15 @@ impl HttpError {
     }
 
     /// Returns the body of the response.
-    pub(super) fn object(&self) -> Value {
-        let mut object = Value::Object(self.fields.clone());
-        object["title"] = self.status.canonical_reason().into();
-        object["status"] = self.status.as_u16().into();
-        object["detail"] = self.detail().into();
-        if let Some(pointer) = &self.pointer {
-            object["errors"] = json!([{ "pointer": pointer, "detail": self.detail }]);
+    pub(super) fn into_problem(self) -> Problem {
+        let field_error = self.pointer.map(|pointer| FieldError { pointer, detail: self.detail.clone() });
+        Problem {
+            title: self.status.canonical_reason().unwrap_or_default(),
+            status: self.status.as_u16(),
+            detail: self.detail,
+            errors: Vec::from_iter(field_error),
+            extensions: *self.extensions,
         }
-        object
     }
 
     pub(super) const fn status(&self) -> StatusCode {
@@ -75,14 +139,17 @@ impl HttpError {
         Self::new(StatusCode::NOT_FOUND, detail)
     }
 
-    pub(super) fn no_task_concurrency() -> Self {
+    pub(super) fn task_not_found() -> Self {
         Self::not_found("the task never existed, or its retention is over")
     }
 
     /// `what` has more bytes than the limit.
     pub(super) fn too_large(what: &str, size: usize, limit: usize) -> Self {
         let detail = format!("{what} has more than {limit} bytes: store large data elsewhere, and send a reference");
-        Self::new(StatusCode::PAYLOAD_TOO_LARGE, detail).with("size", size).with("limit", limit)
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, detail).with(|problem| {
+            problem.size = Some(size);
+            problem.limit = Some(limit as u64);
+        })
     }
 
     pub(super) fn not_allowed() -> Self {
@@ -172,13 +239,16 @@ impl From<EnqueueError> for HttpError {
         match error {
             EnqueueError::Store { cause, .. } => cause.into(),
             EnqueueError::InProgress { id, .. } | EnqueueError::Unique { holder: id, .. } => {
-                Self::conflict(detail).with("id", id)
+                Self::conflict(detail).with(|problem| problem.id = Some(id))
             }
             EnqueueError::QueueFull { queue, depth, limit, .. } => {
                 let detail =
                     format!("the queue {queue} has reached its depth limit: try again later, or raise the limit");
-                let full = Self::new(StatusCode::TOO_MANY_REQUESTS, detail).with("retry_after_ms", RETRY_AFTER * 1000);
-                full.with("depth", depth).with("limit", limit)
+                Self::new(StatusCode::TOO_MANY_REQUESTS, detail).with(|problem| {
+                    problem.retry_after_ms = Some(RETRY_AFTER * 1000);
+                    problem.depth = Some(depth);
+                    problem.limit = Some(limit.into());
+                })
             }
             EnqueueError::Invalid { option, .. } | EnqueueError::KeyTooLong { option, .. } => {
                 Self::invalid(detail).at(option)
@@ -217,7 +287,7 @@ impl From<ScheduleError> for HttpError {
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         let status = self.status();
-        let mut response = (status, Json(self.object())).into_response();
+        let mut response = (status, Json(self.into_problem())).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         match status {

@@ -8,7 +8,6 @@ mod errors;
 mod extract;
 mod metrics;
 mod probes;
-mod scale;
 pub(crate) mod server;
 mod snapshot;
 

@@ -7,6 +7,7 @@ use crate::types::TaskId;
 /// The state of a workflow step, as [`Client::steps`](crate::Client::steps) returns it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct StepSummary {
     /// The name of the step, or of its task.
     pub name: String,
@@ -24,6 +25,7 @@ pub struct StepSummary {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[non_exhaustive]
 #[error("step `{task}` {status}{}{message}", if message.is_empty() { "" } else { ": " })]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct StepError {
     /// The name of the task.
     pub task: String,

@@ -34,8 +34,8 @@ async fn a_queue_that_no_worker_reads_is_found(w: &World) {
     assert_eq!((ended.code, ended.err.as_str()), (Some(1), ""), "{ended:?}");
     let found = lines(
         "
-        WRONG  queues        No worker reads left-alone. 1 task is waiting.
-                             -> start a worker with --queues left-alone
+        PROBLEM  queues        No worker reads left-alone. 1 task is waiting.
+                               -> start a worker with --queues left-alone
         ",
     );
     assert_eq!(ended.out, found);
@@ -51,7 +51,7 @@ async fn tasks_that_no_live_worker_knows_are_found(w: &World) {
     let look = json_lines(&ended.out).remove(0);
     assert_eq!(look["check"], "tasks", "{look}");
     let says = "No worker knows the task chrage. Of the next tasks in default, no live worker has chrage (2, oldest ";
-    assert!(look["says"].as_str().unwrap().starts_with(says), "{look}");
+    assert!(look["message"].as_str().unwrap().starts_with(says), "{look}");
     assert!(look["remedy"].as_str().unwrap().contains("aliases"), "{look}");
 }
 
@@ -59,16 +59,16 @@ async fn functions_that_hang_are_found(w: &World) {
     let desk = Desk::new(w);
     for (hanging, level, words) in [
         (2, "note", "2 of 3 slots of worker w1 are blocked by functions that still run after their attempt ended"),
-        (3, "wrong", "it runs nothing else"),
+        (3, "problem", "it runs nothing else"),
     ] {
         let one = WorkerInfo { concurrency: 3, running: 3, hanging, ..info("w1") };
         w.beat(one, std::time::Duration::from_secs(3600)).await;
         assert_eq!(desk.json(&["workers"])[0]["hanging"], hanging);
         assert!(desk.answer(&["status"]).contains(&format!("3 of 3, {hanging} hang")));
         let findings = json_lines(&desk.dtq(&["doctor", "--json"]).out);
-        let look = findings.iter().find(|look| look["says"].as_str().unwrap().contains("slots")).unwrap();
+        let look = findings.iter().find(|look| look["message"].as_str().unwrap().contains("slots")).unwrap();
         assert_eq!((&look["check"], &look["level"]), (&"workers".into(), &level.into()));
-        assert!(look["says"].as_str().unwrap().contains(words), "{look}");
+        assert!(look["message"].as_str().unwrap().contains(words), "{look}");
     }
 }
 
@@ -92,7 +92,7 @@ async fn workflows_that_cannot_continue_are_found(w: &World) {
     }
     let findings = json_lines(&desk.dtq(&["doctor", "--json"]).out);
     let look = findings.iter().find(|look| look["check"] == "workflows").unwrap();
-    let says = look["says"].as_str().unwrap();
+    let says = look["message"].as_str().unwrap();
     assert!(says.starts_with("1 workflow in default cannot continue, such as fulfill default:"), "{says}");
     assert!(says.ends_with(": error: not yet"), "{says}");
 }
@@ -103,7 +103,7 @@ async fn dead_letters_are_pointed_out(w: &World) {
     let findings = desk.json(&["doctor"]);
     let look = findings.iter().find(|look| look["check"] == "dead letters").unwrap();
     let says = "1 in queue \"default\": `dtq dlq group --queue default` shows their errors";
-    assert_eq!((&look["level"], &look["says"]), (&"note".into(), &says.into()));
+    assert_eq!((&look["level"], &look["message"]), (&"note".into(), &says.into()));
 }
 
 mod sqlite {
@@ -188,7 +188,7 @@ mod redis {
             let look = json_lines(&ended.out).remove(0);
             assert_eq!(look["check"], "settings", "{look}");
             for word in words {
-                assert!(look["says"].as_str().unwrap().contains(word), "{word:?} is not in {look}");
+                assert!(look["message"].as_str().unwrap().contains(word), "{word:?} is not in {look}");
             }
             assert!(look["remedy"].is_string(), "{look}");
         }
@@ -200,7 +200,7 @@ fn a_store_that_is_away_is_a_finding_without_its_password() {
     let ended = run(dtq_command(&["doctor", "--json"]).env("DTQ_URL", "redis://me:hunter2@127.0.0.1:1/"));
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let look = json_lines(&ended.out).remove(0);
-    assert_eq!((&look["level"], &look["check"]), (&"wrong".into(), &"store".into()), "{look}");
-    assert!(look["says"].as_str().unwrap().contains("127.0.0.1:1"), "{look}");
+    assert_eq!((&look["level"], &look["check"]), (&"problem".into(), &"store".into()), "{look}");
+    assert!(look["message"].as_str().unwrap().contains("127.0.0.1:1"), "{look}");
     assert!(!format!("{ended:?}").contains("hunter2"), "{ended:?}");
 }

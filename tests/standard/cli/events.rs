@@ -29,7 +29,7 @@ async fn what_is_kept_is_printed_oldest_first(w: &World) {
         (&"TASK_QUEUED".into(), &"default".into(), &1.into())
     );
     assert_eq!(
-        (&events[3]["worker"], &events[3]["task"], &events[3]["attempt"]),
+        (&events[3]["worker"], &events[3]["task_id"], &events[3]["attempt"]),
         (&"w1".into(), &Value::Null, &Value::Null)
     );
 }

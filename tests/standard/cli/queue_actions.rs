@@ -97,7 +97,10 @@ async fn limits_are_shown_and_changed(w: &World) {
     assert_eq!(desk.answer(&[&["queue", "limits", "high"], &changes[..]].concat()), shown);
     let shown_limits = desk.json(&["queue", "limits", "high", "--concurrency", "none"]).remove(0);
     assert_eq!((&shown_limits["max_depth"], &shown_limits["concurrency"]), (&100.into(), &Value::Null));
-    assert_eq!((&shown_limits["tasks"][0]["limit"], &shown_limits["tasks"][0]["set"]), (&2.into(), &2.into()));
+    assert_eq!(
+        (&shown_limits["tasks"][0]["concurrency"], &shown_limits["tasks"][0]["concurrency_override"]),
+        (&2.into(), &2.into())
+    );
     let back = desk
         .json(&["queue", "limits", "high", "--depth=none", "--task=charge=declared", "--rate=charge=declared"])
         .remove(0);

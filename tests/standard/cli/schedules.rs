@@ -43,7 +43,7 @@ async fn schedules_are_added_listed_and_changed(w: &World) {
     }
     let change = ["schedule", "change", "nightly", "quick", r#"{"n":1}"#, "--queue=high", "--every", "15m", "--json"];
     let changed = json_lines(&desk.dtq(&change).out).remove(0);
-    assert_eq!((&changed["id"], &changed["words"]), (&"high:nightly".into(), &"every 15 minutes".into()));
+    assert_eq!((&changed["id"], &changed["description"]), (&"high:nightly".into(), &"every 15 minutes".into()));
     assert_eq!(desk.json(&["schedule", "list"])[0]["every_ms"], 900_000);
 }
 

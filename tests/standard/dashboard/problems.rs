@@ -28,8 +28,9 @@ async fn problems(w: &World) -> Vec<String> {
     let sections = between(&page.html, "<section class=\"problem ", "</b>").filter(|it| !it.starts_with('"'));
     let mut headlines: Vec<_> = sections.map(text).collect();
     let doctor: serde_json::Value = serde_json::from_str(&doctor.html).unwrap();
-    let wrong: Vec<_> = doctor["items"].as_array().unwrap().iter().filter(|it| it["level"] == "wrong").collect();
-    let is_same = wrong.iter().zip(&headlines).all(|(it, headline)| it["says"].as_str().unwrap().starts_with(headline));
+    let wrong: Vec<_> = doctor["items"].as_array().unwrap().iter().filter(|it| it["level"] == "problem").collect();
+    let is_same =
+        wrong.iter().zip(&headlines).all(|(it, headline)| it["message"].as_str().unwrap().starts_with(headline));
     assert!(is_same && wrong.len() == headlines.len(), "{headlines:?} {wrong:?}");
     headlines.retain(|headline| !headline.starts_with("A setting"));
     headlines

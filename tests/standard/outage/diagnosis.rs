@@ -24,14 +24,14 @@ async fn server(arguments: &[&str]) -> RedisServer {
 async fn doctor_finds_too_few_replicas() {
     let server = server(&[]).await;
     let _: () = server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    assert_found(&server.url(), &["WRONG  writes", "NOREPLICAS", "-> too few replicas are connected: start them"]);
+    assert_found(&server.url(), &["PROBLEM  writes", "NOREPLICAS", "-> too few replicas are connected: start them"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_finds_a_read_only_server() {
     let server = server(&[]).await;
     let _: () = server.command(&["REPLICAOF", "127.0.0.1", "1"]);
-    assert_found(&server.url(), &["WRONG", "point the URL at the primary"]);
+    assert_found(&server.url(), &["PROBLEM", "point the URL at the primary"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,7 +42,7 @@ async fn doctor_finds_a_server_that_cannot_save() {
     let _: redis::Value = server.command(&["BGSAVE"]);
     let failed = || async { server.log().contains("Background saving error").then_some(()) };
     eventually("the save fails", failed).await;
-    assert_found(&server.url(), &["WRONG  writes", "MISCONF", "free disk space there"]);
+    assert_found(&server.url(), &["PROBLEM  writes", "MISCONF", "free disk space there"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,7 +50,7 @@ async fn doctor_finds_a_locked_file() {
     let w = World::sqlite().await;
     let other = Connection::open(w.file()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
-    assert_found(&Desk::new(&w).url, &["WRONG  writes", "database is locked", "shorten its transactions"]);
+    assert_found(&Desk::new(&w).url, &["PROBLEM  writes", "database is locked", "shorten its transactions"]);
 }
 
 /// A worker in an outage whose cause changes.

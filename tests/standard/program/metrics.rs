@@ -92,7 +92,7 @@ async fn the_metrics_of_the_store_name_200_queues(w: &World) {
     for (start, value) in [
         ("dtq_store_up", 1),
         ("dtq_queue_tasks", 205),
-        ("dtq_queue_slots_wanted", 205),
+        ("dtq_queue_desired_slots", 205),
         (r#"dtq_queue_tasks{queue="other",status="queued"}"#, 6),
         (r#"dtq_queue_dead_letters{queue="default"}"#, 1),
         (r#"dtq_queue_paused{queue="q000"}"#, 1),
@@ -142,7 +142,7 @@ async fn report(w: &World, seconds: u64) {
 
 async fn wanted_slots_follow_the_backlog_and_the_limits(w: &World) {
     let address = http::serve(Client::with_store(w.store())).await;
-    let wanted = async || get(&address, "/api/v1/queues/default/scale").await["slots_wanted"].clone();
+    let wanted = async || get(&address, "/api/v1/queues/default/scale").await["desired_slots"].clone();
     assert_eq!(wanted().await, 0);
     let delayed = w.enqueue(task("a").delay(MINUTE * 10)).await;
     assert_eq!(wanted().await, 0);

@@ -58,17 +58,25 @@ async fn a_queue_is_paused_and_limited(w: &World) {
     assert_eq!(id_of(&api.get("/queues/default").await["next_ready"]), id);
     for (action, changed, claimed) in [("pause", true, 0), ("pause", false, 0), ("resume", true, 1)] {
         let reply = api.send(&format!("POST /queues/default/{action}"), &["role: operate"], "").await;
-        assert_eq!((reply.body, w.claim(1).await.len()), (json!({ "changed": changed }), claimed));
+        assert_eq!(
+            (reply.body, w.claim(1).await.len()),
+            (json!({ "queue": "default", "paused": action == "pause", "changed": changed }), claimed)
+        );
     }
     let patch = "PATCH /queues/default/limits";
     let limits = async |changes| {
         let it = api.expect(200, patch, changes).await;
-        json!([it["max_depth"], it["concurrency"], it["rate"], it["tasks"][0]["set"], it["tasks"][0]["rate"]])
+        json!([
+            it["max_depth"],
+            it["concurrency"],
+            it["rate"],
+            it["tasks"][0]["concurrency_override"],
+            it["tasks"][0]["rate"]
+        ])
     };
-    let all =
-        json!({ "max_depth": 9, "concurrency": 3, "rate": "5/s", "tasks": { "x": { "limit": 2, "rate": "1/m" } } });
+    let all = json!({ "max_depth": 9, "concurrency": 3, "rate": "5/s", "tasks": { "x": { "concurrency": 2, "rate": "1/m" } } });
     assert_eq!(limits(all).await, json!([9, 3, "5/s", 2, "1/m"]));
-    let some = json!({ "max_depth": null, "rate": "none", "tasks": { "x": { "limit": "none", "rate": null } } });
+    let some = json!({ "max_depth": null, "rate": "none", "tasks": { "x": { "concurrency": "none", "rate": null } } });
     assert_eq!(limits(some).await, json!([null, 3, null, "none", null]));
     api.refuses(patch, json!({ "tasks": { "x": { "rate": 5 } } }), "/tasks/x/rate", "100/m").await;
 }

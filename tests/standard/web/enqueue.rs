@@ -34,7 +34,10 @@ async fn a_task_has_the_options_of_its_definition_or_of_the_request(w: &World) {
     let order = json!({ "task": "web_order", "payload": { "shop": "3", "order": 17 } });
     let response = api.send(POST, &["role: submit", OPERATOR[1]], &order.to_string()).await;
     let id = id_of(&response.body);
-    assert_eq!(response.body, json!({ "id": id, "task": "web_order", "queue": "web-orders", "created": true }));
+    assert_eq!(
+        response.body,
+        json!({ "id": id, "task": "web_order", "queue": "web-orders", "created": true, "payload_differs": false })
+    );
     assert!(response.status == 202 && response.head.contains(&format!("location: tasks/{id}")), "{response:?}");
     let record = w.record(&id).await;
     assert_eq!((record.priority.level(), record.policy), (7, web_order::DEF.policy()));

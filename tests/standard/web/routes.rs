@@ -3,8 +3,8 @@
 use super::*;
 
 /// Returns the routes of the document, such as `GET /tasks/{id}`, with their roles.
-fn documented() -> Vec<(String, Vec<Value>)> {
-    let document: Value = serde_json::from_str(include_str!("../../../dtq/src/web/api/openapi.json")).unwrap();
+async fn documented(api: &Api) -> Vec<(String, Vec<Value>)> {
+    let document = api.get("/openapi.json").await;
     let mut routes = Vec::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
@@ -12,25 +12,22 @@ fn documented() -> Vec<(String, Vec<Value>)> {
                 .push((format!("{} {path}", method.to_uppercase()), operation["x-roles"].as_array().unwrap().clone()));
         }
     }
+    assert!(routes.len() > 30, "{routes:?}");
     routes
 }
 
-/// axum cannot list the routes of a router, so this test reads them from the source.
-#[test]
-fn the_document_has_the_routes_of_the_router() {
-    let mut routed = BTreeSet::new();
-    for route in include_str!("../../../dtq/src/web/api/mod.rs").split(".route(").skip(1) {
-        let path = route.split('"').nth(1).unwrap();
-        let methods =
-            ["get", "post", "put", "patch", "delete"].into_iter().filter(|it| route.contains(&format!("{it}(")));
-        routed.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
+/// utoipa does not check that the schemas which a document refers to are in it.
+async fn the_document_has_every_schema_that_it_names(w: &World) {
+    let document = Api::new(w).await.get("/openapi.json").await;
+    for reference in document.to_string().split(r##""$ref":"#"##).skip(1) {
+        let pointer = reference.split('"').next().unwrap();
+        assert!(document.pointer(pointer).is_some(), "{pointer}");
     }
-    assert_eq!(routed, documented().into_iter().map(|(route, _)| route).collect());
 }
 
 async fn each_route_needs_one_of_its_roles(w: &World) {
     let api = Api::new(w).await;
-    for (route, roles) in documented() {
+    for (route, roles) in documented(&api).await {
         assert!(route.starts_with("GET") || !roles.contains(&json!("read")), "{route}");
         let request = route.replace(['{', '}'], "");
         assert_eq!(api.send(&request, &[], "").await.status, 401, "{route}");
@@ -47,7 +44,7 @@ async fn each_route_needs_one_of_its_roles(w: &World) {
 
 async fn another_site_cannot_write_or_read(w: &World) {
     let api = Api::new(w).await;
-    for (route, _) in documented() {
+    for (route, _) in documented(&api).await {
         let response =
             api.send(&route.replace(['{', '}'], ""), &["role: operate", "Origin: http://other.example"], "").await;
         assert_eq!(response.status == 403, !route.starts_with("GET"), "{route}: {response:?}");
@@ -68,4 +65,8 @@ async fn another_site_cannot_write_or_read(w: &World) {
     }
 }
 
-on_both_stores!(each_route_needs_one_of_its_roles, another_site_cannot_write_or_read,);
+on_both_stores!(
+    the_document_has_every_schema_that_it_names,
+    each_route_needs_one_of_its_roles,
+    another_site_cannot_write_or_read,
+);

@@ -15,23 +15,26 @@ use crate::types::{Timestamp, WorkerInfo};
 /// Clock differences above this limit are reported.
 const SKEW: Duration = Duration::from_secs(2);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// `ok` and `note` need no action. A `problem` has a remedy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
     /// No problem.
     Ok,
     /// Information.
     Note,
     /// A problem, with a remedy.
-    Finding,
+    Problem,
 }
 
 impl Level {
-    /// Returns the word of the level.
+    #[cfg(feature = "cli")]
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Note => "note",
-            Self::Finding => "wrong",
+            Self::Problem => "problem",
         }
     }
 }
@@ -41,21 +44,21 @@ impl Level {
 pub(crate) struct CheckResult {
     pub(crate) level: Level,
     pub(crate) check: &'static str,
-    pub(crate) says: String,
+    pub(crate) message: String,
     pub(crate) remedy: Option<String>,
 }
 
 impl CheckResult {
-    fn ok(check: &'static str, says: impl Into<String>) -> Self {
-        Self { level: Level::Ok, check, says: says.into(), remedy: None }
+    fn ok(check: &'static str, message: impl Into<String>) -> Self {
+        Self { level: Level::Ok, check, message: message.into(), remedy: None }
     }
 
-    fn note(check: &'static str, says: impl Into<String>) -> Self {
-        Self { level: Level::Note, ..Self::ok(check, says) }
+    fn note(check: &'static str, message: impl Into<String>) -> Self {
+        Self { level: Level::Note, ..Self::ok(check, message) }
     }
 
-    fn finding(check: &'static str, says: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { level: Level::Finding, remedy: Some(remedy.into()), ..Self::ok(check, says) }
+    fn problem(check: &'static str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { level: Level::Problem, remedy: Some(remedy.into()), ..Self::ok(check, message) }
     }
 }
 
@@ -65,12 +68,12 @@ pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program
         Ok(results) => results,
         // The server is loading its data, for example.
         Err(StoreError::Refused { detail, remedy, .. }) => {
-            let says = format!("The store rejects all calls: {detail}");
-            vec![CheckResult::finding("store", says, remedy.trim_start_matches("; "))]
+            let message = format!("The store rejects all calls: {detail}");
+            vec![CheckResult::problem("store", message, remedy.trim_start_matches("; "))]
         }
         Err(error) => {
             let remedy = "check the server and the URL; all other checks were skipped";
-            vec![CheckResult::finding("store", error.to_string(), remedy)]
+            vec![CheckResult::problem("store", error.to_string(), remedy)]
         }
     }
 }
@@ -99,8 +102,8 @@ async fn check_all(
     results.extend(findings.iter().map(|finding| problem(finding, program)));
     results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
         let (count, queue) = (queue.stats.dead_letters, &queue.name);
-        let says = format!("{count} in queue {queue:?}: `{program} dlq group --queue {queue}` shows their errors");
-        CheckResult::note("dead letters", says)
+        let message = format!("{count} in queue {queue:?}: `{program} dlq group --queue {queue}` shows their errors");
+        CheckResult::note("dead letters", message)
     }));
     let fine = queues.iter().filter(|queue| findings.iter().all(|it| it.queue.as_ref() != Some(&queue.name))).count();
     results.extend((fine > 0).then(|| CheckResult::ok("queues", format!("{fine} with nothing wrong"))));
@@ -119,13 +122,13 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",
     };
-    let mut says = format!("{} {}", finding.headline, finding.detail);
+    let mut message = format!("{} {}", finding.headline, finding.detail);
     if let Some(incident) = &finding.incident {
         let (start, cause, change) = (incident.start, incident.cause.as_ref(), incident.change.as_ref());
-        says.extend(cause.map(|it| format!(" Cause: {:?} ({}), such as {}.", it.error, it.tasks, it.latest)));
-        says.extend(change.map(|it| format!(" It began {} {} {}.", it.distance(start), it.subject, it.rest)));
+        message.extend(cause.map(|it| format!(" Cause: {:?} ({}), such as {}.", it.error, it.tasks, it.latest)));
+        message.extend(change.map(|it| format!(" It began {} {} {}.", it.distance(start), it.subject, it.rest)));
     }
-    CheckResult::finding(check, says, finding.remedy(program))
+    CheckResult::problem(check, message, finding.remedy(program))
 }
 
 /// Compares the clocks of the store and of this machine. Only log lines use the clock of this machine.
@@ -179,8 +182,8 @@ mod tests {
         assert_eq!(clock(at(10_000), at(9_000), took).level, Level::Ok);
         assert_eq!(clock(at(10_000), at(14_000), took).level, Level::Ok, "the answer took its time");
         let ahead = clock(at(100_000), at(10_000), took);
-        assert_eq!((ahead.level, ahead.says.contains("1m 30s ahead of")), (Level::Note, true), "{ahead:?}");
+        assert_eq!((ahead.level, ahead.message.contains("1m 30s ahead of")), (Level::Note, true), "{ahead:?}");
         let behind = clock(at(10_000), at(103_000), took);
-        assert!(behind.says.contains("1m 30s behind"), "{behind:?}");
+        assert!(behind.message.contains("1m 30s behind"), "{behind:?}");
     }
 }

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use crate::admin::Tasks;
 use crate::client::Client;
 use crate::internal::times::span;
@@ -22,18 +20,13 @@ pub(crate) struct UnknownTasks {
 
 impl UnknownTasks {
     /// Returns how long ago the oldest task was enqueued.
-    fn age(&self, now: Timestamp) -> Duration {
+    pub(crate) fn age(&self, now: Timestamp) -> Duration {
         now.since(self.oldest)
     }
 
     /// Formats the tasks as `resize (3, oldest 2h)`.
     pub(crate) fn line(&self, now: Timestamp) -> String {
         format!("{} ({}, oldest {})", self.task, self.count, span(self.age(now)))
-    }
-
-    pub(crate) fn shape(&self, now: Timestamp) -> Value {
-        let age = u64::try_from(self.age(now).as_millis()).unwrap_or(u64::MAX);
-        json!({ "task": self.task, "count": self.count, "oldest_ms": age })
     }
 }
 

@@ -30,7 +30,7 @@ impl Audit {
         let queues = session.queues_to_list(&self.queue).await?;
         let entries = session.client.latest_actions(&queues, self.limit, &mut session.unavailable).await?;
         if self.json {
-            return entries.iter().try_for_each(|entry| session.out.json(&views::audit_entry(entry)));
+            return entries.iter().try_for_each(|entry| session.out.json(&views::AuditEntryView::new(entry)));
         }
         let now = session.now().await?;
         let headings =

@@ -126,7 +126,7 @@ impl CancelOptions {
 
     fn print(&self, session: &mut Session, id: &TaskId, outcome: CancelOutcome) -> Done {
         if self.json {
-            return session.out.json(&views::cancellation(id, outcome));
+            return session.out.json(&views::CancellationView::new(id, outcome));
         }
         let words = match outcome {
             CancelOutcome::Cancelled => "cancelled".to_owned(),

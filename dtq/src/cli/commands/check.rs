@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use serde_json::json;
 
 use crate::admin::Tasks;
+use crate::admin::views::IncompatibleTasksView;
 use crate::cli::failure::{Done, Failure, exit};
 use crate::cli::output::{Table, note, number, prose, word};
 use crate::cli::session::Session;
@@ -106,9 +106,7 @@ async fn misfit(client: &Client, registry: &Registry, task: &TaskSummary) -> Res
 fn print(session: &mut Session, misfits: &Misfits, json: bool) -> Done {
     if json {
         return misfits.iter().try_for_each(|((queue, task, reason), (count, example))| {
-            session.out.json(&json!({
-                "queue": queue, "task": task, "count": count, "reason": reason, "example": example,
-            }))
+            session.out.json(&IncompatibleTasksView { queue, task, count: *count, reason, example })
         });
     }
     let mut table = Table::new(&[word("queue"), word("task"), number("count"), word("example"), prose("reason")]);

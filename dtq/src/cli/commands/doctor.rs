@@ -24,10 +24,10 @@ impl Doctor {
     /// Runs all checks. The exit code is 1 when there is a problem.
     pub(super) async fn run(&self, session: &mut Session) -> Done {
         let results = doctor::report(&session.client, session.registry.as_ref(), session.program).await;
-        for result in results.iter().filter(|result| !self.quiet || result.level == Level::Finding) {
+        for result in results.iter().filter(|result| !self.quiet || result.level == Level::Problem) {
             self.print(session, result)?;
         }
-        let found = results.iter().filter(|result| result.level == Level::Finding).count();
+        let found = results.iter().filter(|result| result.level == Level::Problem).count();
         match found {
             0 => Ok(()),
             _ => Err(Failure::silent(exit::FAILURE)),
@@ -36,11 +36,11 @@ impl Doctor {
 
     fn print(&self, session: &mut Session, result: &CheckResult) -> Done {
         if self.json {
-            return session.out.json(&views::check(result));
+            return session.out.json(&views::CheckView::new(result));
         }
-        let CheckResult { level, check, says, remedy } = result;
-        let word = if *level == Level::Finding { "WRONG" } else { level.as_str() };
-        session.out.line(&format!("{word:<5}  {check:<12}  {says}"))?;
-        remedy.as_ref().map_or(Ok(()), |remedy| session.out.line(&format!("{:21}-> {remedy}", "")))
+        let CheckResult { level, check, message, remedy } = result;
+        let word = if *level == Level::Problem { "PROBLEM" } else { level.as_str() };
+        session.out.line(&format!("{word:<7}  {check:<12}  {message}"))?;
+        remedy.as_ref().map_or(Ok(()), |remedy| session.out.line(&format!("{:23}-> {remedy}", "")))
     }
 }

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::json;
 
 use crate::admin::enqueue_by_name::{Definition, EXAMPLE, NamedCall, no_worker_has};
+use crate::admin::views::EnqueuedView;
 use crate::cli::failure::{Done, Failure};
 use crate::cli::output::note;
 use crate::cli::session::{Session, unknown};
@@ -104,10 +104,7 @@ impl Enqueue {
         for handle in handles {
             let id = handle.id();
             match self.json {
-                true => session.out.json(&json!({
-                    "id": id, "task": self.call.task, "queue": id.queue(), "created": !handle.is_duplicate(),
-                    "other_arguments": handle.has_other_arguments(),
-                }))?,
+                true => session.out.json(&EnqueuedView::new(&self.call.task, &handle))?,
                 false => session.out.line(&id.to_string())?,
             }
             if handle.is_duplicate() && !self.json {

@@ -118,7 +118,7 @@ impl Events {
 
     fn print(&self, session: &mut Session, events: &[Event]) -> Done {
         events.iter().filter(|event| self.wants(event)).try_for_each(|event| match self.json {
-            true => session.out.json(&views::event(event)),
+            true => session.out.json(&views::EventView::new(event)),
             false => session.out.line(&line(event)),
         })
     }

@@ -61,7 +61,7 @@ impl Get {
             match self.json {
                 true => {
                     let steps = session.client.steps(id).await?;
-                    session.out.json(&views::record(&record, &steps))?;
+                    session.out.json(&views::RecordView::new(&record, steps))?;
                 }
                 false => {
                     // Read after the wait, so that all times in the record are in the past.

@@ -50,7 +50,7 @@ impl List {
         let workers = session.client.workers_if_available().await?;
         let unknown = |task: &TaskSummary| waits_for_worker(&workers, task);
         match self.json {
-            true => tasks.iter().try_for_each(|task| session.out.json(&views::task(task, unknown(task))))?,
+            true => tasks.iter().try_for_each(|task| session.out.json(&views::TaskView::new(task, unknown(task))))?,
             false => session.out.table(&table(&tasks, now, unknown), "no task matches")?,
         }
         if let (true, Some(name)) = (tasks.is_empty(), &self.filter.task) {

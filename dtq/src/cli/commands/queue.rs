@@ -79,7 +79,7 @@ impl List {
     async fn run(&self, session: &mut Session) -> Done {
         let counts = session.counts(&[]).await?;
         if self.json {
-            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::queue(queue, stats)));
+            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
         }
         session.out.table(&table(&counts), "no queue ever held a task")?;
         let now = session.now().await?;
@@ -155,7 +155,7 @@ impl Stats {
     async fn run(&self, session: &mut Session) -> Done {
         let counts = session.counts(&self.queues).await?;
         if self.json {
-            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::queue(queue, stats)));
+            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
         }
         for (place, (queue, stats)) in counts.iter().enumerate() {
             session.out.write(if place > 0 { "\n" } else { "" })?;

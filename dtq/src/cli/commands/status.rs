@@ -7,6 +7,7 @@ use clap::Args;
 use super::{queue, workers};
 use crate::admin::overview::{Effort, Overview, QueueState};
 use crate::admin::unavailable::FLEET;
+use crate::admin::views::OverviewView;
 use crate::cli::failure::{Done, Failure};
 use crate::cli::output::{Table, ago, number, prose, span, word};
 use crate::cli::session::Session;
@@ -54,7 +55,7 @@ impl Status {
     async fn show(&self, session: &mut Session) -> Done {
         let it = Overview::read(&session.client, Effort::Light).await?;
         if self.json {
-            session.out.json(&it.object())?;
+            session.out.json(&OverviewView::new(&it))?;
         } else {
             Self::print(session, &it)?;
             for (name, error) in it.missing() {

@@ -8,7 +8,7 @@ use crate::cli::output::{Output, Table, number, prose, word};
 use crate::cli::session::Session;
 use crate::registry::Registry;
 use crate::task::definition::TaskDef;
-use crate::task::definition_json;
+use crate::task::definition_json::{self, DefinitionView};
 use crate::types::QueueName;
 
 /// Output options and checks.
@@ -40,7 +40,7 @@ impl Tasks {
 
     pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> Done {
         if self.json {
-            return registry.iter().try_for_each(|task| out.json(&definition_json::object(&task.def)));
+            return registry.iter().try_for_each(|task| out.json(&DefinitionView::new(&task.def)));
         }
         let headings = [
             word("task"),

@@ -19,7 +19,7 @@ impl Workers {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
         let workers = session.client.workers().await?;
         if self.json {
-            return workers.iter().try_for_each(|worker| session.out.json(&views::worker(worker)));
+            return workers.iter().try_for_each(|worker| session.out.json(&views::WorkerView::new(worker)));
         }
         let table = table(&workers, session.now().await?);
         session.out.table(&table, "no worker is alive")

@@ -13,7 +13,7 @@ use super::fields::Fields;
 use crate::web::Site;
 use crate::web::errors::HttpError;
 
-/// A body that is a JSON object, or empty. It may exceed the limit of a payload by `EXTRA` bytes.
+/// A body that is a JSON object, `null` or empty. It may exceed the limit of a payload by `EXTRA` bytes.
 pub(super) struct Body<const EXTRA: usize = { 64 * 1024 }>(pub(super) Fields);
 
 impl<const EXTRA: usize> FromRequest<Arc<Site>> for Body<EXTRA> {
@@ -21,7 +21,7 @@ impl<const EXTRA: usize> FromRequest<Arc<Site>> for Body<EXTRA> {
 
     async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, HttpError> {
         let json = json(request, site.client.limits().max_payload.saturating_add(EXTRA)).await?;
-        Fields::of_json(json.as_deref()).map(Self)
+        Fields::of_json(json.as_deref().filter(|json| json.get() != "null")).map(Self)
     }
 }
 
@@ -47,6 +47,9 @@ pub(super) async fn json(request: Request, limit: usize) -> Result<Option<Box<Ra
     }
     serde_json::from_slice(&bytes).map(Some).map_err(|error| {
         let malformed = HttpError::new(StatusCode::BAD_REQUEST, format!("the body is not JSON: {error}"));
-        malformed.with("line", error.line()).with("column", error.column())
+        malformed.with(|problem| {
+            problem.line = Some(error.line());
+            problem.column = Some(error.column());
+        })
     })
 }

@@ -22,6 +22,14 @@ use crate::web::{Access, Site};
 /// After this time, a request begins no further page.
 const LONGEST_PART: Duration = Duration::from_secs(5);
 
+/// Cancels the tasks that match a filter.
+#[utoipa::path(
+    post,
+    path = "/tasks/cancel",
+    operation_id = "cancelTasks",
+    request_body = Object,
+    responses((status = 200, body = Object))
+)]
 pub(super) async fn cancel(State(site): Shared, Extension(access): Extension<Access>, Body(mut body): Body) -> Reply {
     let bulk = Bulk::read(&site, &access, body.require("queue", QueueName::new)?, &mut body).await?;
     let filter = |it: &mut Fields| Ok((filters::statuses(it)?, filters::tasks(it, bulk.part.as_of)?));
@@ -33,6 +41,14 @@ pub(super) async fn cancel(State(site): Shared, Extension(access): Extension<Acc
 }
 
 /// Cancels the waiting tasks of a queue.
+#[utoipa::path(
+    post,
+    path = "/queues/{queue}/purge",
+    operation_id = "purgeQueue",
+    params(OneQueue),
+    request_body = Option<Object>,
+    responses((status = 200, body = Object))
+)]
 pub(super) async fn purge_queue(
     State(site): Shared,
     Extension(access): Extension<Access>,
@@ -44,14 +60,38 @@ pub(super) async fn purge_queue(
     bulk.cancel(task.into_iter().fold(bulk.queue.tasks().waiting(), Tasks::task)).await
 }
 
+/// Requeues the dead letters that match a filter.
+#[utoipa::path(
+    post,
+    path = "/dead-letters/requeue",
+    operation_id = "requeueDeadLetters",
+    request_body = Object,
+    responses((status = 200, body = Object))
+)]
 pub(super) async fn requeue(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
     dead_letters(&site, &access, body, &TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None }).await
 }
 
+/// Discards the dead letters that match a filter.
+#[utoipa::path(
+    post,
+    path = "/dead-letters/discard",
+    operation_id = "discardDeadLetters",
+    request_body = Object,
+    responses((status = 200, body = Object))
+)]
 pub(super) async fn discard(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
     dead_letters(&site, &access, body, &TaskAction::Discard).await
 }
 
+/// Purges the dead letters that match a filter.
+#[utoipa::path(
+    post,
+    path = "/dead-letters/purge",
+    operation_id = "purgeDeadLetters",
+    request_body = Object,
+    responses((status = 200, body = Object))
+)]
 pub(super) async fn purge(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
     dead_letters(&site, &access, body, &TaskAction::Purge).await
 }
@@ -89,7 +129,7 @@ impl Bulk {
     fn reply(&self, acted: Result<(BulkReport, Option<String>), StoreError>) -> Reply {
         let (report, next) = acted.map_err(|error| match error {
             StoreError::Corrupt { detail, .. } if self.part.next.is_some() => invalid("next", detail),
-            error => HttpError::from(error).with("as_of", self.part.as_of),
+            error => HttpError::from(error).with(|problem| problem.as_of = Some(self.part.as_of)),
         })?;
         let refused: Vec<_> = report.refused.iter().map(|(id, holder)| json!({ "id": id, "holder": holder })).collect();
         let object = json!({

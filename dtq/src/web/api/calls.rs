@@ -1,30 +1,53 @@
 //! The fields that describe a call of a task, for a new task and for a schedule.
 
+use serde::Deserialize;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
-use super::fields::Fields;
+use super::fields::{invalid, parse_field};
 use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::internal::times::duration;
-use crate::types::{Delay, NewTask, QueueName, check_task_name};
+use crate::types::{Delay, NewTask, Priority, QueueName, check_task_name};
 use crate::web::Site;
 use crate::web::errors::HttpError;
 
-/// Reads a call without a delay.
-pub(super) fn read(it: &mut Fields) -> Result<NamedCall, HttpError> {
-    Ok(NamedCall {
-        task: it.require("task", |name| check_task_name(name).map(|()| name.to_owned()))?,
-        payload: payload(it)?.unwrap_or_else(|| "{}".into()),
-        queue: it.parse("queue", QueueName::new)?.as_ref().map(QueueName::to_string),
-        priority: it.take("priority")?,
-        max_attempts: it.take("max_attempts")?,
-        ttl: it.parse("ttl", duration)?,
-        delay: Delay::None,
-    })
+/// A call without a delay. Missing options come from the definition of the task.
+#[derive(Deserialize, ToSchema)]
+pub(super) struct CallFields {
+    /// The name of the task.
+    #[schema(pattern = "^[A-Za-z0-9_][A-Za-z0-9_.:-]*$", max_length = 64)]
+    task: String,
+    /// The arguments by name.
+    #[schema(value_type = Option<Object>)]
+    payload: Option<Box<RawValue>>,
+    #[schema(value_type = Option<QueueName>)]
+    queue: Option<String>,
+    #[schema(value_type = Option<Priority>)]
+    priority: Option<u8>,
+    #[schema(minimum = 1, maximum = 4294967295u32, format = Int64)]
+    max_attempts: Option<u32>,
+    /// The task expires if it has not started by then.
+    #[schema(examples("1h"))]
+    ttl: Option<String>,
+    /// The group, such as a tenant.
+    #[schema(min_length = 1, max_length = 512)]
+    pub(super) group: Option<String>,
 }
 
-/// Takes the payload, byte for byte.
-pub(super) fn payload(it: &mut Fields) -> Result<Option<String>, HttpError> {
-    Ok(it.take::<Box<RawValue>>("payload")?.map(|json| json.get().to_owned()))
+impl CallFields {
+    pub(super) fn parse(&self) -> Result<NamedCall, HttpError> {
+        check_task_name(&self.task).map_err(|error| invalid("task", error))?;
+        parse_field("queue", self.queue.as_deref(), QueueName::new)?;
+        Ok(NamedCall {
+            task: self.task.clone(),
+            payload: self.payload.as_deref().map_or("{}", RawValue::get).to_owned(),
+            queue: self.queue.clone(),
+            priority: self.priority,
+            max_attempts: self.max_attempts,
+            ttl: parse_field("ttl", self.ttl.as_deref(), duration)?,
+            delay: Delay::None,
+        })
+    }
 }
 
 /// Checks the payload of a call. Returns its task, without keys.

@@ -11,23 +11,27 @@ use axum::extract::State;
 use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};
+use serde::de::{self, Deserializer, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::body::Body;
-use super::calls;
-use super::fields::{Fields, invalid, missing};
+use super::calls::{self, CallFields};
+use super::fields::{Fields, invalid, parse_field};
+use super::request::request_body;
 use crate::admin::enqueue_by_name::{Definition, NamedCall, no_worker_has};
 use crate::admin::overview::read_each;
+use crate::admin::views::EnqueuedView;
 use crate::client::{EnqueueError, Handle};
 use crate::internal::times::{duration, utc};
 use crate::registry::Keys;
 use crate::store::StoreError;
 use crate::types::{Delay, Idempotency, NewTask, OnConflict, Record, TaskId, Unique, WorkerInfo};
 use crate::web::Site;
-use crate::web::errors::HttpError;
+use crate::web::errors::{HttpError, Problem};
 use crate::web::extract::{Reply, Shared};
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -44,20 +48,134 @@ const MAX_BATCH: usize = 1000;
 /// The bytes by which a batch may exceed the limit of one payload.
 const BATCH_EXTRA: usize = 16 * 1024 * 1024;
 
+request_body! {
+    struct EnqueueRequest {
+        task: TaskRequest,
+        token: TokenField,
+    }
+}
+
+request_body! {
+    struct BatchRequest {
+        tasks: TasksField,
+        token: TokenField,
+    }
+}
+
+request_body! {
+    struct TaskRequest {
+        call: CallFields,
+        options: EnqueueFields,
+    }
+}
+
+/// The options that a schedule does not have.
+#[derive(Deserialize, ToSchema)]
+struct EnqueueFields {
+    /// Excludes `at`.
+    #[schema(examples("10m"))]
+    delay: Option<String>,
+    /// An instant in UTC, such as `2026-11-30T13:22:16Z`.
+    at: Option<String>,
+    #[schema(min_length = 1, max_length = 512)]
+    idempotency_key: Option<String>,
+    /// The unique key.
+    #[schema(min_length = 1, max_length = 512)]
+    unique: Option<String>,
+}
+
+#[derive(Deserialize, ToSchema)]
+struct TokenField {
+    /// A random text. A repeated request with the same token creates no second task.
+    #[schema(min_length = 1, max_length = 128)]
+    token: Option<String>,
+}
+
+#[derive(Deserialize, ToSchema)]
+struct TasksField {
+    #[schema(value_type = Vec<TaskRequest>, min_items = 1, max_items = 1000)]
+    tasks: Batch,
+}
+
+/// The result of each task, in order.
+#[derive(Serialize, ToSchema)]
+struct BatchReply {
+    items: Vec<BatchItem>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum BatchItem {
+    Enqueued(EnqueuedView),
+    Refused(Box<Problem>),
+}
+
+/// Enqueues a task. Missing options come from its definition.
+#[utoipa::path(
+    post,
+    path = "/tasks",
+    operation_id = "enqueue",
+    params(("Idempotency-Key" = Option<String>, Header, nullable = false, description = "Replaces `idempotency_key`.")),
+    request_body(
+        content = EnqueueRequest,
+        example = json!({"task": "charge", "payload": {"order": 17}})
+    ),
+    responses(
+        (status = 200, body = EnqueuedView, description = "The task exists already."),
+        (status = 202, body = EnqueuedView, description = "The task was stored."),
+        (status = 409, description = "The task `id` has the key."),
+        (status = 413, description = "The payload or the body is too large."),
+        (status = 429, description = "The queue has reached its depth limit."),
+    )
+)]
 pub(super) async fn one(State(site): Shared, headers: HeaderMap, Body(body): Body) -> Reply {
-    let (token, (call, mut keys)) = body.read(|it| Ok((token(it)?, call(it)?)))?;
+    let request: EnqueueRequest = body.into_request()?;
+    let token = request.token.or_random()?;
+    let (call, mut keys) = request.task.parse()?;
     if let Some(header) = headers.get(IDEMPOTENCY_KEY) {
         let key = str::from_utf8(header.as_bytes()).map_err(|_| HttpError::invalid("Idempotency-Key: send UTF-8"))?;
         if keys.0.replace(key.into()).is_some() {
             return Err(invalid("idempotency_key", "send either this field or the header"));
         }
     }
+
     let reply = async {
         let checked = Checked::new(&site, &site.definition(&call.task).await?, (call, keys), &token)?;
-        let accepted = enqueue(&site, &[checked]).await?.pop();
-        let it = accepted.ok_or_else(|| HttpError::unavailable("the store returned no reply for the task"))??;
+        let result = enqueue(&site, &[checked]).await?.pop();
+        let task = result.ok_or_else(|| HttpError::unavailable("the store returned no reply for the task"))??;
+        let status = if task.created { StatusCode::ACCEPTED } else { StatusCode::OK };
         // A relative location is right under every prefix.
-        Ok((it.status, [(LOCATION, format!("tasks/{}", it.id))], Json(it.object)).into_response())
+        Ok((status, [(LOCATION, format!("tasks/{}", task.id))], Json(task)).into_response())
+    };
+    reply.await.map_err(|error| repeatable(error, &token))
+}
+
+/// Enqueues many tasks. If one is invalid, none is stored.
+#[utoipa::path(
+    post,
+    path = "/tasks/batch",
+    operation_id = "enqueueBatch",
+    request_body(
+        content = BatchRequest,
+        example = json!({"tasks": [{"task": "charge", "payload": {"order": 17}}]})
+    ),
+    responses((status = 202, body = BatchReply, description = "The result of each task, in order."))
+)]
+pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): Body<BATCH_EXTRA>) -> Reply {
+    let request: BatchRequest = body.into_request()?;
+    let token = request.token.or_random()?;
+    let Batch(tasks) = request.tasks.tasks;
+    if headers.contains_key(IDEMPOTENCY_KEY) {
+        return Err(HttpError::invalid("Idempotency-Key: give the batch a `token`, or each task an `idempotency_key`"));
+    }
+
+    let reply = async {
+        let checked = check_batch(&site, &tasks, &token).await?;
+        let items = enqueue(&site, &checked).await?.into_iter().map(|result| match result {
+            Ok(task) => BatchItem::Enqueued(task),
+            Err(error) => BatchItem::Refused(Box::new(error.into_problem())),
+        });
+        Ok((StatusCode::ACCEPTED, Json(BatchReply { items: items.collect() })).into_response())
     };
     reply.await.map_err(|error| repeatable(error, &token))
 }
@@ -91,27 +209,17 @@ impl<'de> Visitor<'de> for Batch {
     }
 }
 
-pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): Body<BATCH_EXTRA>) -> Reply {
-    let (token, tasks) = body.read(|it| Ok((token(it)?, it.take("tasks")?)))?;
-    let Batch(tasks) = tasks.ok_or_else(|| missing("tasks"))?;
-    if headers.contains_key(IDEMPOTENCY_KEY) {
-        return Err(HttpError::invalid("Idempotency-Key: give the batch a `token`, or each task an `idempotency_key`"));
-    }
-    let reply = async {
-        let checked = check_batch(&site, &tasks, &token).await?;
-        let results = enqueue(&site, &checked).await?.into_iter();
-        let items: Vec<_> = results.map(|result| result.map_or_else(|error| error.object(), |it| it.object)).collect();
-        Ok((StatusCode::ACCEPTED, Json(json!({ "items": items }))).into_response())
-    };
-    reply.await.map_err(|error| repeatable(error, &token))
-}
-
 /// Checks all tasks of a batch. Their definitions are read concurrently, once for each name.
 async fn check_batch(site: &Site, tasks: &[Box<RawValue>], token: &str) -> Result<Vec<Checked>, HttpError> {
     let at_task = |index: usize| move |error: HttpError| error.at(&index.to_string()).at("tasks");
     let mut calls = Vec::with_capacity(tasks.len());
     for (index, json) in tasks.iter().enumerate() {
-        calls.push(Fields::of_json(Some(json)).and_then(|fields| fields.read(call)).map_err(at_task(index))?);
+        calls.push(
+            Fields::of_json(Some(json))
+                .and_then(Fields::into_request)
+                .and_then(TaskRequest::parse)
+                .map_err(at_task(index))?,
+        );
     }
 
     let names = Vec::from_iter(calls.iter().map(|(call, _)| call.task.clone()).collect::<BTreeSet<_>>());
@@ -125,33 +233,45 @@ async fn check_batch(site: &Site, tasks: &[Box<RawValue>], token: &str) -> Resul
     checked.collect()
 }
 
-/// Takes the token of the request, or creates one.
-fn token(it: &mut Fields) -> Result<String, HttpError> {
-    let token = it.take("token")?.unwrap_or_else(|| Uuid::new_v4().to_string());
-    match token.len() {
-        1..=MAX_TOKEN => Ok(token),
-        _ => Err(invalid("token", format!("send a random text of 1 to {MAX_TOKEN} bytes, such as a UUID"))),
+impl TokenField {
+    fn or_random(self) -> Result<String, HttpError> {
+        let token = self.token.unwrap_or_else(|| Uuid::new_v4().to_string());
+        if !(1..=MAX_TOKEN).contains(&token.len()) {
+            return Err(invalid("token", format!("send a random text of 1 to {MAX_TOKEN} bytes, such as a UUID")));
+        }
+        Ok(token)
     }
 }
 
 /// Adds the token to a failure of the store.
 fn repeatable(error: HttpError, token: &str) -> HttpError {
-    if error.status().is_server_error() { error.with("token", token).with("may_be_stored", true) } else { error }
+    if !error.status().is_server_error() {
+        return error;
+    }
+    error.with(|problem| {
+        problem.token = Some(token.to_owned());
+        problem.may_be_stored = Some(true);
+    })
 }
 
-fn call(it: &mut Fields) -> Result<(NamedCall, Keys), HttpError> {
-    let call = calls::read(it)?;
-    let delay = match (it.parse("delay", duration)?, it.parse("at", utc)?) {
-        (Some(_), Some(_)) => return Err(invalid("at", "send either `at` or `delay`")),
-        (delay, at) => delay.map(Delay::After).or(at.map(Delay::At)).unwrap_or_default(),
-    };
-    let idempotency = it.take::<String>("idempotency_key")?.map(Idempotency::new);
-    let keys = (idempotency, it.take::<String>("unique")?.map(Unique::new), it.take("group")?);
-    Ok((NamedCall { delay, ..call }, keys))
+impl TaskRequest {
+    fn parse(self) -> Result<(NamedCall, Keys), HttpError> {
+        let call = self.call.parse()?;
+        let EnqueueFields { delay, at, idempotency_key, unique } = self.options;
+        let delay = parse_field("delay", delay.as_deref(), duration)?;
+        let at = parse_field("at", at.as_deref(), utc)?;
+        if delay.is_some() && at.is_some() {
+            return Err(invalid("at", "send either `at` or `delay`"));
+        }
+
+        let delay = delay.map(Delay::After).or(at.map(Delay::At)).unwrap_or_default();
+        let keys = (idempotency_key.map(Idempotency::new), unique.map(Unique::new), self.call.group);
+        Ok((NamedCall { delay, ..call }, keys))
+    }
 }
 
 /// Enqueues tasks, and returns the result of each.
-async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, HttpError>>, HttpError> {
+async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<EnqueuedView, HttpError>>, HttpError> {
     let workers =
         if all.iter().any(|it| it.is_unknown) { site.client.workers_if_available().await? } else { Vec::new() };
     let replies = site.client.enqueue_raw(all.iter().map(|it| it.task.clone()).collect()).await?;
@@ -164,7 +284,8 @@ async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<Accepted, Ht
         results.push(match conflict {
             Some(earlier) => {
                 let field = if checked.has_token { "token" } else { "idempotency_key" };
-                Err(invalid(field, "it was used with another payload: use a new one").with("id", earlier))
+                Err(invalid(field, "it was used with another payload: use a new one")
+                    .with(|problem| problem.id = Some(earlier)))
             }
             None => checked.accepted(reply, &workers),
         });
@@ -179,13 +300,6 @@ struct Checked {
     has_token: bool,
     /// True if the task has no definition.
     is_unknown: bool,
-}
-
-/// A task that is in the store.
-struct Accepted {
-    id: TaskId,
-    status: StatusCode,
-    object: Value,
 }
 
 impl Checked {
@@ -233,19 +347,17 @@ impl Checked {
         &self,
         reply: Result<Handle<Value>, EnqueueError>,
         workers: &[WorkerInfo],
-    ) -> Result<Accepted, HttpError> {
-        let (id, created) = match reply {
-            Ok(handle) => (handle.id().clone(), !handle.is_duplicate()),
-            Err(EnqueueError::InProgress { id, .. }) if self.has_token => (id, false),
+    ) -> Result<EnqueuedView, HttpError> {
+        let task = &self.task.task;
+        let mut view = match reply {
+            Ok(handle) => EnqueuedView::new(task, &handle),
+            Err(EnqueueError::InProgress { id, .. }) if self.has_token => EnqueuedView::existing(task, id),
             Err(error) => return Err(error.into()),
         };
-        let (task, status) = (&self.task.task, if created { StatusCode::ACCEPTED } else { StatusCode::OK });
-        let mut object = json!({ "id": id, "task": task, "queue": id.queue(), "created": created });
         if self.is_unknown {
             let doubt = no_worker_has(workers, task).unwrap_or_default();
-            object["warnings"] =
-                json!([format!("{task} has no definition, so it gets default options and no keys.{doubt}")]);
+            view.warnings.push(format!("{task} has no definition, so it gets default options and no keys.{doubt}"));
         }
-        Ok(Accepted { id, status, object })
+        Ok(view)
     }
 }

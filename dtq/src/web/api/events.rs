@@ -9,16 +9,16 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use futures_util::{StreamExt, stream};
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
+use utoipa::{IntoParams, ToSchema};
 
 use super::lists::{chosen, limit, of_list};
 use super::waits::{waiting, waits};
-use crate::admin::views;
+use crate::admin::views::EventView;
 use crate::client::Client;
 use crate::store::{EventQuery, StoreError};
-use crate::types::{Event, EventCursor};
+use crate::types::{EventCursor, QueueName};
 use crate::web::Site;
 use crate::web::extract::{Params, Reply, Shared};
 
@@ -27,53 +27,67 @@ const STREAM: &str = "text/event-stream";
 /// After this time, a stream ends. The client connects again, and its access is checked again.
 const LIFETIME: Duration = Duration::from_secs(300);
 
-/// How often an idle stream looks for new queues, and writes a line that keeps proxies from closing it.
+/// How often an idle stream looks for new queues, and writes a line that keeps proxies from closing params.
 const IDLE: Duration = Duration::from_secs(5);
 
 /// The pause of a stream that has sent all events. It limits the calls to the store.
 const PAUSE: Duration = Duration::from_millis(100);
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EventParams {
+    /// The default is all queues.
+    #[param(value_type = Option<QueueName>)]
     queue: Option<String>,
+    /// The `next` of the page before.
     after: Option<String>,
+    /// How long to wait for the first event: a duration of at most `50s`.
     wait: Option<String>,
+    #[param(minimum = 1, maximum = 500, default = 50)]
     limit: Option<usize>,
 }
 
-pub(super) async fn list(State(site): Shared, headers: HeaderMap, Params(it): Params<EventParams>) -> Reply {
+/// Returns a page of events, or a stream.
+#[utoipa::path(
+    get,
+    path = "/events",
+    operation_id = "listEvents",
+    params(EventParams, ("Last-Event-ID" = Option<String>, Header, nullable = false, description = "Replaces `after`.")),
+    responses((status = 200, content((EventPage = "application/json"), ("text/event-stream"))))
+)]
+pub(super) async fn list(State(site): Shared, headers: HeaderMap, Params(params): Params<EventParams>) -> Reply {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let is_stream = header("accept").is_some_and(|formats| formats.contains(STREAM));
-    let given = header("last-event-id").map(str::to_owned).or(it.after);
+    let given = header("last-event-id").map(str::to_owned).or(params.after);
     let start = if is_stream { EventCursor::end() } else { EventCursor::start() };
     let query = EventQuery {
-        queues: chosen(&site.client, it.queue.as_ref()).await?,
+        queues: chosen(&site.client, params.queue.as_ref()).await?,
         after: given.as_ref().map_or(start, EventCursor::from_text),
-        limit: limit(it.limit)?,
-        wait: waits(it.wait.as_ref())?,
+        limit: limit(params.limit)?,
+        wait: waits(params.wait.as_ref())?,
     };
     let permit = if is_stream || !query.wait.is_zero() { Some(waiting(&site)?) } else { None };
-    let mut reader = Reader { client: site.client.clone(), query, has_all_queues: it.queue.is_none(), _permit: permit };
+    let mut reader =
+        Reader { client: site.client.clone(), query, has_all_queues: params.queue.is_none(), _permit: permit };
     let first = reader.read().await.map_err(|error| of_list(error, given.as_ref()))?;
     if is_stream {
         // Without the last header, nginx would buffer the events.
         let headers = [("content-type", STREAM), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
         return Ok((headers, follow(&site, reader, first)).into_response());
     }
-    let items: Vec<_> = first.events.iter().map(views::event).collect();
-    Ok(Json(json!({ "items": items, "next": first.next.as_str(), "gap": first.gap })).into_response())
+    Ok(Json(first).into_response())
 }
 
 /// Returns the first page and all later ones. A failure of the store ends the stream.
-fn follow(site: &Site, mut reader: Reader, first: Page) -> Body {
+fn follow(site: &Site, mut reader: Reader, first: EventPage) -> Body {
     reader.query.wait = IDLE;
-    let later = stream::unfold((reader, first.events.len()), |(mut reader, sent)| async move {
+    let later = stream::unfold((reader, first.items.len()), |(mut reader, sent)| async move {
         if sent < reader.query.limit {
             tokio::time::sleep(PAUSE).await;
         }
         let page = reader.read().await.inspect_err(|error| tracing::warn!(%error, "an event stream failed")).ok()?;
-        Some((page.text(), (reader, page.events.len())))
+        Some((page.text(), (reader, page.items.len())))
     });
     let end = tokio::time::timeout(LIFETIME, site.shutdown.clone());
     Body::from_stream(stream::iter([first.text()]).chain(later).take_until(end).map(Ok::<_, Infallible>))
@@ -87,15 +101,18 @@ struct Reader {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-struct Page {
+/// A page of events.
+#[derive(Serialize, ToSchema)]
+struct EventPage {
+    items: Vec<EventView>,
+    /// The parameter `after` of the next page.
+    next: String,
     /// True if events before these may have been dropped from the log.
     gap: bool,
-    events: Vec<Event>,
-    next: EventCursor,
 }
 
 impl Reader {
-    async fn read(&mut self) -> Result<Page, StoreError> {
+    async fn read(&mut self) -> Result<EventPage, StoreError> {
         let mut found = self.client.events(self.query.clone()).await?;
         while self.has_all_queues {
             let queues = self.client.queues().await?;
@@ -108,15 +125,20 @@ impl Reader {
         }
         let gap = found.next != self.query.after && self.client.store().has_event_gap(&self.query).await?;
         self.query.after = found.next.with_new_queues();
-        Ok(Page { gap, events: found.events, next: self.query.after.clone() })
+        Ok(EventPage {
+            items: found.events.iter().map(EventView::new).collect(),
+            next: self.query.after.as_str().to_owned(),
+            gap,
+        })
     }
 }
 
-impl Page {
+impl EventPage {
     /// Formats the page as server-sent events. The last one has the position as its id.
     fn text(&self) -> String {
         let gap = if self.gap { "event: gap\ndata: {}\n\n" } else { "" };
-        let events: Vec<_> = self.events.iter().map(|event| format!("data: {}\n", views::event(event))).collect();
-        format!("{gap}{}id: {}\n\n", events.join("\n"), self.next.as_str())
+        let data = |event| format!("data: {}\n", serde_json::to_string(event).unwrap_or_default());
+        let events: Vec<_> = self.items.iter().map(data).collect();
+        format!("{gap}{}id: {}\n\n", events.join("\n"), self.next)
     }
 }

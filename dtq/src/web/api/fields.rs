@@ -1,16 +1,14 @@
-//! The fields of a request, read one by one.
-//!
-//! Several routes share groups of fields, such as a filter or a call. Serde's `flatten` would accept unknown fields, and could
-//! not keep the digits of a payload.
+//! The fields of a request. An error points to the invalid field, and an unknown field gets a suggestion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use serde::de::DeserializeOwned;
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::request::FromFields;
 use crate::internal::suggest;
 use crate::registry::payload_check::without_position;
 use crate::web::errors::HttpError;
@@ -18,7 +16,7 @@ use crate::web::extract::Params;
 
 /// The fields of a JSON object. As an extractor, the parameters of the query, which are all texts.
 pub(super) struct Fields {
-    unread: BTreeMap<String, Box<RawValue>>,
+    values: BTreeMap<String, Box<RawValue>>,
     /// The names that the route has asked for.
     known: Vec<&'static str>,
 }
@@ -26,20 +24,20 @@ pub(super) struct Fields {
 impl Fields {
     /// Parses an object. `None` has no fields.
     pub(super) fn of_json(json: Option<&RawValue>) -> Result<Self, HttpError> {
-        let unread = serde_json::from_str(json.map_or("{}", RawValue::get));
-        Ok(Self { unread: unread.map_err(|_| HttpError::invalid("send a JSON object"))?, known: Vec::new() })
+        let values = serde_json::from_str(json.map_or("{}", RawValue::get));
+        Ok(Self { values: values.map_err(|_| HttpError::invalid("send a JSON object"))?, known: Vec::new() })
     }
 
-    /// Takes a field whose value `null` has a meaning.
-    pub(super) fn nullable<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<Option<Option<T>>, HttpError> {
-        self.known.push(name);
-        let value = self.unread.remove(name).map(|json| serde_json::from_str(json.get()));
-        value.transpose().map_err(|error| invalid(name, without_position(&error.to_string())))
+    /// Parses all fields.
+    pub(super) fn into_request<T: FromFields>(self) -> Result<T, HttpError> {
+        self.read(T::from_fields)
     }
 
     /// Takes a field. `null` counts as missing.
     pub(super) fn take<T: DeserializeOwned>(&mut self, name: &'static str) -> Result<Option<T>, HttpError> {
-        Ok(self.nullable(name)?.flatten())
+        self.known.push(name);
+        let Some(json) = self.values.get(name) else { return Ok(None) };
+        serde_json::from_str(json.get()).map_err(|error| undecodable(name, &error))
     }
 
     /// Takes a text and parses it.
@@ -48,7 +46,7 @@ impl Fields {
         name: &'static str,
         parse: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, HttpError> {
-        self.take::<String>(name)?.as_deref().map(parse).transpose().map_err(|error| invalid(name, error))
+        parse_field(name, self.take::<String>(name)?.as_deref(), parse)
     }
 
     /// Takes a text that must be there, and parses it.
@@ -78,7 +76,7 @@ impl Fields {
     /// Reads the remaining fields. A field that `read` does not take is an error, because it may be a misspelled filter.
     pub(super) fn read<T>(mut self, read: impl FnOnce(&mut Self) -> Result<T, HttpError>) -> Result<T, HttpError> {
         let value = read(&mut self)?;
-        let Some(name) = self.unread.keys().next() else { return Ok(value) };
+        let Some(name) = self.values.keys().find(|name| !self.known.contains(&name.as_str())) else { return Ok(value) };
         let hint = match suggest::nearest(name, &self.known) {
             Some(meant) => format!("did you mean `{meant}`?"),
             None => format!("the fields are {}", suggest::list(&self.known)),
@@ -92,15 +90,80 @@ impl<S: Send + Sync> FromRequestParts<S> for Fields {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let Params(pairs) = Params::<Vec<(String, String)>>::from_request_parts(parts, state).await?;
-        let mut unread = BTreeMap::new();
+        let mut values = BTreeMap::new();
         for (name, text) in pairs {
             let json = to_raw_value(&text).map_err(|error| invalid(&name, error))?;
-            if unread.insert(name.clone(), json).is_some() {
+            if values.insert(name.clone(), json).is_some() {
                 return Err(invalid(&name, "send it only once"));
             }
         }
-        Ok(Self { unread, known: Vec::new() })
+        Ok(Self { values, known: Vec::new() })
     }
+}
+
+/// Deserializes a struct from the fields that it names, and ignores the other fields.
+impl<'de> Deserializer<'de> for &'de mut Fields {
+    type Error = HttpError;
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _struct_name: &'static str,
+        names: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, HttpError> {
+        self.known.extend(names);
+        let present = names.iter().filter_map(|name| Some((*name, &**self.values.get(*name)?)));
+        visitor.visit_map(StructFields(present.collect()))
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, _visitor: V) -> Result<V::Value, HttpError> {
+        Err(de::Error::custom("the type of a request must be a struct"))
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct
+        seq tuple tuple_struct map enum identifier ignored_any
+    }
+}
+
+/// The remaining fields of a struct.
+struct StructFields<'de>(VecDeque<(&'static str, &'de RawValue)>);
+
+impl<'de> MapAccess<'de> for StructFields<'de> {
+    type Error = HttpError;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, HttpError> {
+        self.0.front().map(|(name, _)| seed.deserialize(name.into_deserializer())).transpose()
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, HttpError> {
+        let (name, json) = self.0.pop_front().ok_or_else(|| HttpError::invalid("a value has no field"))?;
+        let is_null = json.get() == "null";
+        seed.deserialize(json).map_err(|error| if is_null { missing(name) } else { undecodable(name, &error) })
+    }
+}
+
+impl de::Error for HttpError {
+    fn custom<T: Display>(message: T) -> Self {
+        Self::invalid(message.to_string())
+    }
+
+    fn missing_field(name: &'static str) -> Self {
+        missing(name)
+    }
+}
+
+/// Parses the text of an optional field.
+pub(super) fn parse_field<T, E: Display>(
+    name: &str,
+    text: Option<&str>,
+    parse: impl FnOnce(&str) -> Result<T, E>,
+) -> Result<Option<T>, HttpError> {
+    text.map(parse).transpose().map_err(|error| invalid(name, error))
+}
+
+fn undecodable(name: &str, error: &serde_json::Error) -> HttpError {
+    invalid(name, without_position(&error.to_string()))
 }
 
 /// Returns the problem of an invalid field.
@@ -108,6 +171,6 @@ pub(super) fn invalid(name: &str, error: impl Display) -> HttpError {
     HttpError::invalid(format!("{name}: {error}")).at(name)
 }
 
-pub(super) fn missing(name: &str) -> HttpError {
+fn missing(name: &str) -> HttpError {
     invalid(name, "this field is required")
 }

@@ -4,69 +4,97 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use serde::Deserialize;
-use serde_json::Value;
+use utoipa::IntoParams;
 
-use super::lists::{limit, page, partial_page, to_list};
+use super::lists::{Page, limit, to_list};
 use crate::admin::diagnostics::doctor;
+use crate::admin::enqueue_by_name::all_definitions;
 use crate::admin::unavailable::Unavailable;
-use crate::admin::views;
-use crate::registry::Registry;
-use crate::types::AuditEntry;
+use crate::admin::views::{AuditEntryView, CheckView, OverviewView, WorkerView};
+use crate::task::definition_json::DefinitionView;
+use crate::types::{AuditEntry, QueueName};
 use crate::web::extract::{Params, Reply, Shared};
 use crate::web::{Access, Role};
 
+/// Returns the queues, the workers and the store.
+#[utoipa::path(get, path = "/status", operation_id = "getStatus", responses((status = 200, body = OverviewView)))]
 pub(super) async fn status(State(site): Shared, Extension(access): Extension<Access>) -> Reply {
     let overview = site.overview().await?;
     if let Some((_, damaged)) = overview.missing().find(|(_, error)| !error.is_transient()) {
         return Err(damaged.clone().into());
     }
-    let mut overview = overview.object();
+
+    let mut view = OverviewView::new(&overview);
     if access.role() == Role::Read {
-        overview["store"]["address"] = Value::Null;
+        view.redact();
     }
-    Ok(Json(overview).into_response())
+    Ok(Json(view).into_response())
 }
 
+/// Lists live workers.
+#[utoipa::path(
+    get,
+    path = "/workers",
+    operation_id = "listWorkers",
+    responses((status = 200, body = Page<WorkerView>))
+)]
 pub(super) async fn workers(State(site): Shared) -> Reply {
-    Ok(page(&site.client.workers().await?.iter().map(views::worker).collect::<Vec<_>>(), None))
+    let workers = site.client.workers().await?;
+    Ok(Page::new(workers.iter().map(WorkerView::new)).into_response())
 }
 
-/// The definitions that workers have stored. Those of this program replace them.
+/// Lists the definitions of tasks.
+#[utoipa::path(
+    get,
+    path = "/definitions",
+    operation_id = "listDefinitions",
+    responses((status = 200, body = Page<DefinitionView>))
+)]
 pub(super) async fn definitions(State(site): Shared) -> Reply {
-    let mut all = site.client.store().definitions(None).await?;
-    all.extend(site.registry().into_iter().flat_map(Registry::definitions));
-    let without_aliases =
-        |(name, json): (String, String)| serde_json::from_str(&json).ok().filter(|it: &Value| it["name"] == name);
-    Ok(page(&all.into_iter().filter_map(without_aliases).collect::<Vec<_>>(), None))
+    Ok(Page::new(all_definitions(&site.client, site.registry()).await?).into_response())
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-pub(super) struct QueueParams {
+pub(super) struct AuditParams {
+    /// The default is all queues.
+    #[param(value_type = Option<QueueName>)]
     queue: Option<String>,
+    #[param(minimum = 1, maximum = 500, default = 50)]
     limit: Option<usize>,
 }
 
-/// Manual actions, newest first.
+/// Lists manual actions, newest first.
+#[utoipa::path(
+    get,
+    path = "/audit",
+    operation_id = "listActions",
+    params(AuditParams),
+    responses((status = 200, body = Page<AuditEntryView>))
+)]
 pub(super) async fn audit(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Params(it): Params<QueueParams>,
+    Params(params): Params<AuditParams>,
 ) -> Reply {
-    let limit = limit(it.limit)?;
+    let limit = limit(params.limit)?;
     let mut unavailable = Unavailable::default();
-    let queues = to_list(&site.client, it.queue.as_ref(), &mut unavailable).await?;
+    let queues = to_list(&site.client, params.queue.as_ref(), &mut unavailable).await?;
     let mut entries = site.client.latest_actions(&queues, limit, &mut unavailable).await?;
+
     // The filter of an action on many tasks can quote payloads.
     let is_filter = |entry: &&mut AuditEntry| entry.tasks > 0 && entry.target.contains(' ');
     if access.role() == Role::Read {
         entries.iter_mut().filter(is_filter).for_each(|entry| entry.target = "tasks".into());
     }
-    Ok(partial_page(&entries.iter().map(views::audit_entry).collect::<Vec<_>>(), &unavailable))
+    Ok(Page::new(entries.iter().map(AuditEntryView::new)).without(&unavailable).into_response())
 }
 
+/// Returns the results of the `doctor` command.
+#[utoipa::path(get, path = "/doctor", operation_id = "listChecks", responses((status = 200, body = Page<CheckView>)))]
 pub(super) async fn doctor(State(site): Shared) -> Reply {
     let _alone = site.reads_much.lock().await;
-    let found = doctor::report(&site.client, None, "dtq").await;
-    Ok(page(&found.iter().map(views::check).collect::<Vec<_>>(), None))
+    let results = doctor::report(&site.client, None, "dtq").await;
+    Ok(Page::new(results.iter().map(CheckView::new)).into_response())
 }

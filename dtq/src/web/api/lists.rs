@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use serde_json::{Value, json};
+use utoipa::{IntoParams, ToSchema};
 
 use super::fields::Fields;
 use crate::admin::unavailable::Unavailable;
@@ -24,38 +24,64 @@ pub(super) fn limit(given: Option<usize>) -> Result<usize, HttpError> {
     }
 }
 
-/// A page of a list. `next` is the parameter `after` of the next page.
-pub(super) fn page(items: &[impl Serialize], next: Option<String>) -> Response {
-    #[derive(Serialize)]
-    struct Page<'a, T> {
-        items: &'a [T],
-        next: Option<String>,
+/// A page of a list.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Page<T> {
+    items: Vec<T>,
+    /// The parameter `after` of the next page; `null` on the last page.
+    next: Option<String>,
+    /// The time of the store, for the `as_of` of a bulk action.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    now: Option<Timestamp>,
+    /// The queues that the page lacks, because their node of a cluster is down. `@fleet` means that the list of queues is
+    /// unavailable, so others may be missing, too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unavailable: Vec<String>,
+}
+
+impl<T> Page<T> {
+    /// Creates the only page of a list.
+    pub(super) fn new(items: impl IntoIterator<Item = T>) -> Self {
+        Self { items: items.into_iter().collect(), next: None, now: None, unavailable: Vec::new() }
     }
-    Json(Page { items, next }).into_response()
-}
 
-/// The only page of a list of several queues, with those that it lacks.
-pub(super) fn partial_page(items: &[Value], unavailable: &Unavailable) -> Response {
-    Json(with_unavailable(json!({ "items": items, "next": null }), unavailable)).into_response()
-}
-
-/// A page of a list that a bulk action can follow. `now` is the time of the store, for its `as_of`.
-pub(super) fn page_at(items: &[Value], next: Option<String>, now: Timestamp, unavailable: &Unavailable) -> Response {
-    Json(with_unavailable(json!({ "items": items, "next": next, "now": now }), unavailable)).into_response()
-}
-
-/// Adds the names of the queues that a page lacks, if there are any.
-pub(super) fn with_unavailable(mut page: Value, unavailable: &Unavailable) -> Value {
-    if !unavailable.0.is_empty() {
-        page["unavailable"] = unavailable.names().into();
+    /// Names the queues that the page lacks.
+    pub(super) fn without(self, unavailable: &Unavailable) -> Self {
+        Self { unavailable: unavailable.names().into_iter().map(str::to_owned).collect(), ..self }
     }
-    page
+
+    /// Makes this a page of a list that a bulk action can follow.
+    pub(super) fn at(self, next: Option<String>, now: Timestamp) -> Self {
+        Self { next, now: Some(now), ..self }
+    }
+}
+
+impl<T: Serialize> IntoResponse for Page<T> {
+    fn into_response(self) -> Response {
+        Json(self).into_response()
+    }
+}
+
+/// Returns a page of a list that a bulk action can follow.
+pub(super) fn page_at<T: Serialize>(
+    items: impl IntoIterator<Item = T>,
+    next: Option<String>,
+    now: Timestamp,
+    unavailable: &Unavailable,
+) -> Response {
+    Page::new(items).at(next, now).without(unavailable).into_response()
 }
 
 /// The parameters that select a page.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
 pub(super) struct Paging {
+    /// The default is all queues.
+    #[param(value_type = Option<QueueName>)]
     queue: Option<String>,
+    /// The `next` of the page before.
     after: Option<String>,
+    #[param(value_type = Option<usize>, minimum = 1, maximum = 500, default = 50)]
     pub(super) limit: usize,
 }
 

@@ -1,6 +1,9 @@
 //! The routes under `/api/v1`, and the roles that they need. Their objects are those of `--json`.
 //!
-//! `openapi.json` describes each route. Tests compare it with this file and with the replies.
+//! The attribute `utoipa::path` of a handler defines its path, for the router and for the OpenAPI document. The first
+//! paragraph of its doc comment is the summary in the document.
+
+#![allow(unused_qualifications, reason = "the code that utoipa generates has them")]
 
 mod body;
 mod bulk;
@@ -12,7 +15,9 @@ mod fields;
 mod filters;
 mod fleet;
 pub(super) mod lists;
+mod openapi;
 mod queues;
+mod request;
 mod schedules;
 mod series;
 mod task_actions;
@@ -21,58 +26,77 @@ mod waits;
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::http::header::CONTENT_TYPE;
 use axum::middleware::from_fn_with_state;
-use axum::routing::{get, patch, post, put};
+use axum::response::IntoResponse;
+use axum::{Extension, Json, Router};
+use utoipa::openapi::OpenApi;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
 use super::Site;
 use super::access::{Role, only};
 
+type Routes = OpenApiRouter<Arc<Site>>;
+
 pub(super) fn routes() -> Router<Arc<Site>> {
-    let of_readers = Router::new()
-        .route("/status", get(fleet::status))
-        .route("/queues", get(queues::list))
-        .route("/queues/{queue}", get(queues::one))
-        .route("/queues/{queue}/series", get(series::points))
-        .route("/queues/{queue}/scale", get(series::scale))
-        .route("/tasks", get(tasks::list))
-        .route("/dead-letters", get(dead_letters::list))
-        .route("/dead-letters/groups", get(dead_letters::groups))
-        .route("/schedules", get(schedules::list))
-        .route("/schedules/{id}", get(schedules::one))
-        .route("/definitions", get(fleet::definitions))
-        .route("/workers", get(fleet::workers))
-        .route("/events", get(events::list))
-        .route("/audit", get(fleet::audit))
-        .route_layer(from_fn_with_state(Role::READERS, only));
-    let of_submitters = Router::new()
-        .route("/tasks", post(enqueue::one))
-        .route("/tasks/batch", post(enqueue::batch))
-        .route("/tasks/{id}/result", get(tasks::result))
-        .route("/tasks/{id}/signals/{name}", post(task_actions::signal))
-        .route_layer(from_fn_with_state(&[Role::Submit, Role::Operate][..], only));
-    let of_operators = Router::new()
-        .route("/tasks/{id}/cancel", post(task_actions::cancel))
-        .route("/tasks/{id}/requeue", post(task_actions::requeue))
-        .route("/tasks/cancel", post(bulk::cancel))
-        .route("/dead-letters/requeue", post(bulk::requeue))
-        .route("/dead-letters/discard", post(bulk::discard))
-        .route("/dead-letters/purge", post(bulk::purge))
-        .route("/queues/{queue}/purge", post(bulk::purge_queue))
-        .route("/queues/{queue}/pause", post(queues::pause))
-        .route("/queues/{queue}/resume", post(queues::resume))
-        .route("/queues/{queue}/limits", patch(queues::set_limits))
-        .route("/schedules", post(schedules::add))
-        .route("/schedules/{id}", put(schedules::change).delete(schedules::remove))
-        .route("/schedules/{id}/run", post(schedules::run))
-        .route("/schedules/{id}/pause", post(schedules::pause))
-        .route("/schedules/{id}/resume", post(schedules::resume))
+    let for_all = OpenApiRouter::new().routes(routes!(tasks::one)).routes(routes!(document));
+    let for_readers = OpenApiRouter::new()
+        .routes(routes!(fleet::status))
+        .routes(routes!(fleet::definitions))
+        .routes(routes!(fleet::workers))
+        .routes(routes!(fleet::audit))
+        .routes(routes!(queues::list))
+        .routes(routes!(queues::one))
+        .routes(routes!(series::points))
+        .routes(routes!(series::scale))
+        .routes(routes!(tasks::list))
+        .routes(routes!(dead_letters::list))
+        .routes(routes!(dead_letters::groups))
+        .routes(routes!(schedules::list))
+        .routes(routes!(schedules::one))
+        .routes(routes!(events::list));
+    let for_submitters = OpenApiRouter::new()
+        .routes(routes!(enqueue::one))
+        .routes(routes!(enqueue::batch))
+        .routes(routes!(tasks::result))
+        .routes(routes!(task_actions::signal));
+    let for_operators = OpenApiRouter::new()
+        .routes(routes!(task_actions::cancel))
+        .routes(routes!(task_actions::requeue))
+        .routes(routes!(bulk::cancel))
+        .routes(routes!(bulk::requeue))
+        .routes(routes!(bulk::discard))
+        .routes(routes!(bulk::purge))
+        .routes(routes!(bulk::purge_queue))
+        .routes(routes!(queues::pause))
+        .routes(routes!(queues::resume))
+        .routes(routes!(queues::set_limits))
+        .routes(routes!(schedules::add))
+        .routes(routes!(schedules::change))
+        .routes(routes!(schedules::remove))
+        .routes(routes!(schedules::run))
+        .routes(routes!(schedules::pause))
+        .routes(routes!(schedules::resume))
         // The texts have addresses and errors of the store.
-        .route("/doctor", get(fleet::doctor))
-        .route_layer(from_fn_with_state(&[Role::Operate][..], only));
-    let of_all = Router::new()
-        .route("/tasks/{id}", get(tasks::one))
-        .route("/openapi.json", get(([(CONTENT_TYPE, "application/json")], include_str!("openapi.json"))));
-    of_all.merge(of_readers).merge(of_submitters).merge(of_operators)
+        .routes(routes!(fleet::doctor));
+
+    let (router, document) = OpenApiRouter::with_openapi(openapi::document())
+        .merge(restrict(for_all, &Role::ALL))
+        .merge(restrict(for_readers, Role::READERS))
+        .merge(restrict(for_submitters, &[Role::Submit, Role::Operate]))
+        .merge(restrict(for_operators, &[Role::Operate]))
+        .split_for_parts();
+    router.route_layer(Extension(Arc::new(document)))
+}
+
+/// Restricts routes to some roles, in the router and in the document.
+fn restrict(mut routes: Routes, roles: &'static [Role]) -> Routes {
+    openapi::complete_routes(routes.get_openapi_mut(), roles);
+    routes.route_layer(from_fn_with_state(roles, only))
+}
+
+/// Returns this document.
+#[utoipa::path(get, path = "/openapi.json", operation_id = "getOpenApi", responses((status = 200, body = Object)))]
+async fn document(Extension(document): Extension<Arc<OpenApi>>) -> impl IntoResponse {
+    Json(&*document).into_response()
 }

@@ -5,115 +5,218 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use super::body::Body;
-use super::fields::{Fields, invalid};
-use super::lists::partial_page;
+use super::fields::Fields;
+use super::lists::Page;
+use super::request::{Reason, request_body};
 use crate::admin::unavailable::Unavailable;
-use crate::admin::views;
-use crate::types::{Limit, LimitChanges, QueueName, Rate, Status};
+use crate::admin::views::{LimitView, LimitsView, PauseOutcomeView, QueueView};
+use crate::types::{Limit, LimitChanges, QueueName, Rate, Status, TaskId, Timestamp};
 use crate::web::errors::HttpError;
 use crate::web::extract::{OneQueue, Part, Reply, Shared};
 use crate::web::{Access, Site};
 
+/// Lists queues with their counts.
+#[utoipa::path(get, path = "/queues", operation_id = "listQueues", responses((status = 200, body = Page<QueueView>)))]
 pub(super) async fn list(State(site): Shared) -> Reply {
-    let (mut items, mut unavailable) = (Vec::new(), Unavailable::default());
+    let mut unavailable = Unavailable::default();
+    let mut items = Vec::new();
     for queue in unavailable.queues(&site.client).await? {
         let stats = site.client.queue(&queue).stats().await;
-        items.extend(unavailable.skip(&site.client, &queue, stats)?.map(|stats| views::queue(&queue, &stats)));
+        items.extend(unavailable.skip(&site.client, &queue, stats)?.map(|stats| QueueView::new(&queue, &stats)));
     }
-    Ok(partial_page(&items, &unavailable))
+    Ok(Page::new(items).without(&unavailable).into_response())
 }
 
-pub(super) async fn one(State(site): Shared, Part(it): Part<OneQueue>) -> Reply {
-    let name = it.name()?;
+/// A queue with its counts and limits.
+#[derive(Serialize, ToSchema)]
+struct QueueDetails {
+    #[serde(flatten)]
+    queue: QueueView,
+    limits: LimitsView,
+    next_ready: Option<NextTask>,
+}
+
+/// The task that is claimed next.
+#[derive(Serialize, ToSchema)]
+struct NextTask {
+    id: TaskId,
+    enqueued_at: Timestamp,
+}
+
+/// Returns the counts, the limits and the next ready task of a queue.
+#[utoipa::path(
+    get,
+    path = "/queues/{queue}",
+    operation_id = "getQueue",
+    params(OneQueue),
+    responses((status = 200, body = QueueDetails))
+)]
+pub(super) async fn one(State(site): Shared, Part(path): Part<OneQueue>) -> Reply {
+    let name = path.name()?;
     must_exist(&site, &name).await?;
+
     let queue = site.client.queue(&name);
-    let mut object = views::queue(&name, &queue.stats().await?);
-    object["limits"] = views::limits(&name, &queue.limits().await?);
     let next = queue.tasks().status(Status::Queued).list(1).await?.pop();
-    object["next_ready"] = next.map(|task| json!({ "id": task.id, "enqueued_at": task.enqueued_at })).into();
-    Ok(Json(object).into_response())
+    let details = QueueDetails {
+        queue: QueueView::new(&name, &queue.stats().await?),
+        limits: LimitsView::new(&name, &queue.limits().await?),
+        next_ready: next.map(|task| NextTask { id: task.id, enqueued_at: task.enqueued_at }),
+    };
+    Ok(Json(details).into_response())
 }
 
 pub(super) async fn must_exist(site: &Site, name: &QueueName) -> Result<(), HttpError> {
-    match site.client.queues_if_available().await?.is_none_or(|all| all.contains(name)) {
-        true => Ok(()),
-        false => Err(HttpError::not_found(format!("no task was ever enqueued in the queue {name}"))),
+    if site.client.queues_if_available().await?.is_some_and(|all| !all.contains(name)) {
+        return Err(HttpError::not_found(format!("no task was ever enqueued in the queue {name}")));
     }
+    Ok(())
 }
 
+/// Pauses a queue.
+#[utoipa::path(
+    post,
+    path = "/queues/{queue}/pause",
+    operation_id = "pauseQueue",
+    params(OneQueue),
+    request_body = Option<Reason>,
+    responses((status = 200, body = PauseOutcomeView))
+)]
 pub(super) async fn pause(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneQueue>,
+    Part(path): Part<OneQueue>,
     Body(body): Body,
 ) -> Reply {
-    let changed = site.acting(&access).queue(it.name()?).pause(body.read(Fields::reason)?).await?;
-    Ok(Json(json!({ "changed": changed })).into_response())
+    let queue = path.name()?;
+    let changed = site.acting(&access).queue(&queue).pause(body.into_request::<Reason>()?).await?;
+    Ok(Json(PauseOutcomeView { queue, paused: true, changed }).into_response())
 }
 
+/// Resumes a queue.
+#[utoipa::path(
+    post,
+    path = "/queues/{queue}/resume",
+    operation_id = "resumeQueue",
+    params(OneQueue),
+    request_body = Option<Reason>,
+    responses((status = 200, body = PauseOutcomeView))
+)]
 pub(super) async fn resume(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneQueue>,
+    Part(path): Part<OneQueue>,
     Body(body): Body,
 ) -> Reply {
-    let changed = site.acting(&access).queue(it.name()?).resume(body.read(Fields::reason)?).await?;
-    Ok(Json(json!({ "changed": changed })).into_response())
+    let queue = path.name()?;
+    let changed = site.acting(&access).queue(&queue).resume(body.into_request::<Reason>()?).await?;
+    Ok(Json(PauseOutcomeView { queue, paused: false, changed }).into_response())
 }
 
-/// Changes the given limits, and returns all limits.
+/// Changes the given limits, and returns all limits. `null` removes a limit.
+#[utoipa::path(
+    patch,
+    path = "/queues/{queue}/limits",
+    operation_id = "setLimits",
+    params(OneQueue),
+    request_body(
+        content = Option<LimitsRequest>,
+        example = json!({"rate": "100/m", "tasks": {"charge": {"concurrency": 4}}})
+    ),
+    responses((status = 200, body = LimitsView))
+)]
 pub(super) async fn set_limits(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneQueue>,
+    Part(path): Part<OneQueue>,
     Body(body): Body,
 ) -> Reply {
-    let (name, (reason, changes)) = (it.name()?, body.read(|it| Ok((it.reason()?, changes(it)?)))?);
+    let name = path.name()?;
+    let LimitsRequest { limits, reason } = body.into_request()?;
+    let changes = limits.into_changes()?;
+
     let queue = site.acting(&access).queue(&name);
     if !changes.is_empty() {
         queue.set_limits(changes, reason).await?;
     }
-    Ok(Json(views::limits(&name, &queue.limits().await?)).into_response())
+    Ok(Json(LimitsView::new(&name, &queue.limits().await?)).into_response())
 }
 
-fn changes(it: &mut Fields) -> Result<LimitChanges, HttpError> {
-    let mut changes = LimitChanges::new();
-    changes.depth = limit(it, "max_depth")?.map(|limit| limit.unwrap_or(Limit::Unlimited));
-    changes.concurrency = limit(it, "concurrency")?.map(|limit| limit.unwrap_or(Limit::Unlimited));
-    changes.rate = rate(it)?.map(|rate| rate.unwrap_or(Limit::Unlimited));
-    for (task, json) in it.take::<BTreeMap<String, Box<RawValue>>>("tasks")?.unwrap_or_default() {
-        let read = Fields::of_json(Some(&json)).and_then(|it| it.read(|it| Ok((limit(it, "limit")?, rate(it)?))));
-        let (limit, rate) = read.map_err(|error| error.at(&task).at("tasks"))?;
-        changes.tasks.extend(limit.map(|limit| (task.clone(), limit)));
-        changes.rates.extend(rate.map(|rate| (task, rate)));
+request_body! {
+    struct LimitsRequest {
+        limits: QueueLimitFields,
+        reason: Reason,
     }
-    Ok(changes)
 }
 
 /// The change of a limit: `None` keeps it, and `Some(None)` removes what was set by hand.
 type Change<T> = Option<Option<Limit<T>>>;
 
-fn limit(it: &mut Fields, name: &'static str) -> Result<Change<u32>, HttpError> {
-    change(it, name, "a whole number", |value| value.as_u64()?.try_into().ok())
+#[derive(Deserialize, ToSchema)]
+struct QueueLimitFields {
+    #[serde(default, deserialize_with = "count_change")]
+    #[schema(value_type = Option<LimitView>)]
+    max_depth: Change<u32>,
+    #[serde(default, deserialize_with = "count_change")]
+    #[schema(value_type = Option<LimitView>)]
+    concurrency: Change<u32>,
+    /// Such as `100/m`, or `none`.
+    #[serde(default, deserialize_with = "rate_change")]
+    #[schema(value_type = Option<String>)]
+    rate: Change<Rate>,
+    /// By task name.
+    #[schema(value_type = Option<BTreeMap<String, TaskLimitFields>>)]
+    tasks: Option<BTreeMap<String, Box<RawValue>>>,
 }
 
-fn rate(it: &mut Fields) -> Result<Change<Rate>, HttpError> {
-    change(it, "rate", "a rate such as \"100/m\"", |value| value.as_str()?.parse().ok())
+/// The limits of one task name. `null` restores the limit that the workers declare.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TaskLimitFields {
+    #[serde(default, deserialize_with = "count_change")]
+    #[schema(value_type = Option<LimitView>)]
+    concurrency: Change<u32>,
+    /// Such as `100/m`, or `none`.
+    #[serde(default, deserialize_with = "rate_change")]
+    #[schema(value_type = Option<String>)]
+    rate: Change<Rate>,
 }
 
-fn change<T>(
-    it: &mut Fields,
-    name: &'static str,
-    form: &str,
-    read: fn(&Value) -> Option<T>,
-) -> Result<Change<T>, HttpError> {
-    let wrong = || invalid(name, format!("write {form}, \"none\" or null"));
-    let limit = |value: Value| {
-        if value == "none" { Ok(Limit::Unlimited) } else { read(&value).map(Limit::AtMost).ok_or_else(wrong) }
-    };
-    it.nullable(name)?.map(|value| value.map(limit).transpose()).transpose()
+impl QueueLimitFields {
+    fn into_changes(self) -> Result<LimitChanges, HttpError> {
+        let mut changes = LimitChanges::new();
+        changes.depth = self.max_depth.map(|limit| limit.unwrap_or(Limit::Unlimited));
+        changes.concurrency = self.concurrency.map(|limit| limit.unwrap_or(Limit::Unlimited));
+        changes.rate = self.rate.map(|rate| rate.unwrap_or(Limit::Unlimited));
+
+        for (task, json) in self.tasks.unwrap_or_default() {
+            let limits = Fields::of_json(Some(&json)).and_then(Fields::into_request);
+            let TaskLimitFields { concurrency, rate } = limits.map_err(|error| error.at(&task).at("tasks"))?;
+            changes.tasks.extend(concurrency.map(|limit| (task.clone(), limit)));
+            changes.rates.extend(rate.map(|rate| (task, rate)));
+        }
+        Ok(changes)
+    }
+}
+
+fn count_change<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Change<u32>, D::Error> {
+    change(Value::deserialize(deserializer)?, "a whole number", |value| value.as_u64()?.try_into().ok())
+}
+
+fn rate_change<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Change<Rate>, D::Error> {
+    change(Value::deserialize(deserializer)?, "a rate such as \"100/m\"", |value| value.as_str()?.parse().ok())
+}
+
+fn change<T, E: de::Error>(value: Value, expected: &str, parse: fn(&Value) -> Option<T>) -> Result<Change<T>, E> {
+    if value.is_null() {
+        return Ok(Some(None));
+    }
+    let limit = if value == "none" { Some(Limit::Unlimited) } else { parse(&value).map(Limit::AtMost) };
+    let limit = limit.ok_or_else(|| E::custom(format!("write {expected}, \"none\" or null")))?;
+    Ok(Some(Some(limit)))
 }

@@ -3,26 +3,30 @@
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
 
 use super::body::Body;
-use super::calls;
-use super::fields::{Fields, invalid, missing};
-use super::lists::{chosen, page};
+use super::calls::{self, CallFields};
+use super::fields::{Fields, invalid, parse_field};
+use super::lists::{Page, chosen};
+use super::request::{Reason, request_body};
 use crate::admin::enqueue_by_name::NamedCall;
-use crate::admin::views;
+use crate::admin::views::{RemovedScheduleView, ScheduleRunView, ScheduleView};
 use crate::client::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
 use crate::internal::suggest;
 use crate::internal::times::duration;
 use crate::schedule::Recurrence;
-use crate::types::{MissedRunPolicy, OverlapPolicy, ScheduleId, Timing};
+use crate::types::{MissedRunPolicy, OverlapPolicy, QueueName, ScheduleId, Timing};
 use crate::web::errors::HttpError;
 use crate::web::extract::{Part, Reply, Shared};
 use crate::web::{Access, Role, Site};
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
 pub(super) struct OneSchedule {
+    /// The queue and the name.
+    #[param(example = "default:nightly")]
     id: String,
 }
 
@@ -32,127 +36,266 @@ impl OneSchedule {
     }
 }
 
-pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, params: Fields) -> Reply {
-    let mut found = Vec::new();
-    for queue in chosen(&site.client, params.read(|it| it.take("queue"))?.as_ref()).await? {
-        found.extend(site.client.queue(&queue).schedules().await?);
-    }
-    Ok(page(&found.iter_mut().map(|info| object(info, access.role())).collect::<Vec<_>>(), None))
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ListParams {
+    /// The default is all queues.
+    #[param(value_type = Option<QueueName>)]
+    queue: Option<String>,
 }
 
+request_body! {
+    struct AddScheduleRequest {
+        name: NameField,
+        change: ChangeScheduleRequest,
+    }
+}
+
+request_body! {
+    struct ChangeScheduleRequest {
+        call: CallFields,
+        timing: TimingFields,
+        reason: Reason,
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+struct NameField {
+    /// Unique in the queue.
+    #[schema(pattern = "^[A-Za-z0-9_][A-Za-z0-9_.:-]*$", max_length = 64)]
+    name: String,
+}
+
+#[derive(Deserialize, ToSchema)]
+struct TimingFields {
+    /// Such as `30 2 * * *`.
+    cron: Option<String>,
+    /// The time zone of `cron`.
+    tz: Option<String>,
+    /// An interval instead of `cron`.
+    #[schema(examples("10m"))]
+    every: Option<String>,
+    #[schema(value_type = Option<MissedRunPolicy>)]
+    missed: Option<String>,
+    #[schema(value_type = Option<OverlapPolicy>)]
+    overlap: Option<String>,
+}
+
+/// Lists schedules.
+#[utoipa::path(
+    get,
+    path = "/schedules",
+    operation_id = "listSchedules",
+    params(ListParams),
+    responses((status = 200, body = Page<ScheduleView>))
+)]
+pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, params: Fields) -> Reply {
+    let ListParams { queue } = params.into_request()?;
+    let mut schedules = Vec::new();
+    for queue in chosen(&site.client, queue.as_ref()).await? {
+        schedules.extend(site.client.queue(&queue).schedules().await?);
+    }
+    Ok(Page::new(schedules.iter().map(|info| view(info, &access))).into_response())
+}
+
+/// Returns a schedule.
+#[utoipa::path(
+    get,
+    path = "/schedules/{id}",
+    operation_id = "getSchedule",
+    params(OneSchedule),
+    responses((status = 200, body = ScheduleView))
+)]
 pub(super) async fn one(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneSchedule>,
+    Part(path): Part<OneSchedule>,
 ) -> Reply {
-    show(&site, &access, it.id()?).await
+    show(&site, &access, path.id()?).await
 }
 
-pub(super) async fn add(State(site): Shared, Extension(access): Extension<Access>, Body(mut body): Body) -> Reply {
-    let name: String = body.take("name")?.ok_or_else(|| missing("name"))?;
-    let (schedules, call) = (acting(&site, &access, body.reason()?), calls::read(&mut body)?);
-    let id = schedules.add(new_schedule(&site, &name, call, body).await?).await?;
+/// Adds a schedule.
+#[utoipa::path(
+    post,
+    path = "/schedules",
+    operation_id = "addSchedule",
+    request_body(
+        content = AddScheduleRequest,
+        example = json!({"name": "nightly", "task": "report", "cron": "30 2 * * *"})
+    ),
+    responses((status = 200, body = ScheduleView), (status = 409, description = "Another schedule has the name."))
+)]
+pub(super) async fn add(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+    let AddScheduleRequest { name, change: request } = body.into_request()?;
+    let schedule = request.schedule(&site, &name.name, request.call.parse()?).await?;
+    let id = acting(&site, &access, request.reason).add(schedule).await?;
     show(&site, &access, id).await
 }
 
+/// Replaces a schedule.
+#[utoipa::path(
+    put,
+    path = "/schedules/{id}",
+    operation_id = "changeSchedule",
+    params(OneSchedule),
+    request_body(
+        content = ChangeScheduleRequest,
+        example = json!({"task": "report", "every": "12h"})
+    ),
+    responses(
+        (status = 200, body = ScheduleView),
+        (status = 409, description = "The schedule is declared in code."),
+    )
+)]
 pub(super) async fn change(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneSchedule>,
-    Body(mut body): Body,
+    Part(path): Part<OneSchedule>,
+    Body(body): Body,
 ) -> Reply {
-    let (id, schedules, mut call) = (it.id()?, acting(&site, &access, body.reason()?), calls::read(&mut body)?);
+    let id = path.id()?;
+    let request: ChangeScheduleRequest = body.into_request()?;
+    let mut call = request.call.parse()?;
     if call.queue.get_or_insert_with(|| id.queue().to_string()) != id.queue().as_str() {
         return Err(invalid("queue", "a schedule stays in its queue: remove it, and add another one"));
     }
-    schedules.change(new_schedule(&site, id.name(), call, body).await?).await?;
+
+    let schedule = request.schedule(&site, id.name(), call).await?;
+    acting(&site, &access, request.reason).change(schedule).await?;
     show(&site, &access, id).await
 }
 
+/// Removes a schedule.
+#[utoipa::path(
+    delete,
+    path = "/schedules/{id}",
+    operation_id = "removeSchedule",
+    params(OneSchedule, ("reason" = Option<String>, Query, description = "For the audit log.")),
+    responses(
+        (status = 200, body = RemovedScheduleView),
+        (status = 409, description = "The schedule is declared in code."),
+    )
+)]
 pub(super) async fn remove(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneSchedule>,
+    Part(path): Part<OneSchedule>,
     params: Fields,
 ) -> Reply {
-    let id = it.id()?;
-    acting(&site, &access, params.read(Fields::reason)?).remove(&id).await?;
-    Ok(Json(json!({ "id": id.to_string() })).into_response())
+    let id = path.id()?;
+    acting(&site, &access, params.into_request()?).remove(&id).await?;
+    Ok(Json(RemovedScheduleView::new(&id)).into_response())
 }
 
+/// Pauses a schedule.
+#[utoipa::path(
+    post,
+    path = "/schedules/{id}/pause",
+    operation_id = "pauseSchedule",
+    params(OneSchedule),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ScheduleView))
+)]
 pub(super) async fn pause(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneSchedule>,
+    Part(path): Part<OneSchedule>,
     Body(body): Body,
 ) -> Reply {
-    let id = it.id()?;
-    acting(&site, &access, body.read(Fields::reason)?).pause(&id).await?;
+    let id = path.id()?;
+    acting(&site, &access, body.into_request()?).pause(&id).await?;
     show(&site, &access, id).await
 }
 
+/// Resumes a schedule.
+#[utoipa::path(
+    post,
+    path = "/schedules/{id}/resume",
+    operation_id = "resumeSchedule",
+    params(OneSchedule),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ScheduleView))
+)]
 pub(super) async fn resume(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneSchedule>,
+    Part(path): Part<OneSchedule>,
     Body(body): Body,
 ) -> Reply {
-    let id = it.id()?;
-    acting(&site, &access, body.read(Fields::reason)?).resume(&id).await?;
+    let id = path.id()?;
+    acting(&site, &access, body.into_request()?).resume(&id).await?;
     show(&site, &access, id).await
 }
 
+/// Enqueues a task of a schedule now.
+#[utoipa::path(
+    post,
+    path = "/schedules/{id}/run",
+    operation_id = "runSchedule",
+    params(OneSchedule),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ScheduleRunView))
+)]
 pub(super) async fn run(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneSchedule>,
+    Part(path): Part<OneSchedule>,
     Body(body): Body,
 ) -> Reply {
-    let id = it.id()?;
-    let task = acting(&site, &access, body.read(Fields::reason)?).run_now(&id).await?;
-    Ok(Json(json!({ "id": id.to_string(), "task": task.id() })).into_response())
+    let id = path.id()?;
+    let task = acting(&site, &access, body.into_request()?).run_now(&id).await?;
+    Ok(Json(ScheduleRunView::new(&id, task.id())).into_response())
 }
 
-fn acting(site: &Site, access: &Access, reason: String) -> Schedules {
+fn acting(site: &Site, access: &Access, reason: Reason) -> Schedules {
     site.acting(access).schedules().reason(reason)
 }
 
 async fn show(site: &Site, access: &Access, id: ScheduleId) -> Reply {
-    let mut info = site.client.schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?;
-    Ok(Json(object(&mut info, access.role())).into_response())
+    let info = site.client.schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?;
+    Ok(Json(view(&info, access)).into_response())
 }
 
-fn object(info: &mut ScheduleInfo, role: Role) -> impl Serialize {
-    if role == Role::Read {
-        info.schedule.spec.payload = "null".into();
+fn view(info: &ScheduleInfo, access: &Access) -> ScheduleView {
+    let mut view = ScheduleView::new(info);
+    if access.role() == Role::Read {
+        view.redact();
     }
-    views::schedule(info)
+    view
 }
 
-/// Returns the schedule of a call, with the times in the remaining fields.
-async fn new_schedule(site: &Site, name: &str, call: NamedCall, mut body: Fields) -> Result<NewSchedule, HttpError> {
-    let missed =
-        body.parse("missed", |text| one_of(text, MissedRunPolicy::ALL, MissedRunPolicy::as_str))?.unwrap_or_default();
-    let overlap =
-        body.parse("overlap", |text| one_of(text, OverlapPolicy::ALL, OverlapPolicy::as_str))?.unwrap_or_default();
-    let (group, recurrence) = (body.take("group")?, body.read(recurrence)?);
-    let definition = site.definition(&call.task).await?;
-    let task = definition.scheduled(calls::new_task(site, &definition, call)?, group)?;
-    Ok(NewSchedule::from_task(name, recurrence, task)?.missed(missed).overlap(overlap))
+impl ChangeScheduleRequest {
+    async fn schedule(&self, site: &Site, name: &str, call: NamedCall) -> Result<NewSchedule, HttpError> {
+        let TimingFields { missed, overlap, .. } = &self.timing;
+        let missed = parse_field("missed", missed.as_deref(), |text| {
+            one_of(text, MissedRunPolicy::ALL, MissedRunPolicy::as_str)
+        })?;
+        let overlap =
+            parse_field("overlap", overlap.as_deref(), |text| one_of(text, OverlapPolicy::ALL, OverlapPolicy::as_str))?;
+        let recurrence = self.timing.recurrence()?;
+
+        let definition = site.definition(&call.task).await?;
+        let task = definition.scheduled(calls::new_task(site, &definition, call)?, self.call.group.clone())?;
+        Ok(NewSchedule::from_task(name, recurrence, task)?
+            .missed(missed.unwrap_or_default())
+            .overlap(overlap.unwrap_or_default()))
+    }
 }
 
-fn recurrence(it: &mut Fields) -> Result<Recurrence, HttpError> {
-    match (it.take::<String>("cron")?, it.take::<String>("tz")?, it.parse("every", duration)?) {
-        (Some(cron), zone, None) => {
-            Recurrence::cron(&cron, zone.as_deref().unwrap_or(Timing::UTC)).map_err(|error| invalid("cron", error))
+impl TimingFields {
+    fn recurrence(&self) -> Result<Recurrence, HttpError> {
+        match (&self.cron, self.tz.as_deref(), parse_field("every", self.every.as_deref(), duration)?) {
+            (Some(cron), zone, None) => {
+                Recurrence::cron(cron, zone.unwrap_or(Timing::UTC)).map_err(|error| invalid("cron", error))
+            }
+            (None, None, Some(every)) => Recurrence::every(every).map_err(|error| invalid("every", error)),
+            _ => Err(invalid("cron", "send either `cron` with an optional `tz`, or `every`")),
         }
-        (None, None, Some(every)) => Recurrence::every(every).map_err(|error| invalid("every", error)),
-        _ => Err(invalid("cron", "send either `cron` with an optional `tz`, or `every`")),
     }
 }
 
 fn one_of<T: Copy, const N: usize>(text: &str, all: [T; N], name: fn(T) -> &'static str) -> Result<T, String> {
     all.into_iter()
-        .find(|it| name(*it) == text)
+        .find(|value| name(*value) == text)
         .ok_or_else(|| format!("write one of {}", suggest::list(&all.map(name))))
 }

@@ -4,23 +4,31 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use super::fields::Fields;
 use super::filters;
-use super::lists::{Paging, Position, chosen, of_list, page_at};
+use super::lists::{Page, Paging, Position, chosen, of_list, page_at};
 use super::waits::{waiting, waits};
 use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
 use crate::admin::unavailable::Unavailable;
-use crate::admin::views;
+use crate::admin::views::{RawJson, RecordView, TaskView};
 use crate::client::Client;
 use crate::store::TaskQuery;
-use crate::types::{ListOrder, Record, Status, TaskId, TaskSummary, Timestamp, raw_json};
+use crate::types::{ListOrder, Record, Status, TaskId, TaskSummary, Timestamp};
 use crate::web::errors::HttpError;
 use crate::web::extract::{OneTask, Params, Part, Reply, Shared};
 use crate::web::{Access, Role, Site};
 
+/// Lists tasks.
+#[utoipa::path(
+    get,
+    path = "/tasks",
+    operation_id = "listTasks",
+    params(Paging),
+    responses((status = 200, body = Page<TaskView>))
+)]
 pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, mut params: Fields) -> Reply {
     let client = &site.client;
     let now = client.store().describe().await?.now;
@@ -40,7 +48,7 @@ pub(super) async fn list(State(site): Shared, Extension(access): Extension<Acces
     let reads_much = statuses.iter().any(|status| status.is_terminal());
     let _alone = if reads_much { Some(site.reads_much.lock().await) } else { None };
     let Some(at) = Position::find(client, &paging, &mut unavailable).await? else {
-        return Ok(page_at(&[], None, now, &unavailable));
+        return Ok(page_at::<TaskView>([], None, now, &unavailable));
     };
     let order = if newest_first { ListOrder::NewestFirst } else { ListOrder::default() };
     let query =
@@ -70,14 +78,22 @@ async fn listed(
     unavailable: &Unavailable,
 ) -> Reply {
     let workers = client.workers_if_available().await?;
-    let object = |task| views::task(task, waits_for_worker(&workers, task));
-    Ok(page_at(&tasks.iter().map(object).collect::<Vec<_>>(), next, now, unavailable))
+    let object = |task| TaskView::new(task, waits_for_worker(&workers, task));
+    Ok(page_at(tasks.iter().map(object), next, now, unavailable))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TaskWait {
+    /// How long to wait for the end of the task: a duration of at most `50s`.
     wait: Option<String>,
+}
+
+/// A task that has not finished.
+#[derive(Serialize, ToSchema)]
+struct Unfinished {
+    status: Status,
 }
 
 /// Returns a task when it is finished, or after the wait.
@@ -87,35 +103,53 @@ async fn find(site: &Site, it: &OneTask, wait: &TaskWait) -> Result<(TaskId, Rec
     let _permit = if wait.is_zero() { None } else { Some(waiting(site)?) };
     match site.client.get_after(&id, wait).await? {
         Some(record) => Ok((id, record)),
-        None => Err(HttpError::no_task_concurrency()),
+        None => Err(HttpError::task_not_found()),
     }
 }
 
+/// Returns a task when it has finished, or after `wait`.
+#[utoipa::path(
+    get,
+    path = "/tasks/{id}",
+    operation_id = "getTask",
+    params(OneTask, TaskWait),
+    responses((status = 200, body = RecordView))
+)]
 pub(super) async fn one(
     State(site): Shared,
     Extension(access): Extension<Access>,
     Part(it): Part<OneTask>,
     Params(wait): Params<TaskWait>,
 ) -> Reply {
-    let (id, mut record) = find(&site, &it, &wait).await?;
+    let (id, record) = find(&site, &it, &wait).await?;
+    let mut view = RecordView::new(&record, site.client.steps(&id).await?);
     if access.role() == Role::Read {
-        record.payload = "null".into();
-        (record.result, record.checkpoint, record.log) = (None, None, Vec::new());
+        view.redact();
     }
-    let steps = site.client.steps(&id).await?;
-    Ok(Json(views::record(&record, &steps)).into_response())
+    Ok(Json(view).into_response())
 }
 
+/// Returns the result of a task.
+#[utoipa::path(
+    get,
+    path = "/tasks/{id}/result",
+    operation_id = "getResult",
+    params(OneTask, TaskWait),
+    responses(
+        (status = 200, body = RawJson, description = "The stored JSON."),
+        (status = 202, body = Unfinished, description = "The task has not finished."),
+        (status = 409, description = "The task ended without success."),
+    )
+)]
 pub(super) async fn result(State(site): Shared, Part(it): Part<OneTask>, Params(wait): Params<TaskWait>) -> Reply {
     let (_, record) = find(&site, &it, &wait).await?;
     match record.status {
-        Status::Succeeded => Ok(Json(record.result.as_deref().map(raw_json)).into_response()),
-        status if !status.is_terminal() => {
-            Ok((StatusCode::ACCEPTED, Json(json!({ "status": status }))).into_response())
-        }
+        Status::Succeeded => Ok(Json(record.result.as_deref().map(RawJson::new)).into_response()),
+        status if !status.is_terminal() => Ok((StatusCode::ACCEPTED, Json(Unfinished { status })).into_response()),
         status => {
             let failure = record.attempts.last().map(|attempt| format!(": {}", attempt.failure)).unwrap_or_default();
-            Err(HttpError::conflict(format!("the task has the status {status}{failure}")).with("task_status", status))
+            Err(HttpError::conflict(format!("the task has the status {status}{failure}"))
+                .with(|problem| problem.task_status = Some(status)))
         }
     }
 }

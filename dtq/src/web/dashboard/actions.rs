@@ -53,7 +53,7 @@ async fn on_tasks(visit: &Visit, action: TaskAction) -> Result<Response, HttpErr
 fn applied(outcome: &ActionOutcome) -> Result<(), HttpError> {
     match outcome {
         ActionOutcome::Done | ActionOutcome::Requested => Ok(()),
-        ActionOutcome::NotFound => Err(HttpError::no_task_concurrency()),
+        ActionOutcome::NotFound => Err(HttpError::task_not_found()),
         outcome => Err(HttpError::conflict(outcome.to_string())),
     }
 }

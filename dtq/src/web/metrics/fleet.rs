@@ -7,13 +7,14 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 
 use super::text::Metrics;
+use crate::admin::autoscaling::desired_slots;
 use crate::admin::overview::{Overview, QueueState, read_each};
 use crate::internal::labels::Labels;
 use crate::internal::lock;
 use crate::store::StoreError;
 use crate::types::Status;
+use crate::web::Site;
 use crate::web::extract::Shared;
-use crate::web::{Site, scale};
 
 /// Shorter than the default timeout of Prometheus, so that it learns of a store that does not reply.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -28,9 +29,8 @@ pub(in crate::web) async fn get(State(site): Shared) -> Response {
 
 async fn read(site: &Site) -> Result<Metrics, StoreError> {
     let overview = &site.overview().await?;
-    let wanted = read_each(&overview.queues, |it| {
-        scale::slots_wanted(&site.client, &it.name, &it.stats, &it.limits, &it.minutes)
-    });
+    let wanted =
+        read_each(&overview.queues, |it| desired_slots(&site.client, &it.name, &it.stats, &it.limits, &it.minutes));
     let wanted = wanted.await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let slots: u64 = overview.workers.iter().map(|worker| u64::from(worker.concurrency)).sum();
     let (mut all, labels) = (Metrics::default(), &mut lock(&site.labels));
@@ -47,7 +47,7 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
     for (queue, wanted) in overview.queues.iter().zip(wanted) {
         let group = groups.entry(labels.queue(queue.name.as_str())).or_default();
         group.queues.push(queue);
-        group.slots_wanted += wanted;
+        group.desired_slots += wanted;
     }
     queues(&mut all, &groups);
     schedules(&mut all, overview, labels);
@@ -58,7 +58,7 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
 #[derive(Default)]
 struct Group<'a> {
     queues: Vec<&'a QueueState>,
-    slots_wanted: u64,
+    desired_slots: u64,
 }
 
 impl Group<'_> {
@@ -83,9 +83,9 @@ fn queues(all: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
     sums(all.counter("dtq_queue_retries_total", "Retries that were scheduled."), |it| it.stats.retries);
     sums(all.gauge("dtq_queue_dead_letters", "Dead letters that are kept."), |it| it.stats.dead_letters);
     sums(all.gauge("dtq_queue_paused", "Whether the queue is paused."), |it| it.limits.paused.is_some().into());
-    all.gauge("dtq_queue_slots_wanted", "Slots that would run all ready tasks within 30 s.");
+    all.gauge("dtq_queue_desired_slots", "Slots that would run all ready tasks within 30 s.");
     for (queue, group) in groups {
-        all.value(&[("queue", queue)], group.slots_wanted);
+        all.value(&[("queue", queue)], group.desired_slots);
     }
     all.gauge("dtq_queue_oldest_queued_seconds", "How long the oldest ready task has waited.");
     for (queue, group) in groups {

@@ -39,7 +39,7 @@ impl List {
         let more = letters.len() > self.limit;
         letters.truncate(self.limit);
         if self.json {
-            letters.iter().try_for_each(|letter| session.out.json(&views::dead_letter(letter)))?;
+            letters.iter().try_for_each(|letter| session.out.json(&views::DeadLetterView::new(letter)))?;
         } else {
             let now = session.now().await?;
             let mut table = Table::new(&[word("id"), word("task"), number("attempt"), word("failed"), prose("error")]);
@@ -84,7 +84,7 @@ impl Group {
             let Some(found) = session.unless_down(&queue, found)? else { continue };
             for group in &found.groups {
                 match self.json {
-                    true => session.out.json(&views::error_group(&queue, group))?,
+                    true => session.out.json(&views::ErrorGroupView::new(&queue, group))?,
                     false => table.row([
                         group.count.into(),
                         (&queue).into(),

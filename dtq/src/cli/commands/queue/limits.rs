@@ -80,7 +80,7 @@ impl Limits {
         }
         let limits = session.client.queue(&self.queue).limits().await?;
         match self.json {
-            true => session.out.json(&views::limits(&self.queue, &limits)),
+            true => session.out.json(&views::LimitsView::new(&self.queue, &limits)),
             false => {
                 let now = session.now().await?;
                 show(session, &self.queue, &limits, now)

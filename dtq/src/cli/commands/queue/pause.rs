@@ -1,8 +1,8 @@
 //! The commands `queue pause` and `queue resume`.
 
 use clap::Args;
-use serde_json::json;
 
+use crate::admin::views::PauseOutcomeView;
 use crate::cli::failure::Done;
 use crate::cli::session::Session;
 use crate::types::QueueName;
@@ -41,7 +41,7 @@ impl Pause {
                 (false, false) => "nothing to do: it is not paused",
             };
             match self.json {
-                true => session.out.json(&json!({ "queue": name, "paused": pause, "changed": changed }))?,
+                true => session.out.json(&PauseOutcomeView { queue: name.clone(), paused: pause, changed })?,
                 false => session.out.line(&format!("{name}: {words}"))?,
             }
         }

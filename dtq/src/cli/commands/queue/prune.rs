@@ -2,14 +2,13 @@
 
 use bytesize::ByteSize;
 use clap::Args;
-use serde_json::json;
 
+use crate::admin::views::PrunedView;
 use crate::cli::confirm::Consent;
 use crate::cli::failure::Done;
 use crate::cli::session::Session;
 use crate::cli::settings::size;
 use crate::internal::phrases::count;
-use crate::store::Pruned;
 use crate::types::QueueName;
 
 /// The records to delete.
@@ -47,15 +46,16 @@ impl Prune {
         }
         let keep = if self.dry_run { u64::MAX } else { self.keep };
         for queue in queues {
-            let Pruned { tasks, freed, kept } = session.acting().queue(&queue).prune(keep, &self.reason).await?;
-            let object = json!({ "queue": queue, "pruned": tasks, "freed_bytes": freed, "kept_bytes": kept });
-            let (records, freed, kept) = (count(tasks, "record"), ByteSize(freed), ByteSize(kept));
-            match (self.json, self.dry_run) {
-                (true, _) => session.out.json(&object)?,
-                (false, true) => session.out.line(&format!("{queue}: {kept} can be pruned"))?,
-                (false, false) => {
-                    session.out.line(&format!("{queue}: {records} pruned, {freed} freed, {kept} kept"))?;
-                }
+            let pruned = session.acting().queue(&queue).prune(keep, &self.reason).await?;
+            let kept = ByteSize(pruned.kept);
+            if self.json {
+                session.out.json(&PrunedView::new(&queue, &pruned))?;
+            } else if self.dry_run {
+                session.out.line(&format!("{queue}: {kept} can be pruned"))?;
+            } else {
+                let records = count(pruned.tasks, "record");
+                let freed = ByteSize(pruned.freed);
+                session.out.line(&format!("{queue}: {records} pruned, {freed} freed, {kept} kept"))?;
             }
         }
         Ok(())

@@ -1,9 +1,9 @@
 //! The commands `schedule run`, `pause`, `resume` and `remove`.
 
 use clap::Args;
-use serde_json::json;
 
-use super::{explain, not_found};
+use super::{explain, not_found, print_json};
+use crate::admin::views::{RemovedScheduleView, ScheduleRunView};
 use crate::cli::confirm::Consent;
 use crate::cli::failure::Done;
 use crate::cli::session::Session;
@@ -39,7 +39,7 @@ impl Selection {
                 Err(error) => return Err(explain(session, error).await),
             };
             match self.json {
-                true => session.out.json(&json!({ "schedule": id.to_string(), "id": handle.id() }))?,
+                true => session.out.json(&ScheduleRunView::new(id, handle.id()))?,
                 false => session.out.line(&handle.id().to_string())?,
             }
         }
@@ -55,7 +55,7 @@ impl Selection {
                 return Err(explain(session, error).await);
             }
             match self.json {
-                true => session.out.json(&json!({ "schedule": id.to_string(), "paused": pause }))?,
+                true => print_json(session, id).await?,
                 false => session.out.line(&format!("{id}: {}", if pause { "paused" } else { "resumed" }))?,
             }
         }
@@ -89,7 +89,7 @@ impl Remove {
                 return Err(explain(session, error).await);
             }
             match self.selection.json {
-                true => session.out.json(&json!({ "schedule": id.to_string(), "removed": true }))?,
+                true => session.out.json(&RemovedScheduleView::new(id))?,
                 false => session.out.line(&format!("{id}: removed"))?,
             }
         }

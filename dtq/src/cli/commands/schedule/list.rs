@@ -29,7 +29,7 @@ impl List {
             schedules.extend(session.unless_down(&queue, found)?.unwrap_or_default());
         }
         if self.json {
-            return schedules.iter().try_for_each(|info| session.out.json(&views::schedule(info)));
+            return schedules.iter().try_for_each(|info| session.out.json(&views::ScheduleView::new(info)));
         }
         let table = table(&schedules, session.now().await?);
         session.out.table(&table, "there is no schedule")
@@ -63,7 +63,7 @@ fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
             schedule.last.map(|last| ago(last, now)).unwrap_or_default().into(),
             schedule.enqueued.into(),
             schedule.skipped.into(),
-            views::origin(schedule.origin).into(),
+            views::origin_name(schedule.origin).into(),
             (&info.description).into(),
         ]);
     }

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueEnum};
-use serde_json::json;
 
-use super::explain;
+use super::{explain, print_json};
 use crate::cli::commands::enqueue::CallArgs;
 use crate::cli::failure::{Done, Failure};
 use crate::cli::session::Session;
@@ -97,8 +96,7 @@ impl Make {
             return Err(explain(session, error).await);
         }
         if self.json {
-            let next = next.map(|at| at.to_string());
-            return session.out.json(&json!({ "id": id.to_string(), "words": words, "next": next }));
+            return print_json(session, &id).await;
         }
         let next = next.map(|at| format!("; next {}", absolute(at))).unwrap_or_default();
         session.out.line(&format!("{id}: {words}{next}"))

@@ -6,6 +6,7 @@ mod make;
 
 use clap::Subcommand;
 
+use crate::admin::views::ScheduleView;
 use crate::cli::failure::{Done, Failure};
 use crate::cli::session::{Session, unknown};
 use crate::client::ScheduleError;
@@ -66,4 +67,12 @@ async fn not_found(session: &Session, id: &ScheduleId) -> Failure {
     let known: Vec<_> = known.iter().map(|info| info.schedule.spec.id.to_string()).collect();
     let known: Vec<_> = known.iter().map(String::as_str).collect();
     unknown("schedule", &id.to_string(), &known, &format!("`{} schedule list` lists them", session.program))
+}
+
+/// Prints a schedule as it is after a change.
+async fn print_json(session: &mut Session, id: &ScheduleId) -> Done {
+    match session.client.schedules().get(id).await? {
+        Some(info) => session.out.json(&ScheduleView::new(&info)),
+        None => Err(not_found(session, id).await),
+    }
 }

@@ -28,7 +28,7 @@ const SHOWN_BYTES: usize = 16 << 10;
 
 /// Returns the task in the field `id`.
 pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record, HttpError> {
-    visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(HttpError::no_task_concurrency)
+    visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(HttpError::task_not_found)
 }
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {

@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::store::StoreError;
 use crate::types::{AttemptCounts, QueueLimits, QueueName, QueueStats, SeriesPoint};
 
-/// The time in which the wanted slots run all ready tasks, in seconds.
+/// The time in which the desired slots run all ready tasks, in seconds.
 const TARGET: f64 = 30.0;
 
 /// The assumed duration of a task if no attempt ended within the last hour, in seconds.
@@ -16,7 +16,7 @@ const ASSUMED: f64 = 1.0;
 const AHEAD: Duration = Duration::from_secs(60);
 
 /// Returns the slots that a queue needs. `minutes`: its series of the last hour.
-pub(super) async fn slots_wanted(
+pub(crate) async fn desired_slots(
     client: &Client,
     queue: &QueueName,
     stats: &QueueStats,

@@ -1,0 +1,214 @@
+//! Views of the whole store: its overview, workers, checks, events and audit log.
+
+use serde::Serialize;
+
+use super::{QueueView, millis};
+use crate::admin::diagnostics::doctor::{CheckResult, Level};
+use crate::admin::diagnostics::unknown_tasks::UnknownTasks;
+use crate::admin::overview::{Overview, QueueState};
+use crate::types::{AuditEntry, Event, QueueName, RunningTask, TaskId, Timestamp, WorkerId, WorkerInfo};
+
+/// The store with all its queues and workers.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct OverviewView {
+    store: StoreView,
+    /// The time of the store.
+    at: Timestamp,
+    queues: Vec<QueueOverviewView>,
+    /// The queues that could not be read. `@fleet` means that the list of queues is unavailable, so others may be missing, too.
+    unavailable: Vec<String>,
+    workers: Vec<WorkerView>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+struct StoreView {
+    /// `null` for the `read` role.
+    address: Option<String>,
+    product: String,
+    version: String,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+struct QueueOverviewView {
+    #[serde(flatten)]
+    queue: QueueView,
+    /// How long the oldest ready task has waited.
+    oldest_ready_ms: Option<u64>,
+    unknown_tasks: Vec<UnknownTasksView>,
+}
+
+/// Unfinished tasks whose task function no live worker has.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+struct UnknownTasksView {
+    task: String,
+    count: usize,
+    /// How long ago the oldest one was enqueued.
+    oldest_ms: u64,
+}
+
+impl OverviewView {
+    pub(crate) fn new(overview: &Overview) -> Self {
+        Self {
+            store: StoreView {
+                address: Some(overview.address.clone()),
+                product: overview.store.product.to_string(),
+                version: overview.store.version.clone(),
+            },
+            at: overview.now(),
+            queues: overview.queues.iter().map(|queue| QueueOverviewView::new(queue, overview.now())).collect(),
+            unavailable: overview.missing().map(|(name, _)| name.to_owned()).collect(),
+            workers: overview.workers.iter().map(WorkerView::new).collect(),
+        }
+    }
+
+    /// Removes the address of the store.
+    #[cfg(feature = "web")]
+    pub(crate) fn redact(&mut self) {
+        self.store.address = None;
+    }
+}
+
+impl QueueOverviewView {
+    fn new(queue: &QueueState, now: Timestamp) -> Self {
+        let unknown_tasks = |tasks: &UnknownTasks| UnknownTasksView {
+            task: tasks.task.clone(),
+            count: tasks.count,
+            oldest_ms: millis(tasks.age(now)),
+        };
+        Self {
+            queue: QueueView::new(&queue.name, &queue.stats),
+            oldest_ready_ms: queue.oldest.map(millis),
+            unknown_tasks: queue.unknown.iter().map(unknown_tasks).collect(),
+        }
+    }
+}
+
+/// A live worker.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct WorkerView {
+    id: String,
+    queues: Vec<QueueName>,
+    /// The names and aliases of its task functions.
+    tasks: Vec<String>,
+    concurrency: u32,
+    running: u32,
+    /// The number of slots whose blocking function still runs although its attempt has ended.
+    hanging: u32,
+    /// What the worker fails to do, if it is stalled.
+    stalled: Option<String>,
+    version: String,
+    longest_running: Vec<RunningTask>,
+    started_at: Timestamp,
+    last_heartbeat_at: Timestamp,
+}
+
+impl WorkerView {
+    pub(crate) fn new(worker: &WorkerInfo) -> Self {
+        Self {
+            id: worker.id.to_string(),
+            queues: worker.queues.clone(),
+            tasks: worker.tasks.clone(),
+            concurrency: worker.concurrency,
+            running: worker.running,
+            hanging: worker.hanging,
+            stalled: worker.stalled.clone(),
+            version: worker.version.clone(),
+            longest_running: worker.longest.clone(),
+            started_at: worker.started_at,
+            last_heartbeat_at: worker.seen_at,
+        }
+    }
+}
+
+/// The result of one check of `doctor`.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct CheckView {
+    level: Level,
+    /// What was checked, such as `store` or `workers`.
+    check: &'static str,
+    message: String,
+    remedy: Option<String>,
+}
+
+impl CheckView {
+    pub(crate) fn new(result: &CheckResult) -> Self {
+        Self {
+            level: result.level,
+            check: result.check,
+            message: result.message.clone(),
+            remedy: result.remedy.clone(),
+        }
+    }
+}
+
+/// An event of a task or a worker.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct EventView {
+    /// Such as `TASK_SUCCEEDED`.
+    kind: &'static str,
+    at: Timestamp,
+    task_id: Option<TaskId>,
+    queue: Option<QueueName>,
+    attempt: Option<u32>,
+    worker: Option<String>,
+}
+
+impl EventView {
+    pub(crate) fn new(event: &Event) -> Self {
+        Self {
+            kind: event.kind.as_str(),
+            at: event.at,
+            task_id: event.task.clone(),
+            queue: event.task.as_ref().map(|id| id.queue().clone()),
+            attempt: event.task.is_some().then_some(event.attempt),
+            worker: event.worker.as_ref().map(WorkerId::to_string),
+        }
+    }
+}
+
+/// A manual action.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct AuditEntryView {
+    at: Timestamp,
+    queue: QueueName,
+    action: &'static str,
+    /// A task id, a queue, a schedule, or a filter.
+    target: String,
+    /// The number of tasks that the action changed.
+    tasks: u64,
+    actor: String,
+    reason: String,
+}
+
+impl AuditEntryView {
+    pub(crate) fn new(entry: &AuditEntry) -> Self {
+        Self {
+            at: entry.at,
+            queue: entry.queue.clone(),
+            action: entry.action.as_str(),
+            target: entry.target.clone(),
+            tasks: entry.tasks,
+            actor: entry.by.actor.clone(),
+            reason: entry.by.reason.clone(),
+        }
+    }
+}
+
+/// Stored tasks that a program cannot run, for the same reason.
+#[cfg(feature = "cli")]
+#[derive(Serialize)]
+pub(crate) struct IncompatibleTasksView<'a> {
+    pub(crate) queue: &'a QueueName,
+    pub(crate) task: &'a str,
+    pub(crate) count: u64,
+    pub(crate) reason: &'a str,
+    pub(crate) example: &'a TaskId,
+}

@@ -1,0 +1,172 @@
+//! Views of queues and their limits.
+
+use serde::{Serialize, Serializer};
+
+use crate::types::{Limit, QueueLimits, QueueName, QueueStats, Status, TaskLimit, Timestamp, WaitingGroup};
+
+/// A queue with the number of its tasks by status.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct QueueView {
+    queue: QueueName,
+    #[serde(flatten)]
+    counts: StatusCounts,
+    /// The number of retries since the queue was created.
+    retries: u64,
+}
+
+impl QueueView {
+    pub(crate) fn new(queue: &QueueName, stats: &QueueStats) -> Self {
+        Self { queue: queue.clone(), counts: StatusCounts(*stats), retries: stats.retries }
+    }
+}
+
+/// An object with one field for each status.
+pub(crate) struct StatusCounts(QueueStats);
+
+impl Serialize for StatusCounts {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(Status::ALL.map(|status| (status.as_str(), self.0.of(status))))
+    }
+}
+
+/// The limits of a queue, and their current use. `null` means no limit.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct LimitsView {
+    queue: QueueName,
+    paused: Option<PauseView>,
+    /// The number of tasks that count towards `max_depth`.
+    depth: u64,
+    max_depth: Option<u32>,
+    running: u64,
+    concurrency: Option<u32>,
+    /// Such as `100/m`.
+    rate: Option<String>,
+    tasks: Vec<TaskLimitsView>,
+}
+
+/// Who paused a queue, and why.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+struct PauseView {
+    since: Timestamp,
+    actor: String,
+    reason: String,
+}
+
+/// The limits of one task name.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+struct TaskLimitsView {
+    task: String,
+    running: u64,
+    /// The concurrency limit in force.
+    concurrency: Option<u32>,
+    /// The concurrency limit that the workers declare.
+    declared_concurrency: Option<u32>,
+    /// The concurrency limit that an operator has set. It takes precedence.
+    concurrency_override: Option<LimitView>,
+    /// The rate limit in force.
+    rate: Option<String>,
+    /// No task starts until then, because a service has refused a call.
+    rate_limited_until: Option<Timestamp>,
+    /// The number of queued tasks without a group that a limit keeps from starting.
+    throttled: u64,
+    /// The number of groups with queued tasks.
+    waiting_groups: u64,
+    /// The groups with the most queued tasks.
+    busiest_groups: Vec<GroupView>,
+}
+
+/// A group of tasks, such as a tenant.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+struct GroupView {
+    group: String,
+    queued: u64,
+    /// No task of the group starts until then, because a service has refused a call.
+    rate_limited_until: Option<Timestamp>,
+}
+
+/// A number, or `"none"` for no limit.
+pub(crate) struct LimitView(Limit);
+
+impl Serialize for LimitView {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0.bound() {
+            Some(limit) => serializer.serialize_u32(limit),
+            None => serializer.serialize_str("none"),
+        }
+    }
+}
+
+impl LimitsView {
+    pub(crate) fn new(queue: &QueueName, limits: &QueueLimits) -> Self {
+        let paused = limits.paused.as_ref().map(|pause| PauseView {
+            since: pause.since,
+            actor: pause.by.actor.clone(),
+            reason: pause.by.reason.clone(),
+        });
+        Self {
+            queue: queue.clone(),
+            paused,
+            depth: limits.depth,
+            max_depth: limits.max_depth,
+            running: limits.running,
+            concurrency: limits.concurrency,
+            rate: limits.rate.map(|rate| rate.to_string()),
+            tasks: limits.tasks.iter().map(TaskLimitsView::new).collect(),
+        }
+    }
+}
+
+impl TaskLimitsView {
+    fn new(limits: &TaskLimit) -> Self {
+        Self {
+            task: limits.task.clone(),
+            running: limits.running,
+            concurrency: limits.limit().bound(),
+            declared_concurrency: limits.declared,
+            concurrency_override: limits.set.map(LimitView),
+            rate: limits.rate().bound().map(|rate| rate.to_string()),
+            rate_limited_until: limits.held_until,
+            throttled: limits.held_back,
+            waiting_groups: limits.waiting_groups,
+            busiest_groups: limits.busiest_groups.iter().map(GroupView::new).collect(),
+        }
+    }
+}
+
+impl GroupView {
+    fn new(group: &WaitingGroup) -> Self {
+        Self { group: group.group.clone(), queued: group.waiting, rate_limited_until: group.held_until }
+    }
+}
+
+/// The outcome of pausing or resuming a queue.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct PauseOutcomeView {
+    pub(crate) queue: QueueName,
+    pub(crate) paused: bool,
+    /// False if the queue was already in that state.
+    pub(crate) changed: bool,
+}
+
+/// The outcome of pruning a queue.
+#[cfg(feature = "cli")]
+#[derive(Serialize)]
+pub(crate) struct PrunedView {
+    queue: QueueName,
+    pruned: u64,
+    freed_bytes: u64,
+    kept_bytes: u64,
+}
+
+#[cfg(feature = "cli")]
+impl PrunedView {
+    pub(crate) fn new(queue: &QueueName, pruned: &crate::store::Pruned) -> Self {
+        Self { queue: queue.clone(), pruned: pruned.tasks, freed_bytes: pruned.freed, kept_bytes: pruned.kept }
+    }
+}

@@ -1,0 +1,133 @@
+//! The view of a task's record.
+
+use serde::{Serialize, Serializer};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::millis;
+use crate::types::{Attempt, LogLine, Priority, Progress, QueueName, Record, Status, TaskId, Timestamp, attempt_limit};
+use crate::workflow::StepSummary;
+
+/// Serializes the record as one flat JSON object. Arguments, result and checkpoint are JSON values, times are RFC 3339
+/// texts in UTC, and durations are milliseconds.
+impl Serialize for Record {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        RecordView::new(self, Vec::new()).serialize(serializer)
+    }
+}
+
+/// All that the store has about a task. The `read` role gets no payload, result, checkpoint, log or keys.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub(crate) struct RecordView {
+    id: TaskId,
+    task: String,
+    queue: QueueName,
+    status: Status,
+    /// The current or last attempt. It is 1 before the task starts.
+    attempt: u32,
+    /// `null` for a workflow.
+    max_attempts: Option<u32>,
+    priority: Priority,
+    payload: RawJson,
+    result: Option<RawJson>,
+    idempotency_key: Option<String>,
+    unique_key: Option<String>,
+    enqueued_at: Timestamp,
+    due_at: Option<Timestamp>,
+    /// The steps and signals that a workflow waits for.
+    waits_for: Option<String>,
+    finished_at: Option<Timestamp>,
+    cancel_requested: bool,
+    timeout_ms: Option<u64>,
+    ttl_ms: Option<u64>,
+    retention_ms: u64,
+    /// Whether the task is kept as a dead letter if it fails permanently.
+    dead_letter: bool,
+    progress: Option<Progress>,
+    checkpoint: Option<RawJson>,
+    /// The attempts that ended without success, oldest first.
+    attempts: Vec<Attempt>,
+    log: Vec<LogLine>,
+    /// The steps of a workflow.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    steps: Vec<StepSummary>,
+}
+
+impl RecordView {
+    pub(crate) fn new(record: &Record, steps: Vec<StepSummary>) -> Self {
+        Self {
+            id: record.id.clone(),
+            task: record.task.clone(),
+            queue: record.id.queue().clone(),
+            status: record.status,
+            attempt: record.attempt,
+            max_attempts: attempt_limit(record.policy.max_attempts),
+            priority: record.priority,
+            payload: RawJson::new(&record.payload),
+            result: record.result.as_deref().map(RawJson::new),
+            idempotency_key: record.idempotency_key.clone(),
+            unique_key: record.unique_key.clone(),
+            enqueued_at: record.enqueued_at,
+            due_at: record.due_at,
+            waits_for: record.waits_for.clone(),
+            finished_at: record.finished_at,
+            cancel_requested: record.cancel_requested,
+            timeout_ms: record.policy.timeout.map(millis),
+            ttl_ms: record.policy.ttl.map(millis),
+            retention_ms: millis(record.policy.retention),
+            dead_letter: record.policy.dead_letter,
+            progress: record.progress.clone(),
+            checkpoint: record.checkpoint.as_deref().map(RawJson::new),
+            attempts: record.attempts.clone(),
+            log: record.log.clone(),
+            steps,
+        }
+    }
+
+    /// Removes the application's data. Keys are built from arguments, so they are removed, too.
+    #[cfg(feature = "web")]
+    pub(crate) fn redact(&mut self) {
+        self.payload = RawJson::null();
+        self.result = None;
+        self.idempotency_key = None;
+        self.unique_key = None;
+        self.checkpoint = None;
+        self.log.clear();
+    }
+}
+
+/// Stored JSON on one line, with all its digits.
+#[derive(Serialize)]
+pub(crate) struct RawJson(Box<RawValue>);
+
+impl RawJson {
+    /// Text that is not JSON becomes a JSON string.
+    pub(crate) fn new(bytes: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(bytes);
+        // JSON allows line breaks only outside of strings, where they can be replaced by spaces.
+        let json = RawValue::from_string(text.replace(['\n', '\r'], " ")).or_else(|_| to_raw_value(&text));
+        json.map_or_else(|_| Self::null(), Self)
+    }
+
+    pub(super) fn null() -> Self {
+        Self(RawValue::NULL.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_json_stays_exact_and_on_one_line() {
+        for (stored, shown) in [
+            (r#"{"n":340282366920938463463374607431768211455}"#, r#"{"n":340282366920938463463374607431768211455}"#),
+            (r#"{"n":1e-320,"z":-0.0,"e":[]}"#, r#"{"n":1e-320,"z":-0.0,"e":[]}"#),
+            ("{\n \"a\":\r\n 1}", "{  \"a\":   1}"),
+            ("no json\n\u{1b}", r#""no json\n\u001b""#),
+            ("", r#""""#),
+        ] {
+            assert_eq!(RawJson::new(stored.as_bytes()).0.get(), shown);
+        }
+    }
+}
