@@ -35,7 +35,7 @@ async fn main() -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     println!("Something is wrong in the shop. Find out what: http://{}/", listener.local_addr()?);
     println!("Press Enter to roll the last deployment back, or Ctrl-C to end.");
-    let site = Site::new(client.clone()).label("shop").access(|_| Some(Access::new("you", Role::Operate)));
+    let site = Site::new(client.clone(), |_| Some(Access::new("you", Role::Operate))).label("shop");
     tokio::select! {
         served = axum::serve(listener, site.router()) => served?,
         Err(error) = async { tokio::try_join!(customers(&client), roll_back_on_enter(&client, payments)) } => return Err(error),

@@ -1,5 +1,6 @@
 //! A client of the HTTP API.
 
+use dtq::web::{Access, Role};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -80,11 +81,16 @@ pub async fn await_status(address: &str, path: &str, status: u16) {
     eventually(&format!("{path} returns {status}"), asked).await;
 }
 
+/// Returns a router on which every visitor has the `read` role.
+pub fn public_router<S>(client: dtq::Client) -> axum::Router<S> {
+    dtq::web::router(client, |_| Some(Access::new("", Role::Read)))
+}
+
 /// Serves the HTTP API in this process, on the store's clock. Returns its address.
 pub async fn serve(client: dtq::Client) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async move { axum::serve(listener, dtq::web::router(client)).await });
+    tokio::spawn(async move { axum::serve(listener, public_router(client)).await });
     address
 }
 

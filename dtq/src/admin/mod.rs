@@ -16,6 +16,8 @@ mod key_arguments;
 #[cfg(feature = "cli")]
 pub(crate) mod overview;
 mod series;
+#[cfg(feature = "web")]
+pub(crate) mod submission;
 mod tasks;
 #[cfg(feature = "cli")]
 pub(crate) mod unavailable;

@@ -173,12 +173,16 @@ pub(super) struct ServeArgs {
 /// The key to create.
 #[derive(Debug, Clone, Args)]
 pub(super) struct KeyArgs {
-    /// Who will use the key; the audit log shows this name
+    /// Who will use the key; the audit log shows this name, and submit keys with the same name share their tasks
     pub(super) name: String,
 
     /// What the key permits: read, submit or operate
     #[arg(long)]
     pub(super) role: String,
+
+    /// Restrict a submit key to this task name; can be repeated [default: all tasks]
+    #[arg(long = "task", value_name = "NAME")]
+    pub(super) tasks: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]

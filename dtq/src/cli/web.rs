@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::internal::signals::Signals;
 use crate::store::sampling;
 use crate::web::Ready;
-use crate::web::access::{Gate, Key};
+use crate::web::access::{Access, Gate, Key};
 use crate::web::server::Server;
 use crate::worker::RunningWorker;
 use crate::worker::lifecycle::Observed;
@@ -85,14 +85,15 @@ fn read_keys(found: &Found<Vec<String>>) -> Done<Vec<Key>> {
 
 /// Runs the command `key`: prints a new key, and the settings that permit it.
 pub(super) fn create_key(args: &KeyArgs) -> Done {
-    if args.name.is_empty() || args.name.contains([',', '"', '\\', '\n']) {
+    if args.name.is_empty() || args.name.contains([',', '=', '"', '\\', '\n']) {
         return Err(Failure::usage(format!(
-            "the name {:?} is empty, or has a comma, a quote or a backslash",
+            "the name {:?} is empty, or has a comma, an equals sign, a quote or a backslash",
             args.name
         )));
     }
-    let role = args.role.parse().map_err(Failure::usage)?;
-    let (key, secret) = Key::create(&args.name, role);
+    let tasks: Vec<_> = args.tasks.iter().map(String::as_str).collect();
+    let access = Access::parse(&args.name, &args.role, &tasks).map_err(Failure::usage)?;
+    let (key, secret) = Key::create(access);
     Output::standard().line(&secret)?;
     note(&format!(
         "This key is not stored. Before the server starts, add its hash to dtq.toml: keys = [\"{key}\"], or to DTQ_KEYS={key}"

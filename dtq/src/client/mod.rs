@@ -185,11 +185,19 @@ impl Client {
     /// Returns an error when a task exceeds a limit (then nothing is sent), or when the store fails.
     pub async fn enqueue_raw(
         &self,
-        mut tasks: Vec<NewTask>,
+        tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
         for (index, task) in tasks.iter().enumerate() {
             self.inner.limits.check(task).map_err(|error| error.of_many(index, tasks.len()))?;
         }
+        self.enqueue_checked(tasks).await
+    }
+
+    /// Enqueues tasks that the caller has checked against the client's limits.
+    pub(crate) async fn enqueue_checked(
+        &self,
+        mut tasks: Vec<NewTask>,
+    ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
         traces::note_caller(&mut tasks);
         failpoint::reach("enqueue", "before");
         let (count, names) = (tasks.len(), replies::Names::of(&tasks));

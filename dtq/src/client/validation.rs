@@ -9,6 +9,10 @@ use crate::types::{Delay, MAX_KEY_LEN, NewTask, OnConflict, Timestamp, Until, ch
 /// The maximum nesting of arrays and objects within an argument. A worker cannot decode more.
 const MAX_DEPTH: usize = 127;
 
+/// The start of the keys that identify who has submitted a task over HTTP. A key that is built from untrusted arguments must
+/// not give a submitter access to the task, so no caller may choose such a key.
+pub(crate) const RESERVED_KEY_PREFIX: &str = "dtq-submitter:";
+
 /// The error message for arguments that are nested more deeply.
 pub(crate) const TOO_DEEP: &str = "they are nested more than 127 levels deep, and no worker could decode them";
 
@@ -141,6 +145,11 @@ fn check_key(task: &str, option: &'static str, key: &str) -> Result<(), EnqueueE
         size if size > MAX_KEY_LEN => {
             Err(EnqueueError::KeyTooLong { task: task.to_owned(), option, size, limit: MAX_KEY_LEN })
         }
+        _ if key.starts_with(RESERVED_KEY_PREFIX) => Err(EnqueueError::Invalid {
+            task: task.to_owned(),
+            option,
+            rule: "keys that start with `dtq-submitter:` are reserved",
+        }),
         _ => Ok(()),
     }
 }

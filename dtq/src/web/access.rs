@@ -16,14 +16,17 @@ use uuid::Uuid;
 
 use super::Site;
 use super::errors::HttpError;
+use crate::admin::submission::Namespace;
+use crate::types::{Record, check_task_name};
 
 /// What a visitor of the HTTP API may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Role {
-    /// See everything except arguments, results, checkpoints and logs of tasks.
+    /// See everything except arguments, results, keys, checkpoints and logs of tasks.
     Read,
-    /// Enqueue tasks, send signals, and see all of a task whose id the visitor sends. Ids can be guessed.
+    /// Enqueue tasks. See and signal only the tasks that a visitor with the same name has enqueued in this role. Their
+    /// idempotency keys and unique keys are separate from those of all other callers.
     Submit,
     /// Everything.
     Operate,
@@ -57,12 +60,33 @@ impl FromStr for Role {
 pub struct Access {
     name: Arc<str>,
     role: Role,
+    /// The task names that a submitter is restricted to.
+    tasks: Option<Arc<[String]>>,
 }
 
 impl Access {
-    /// Creates the access of a visitor. `name` is the actor in the audit log.
+    /// Creates the access of a visitor. `name` is the actor in the audit log. Submitters with the same name see each
+    /// other's tasks, so use a stable name that identifies one caller.
     pub fn new(name: &str, role: Role) -> Self {
-        Self { name: name.into(), role }
+        Self { name: name.into(), role, tasks: None }
+    }
+
+    /// Creates the access of a visitor with the role [`Role::Submit`] who may use only these task names.
+    pub fn submit_only(name: &str, tasks: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { tasks: Some(tasks.into_iter().map(Into::into).collect()), ..Self::new(name, Role::Submit) }
+    }
+
+    /// Parses the access of a key. Without `tasks`, all task names are permitted.
+    pub(crate) fn parse(name: &str, role: &str, tasks: &[&str]) -> Result<Self, String> {
+        let role = role.parse()?;
+        if tasks.is_empty() {
+            return Ok(Self::new(name, role));
+        }
+        if role != Role::Submit {
+            return Err("only a submit key can be restricted to task names".into());
+        }
+        tasks.iter().try_for_each(|task| check_task_name(task)).map_err(|error| error.to_string())?;
+        Ok(Self::submit_only(name, tasks.iter().copied()))
     }
 
     /// Returns the name.
@@ -73,6 +97,20 @@ impl Access {
     /// Returns the role.
     pub const fn role(&self) -> Role {
         self.role
+    }
+
+    pub(super) fn permits_task(&self, task: &str) -> bool {
+        self.tasks.as_ref().is_none_or(|tasks| tasks.iter().any(|name| name == task))
+    }
+
+    /// Returns the namespace of a submitter's task keys.
+    pub(super) fn namespace(&self) -> Option<Namespace> {
+        (self.role == Role::Submit).then(|| Namespace::of(&self.name))
+    }
+
+    /// Returns false if the task must seem not to exist. Task ids can be guessed, so knowing one permits nothing.
+    pub(super) fn sees(&self, task: &Record) -> bool {
+        self.permits_task(&task.task) && self.namespace().is_none_or(|namespace| namespace.contains(task))
     }
 
     /// Returns an error if the visitor has none of these roles.
@@ -94,10 +132,10 @@ pub(crate) struct Key {
 
 impl Key {
     /// Creates a key. Returns its secret, too.
-    pub(crate) fn create(name: &str, role: Role) -> (Self, String) {
+    pub(crate) fn create(access: Access) -> (Self, String) {
         // Two random ids have 244 random bits.
         let secret = format!("dtq_{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-        (Self { access: Access::new(name, role), hash: hash(&secret) }, secret)
+        (Self { access, hash: hash(&secret) }, secret)
     }
 }
 
@@ -105,10 +143,12 @@ fn hash(secret: &str) -> String {
     Sha256::digest(secret.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Formats the key as in the settings: `NAME:ROLE:HASH`.
+/// Formats the key as in the settings: `NAME:ROLE:HASH`, or `NAME:submit=TASK+TASK:HASH`.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.access.name, self.access.role.as_str(), self.hash)
+        let Access { name, role, tasks } = &self.access;
+        let tasks = tasks.as_ref().map(|tasks| format!("={}", tasks.join("+"))).unwrap_or_default();
+        write!(f, "{name}:{}{tasks}:{}", role.as_str(), self.hash)
     }
 }
 
@@ -116,14 +156,18 @@ impl FromStr for Key {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let mut parts = text.trim().rsplitn(3, ':');
-        let (Some(hash), Some(role), Some(name)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err("write NAME:ROLE:HASH, as the command `key` prints it".into());
-        };
+        const FORMAT: &str = "write NAME:ROLE:HASH, as the command `key` prints it";
+        let (visitor, hash) = text.trim().rsplit_once(':').ok_or(FORMAT)?;
+        // Task names can contain colons, so they are split off first.
+        let (visitor, tasks) =
+            visitor.split_once('=').map_or((visitor, None), |(visitor, tasks)| (visitor, Some(tasks)));
+        let (name, role) = visitor.rsplit_once(':').ok_or(FORMAT)?;
         if hash.len() != 64 || !hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
             return Err(format!("the last part of the key of {name:?} is no hash: the command `key` prints it"));
         }
-        Ok(Self { access: Access::new(name, role.parse()?), hash: hash.to_owned() })
+
+        let tasks = Vec::from_iter(tasks.into_iter().flat_map(|tasks| tasks.split('+')));
+        Ok(Self { access: Access::parse(name, role, &tasks)?, hash: hash.to_owned() })
     }
 }
 
@@ -215,13 +259,18 @@ mod tests {
 
     #[test]
     fn keys_read_back() {
-        let (key, secret) = Key::create("ann:b", Role::Submit);
+        let (key, secret) = Key::create(Access::new("ann:b", Role::Submit));
         assert_eq!((key.to_string().parse(), hash(&secret)), (Ok(key.clone()), key.hash));
         assert_eq!(secret.len(), 68);
+        let (restricted, _) = Key::create(Access::submit_only("shop", ["mail:operate", "charge"]));
+        assert_eq!(restricted.to_string().parse(), Ok(restricted));
         for (wrong, words) in [
             ("", "NAME:ROLE:HASH"),
             ("ann:read", "NAME:ROLE:HASH"),
             ("ann:read:12", "no hash"),
+            (&format!("ann:submit=:{}", "0".repeat(64)), "it is empty"),
+            (&format!("ann:operate=charge:{}", "0".repeat(64)), "only a submit key"),
+            (&format!("ann:operate=a:read:{}", "0".repeat(64)), "only a submit key"),
             (&format!("ann:admin:{}", "0".repeat(64)), "no role"),
         ] {
             assert!(wrong.parse::<Key>().unwrap_err().contains(words), "{wrong}");

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use crate::admin::RequeueError;
 use crate::admin::enqueue_by_name::KeyError;
+use crate::admin::submission::SubmitError;
 use crate::client::{EnqueueError, ScheduleError};
 use crate::registry::PayloadError;
 use crate::store::StoreError;
@@ -265,6 +266,18 @@ impl From<RequeueError> for HttpError {
             RequeueError::Store(error) => error.into(),
             RequeueError::TooLarge { size, limit } => Self::too_large("the payload", size, limit).at("payload"),
             error => Self::invalid(error.to_string()).at("payload"),
+        }
+    }
+}
+
+impl From<SubmitError> for HttpError {
+    fn from(error: SubmitError) -> Self {
+        match error {
+            SubmitError::KeyReused { field, earlier } => {
+                let detail = format!("{field}: it was used with another payload: use a new one");
+                Self::invalid(detail).at(field).with(|problem| problem.id = Some(earlier))
+            }
+            SubmitError::Enqueue(error) => error.into(),
         }
     }
 }

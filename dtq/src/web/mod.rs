@@ -10,6 +10,7 @@ mod metrics;
 mod probes;
 pub(crate) mod server;
 mod snapshot;
+mod waits;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -22,7 +23,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::get;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 
 use crate::admin::enqueue_by_name::Definition;
 use crate::admin::overview::Overview;
@@ -30,29 +31,39 @@ use crate::client::Client;
 use crate::internal::labels::Labels;
 use crate::registry::Registry;
 use crate::store::StoreError;
-use crate::types::Timestamp;
+use crate::types::{Record, TaskId, Timestamp};
 use crate::worker::lifecycle::Observed;
 use access::Gate;
 pub use access::{Access, Role};
 use dashboard::Dashboard;
 use errors::HttpError;
 use snapshot::{Cache, Snapshot};
+use waits::WaitPermits;
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum number of requests that wait for tasks or events.
-const WAITS: usize = 64;
-
-/// Returns a router with the dashboard and the HTTP API of a store. Every visitor has the role [`Role::Read`].
+/// Returns a router with the dashboard and the HTTP API of a store. `access` decides what a visitor may do, as in
+/// [`Site::new`].
 ///
 /// ```
+/// use dtq::web::{Access, Role};
+///
 /// # fn app(client: dtq::Client) -> axum::Router {
-/// axum::Router::new().nest_service("/dtq", dtq::web::router(client))
+/// // Anyone who can reach this path sees all tasks and their error messages.
+/// axum::Router::new().nest_service("/dtq", dtq::web::router(client, |_| Some(Access::new("anyone", Role::Read))))
 /// # }
 /// ```
-pub fn router<S>(client: Client) -> Router<S> {
-    Site::new(client).router()
+///
+/// There is no default access:
+///
+/// ```compile_fail,E0061
+/// # fn app(client: dtq::Client) -> axum::Router {
+/// dtq::web::router(client)
+/// # }
+/// ```
+pub fn router<S>(client: Client, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Router<S> {
+    Site::new(client, access).router()
 }
 
 /// The dashboard and the HTTP API of a store, with the access that an application gives to its visitors.
@@ -65,8 +76,9 @@ pub fn router<S>(client: Client) -> Router<S> {
 /// struct User { email: String }
 ///
 /// # fn app(client: dtq::Client) -> axum::Router {
-/// let site = Site::new(client)
-///     .access(|request| request.extensions.get::<User>().map(|user| Access::new(&user.email, Role::Operate)));
+/// let site = Site::new(client, |request| {
+///     request.extensions.get::<User>().map(|user| Access::new(&user.email, Role::Operate))
+/// });
 /// axum::Router::new().nest_service("/dtq", site.router())
 /// # }
 /// ```
@@ -76,8 +88,7 @@ pub struct Site {
     ready: Ready,
     /// The names that metrics have shown.
     labels: std::sync::Mutex<Labels>,
-    /// Permits of requests that wait. Each uses a connection to the store.
-    waits: Arc<Semaphore>,
+    wait_permits: WaitPermits,
     /// Completes when event streams must end.
     shutdown: Shared<BoxFuture<'static, ()>>,
     /// The tasks that are linked into this program.
@@ -98,10 +109,10 @@ pub(crate) enum Ready {
 }
 
 impl Site {
-    /// Creates the dashboard and the HTTP API of a client's store.
-    pub fn new(client: Client) -> Self {
-        let readers = |_: &Parts| Some(Access::new("", Role::Read));
-        Self::with(client, Gate::Application(Box::new(readers)), Ready::Store)
+    /// Creates the dashboard and the HTTP API of a client's store. `access` decides what a visitor may do. A request for
+    /// which it returns `None` gets the status 401.
+    pub fn new(client: Client, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Self {
+        Self::with(client, Gate::Application(Box::new(access)), Ready::Store)
     }
 
     pub(crate) fn with(client: Client, gate: Gate, ready: Ready) -> Self {
@@ -110,7 +121,7 @@ impl Site {
             gate,
             ready,
             labels: Default::default(),
-            waits: Arc::new(Semaphore::new(WAITS)),
+            wait_permits: WaitPermits::default(),
             shutdown: std::future::pending().boxed().shared(),
             linked: Registry::gather([]).ok(),
             reads_much: Mutex::default(),
@@ -118,13 +129,6 @@ impl Site {
             snapshots: Cache::default(),
             dashboard: Dashboard::default(),
         }
-    }
-
-    /// Sets the function that decides what a visitor may do. A request for which it returns `None` gets the status 401.
-    #[must_use]
-    pub fn access(mut self, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Self {
-        self.gate = Gate::Application(Box::new(access));
-        self
     }
 
     /// Ends event streams when `signal` completes. Otherwise they delay a graceful shutdown by up to five minutes.
@@ -164,6 +168,11 @@ impl Site {
     /// Returns a client with the name of the visitor in the audit log.
     fn acting(&self, access: &Access) -> Client {
         self.client.acting_as(if access.name().is_empty() { "http" } else { access.name() })
+    }
+
+    /// Returns a task. A task that the visitor may not see has the same error as one that does not exist.
+    async fn visible_task(&self, access: &Access, id: &TaskId) -> Result<Record, HttpError> {
+        self.client.get(id).await?.filter(|task| access.sees(task)).ok_or_else(HttpError::task_not_found)
     }
 
     /// Returns the instant at which a bulk action matches its filter: the requested one, or the time of the store.

@@ -29,7 +29,7 @@ fn client(w: &World) -> Client {
 
 /// Returns a new dashboard, which has nothing in its caches.
 fn site(w: &World, role: Role) -> Router {
-    Site::new(client(w)).access(move |_| Some(Access::new("ann", role))).router()
+    Site::new(client(w), move |_| Some(Access::new("ann", role))).router()
 }
 
 /// Opens a page with the role `operate`.

@@ -77,7 +77,7 @@ async fn readers_see_no_payload_no_address_and_no_button(w: &World) {
         assert!(open(w, path).await.html.contains("injected"), "{path}");
     }
     assert_eq!(get(&site(w, Role::Submit), "/").await.status, 403);
-    assert_eq!(get(&Site::new(client(w)).access(|_| None).router(), "/").await.status, 401);
+    assert_eq!(get(&Site::new(client(w), |_| None).router(), "/").await.status, 401);
 }
 
 async fn the_search_finds_ids_keys_queues_names_and_text(w: &World) {
@@ -170,7 +170,7 @@ async fn no_time_is_negative_when_the_clock_goes_back() {
     let w = &World::sqlite().await;
     w.advance(HOUR);
     fill(w).await;
-    for page in crawl(&dtq::web::router(Client::connect(&format!("sqlite:{}", w.place())).unwrap()), "/").await {
+    for page in crawl(&http::public_router(Client::connect(&format!("sqlite:{}", w.place())).unwrap()), "/").await {
         let is_sound = !page.html.contains(">-") && !page.html.contains("NaN");
         assert!(is_sound || page.path.ends_with(".js"), "{}: {}", page.path, page.html);
     }

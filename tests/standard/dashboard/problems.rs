@@ -232,7 +232,7 @@ async fn damaged_data_hides_only_its_part_of_a_page() {
 
 #[tokio::test]
 async fn a_store_that_is_away_gives_a_sentence_and_the_page_tries_again() {
-    let page = get(&dtq::web::router(Client::connect("redis://me:secret@127.0.0.1:1").unwrap()), "/").await;
+    let page = get(&http::public_router(Client::connect("redis://me:secret@127.0.0.1:1").unwrap()), "/").await;
     assert_eq!((page.status, page.headline().as_str()), (503, "The store does not reply."));
     assert!(page.html.contains("<main data-live>"));
 }

@@ -95,6 +95,30 @@ async fn a_key_is_needed_where_keys_are_set() {
 }
 
 #[tokio::test]
+async fn a_restricted_key_finds_its_task_after_a_restart_and_a_rotation() {
+    let dir = temp_dir();
+    let start = async || {
+        let created = run(&mut Program::command(&["key", "shop", "--role", "submit", "--task", "a:b", "--task", "c"]));
+        let keys = created.err.split("DTQ_KEYS=").nth(1).unwrap().trim();
+        let url = format!("sqlite:{}/dtq.db", dir.path().display());
+        let program =
+            Program::start(Program::command(&["--url", &url, "--listen", "127.0.0.1:0"]).env("DTQ_KEYS", keys));
+        let address = program.http_address().await;
+        (program, address, format!("Authorization: Bearer {}", created.out.trim()))
+    };
+
+    let (program, address, key) = start().await;
+    let headers = [key.as_str(), "Content-Type: application/json"];
+    assert_eq!(http::send(&address, "POST /api/v1/tasks", &headers, r#"{"task": "a"}"#).await.status, 403);
+    let enqueued = http::send(&address, "POST /api/v1/tasks", &headers, r#"{"task": "a:b"}"#).await;
+    drop(program);
+
+    let (_program, address, key) = start().await;
+    let path = format!("/api/v1/tasks/{}", enqueued.body["id"].as_str().unwrap());
+    assert_eq!(http::get(&address, &path, &[&key]).await.status, 200);
+}
+
+#[tokio::test]
 async fn a_link_leads_through_the_login_to_its_page() {
     let created = run(&mut Program::command(&["key", "ann", "--role", "read"]));
     let (secret, keys) = (created.out.trim(), created.err.split("DTQ_KEYS=").nth(1).unwrap().trim());
@@ -157,6 +181,7 @@ fn a_wrong_address_or_key_is_an_error_at_the_start() {
         (&["serve", "--listen", "0.0.0.0:0"], None, "other machines need a key"),
         (&["serve"], Some("ann:admin"), "keys (from DTQ_KEYS): number 1: write NAME:ROLE:HASH"),
         (&["key", "ann", "--role", "admin"], None, "\"admin\" is no role: write read, submit or operate"),
+        (&["key", "ann", "--role", "operate", "--task", "quick"], None, "only a submit key"),
         (&["key", "a,b", "--role", "read"], None, "the name"),
     ] {
         let ended = run(Program::command(arguments).envs(keys.map(|keys| ("DTQ_KEYS", keys))));

@@ -32,7 +32,7 @@ fn with(mut object: Value, field: &str, value: impl Into<Value>) -> Value {
 async fn a_task_has_the_options_of_its_definition_or_of_the_request(w: &World) {
     let api = Api::new(w).await;
     let order = json!({ "task": "web_order", "payload": { "shop": "3", "order": 17 } });
-    let response = api.send(POST, &["role: submit", OPERATOR[1]], &order.to_string()).await;
+    let response = api.send(POST, &OPERATOR, &order.to_string()).await;
     let id = id_of(&response.body);
     assert_eq!(
         response.body,

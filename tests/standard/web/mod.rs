@@ -1,5 +1,6 @@
 //! The HTTP API in an axum application, on both stores.
 
+mod access;
 mod actions;
 mod bulk;
 mod enqueue;
@@ -16,7 +17,6 @@ use dtq::types::limits::LimitChanges;
 use dtq::web::{Access, Role, Site};
 use dtq::{NewSchedule, Recurrence};
 use dtq_tests::{Bench, World, http, on_both_stores, task};
-use futures_util::future::select_all;
 use serde_json::{Value, json};
 
 /// Takes a number that JavaScript would change.
@@ -31,10 +31,11 @@ async fn application(client: &Client) -> String {
         "read" => Some(Access::new("ann", Role::Read)),
         "submit" => Some(Access::new("shop", Role::Submit)),
         "operate" => Some(Access::new("ann", Role::Operate)),
-        _ => None,
+        "submit charges" => Some(Access::submit_only("shop", ["charge"])),
+        other => other.split_once(" as ").and_then(|(role, name)| Some(Access::new(name, role.parse().ok()?))),
     };
-    let site = Site::new(client.clone()).access(role).router();
-    let open = dtq::web::router(client.clone());
+    let site = Site::new(client.clone(), role).router();
+    let open = http::public_router(client.clone());
     let app = Router::new().nest("/dtq", site).nest("/{tenant}/open", open);
     let app = app.route("/own", axum::routing::get(async |State(name): State<&'static str>| name)).with_state("shop");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -192,10 +193,11 @@ async fn a_role_permits_what_it_says(w: &World) {
     let (task, result) = (format!("/tasks/{}", good.id()), format!("/tasks/{}/result", good.id()));
     for (path, [none, read, submit, operate]) in [
         ("/tasks?text=7", [401, 403, 403, 200]),
-        (&task, [401, 200, 200, 200]),
-        (&result, [401, 403, 200, 200]),
-        (&format!("/tasks/{}/result", bad.id()), [401, 403, 409, 409]),
-        (&format!("/tasks/{waits}/result?wait=10ms"), [401, 403, 202, 202]),
+        ("/tasks?idempotency_key=7", [401, 403, 403, 200]),
+        (&task, [401, 200, 404, 200]),
+        (&result, [401, 403, 404, 200]),
+        (&format!("/tasks/{}/result", bad.id()), [401, 403, 404, 409]),
+        (&format!("/tasks/{waits}/result?wait=10ms"), [401, 403, 404, 202]),
     ] {
         for (role, status) in [("none", none), ("read", read), ("submit", submit), ("operate", operate)] {
             let response = http::get(&address, &format!("/dtq/api/v1{path}"), &[&format!("role: {role}")]).await;
@@ -204,12 +206,12 @@ async fn a_role_permits_what_it_says(w: &World) {
         }
     }
     let payload = async |path: &str, role: &str| http::get(&address, path, &[role]).await.body["payload"].clone();
-    assert_eq!(payload(&format!("/dtq/api/v1{task}"), "role: submit").await, json!({ "number": 7 }));
+    assert_eq!(payload(&format!("/dtq/api/v1{task}"), "role: operate").await, json!({ "number": 7 }));
     assert_eq!(payload(&format!("/dtq/api/v1{task}"), "role: read").await, Value::Null);
     let store = async |role: &str| http::get(&address, "/dtq/api/v1/status", &[role]).await.body["store"].clone();
     assert_eq!(store("role: read").await["address"], Value::Null);
     assert!(store("role: operate").await["address"].is_string());
-    // Without a function for the access, everybody may read.
+    // This router lets everybody read.
     assert_eq!(payload(&format!("/acme/open/api/v1{task}"), "role: operate").await, Value::Null);
     let hourly = Recurrence::every(std::time::Duration::from_secs(3600)).unwrap();
     b.client.schedules().add(NewSchedule::new("hourly", hourly, &web_number::enqueue(7)).unwrap()).await.unwrap();
@@ -221,18 +223,9 @@ async fn a_role_permits_what_it_says(w: &World) {
     assert_eq!(http::get(&address, "/acme/open/readyz", &[]).await.status, 200);
 }
 
-async fn few_requests_wait_at_the_same_time(w: &World) {
-    let address = application(&Bench::new(w).client).await;
-    let wait = || Box::pin(http::get(&address, "/dtq/api/v1/events?after=$&wait=50s", &["role: read"]));
-    let (refused, _, _waiting) = select_all((0..65).map(|_| wait())).await;
-    assert_eq!((refused.status, refused.head.contains("retry-after: 5")), (503, true), "{refused:?}");
-    assert_eq!(http::get(&address, "/dtq/api/v1/events", &["role: read"]).await.status, 200);
-}
-
 on_both_stores!(
     the_state_of_the_store_is_shown,
     pages_show_each_task_once,
     errors_name_the_parameter_and_the_remedy,
     a_role_permits_what_it_says,
-    few_requests_wait_at_the_same_time,
 );

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns the routes of the document, such as `GET /tasks/{id}`, with their roles.
-async fn documented(api: &Api) -> Vec<(String, Vec<Value>)> {
+pub(super) async fn documented(api: &Api) -> Vec<(String, Vec<Value>)> {
     let document = api.get("/openapi.json").await;
     let mut routes = Vec::new();
     for (path, methods) in document["paths"].as_object().unwrap() {

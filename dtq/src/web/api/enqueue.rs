@@ -1,19 +1,15 @@
 //! Routes that enqueue tasks.
-//!
-//! A task without an idempotency key gets one from the token of its request. So a repeated request creates no second task.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
-use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
+use axum::{Extension, Json};
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -22,22 +18,18 @@ use super::body::Body;
 use super::calls::{self, CallFields};
 use super::fields::{Fields, invalid, parse_field};
 use super::request::request_body;
-use crate::admin::enqueue_by_name::{Definition, NamedCall, no_worker_has};
+use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::admin::overview::read_each;
+use crate::admin::submission::{Submission, submit};
 use crate::admin::views::EnqueuedView;
-use crate::client::{EnqueueError, Handle};
 use crate::internal::times::{duration, utc};
 use crate::registry::Keys;
-use crate::store::StoreError;
-use crate::types::{Delay, Idempotency, NewTask, OnConflict, Record, TaskId, Unique, WorkerInfo};
-use crate::web::Site;
+use crate::types::{Delay, Idempotency, Unique};
 use crate::web::errors::{HttpError, Problem};
 use crate::web::extract::{Reply, Shared};
+use crate::web::{Access, Site};
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
-
-/// How long a token is remembered after the end of its task.
-const TOKEN_KEEP: Duration = Duration::from_secs(300);
 
 /// The maximum length of a token in bytes.
 const MAX_TOKEN: usize = 128;
@@ -123,15 +115,21 @@ enum BatchItem {
     responses(
         (status = 200, body = EnqueuedView, description = "The task exists already."),
         (status = 202, body = EnqueuedView, description = "The task was stored."),
+        (status = 403, description = "The key is restricted to other task names."),
         (status = 409, description = "The task `id` has the key."),
         (status = 413, description = "The payload or the body is too large."),
         (status = 429, description = "The queue has reached its depth limit."),
     )
 )]
-pub(super) async fn one(State(site): Shared, headers: HeaderMap, Body(body): Body) -> Reply {
+pub(super) async fn one(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    headers: HeaderMap,
+    Body(body): Body,
+) -> Reply {
     let request: EnqueueRequest = body.into_request()?;
     let token = request.token.or_random()?;
-    let (call, mut keys) = request.task.parse()?;
+    let (call, mut keys) = request.task.parse(&access)?;
     if let Some(header) = headers.get(IDEMPOTENCY_KEY) {
         let key = str::from_utf8(header.as_bytes()).map_err(|_| HttpError::invalid("Idempotency-Key: send UTF-8"))?;
         if keys.0.replace(key.into()).is_some() {
@@ -140,8 +138,8 @@ pub(super) async fn one(State(site): Shared, headers: HeaderMap, Body(body): Bod
     }
 
     let reply = async {
-        let checked = Checked::new(&site, &site.definition(&call.task).await?, (call, keys), &token)?;
-        let result = enqueue(&site, &[checked]).await?.pop();
+        let submission = submission(&site, &access, &site.definition(&call.task).await?, (call, keys), &token)?;
+        let result = submit(&site.client, &[submission]).await?.pop();
         let task = result.ok_or_else(|| HttpError::unavailable("the store returned no reply for the task"))??;
         let status = if task.created { StatusCode::ACCEPTED } else { StatusCode::OK };
         // A relative location is right under every prefix.
@@ -161,7 +159,12 @@ pub(super) async fn one(State(site): Shared, headers: HeaderMap, Body(body): Bod
     ),
     responses((status = 202, body = BatchReply, description = "The result of each task, in order."))
 )]
-pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): Body<BATCH_EXTRA>) -> Reply {
+pub(super) async fn batch(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    headers: HeaderMap,
+    Body(body): Body<BATCH_EXTRA>,
+) -> Reply {
     let request: BatchRequest = body.into_request()?;
     let token = request.token.or_random()?;
     let Batch(tasks) = request.tasks.tasks;
@@ -170,10 +173,10 @@ pub(super) async fn batch(State(site): Shared, headers: HeaderMap, Body(body): B
     }
 
     let reply = async {
-        let checked = check_batch(&site, &tasks, &token).await?;
-        let items = enqueue(&site, &checked).await?.into_iter().map(|result| match result {
+        let submissions = check_batch(&site, &access, &tasks, &token).await?;
+        let items = submit(&site.client, &submissions).await?.into_iter().map(|result| match result {
             Ok(task) => BatchItem::Enqueued(task),
-            Err(error) => BatchItem::Refused(Box::new(error.into_problem())),
+            Err(error) => BatchItem::Refused(Box::new(HttpError::from(error).into_problem())),
         });
         Ok((StatusCode::ACCEPTED, Json(BatchReply { items: items.collect() })).into_response())
     };
@@ -210,16 +213,17 @@ impl<'de> Visitor<'de> for Batch {
 }
 
 /// Checks all tasks of a batch. Their definitions are read concurrently, once for each name.
-async fn check_batch(site: &Site, tasks: &[Box<RawValue>], token: &str) -> Result<Vec<Checked>, HttpError> {
+async fn check_batch(
+    site: &Site,
+    access: &Access,
+    tasks: &[Box<RawValue>],
+    token: &str,
+) -> Result<Vec<Submission>, HttpError> {
     let at_task = |index: usize| move |error: HttpError| error.at(&index.to_string()).at("tasks");
+    let parse = |json| Fields::of_json(Some(json))?.into_request::<TaskRequest>()?.parse(access);
     let mut calls = Vec::with_capacity(tasks.len());
     for (index, json) in tasks.iter().enumerate() {
-        calls.push(
-            Fields::of_json(Some(json))
-                .and_then(Fields::into_request)
-                .and_then(TaskRequest::parse)
-                .map_err(at_task(index))?,
-        );
+        calls.push(parse(json).map_err(at_task(index))?);
     }
 
     let names = Vec::from_iter(calls.iter().map(|(call, _)| call.task.clone()).collect::<BTreeSet<_>>());
@@ -227,10 +231,10 @@ async fn check_batch(site: &Site, tasks: &[Box<RawValue>], token: &str) -> Resul
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let definitions: HashMap<_, _> = names.iter().zip(found).collect();
 
-    let checked = calls.into_iter().enumerate().map(|(index, call)| {
-        Checked::new(site, &definitions[&call.0.task], call, &format!("{token}/{index}")).map_err(at_task(index))
+    let submissions = calls.into_iter().enumerate().map(|(index, call)| {
+        submission(site, access, &definitions[&call.0.task], call, &format!("{token}/{index}")).map_err(at_task(index))
     });
-    checked.collect()
+    submissions.collect()
 }
 
 impl TokenField {
@@ -255,8 +259,12 @@ fn repeatable(error: HttpError, token: &str) -> HttpError {
 }
 
 impl TaskRequest {
-    fn parse(self) -> Result<(NamedCall, Keys), HttpError> {
+    fn parse(self, access: &Access) -> Result<(NamedCall, Keys), HttpError> {
         let call = self.call.parse()?;
+        if !access.permits_task(&call.task) {
+            return Err(HttpError::forbidden(format!("this key may not enqueue the task {}", call.task)).at("task"));
+        }
+
         let EnqueueFields { delay, at, idempotency_key, unique } = self.options;
         let delay = parse_field("delay", delay.as_deref(), duration)?;
         let at = parse_field("at", at.as_deref(), utc)?;
@@ -270,94 +278,14 @@ impl TaskRequest {
     }
 }
 
-/// Enqueues tasks, and returns the result of each.
-async fn enqueue(site: &Site, all: &[Checked]) -> Result<Vec<Result<EnqueuedView, HttpError>>, HttpError> {
-    let workers =
-        if all.iter().any(|it| it.is_unknown) { site.client.workers_if_available().await? } else { Vec::new() };
-    let replies = site.client.enqueue_raw(all.iter().map(|it| it.task.clone()).collect()).await?;
-    let replies: Vec<_> = all.iter().zip(replies).collect();
-    let conflicts = read_each(&replies, |(checked, reply)| checked.key_conflict(site, reply)).await;
-    let conflicts = conflicts.into_iter().collect::<Result<Vec<_>, _>>()?;
-
-    let mut results = Vec::new();
-    for ((checked, reply), conflict) in replies.into_iter().zip(conflicts) {
-        results.push(match conflict {
-            Some(earlier) => {
-                let field = if checked.has_token { "token" } else { "idempotency_key" };
-                Err(invalid(field, "it was used with another payload: use a new one")
-                    .with(|problem| problem.id = Some(earlier)))
-            }
-            None => checked.accepted(reply, &workers),
-        });
-    }
-    Ok(results)
-}
-
-/// A task that is valid.
-struct Checked {
-    task: NewTask,
-    /// True if the idempotency key is made from the token.
-    has_token: bool,
-    /// True if the task has no definition.
-    is_unknown: bool,
-}
-
-impl Checked {
-    fn new(
-        site: &Site,
-        definition: &Definition<'_>,
-        (call, keys): (NamedCall, Keys),
-        token: &str,
-    ) -> Result<Self, HttpError> {
-        let mut task = definition.with_keys(calls::new_task(site, definition, call)?, keys)?;
-        let has_token = task.idempotency.is_none();
-        if has_token {
-            task = task.idempotent(Idempotency::new(format!("http-token:{token}")).keep(TOKEN_KEEP));
-        }
-        site.client.limits().check(&task)?;
-        Ok(Self { task, has_token, is_unknown: matches!(definition, Definition::Unknown) })
-    }
-
-    /// Returns the earlier task that has this task's key, if its payload differs.
-    async fn key_conflict(
-        &self,
-        site: &Site,
-        reply: &Result<Handle<Value>, EnqueueError>,
-    ) -> Result<Option<TaskId>, StoreError> {
-        let earlier = match reply {
-            Ok(handle) if handle.is_duplicate() => site.client.get(handle.id()).await?,
-            Err(EnqueueError::InProgress { id, .. }) => site.client.get(id).await?,
-            _ => None,
-        };
-        Ok(earlier.filter(|earlier| self.reuses_key_of(earlier)).map(|earlier| earlier.id))
-    }
-
-    /// Returns true if an earlier task has the same idempotency key, but is another call.
-    fn reuses_key_of(&self, earlier: &Record) -> bool {
-        let NewTask { payload, idempotency, unique, .. } = &self.task;
-        let on_conflict = unique.as_ref().map(|unique| unique.on_conflict);
-        let may_be_replaced = matches!(on_conflict, Some(OnConflict::Replace | OnConflict::Debounce { .. }));
-        // Spaces and the order of the arguments do not matter.
-        let value = |json: &[u8]| serde_json::from_slice::<Value>(json).ok();
-        let is_same_call = may_be_replaced || value(&earlier.payload) == value(payload);
-        !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|it| &it.key)
-    }
-
-    fn accepted(
-        &self,
-        reply: Result<Handle<Value>, EnqueueError>,
-        workers: &[WorkerInfo],
-    ) -> Result<EnqueuedView, HttpError> {
-        let task = &self.task.task;
-        let mut view = match reply {
-            Ok(handle) => EnqueuedView::new(task, &handle),
-            Err(EnqueueError::InProgress { id, .. }) if self.has_token => EnqueuedView::existing(task, id),
-            Err(error) => return Err(error.into()),
-        };
-        if self.is_unknown {
-            let doubt = no_worker_has(workers, task).unwrap_or_default();
-            view.warnings.push(format!("{task} has no definition, so it gets default options and no keys.{doubt}"));
-        }
-        Ok(view)
-    }
+/// Checks a call, and adds its keys.
+fn submission(
+    site: &Site,
+    access: &Access,
+    definition: &Definition<'_>,
+    (call, keys): (NamedCall, Keys),
+    token: &str,
+) -> Result<Submission, HttpError> {
+    let task = definition.with_keys(calls::new_task(site, definition, call)?, keys)?;
+    Ok(Submission::new(&site.client, definition, task, token, access.namespace().as_ref())?)
 }

@@ -3,24 +3,23 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
+use axum::{Extension, Json};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use tokio::sync::OwnedSemaphorePermit;
 use utoipa::{IntoParams, ToSchema};
 
 use super::lists::{chosen, limit, of_list};
-use super::waits::{waiting, waits};
 use crate::admin::views::EventView;
 use crate::client::Client;
 use crate::store::{EventQuery, StoreError};
 use crate::types::{EventCursor, QueueName};
-use crate::web::Site;
 use crate::web::extract::{Params, Reply, Shared};
+use crate::web::waits::{WaitPermit, parse_wait};
+use crate::web::{Access, Site};
 
 const STREAM: &str = "text/event-stream";
 
@@ -56,7 +55,12 @@ pub(super) struct EventParams {
     params(EventParams, ("Last-Event-ID" = Option<String>, Header, nullable = false, description = "Replaces `after`.")),
     responses((status = 200, content((EventPage = "application/json"), ("text/event-stream"))))
 )]
-pub(super) async fn list(State(site): Shared, headers: HeaderMap, Params(params): Params<EventParams>) -> Reply {
+pub(super) async fn list(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    headers: HeaderMap,
+    Params(params): Params<EventParams>,
+) -> Reply {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let is_stream = header("accept").is_some_and(|formats| formats.contains(STREAM));
     let given = header("last-event-id").map(str::to_owned).or(params.after);
@@ -65,9 +69,9 @@ pub(super) async fn list(State(site): Shared, headers: HeaderMap, Params(params)
         queues: chosen(&site.client, params.queue.as_ref()).await?,
         after: given.as_ref().map_or(start, EventCursor::from_text),
         limit: limit(params.limit)?,
-        wait: waits(params.wait.as_ref())?,
+        wait: parse_wait(params.wait.as_ref())?,
     };
-    let permit = if is_stream || !query.wait.is_zero() { Some(waiting(&site)?) } else { None };
+    let permit = if is_stream || !query.wait.is_zero() { Some(site.wait_permits.try_acquire(&access)?) } else { None };
     let mut reader =
         Reader { client: site.client.clone(), query, has_all_queues: params.queue.is_none(), _permit: permit };
     let first = reader.read().await.map_err(|error| of_list(error, given.as_ref()))?;
@@ -98,7 +102,7 @@ struct Reader {
     client: Client,
     query: EventQuery,
     has_all_queues: bool,
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<WaitPermit>,
 }
 
 /// A page of events.

@@ -22,7 +22,6 @@ mod schedules;
 mod series;
 mod task_actions;
 mod tasks;
-mod waits;
 
 use std::sync::Arc;
 

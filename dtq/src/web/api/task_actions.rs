@@ -121,17 +121,20 @@ struct SentSignal {
 )]
 pub(super) async fn signal(
     State(site): Shared,
-    Part(it): Part<OneTask>,
+    Extension(access): Extension<Access>,
+    Part(path): Part<OneTask>,
     Part(signal): Part<OneSignal>,
     request: Request,
 ) -> Reply {
-    let (id, value) = (it.id()?, body::json(request, site.client.limits().max_payload).await?);
-    let task = site.client.get(&id).await?.ok_or_else(HttpError::task_not_found)?.task;
+    let id = path.id()?;
+    let value = body::json(request, site.client.limits().max_payload).await?;
+    let task = site.visible_task(&access, &id).await?.task;
     if site.definition(&task).await?.is_workflow() == Some(false) {
         return Err(HttpError::conflict(format!("{task} is no workflow, so it receives no signals")));
     }
-    match site.client.signal(&id, &signal.name, &value).await? {
-        true => Ok((StatusCode::ACCEPTED, Json(SentSignal { id, signal: signal.name })).into_response()),
-        false => Err(HttpError::conflict("the workflow is finished: the signal was not sent")),
+
+    if !site.client.signal(&id, &signal.name, &value).await? {
+        return Err(HttpError::conflict("the workflow is finished: the signal was not sent"));
     }
+    Ok((StatusCode::ACCEPTED, Json(SentSignal { id, signal: signal.name })).into_response())
 }

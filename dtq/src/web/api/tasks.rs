@@ -10,15 +10,15 @@ use utoipa::{IntoParams, ToSchema};
 use super::fields::Fields;
 use super::filters;
 use super::lists::{Page, Paging, Position, chosen, of_list, page_at};
-use super::waits::{waiting, waits};
 use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
 use crate::admin::unavailable::Unavailable;
 use crate::admin::views::{RawJson, RecordView, TaskView};
 use crate::client::Client;
 use crate::store::TaskQuery;
-use crate::types::{ListOrder, Record, Status, TaskId, TaskSummary, Timestamp};
+use crate::types::{ListOrder, Record, Status, TaskSummary, Timestamp};
 use crate::web::errors::HttpError;
 use crate::web::extract::{OneTask, Params, Part, Reply, Shared};
+use crate::web::waits::parse_wait;
 use crate::web::{Access, Role, Site};
 
 /// Lists tasks.
@@ -34,6 +34,8 @@ pub(super) async fn list(State(site): Shared, Extension(access): Extension<Acces
     let now = client.store().describe().await?.now;
     let mut unavailable = Unavailable::default();
     if let Some(key) = params.take::<String>("idempotency_key")? {
+        // Keys are built from arguments, which a reader could guess.
+        access.needs(&[Role::Operate])?;
         let tasks = with_key(client, params.read(|it| it.take("queue"))?, &key).await?;
         return listed(client, &tasks, None, now, &unavailable).await;
     }
@@ -97,14 +99,17 @@ struct Unfinished {
 }
 
 /// Returns a task when it is finished, or after the wait.
-async fn find(site: &Site, it: &OneTask, wait: &TaskWait) -> Result<(TaskId, Record), HttpError> {
-    let id = it.id()?;
-    let wait = waits(wait.wait.as_ref())?;
-    let _permit = if wait.is_zero() { None } else { Some(waiting(site)?) };
-    match site.client.get_after(&id, wait).await? {
-        Some(record) => Ok((id, record)),
-        None => Err(HttpError::task_not_found()),
+async fn find(site: &Site, access: &Access, path: &OneTask, params: &TaskWait) -> Result<Record, HttpError> {
+    let id = path.id()?;
+    let wait = parse_wait(params.wait.as_ref())?;
+    // The access is checked before the wait, whose length would reveal that the task exists.
+    let record = site.visible_task(access, &id).await?;
+    if wait.is_zero() || record.status.is_terminal() {
+        return Ok(record);
     }
+
+    let _permit = site.wait_permits.try_acquire(access)?;
+    site.client.get_after(&id, wait).await?.ok_or_else(HttpError::task_not_found)
 }
 
 /// Returns a task when it has finished, or after `wait`.
@@ -118,11 +123,11 @@ async fn find(site: &Site, it: &OneTask, wait: &TaskWait) -> Result<(TaskId, Rec
 pub(super) async fn one(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneTask>,
-    Params(wait): Params<TaskWait>,
+    Part(path): Part<OneTask>,
+    Params(params): Params<TaskWait>,
 ) -> Reply {
-    let (id, record) = find(&site, &it, &wait).await?;
-    let mut view = RecordView::new(&record, site.client.steps(&id).await?);
+    let record = find(&site, &access, &path, &params).await?;
+    let mut view = RecordView::new(&record, site.client.steps(&record.id).await?);
     if access.role() == Role::Read {
         view.redact();
     }
@@ -141,8 +146,13 @@ pub(super) async fn one(
         (status = 409, description = "The task ended without success."),
     )
 )]
-pub(super) async fn result(State(site): Shared, Part(it): Part<OneTask>, Params(wait): Params<TaskWait>) -> Reply {
-    let (_, record) = find(&site, &it, &wait).await?;
+pub(super) async fn result(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    Part(path): Part<OneTask>,
+    Params(params): Params<TaskWait>,
+) -> Reply {
+    let record = find(&site, &access, &path, &params).await?;
     match record.status {
         Status::Succeeded => Ok(Json(record.result.as_deref().map(RawJson::new)).into_response()),
         status if !status.is_terminal() => Ok((StatusCode::ACCEPTED, Json(Unfinished { status })).into_response()),

@@ -41,7 +41,8 @@ fn link_by_name(visit: &Visit, text: &str) -> Option<String> {
 /// Returns the tasks of all queues that have this text as their idempotency key.
 async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
     let is_filter = Filter::parse(text, visit.now()).is_ok_and(|filter| filter.tasks.text.is_none());
-    if is_filter || text.len() > MAX_KEY_LEN {
+    // Keys are built from arguments, which a reader could guess.
+    if !visit.operates() || is_filter || text.len() > MAX_KEY_LEN {
         return Ok(Vec::new());
     }
     let client = visit.client();

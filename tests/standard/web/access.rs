@@ -1,0 +1,211 @@
+//! What one visitor can learn about the tasks of others, and do to them.
+
+use std::time::Duration;
+
+use dtq::EnqueueError;
+use dtq_tests::{eventually, unknown_id};
+use tokio::net::TcpStream;
+
+use super::*;
+
+#[dtq::task(queue = "web-access", unique(key = "{user}", until = "started", on_conflict = "replace"))]
+async fn web_address(user: String, address: String) -> String {
+    format!("{user} {address}")
+}
+
+#[dtq::task(queue = "web-access", idempotency_key = "{email}")]
+async fn web_reset(email: String) -> String {
+    email
+}
+
+const SHOP: &str = "submit as shop";
+const MALLORY: &str = "submit as mallory";
+
+impl Api {
+    async fn send_as(&self, visitor: &str, request: &str, body: &Value) -> http::Response {
+        self.send(request, &[&format!("role: {visitor}"), OPERATOR[1]], &body.to_string()).await
+    }
+
+    /// Enqueues a task that must be new.
+    async fn submit(&self, visitor: &str, task: &Value) -> TaskId {
+        let response = self.send_as(visitor, "POST /tasks", task).await;
+        assert_eq!(response.status, 202, "{visitor}: {task}: {response:?}");
+        id_of(&response.body)
+    }
+
+    async fn status_as(&self, visitor: &str, request: &str) -> u16 {
+        self.send_as(visitor, request, &Value::Null).await.status
+    }
+
+    /// Opens an event stream, which holds a permit.
+    async fn open_stream(&self, visitor: &str) -> TcpStream {
+        let headers = [&format!("role: {visitor}"), "Accept: text/event-stream"];
+        let mut stream = http::begin(&self.address, "GET /dtq/api/v1/events", &headers, "").await;
+        http::read_until(&mut stream, "200 OK").await;
+        stream
+    }
+}
+
+/// Asserts that no route of the document distinguishes a task from one that does not exist.
+async fn assert_hidden(api: &Api, visitor: &str, id: &TaskId) {
+    let mut routes: Vec<_> = routes::documented(api).await.into_iter().map(|(route, _)| route).collect();
+    routes.retain(|route| route.contains("/tasks/{id}"));
+    routes.extend(["GET /tasks/{id}?wait=50s".into(), "GET /tasks/{id}/result?wait=50s".into()]);
+    for route in routes {
+        let request = |id: &TaskId| route.replace("{id}", &id.to_string()).replace("{name}", "a");
+        let existing = api.send_as(visitor, &request(id), &Value::Null).await;
+        let missing = api.send_as(visitor, &request(&unknown_id("default")), &Value::Null).await;
+        assert!([403, 404].contains(&existing.status), "{route} as {visitor}: {existing:?}");
+        assert_eq!(existing.text, missing.text, "{route} as {visitor}");
+    }
+}
+
+async fn a_submitter_sees_only_its_own_tasks(w: &World) {
+    let api = Api::new(w).await;
+    let own = api.submit(SHOP, &json!({ "task": "x", "payload": { "card": 17 } })).await;
+    let of_program = w.enqueue(task("x")).await;
+    let of_operator = api.submit("operate as shop", &json!({ "task": "x" })).await;
+
+    // Another server shares nothing with the first one but the store.
+    let api = Api::new(w).await;
+    assert_hidden(&api, MALLORY, &own).await;
+    assert_hidden(&api, SHOP, &of_program).await;
+    assert_hidden(&api, SHOP, &of_operator).await;
+    assert_eq!(api.send_as(SHOP, &format!("GET /tasks/{own}"), &Value::Null).await.body["payload"]["card"], 17);
+    assert_eq!(api.status_as(SHOP, &format!("GET /tasks/{own}/result?wait=10ms")).await, 202);
+    assert_eq!(api.status_as(SHOP, &format!("POST /tasks/{own}/signals/a")).await, 202);
+
+    // The record outlasts the token, and a later task takes the token over.
+    let request = json!({ "task": "x", "queue": "high", "token": "t" });
+    let finished = api.submit(SHOP, &request).await;
+    w.succeed(&w.claim_one_of("high").await).await;
+    w.advance(Duration::from_secs(600));
+    api.submit(SHOP, &request).await;
+    assert_eq!(api.status_as(SHOP, &format!("GET /tasks/{finished}/result")).await, 200);
+    assert_hidden(&api, MALLORY, &finished).await;
+}
+
+async fn no_name_or_key_leads_into_the_namespace_of_another_submitter(w: &World) {
+    let api = Api::new(w).await;
+    let id = api.submit("submit as a:b", &json!({ "task": "x", "idempotency_key": "c" })).await;
+    for visitor in ["submit as a", "submit as a%3Ab", "submit as a:b:c"] {
+        assert_hidden(&api, visitor, &id).await;
+        api.submit(visitor, &json!({ "task": "x", "idempotency_key": "b:c" })).await;
+    }
+
+    let stored_key = w.record(&id).await.idempotency_key.unwrap();
+    let forged = json!({ "task": "x", "idempotency_key": stored_key });
+    assert_eq!(api.send_as(MALLORY, "POST /tasks", &forged).await.status, 422);
+    // A program that builds a key from its user's input must not hand the task to a submitter.
+    let refused = web_reset::enqueue(stored_key).on(&api.client).await;
+    assert!(matches!(refused, Err(EnqueueError::Invalid { option: "idempotency_key", .. })), "{refused:?}");
+}
+
+async fn keys_do_not_reach_the_tasks_of_other_callers(w: &World) {
+    let api = Api::new(w).await;
+    for field in ["token", "idempotency_key", "unique"] {
+        let request = json!({ "task": "x", field: "order-17" });
+        api.submit(MALLORY, &request).await;
+        api.submit("operate", &request).await;
+        let own = api.submit(SHOP, &request).await;
+        assert_eq!(id_of(&api.send_as(SHOP, "POST /tasks", &request).await.body), own, "{field} still deduplicates");
+
+        let batch = api
+            .send_as("submit as eve", "POST /tasks/batch", &json!({ "tasks": [{ "task": "x", "unique": field }] }))
+            .await;
+        let id = id_of(&batch.body["items"][0]);
+        assert_eq!(api.status_as("submit as eve", &format!("GET /tasks/{id}")).await, 200);
+        assert_hidden(&api, SHOP, &id).await;
+    }
+
+    // The same holds for keys that the server builds from templates.
+    web_reset::enqueue("ann".into()).on(&api.client).await.unwrap();
+    api.submit(MALLORY, &json!({ "task": "web_reset", "payload": { "email": "ann" } })).await;
+    let change = |address| json!({ "task": "web_address", "payload": { "user": "ann", "address": address } });
+    let of_program = web_address::enqueue("ann".into(), "home".into()).on(&api.client).await.unwrap().id().clone();
+    let of_shop = api.submit(SHOP, &change("home")).await;
+    api.submit(MALLORY, &change("elsewhere")).await;
+    let address = async |id| api.get(&format!("/tasks/{id}")).await["payload"]["address"].clone();
+    assert_eq!([address(&of_program).await, address(&of_shop).await], ["home", "home"]);
+
+    assert_eq!(id_of(&api.send_as(SHOP, "POST /tasks", &change("office")).await.body), of_shop);
+    assert_eq!(address(&of_shop).await, "office");
+    assert_eq!(api.status_as(SHOP, &format!("GET /tasks/{of_shop}")).await, 200);
+}
+
+async fn a_submitter_is_restricted_to_task_names(w: &World) {
+    let api = Api::new(w).await;
+    let charge = json!({ "task": "charge" });
+    let refund = json!({ "task": "refund" });
+    let refused = api.send_as("submit charges", "POST /tasks", &refund).await;
+    assert_eq!((refused.status, &refused.body["errors"][0]["pointer"]), (403, &json!("/task")));
+    let refused = api.send_as("submit charges", "POST /tasks/batch", &json!({ "tasks": [charge, refund] })).await;
+    assert_eq!((refused.status, &refused.body["errors"][0]["pointer"]), (403, &json!("/tasks/1/task")));
+    assert_eq!(w.stats().await.queued, 0);
+
+    let id = api.submit("submit charges", &charge).await;
+    assert_eq!(api.status_as("submit charges", &format!("GET /tasks/{id}")).await, 200);
+    assert_hidden(&api, "submit charges", &api.submit(SHOP, &refund).await).await;
+}
+
+async fn a_reader_learns_nothing_about_keys(w: &World) {
+    let api = Api::new(w).await;
+    let id = api.submit("operate", &json!({ "task": "x", "idempotency_key": "secret-1", "unique": "secret-2" })).await;
+    let record = api.get(&format!("/tasks/{id}")).await;
+    assert_eq!([&record["idempotency_key"], &record["unique_key"]], ["secret-1", "secret-2"]);
+
+    let as_reader = async |path: &str| http::get(&api.address, &format!("/dtq{path}"), &["role: read"]).await;
+    for path in [&format!("/api/v1/tasks/{id}"), "/api/v1/tasks", "/api/v1/events", &format!("/task?id={id}"), "/tasks"]
+    {
+        let response = as_reader(path).await;
+        assert!(response.status == 200 && !response.text.contains("secret"), "{path}: {response:?}");
+    }
+    for probe in ["/api/v1/tasks?idempotency_key=", "/search?q=", "/search?q=idempotency_key:", "/tasks?filter="] {
+        let hit = as_reader(&format!("{probe}secret-1")).await;
+        let miss = as_reader(&format!("{probe}secret-9")).await;
+        let location = |response: &http::Response| {
+            response
+                .head
+                .lines()
+                .find(|line| line.starts_with("location"))
+                .map(|line| line.replace("secret-9", "secret-1"))
+        };
+        assert_eq!((hit.status, location(&hit)), (miss.status, location(&miss)), "{probe}");
+        assert!(!hit.text.contains(id.to_string().rsplit(':').next().unwrap()), "{probe}: {hit:?}");
+    }
+}
+
+async fn no_visitor_takes_all_permits_for_waiting(w: &World) {
+    let api = Api::new(w).await;
+    let id = api.submit(SHOP, &json!({ "task": "x" })).await;
+    let wait = format!("GET /tasks/{id}?wait=1ms");
+    let mut streams = Vec::new();
+    for _ in 0..32 {
+        streams.push(api.open_stream("read as mallory").await);
+    }
+    let refused = api.send_as("read as mallory", &wait, &Value::Null).await;
+    assert_eq!((refused.status, refused.head.contains("retry-after: 5")), (503, true), "{refused:?}");
+    assert_eq!(api.status_as("read as mallory", "GET /events").await, 200);
+    assert_eq!(api.status_as("read as ann", &wait).await, 200);
+
+    // Several readers exhaust only the permits of their role.
+    for _ in 0..32 {
+        streams.push(api.open_stream("read as eve").await);
+    }
+    assert_eq!(api.status_as("read as ann", &wait).await, 503);
+    assert_eq!(api.status_as(SHOP, &wait).await, 200);
+    assert_eq!(api.status_as("operate as mallory", &wait).await, 200);
+
+    drop(streams);
+    let is_released = || async { (api.status_as("read as mallory", &wait).await == 200).then_some(()) };
+    eventually("the permits are released", is_released).await;
+}
+
+on_both_stores!(
+    a_submitter_sees_only_its_own_tasks,
+    no_name_or_key_leads_into_the_namespace_of_another_submitter,
+    keys_do_not_reach_the_tasks_of_other_callers,
+    a_submitter_is_restricted_to_task_names,
+    a_reader_learns_nothing_about_keys,
+    no_visitor_takes_all_permits_for_waiting,
+);
