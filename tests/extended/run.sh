@@ -35,7 +35,8 @@ features() {
     local names feature
     names=$(sed -n '/^\[features\]/,/^\[/s/^\([a-z0-9_-]*\) = .*/\1/p' dtq/Cargo.toml)
     [ -n "$names" ] || fail "no features found in dtq/Cargo.toml: update $0"
-    for feature in "" $names; do
+    # Without a store or without `cli`, unused code is allowed. The combinations check the other cases.
+    for feature in "" $names web,redis cli,sqlite; do
         step "only this feature: ${feature:-none}"
         CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features --features "$feature" -- -D warnings
     done

@@ -37,8 +37,14 @@ fn a_program_that_only_enqueues_compiles_no_command_line() {
 }
 
 #[test]
+fn an_application_with_the_http_api_compiles_no_command_line() {
+    let command_line = ["clap", "clap_complete", "comfy-table", "toml", "tracing-subscriber"];
+    assert_needs_none("-p dtq -e no-dev --no-default-features --features web,redis,sqlite", &command_line);
+}
+
+#[test]
 fn a_program_without_the_http_api_compiles_no_http() {
-    assert_needs_none("-p dtq -e no-dev", &["axum", "hyper", "opentelemetry", "sha2"]);
+    assert_needs_none("-p dtq -e no-dev", &["axum", "hyper", "opentelemetry", "sha2", "utoipa"]);
 }
 
 /// Cargo unifies the features of all default members, so a feature that the basic tier enables also slows the quickstart.

@@ -2,24 +2,24 @@
 //!
 //! Start with [`Queue::tasks`] or [`Queue::dead_letters`].
 
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 mod audit;
 #[cfg(feature = "web")]
 pub(crate) mod autoscaling;
 mod bulk;
 mod dead_letters;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod diagnostics;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod enqueue_by_name;
 mod key_arguments;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod overview;
 mod series;
 #[cfg(feature = "web")]
 pub(crate) mod submission;
 mod tasks;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod unavailable;
 pub(crate) mod views;
 

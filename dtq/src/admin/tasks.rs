@@ -213,7 +213,7 @@ impl Tasks {
     }
 
     /// Returns the number of tasks that [`Tasks::cancel`] would reach, if only unfinished ones are selected.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "web"))]
     pub(crate) async fn count_to_cancel(&self) -> Result<usize, StoreError> {
         let mut count = self.count().await?;
         for tasks in self.in_batches().await? {

@@ -222,7 +222,7 @@ impl Client {
     }
 
     /// Returns the record of a task when it is finished, or after `wait`.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "web"))]
     pub(crate) async fn get_after(&self, id: &TaskId, wait: Duration) -> Result<Option<Record>, StoreError> {
         if !wait.is_zero() {
             // The result is not used: the record shows how the task ended.

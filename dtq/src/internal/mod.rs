@@ -9,11 +9,11 @@ pub(crate) mod failpoint;
 pub(crate) mod finite_numbers;
 #[cfg(feature = "web")]
 pub(crate) mod labels;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod phrases;
 pub(crate) mod signals;
 pub(crate) mod suggest;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod times;
 #[cfg_attr(not(feature = "otel"), path = "no_traces.rs")]
 pub(crate) mod traces;

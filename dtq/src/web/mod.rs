@@ -8,6 +8,7 @@ mod errors;
 mod extract;
 mod metrics;
 mod probes;
+#[cfg(feature = "cli")]
 pub(crate) mod server;
 mod snapshot;
 mod waits;

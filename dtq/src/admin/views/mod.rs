@@ -2,21 +2,21 @@
 //!
 //! The doc comments of the views are the descriptions in the OpenAPI document.
 
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 mod fleet;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 mod queues;
 mod record;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 mod schedules;
 #[cfg(feature = "web")]
 mod series;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 mod tasks;
 
 #[cfg(feature = "web")]
 pub(crate) use series::*;
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) use {fleet::*, queues::*, record::*, schedules::*, tasks::*};
 
 use std::time::Duration;
