@@ -26,6 +26,15 @@ async fn a_succeeded_task_is_shown_with_its_result(w: &World) {
     same_in_a_users_program(&desk, &["get", &id]);
 }
 
+async fn a_task_is_shown_with_its_keys(w: &World) {
+    let desk = Desk::new(w);
+    let id = desk.dtq(&["enqueue", "charge", "--idempotency-key", "order-17", "--unique", "user-3"]).out;
+    let shown = tidy(&desk.answer(&["get", id.trim()]));
+    assert!(shown.contains("idempotency key: order-17\nunique key: user-3\n"), "{shown}");
+    let record = desk.json(&["get", id.trim()]).remove(0);
+    assert_eq!([&record["idempotency_key"], &record["unique_key"]], ["order-17", "user-3"]);
+}
+
 async fn a_failed_task_is_shown_with_its_attempts(w: &World) {
     let desk = Desk::new(w);
     let id = w.bring(Status::DeadLettered, task("charge")).await.id.to_string();
@@ -133,6 +142,7 @@ async fn what_a_running_task_reports_is_shown(w: &World) {
 on_both_stores!(
     what_a_running_task_reports_is_shown,
     a_succeeded_task_is_shown_with_its_result,
+    a_task_is_shown_with_its_keys,
     a_failed_task_is_shown_with_its_attempts,
     a_workflow_is_shown_with_what_it_waits_for,
     programs_get_a_record_to_the_digit,

@@ -1,6 +1,9 @@
 //! Stores that reject writes: the output of `doctor` and the log.
 
-use dtq_tests::{Desk, Ended, Fault, PATIENCE, Program, Proxy, RedisServer, World, eventually, run, temp_dir};
+use std::time::Duration;
+
+use dtq::{Client, NewSchedule, Recurrence};
+use dtq_tests::{Desk, Ended, Fault, PATIENCE, Program, Proxy, RedisServer, World, eventually, run, task, temp_dir};
 use rusqlite::Connection;
 
 /// Asserts that `doctor` fails with this message.
@@ -51,6 +54,38 @@ async fn doctor_finds_a_locked_file() {
     let other = Connection::open(w.file()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     assert_found(&Desk::new(&w).url, &["PROBLEM  writes", "database is locked", "shorten its transactions"]);
+}
+
+/// Checks a store with a waiting task, a late schedule and no heartbeat, before and after it begins to reject writes.
+async fn blames_only_the_rejected_writes(w: &World, reject_writes: impl FnOnce()) {
+    let desk = Desk::new(w);
+    w.enqueue(task("x")).await;
+    let late = NewSchedule::from_task("late", Recurrence::every(Duration::from_secs(60)).unwrap(), task("x").build());
+    w.set_back(Duration::from_secs(3600));
+    Client::with_store(w.store()).schedules().add(late.unwrap()).await.unwrap();
+    w.advance(Duration::from_secs(3600));
+    let blames = ["no worker is alive", "No worker reads", "The schedule late is", "start a worker"];
+    let before = desk.dtq(&["doctor"]).out;
+    assert!(blames.iter().all(|words| before.contains(words)), "{before}");
+
+    reject_writes();
+    let after = desk.dtq(&["doctor"]).out;
+    assert!(after.contains("The store rejects writes") && !blames.iter().any(|words| after.contains(words)), "{after}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_does_not_blame_workers_while_redis_rejects_writes() {
+    let w = World::redis_with(&[]).await;
+    let reject_writes = || w.server().command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    blames_only_the_rejected_writes(&w, reject_writes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_does_not_blame_workers_while_the_file_is_locked() {
+    let w = World::sqlite().await;
+    let other = Connection::open(w.file()).unwrap();
+    other.busy_timeout(Duration::from_secs(30)).unwrap();
+    blames_only_the_rejected_writes(&w, || other.execute_batch("BEGIN IMMEDIATE").unwrap()).await;
 }
 
 /// A worker in an outage whose cause changes.

@@ -92,13 +92,17 @@ async fn check_all(
         clock(store.now, Clock::System.now(), began.elapsed()),
     ];
     results.extend(settings(store));
+
+    let findings = diagnostics::find(client, &overview).await?;
     results.push(match workers.len() {
+        0 if diagnostics::rejects_all_writes(&findings) => {
+            CheckResult::note("workers", "unknown: the store rejects their heartbeats")
+        }
         0 if overview.fleet_error.is_some() => CheckResult::note("workers", "their list cannot be read"),
         0 => CheckResult::note("workers", "no worker is alive"),
         count => CheckResult::ok("workers", format!("{count} alive")),
     });
     results.extend(workers.iter().filter_map(hanging));
-    let findings = diagnostics::find(client, &overview).await?;
     results.extend(findings.iter().map(|finding| problem(finding, program)));
     results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
         let (count, queue) = (queue.stats.dead_letters, &queue.name);

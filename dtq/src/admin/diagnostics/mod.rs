@@ -46,6 +46,13 @@ pub(crate) enum Kind {
     MixedVersions,
 }
 
+impl Kind {
+    /// Returns true for problems whose remedy is to start or restart workers.
+    const fn blames_workers(self) -> bool {
+        matches!(self, Self::NoWorker | Self::Stalled | Self::Expiring | Self::Behind | Self::LateSchedule)
+    }
+}
+
 /// A problem that a check found.
 #[derive(Debug, Clone)]
 pub(crate) struct Finding {
@@ -142,13 +149,18 @@ pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
         }
     }
     found.extend(of_workers::find(overview));
-    if found.iter().any(|finding| finding.store_remedy.is_some()) {
-        // The store rejects the writes of all users, so workers may be running without a heartbeat.
-        found.retain(|finding| finding.kind != Kind::NoWorker);
+    if rejects_all_writes(&found) {
+        found.retain(|finding| !finding.kind.blames_workers());
     }
     // Of several failing queues, the one that failed first is the likely cause.
     found.sort_by_key(|finding| (finding.kind, finding.incident.as_ref().map(|incident| incident.start)));
     Ok(found)
+}
+
+/// Returns true if the store rejects the writes of all its users. Workers can then neither send heartbeats nor claim tasks,
+/// although they may be running.
+fn rejects_all_writes(findings: &[Finding]) -> bool {
+    findings.iter().any(|finding| finding.store_remedy.is_some())
 }
 
 fn unreadable(queue: &QueueName, error: &StoreError) -> Finding {

@@ -89,8 +89,10 @@ fn show(out: &mut Output, record: &Record, steps: &[StepSummary], now: Timestamp
         ("attempts", attempts(record).into()),
         ("priority", record.priority.into()),
         ("arguments", text(&record.payload)),
-        ("enqueued", at(record.enqueued_at)),
     ];
+    rows.extend(record.idempotency_key.as_ref().map(|key| ("idempotency key", key.into())));
+    rows.extend(record.unique_key.as_ref().map(|key| ("unique key", key.into())));
+    rows.push(("enqueued", at(record.enqueued_at)));
     rows.extend(record.requeued.map(|requeue| ("requeued", requeued(requeue, now))));
     let waits_for = record.waits_for.as_ref().filter(|names| !names.is_empty());
     rows.extend(waits_for.map(|names| ("waits for", names.into())));
