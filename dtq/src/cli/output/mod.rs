@@ -18,7 +18,7 @@ pub(super) struct Output {
     sink: Box<dyn Write>,
     terminal: bool,
     /// The width of the terminal in columns, if it is known.
-    width: Option<usize>,
+    width: Option<u16>,
     colours: bool,
 }
 
@@ -26,7 +26,7 @@ impl Output {
     /// Creates the output for standard output.
     pub(super) fn standard() -> Self {
         let terminal = std::io::stdout().is_terminal();
-        let size = || terminal_size::terminal_size().map(|(width, _)| usize::from(width.0));
+        let size = || terminal_size::terminal_size().map(|(width, _)| width.0);
         let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let plain = set("NO_COLOR") || std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         Self {
@@ -58,11 +58,7 @@ impl Output {
 
     /// Prints names and values, one pair per line.
     pub(super) fn sheet(&mut self, rows: &[(&str, Cell)]) -> Done {
-        let mut table = Table::sheet();
-        for (name, value) in rows {
-            table.row([format!("{name}:").into(), value.clone()]);
-        }
-        self.write(&table.body(self.colours))
+        self.write(&table::render_sheet(rows, self.colours))
     }
 
     /// Prints one JSON object on one line.

@@ -1,13 +1,17 @@
 //! Tables with aligned columns that fit the width of the terminal.
 
-use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+use comfy_table::{CellAlignment, Color, ColumnConstraint, ContentArrangement, Row, Width, presets};
 
 use super::escape::escape;
 
 /// The space between two columns.
-const GAP: &str = "  ";
+const GAP: u16 = 2;
+
 /// The minimum width of a truncated column.
-const SHORTEST: usize = 12;
+const MIN_WIDTH: u16 = 12;
+
+/// The maximum number of characters in a cell. comfy-table counts widths in `u16`, and a character can be two columns wide.
+const MAX_CELL_CHARS: usize = 30_000;
 
 /// The colour of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +23,15 @@ pub(in crate::cli) enum Paint {
 }
 
 impl Paint {
+    const fn colour(self) -> Option<Color> {
+        match self {
+            Self::Plain => None,
+            Self::Good => Some(Color::DarkGreen),
+            Self::Busy => Some(Color::DarkYellow),
+            Self::Bad => Some(Color::DarkRed),
+        }
+    }
+
     const fn code(self) -> &'static str {
         match self {
             Self::Plain => "",
@@ -40,6 +53,14 @@ impl Cell {
     /// Creates a cell with a colour.
     pub(in crate::cli) fn painted(text: impl ToString, paint: Paint) -> Self {
         Self { text: text.to_string(), paint }
+    }
+
+    fn escaped(&self, max_chars: usize) -> comfy_table::Cell {
+        let mut text = escape(&self.text).into_owned();
+        if let Some((end, _)) = text.char_indices().nth(max_chars) {
+            text.replace_range(end.., "…");
+        }
+        self.paint.colour().into_iter().fold(comfy_table::Cell::new_owned(text), comfy_table::Cell::fg)
     }
 }
 
@@ -90,84 +111,74 @@ impl Table {
         Self { columns: columns.to_vec(), rows: Vec::new() }
     }
 
-    /// Creates a table without headings, for names and values that are never truncated.
-    pub(in crate::cli) fn sheet() -> Self {
-        Self::new(&[word(""), word("")])
-    }
-
     /// Adds a row with one cell for each column.
     pub(in crate::cli) fn row<const N: usize>(&mut self, cells: [Cell; N]) {
         debug_assert_eq!(N, self.columns.len());
-        self.rows.push(cells.map(|cell| Cell { text: escape(&cell.text).into_owned(), paint: cell.paint }).into());
+        self.rows.push(cells.into());
     }
 
     pub(in crate::cli) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Returns the lines of the table. Text columns are truncated so that no line is wider than `limit`, where that is
+    /// Returns the lines of the table. Text columns are truncated so that no line is wider than `width`, where that is
     /// possible.
-    pub(in crate::cli) fn render(&self, limit: Option<usize>, colours: bool) -> String {
-        let widths = self.widths(limit);
-        let headings: Vec<Cell> = self.columns.iter().map(|column| column.0.into()).collect();
-        std::iter::once(&headings).chain(&self.rows).map(|row| self.line(row, &widths, colours) + "\n").collect()
-    }
-
-    /// Returns the lines of the table without the headings.
-    pub(in crate::cli) fn body(&self, colours: bool) -> String {
-        let widths = self.widths(None);
-        self.rows.iter().map(|row| self.line(row, &widths, colours) + "\n").collect()
-    }
-
-    fn widths(&self, limit: Option<usize>) -> Vec<usize> {
-        let widest = |place: usize| self.rows.iter().map(|row| row[place].text.width()).max().unwrap_or_default();
-        let mut widths: Vec<usize> =
-            self.columns.iter().enumerate().map(|(place, column)| column.0.width().max(widest(place))).collect();
-        let Some(limit) = limit else { return widths };
-        let gaps = GAP.len() * widths.len().saturating_sub(1);
-        let mut over = (widths.iter().sum::<usize>() + gaps).saturating_sub(limit);
-        // The widest text columns are truncated first.
-        let mut prose: Vec<usize> = (0..widths.len()).filter(|&place| self.columns[place].1 == Kind::Prose).collect();
-        prose.sort_by_key(|&place| std::cmp::Reverse(widths[place]));
-        for place in prose {
-            let given = over.min(widths[place].saturating_sub(SHORTEST.max(self.columns[place].0.width())));
-            widths[place] -= given;
-            over -= given;
+    pub(in crate::cli) fn render(&self, width: Option<u16>, colours: bool) -> String {
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING).force_no_tty().set_truncation_indicator("…");
+        // No cell contains this delimiter, so texts are truncated at the edge of the column, and not after a word.
+        table.set_delimiter('\0');
+        if colours {
+            table.enforce_styling().style_text_only();
         }
-        widths
+        if let Some(width) = width {
+            table.set_content_arrangement(ContentArrangement::Dynamic).set_width(width);
+        }
+
+        table.set_header(self.single_line(&Vec::from_iter(self.columns.iter().map(|column| column.0.into())), width));
+        table.add_rows(self.rows.iter().map(|cells| self.single_line(cells, width)));
+
+        let content_widths = table.column_max_content_widths();
+        for (index, column) in table.column_iter_mut().enumerate() {
+            let gap = if index == 0 { 0 } else { GAP };
+            let Column(_, kind) = self.columns[index];
+            column.set_padding((gap, 0));
+            if kind == Kind::Prose && content_widths[index] > MIN_WIDTH {
+                column.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(gap + MIN_WIDTH)));
+            } else {
+                column.set_constraint(ColumnConstraint::ContentWidth);
+            }
+            if kind == Kind::Number {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        table.trim_fmt() + "\n"
     }
 
-    fn line(&self, row: &[Cell], widths: &[usize], colours: bool) -> String {
-        let mut line = String::new();
-        for (place, (cell, &width)) in row.iter().zip(widths).enumerate() {
-            let text = cut(&cell.text, width);
-            let blank = " ".repeat(width.saturating_sub(text.width()));
-            let text = match colours && cell.paint != Paint::Plain {
-                true => format!("{}{text}\x1b[0m", cell.paint.code()),
-                false => text,
-            };
-            line += if place > 0 { GAP } else { "" };
-            line += &if self.columns[place].1 == Kind::Number { blank + &text } else { text + &blank };
+    fn single_line(&self, cells: &[Cell], width: Option<u16>) -> Row {
+        let mut row = Row::new();
+        row.max_height(1);
+        for (cell, Column(_, kind)) in cells.iter().zip(&self.columns) {
+            // comfy-table wraps the whole text before it drops the other lines, in quadratic time.
+            let visible = width.filter(|_| *kind == Kind::Prose).map(|width| 2 * usize::from(width.max(MIN_WIDTH)));
+            row.add_cell(cell.escaped(visible.unwrap_or(MAX_CELL_CHARS).min(MAX_CELL_CHARS)));
         }
-        line.truncate(line.trim_end_matches(' ').len());
-        line
+        row
     }
 }
 
-/// Truncates a text to a number of terminal columns, and marks it when it was truncated.
-fn cut(text: &str, width: usize) -> String {
-    if text.width() <= width {
-        return text.to_owned();
-    }
-    let mut columns = width.saturating_sub(1);
-    let fits = |char: &char| match columns.checked_sub(char.width().unwrap_or_default()) {
-        Some(left) => {
-            columns = left;
-            true
+/// Returns names and values, one pair per line. This is not a table, because values such as payloads are never truncated.
+pub(super) fn render_sheet(rows: &[(&str, Cell)], colours: bool) -> String {
+    let label_width = rows.iter().map(|(name, _)| name.len() + ":".len()).max().unwrap_or_default() + usize::from(GAP);
+    let line = |(name, cell): &(&str, Cell)| {
+        let mut value = escape(&cell.text);
+        if colours && cell.paint != Paint::Plain {
+            value = format!("{}{value}\x1b[0m", cell.paint.code()).into();
         }
-        None => false,
+        let line = format!("{:label_width$}{value}", format!("{name}:"));
+        format!("{}\n", line.trim_end_matches(' '))
     };
-    text.chars().take_while(fits).chain(['…']).collect()
+    rows.iter().map(line).collect()
 }
 
 #[cfg(test)]
@@ -207,6 +218,18 @@ mod tests {
     fn colours_take_no_room() {
         let mut table = Table::new(&[word("status"), word("id")]);
         table.row([Cell::painted("failed", Paint::Bad), "a".into()]);
-        assert_eq!(table.render(None, true), "status  id\n\x1b[31mfailed\x1b[0m  a\n");
+        assert_eq!(table.render(None, true), "status  id\n\x1b[38;5;1mfailed\x1b[39m  a\n");
+    }
+
+    #[test]
+    fn a_huge_cell_is_truncated_in_a_table_and_whole_in_a_sheet() {
+        let huge = "語".repeat(100_000);
+        let mut table = Table::new(&[word("id"), prose("reason")]);
+        table.row(["a".into(), (&huge).into()]);
+        for width in [None, Some(0), Some(80)] {
+            let text = table.render(width, false);
+            assert!(text.lines().count() == 2 && text.ends_with("語…\n"), "{width:?}");
+        }
+        assert!(render_sheet(&[("result", (&huge).into())], false) == format!("result:  {huge}\n"));
     }
 }
