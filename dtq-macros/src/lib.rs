@@ -31,6 +31,11 @@ pub fn task(args: TokenStream, item: TokenStream) -> TokenStream {
 /// Turns a function into a handler for messages of other programs. See `dtq::subscriber`.
 #[proc_macro_attribute]
 pub fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
+    if !cfg!(feature = "subscribers") {
+        let message =
+            "`#[dtq::subscriber]` needs dtq's feature \"subscribers\": add it to the `features` of dtq in Cargo.toml";
+        return syn::Error::new(proc_macro2::Span::call_site(), message).into_compile_error().into();
+    }
     subscriber::subscriber(args.into(), item.into()).into()
 }
 

@@ -8,7 +8,8 @@ pub use crate::context::shared_state::StateType;
 pub use crate::handler::batch::{each, only};
 pub use crate::register;
 pub use crate::registry::Registration;
-pub use crate::subscriber::{FromMessage, Message, Subscriber, SubscriberOutput, SubscriberRegistration, unreadable};
+#[cfg(feature = "subscribers")]
+pub use crate::subscriber::generated::*;
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
 pub use crate::task::definition::{BatchOptions, Task, TaskDef};
 pub use crate::task::keys::key;
@@ -16,15 +17,12 @@ pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, Storable};
 pub use crate::task::outcome::{permanent_if, settled};
 pub use crate::types::limits::Rate;
 pub use crate::types::schedule::{MissedRunPolicy, OverlapPolicy};
-pub use crate::types::subscriber::{DelayedRetry, StartPosition, SubscriberDef, SubscriptionForm};
 pub use crate::types::{Backoff, Idempotency, OnConflict, Unique, Until};
 pub use crate::worker::app::App;
 pub use crate::workflow::attempt::current_flow;
 
 #[cfg(feature = "linkme")]
 pub use crate::registry::linked::TASKS;
-#[cfg(feature = "linkme")]
-pub use crate::subscriber::linked::SUBSCRIBERS;
 #[cfg(not(feature = "linkme"))]
 pub use inventory;
 #[cfg(feature = "linkme")]
@@ -47,18 +45,6 @@ pub const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Checks the options of a subscriber at compile time. The error is reported at the caller.
-///
-/// # Panics
-/// Panics when an option is invalid.
-#[track_caller]
-#[allow(clippy::panic, reason = "a panic in a constant is a compiler error")]
-pub const fn check_subscriber(def: &SubscriberDef) {
-    if let Some(problem) = def.problem() {
-        panic!("{}", problem);
-    }
-}
-
 /// A type of shared state.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be shared state of a task: it is not `Send + Sync`",
@@ -79,6 +65,7 @@ pub trait SharedState: 'static {
     ///
     /// # Panics
     /// Panics when the state does not exist. This happens only with a message that does not belong to a worker.
+    #[cfg(feature = "subscribers")]
     fn of_message(message: &Message) -> &Self;
 }
 
@@ -92,6 +79,7 @@ impl<T: ?Sized + Send + Sync + 'static> SharedState for T {
     }
 
     #[allow(clippy::panic, reason = "checked at start; a panic here becomes a failed attempt that names the type")]
+    #[cfg(feature = "subscribers")]
     fn of_message(message: &Message) -> &T {
         message.state().unwrap_or_else(|| panic!("there is no state of type {}", std::any::type_name::<T>()))
     }

@@ -24,7 +24,7 @@
 //!   `DTQ_URL` at first use, or by the program.
 //! - A worker runs tasks: use [`macro@main`], or [`Worker`] inside an existing program.
 //! - A subscriber handles messages that other programs write to Redis streams, lists and channels: see
-//!   [`macro@subscriber`]. [`publish::Publisher`] sends such messages.
+//!   [`macro@subscriber`]. `publish::Publisher` sends such messages.
 //! - A store keeps the tasks: a SQLite file, or a Redis or Valkey server. The URL selects it.
 //!
 //! The file `docs/guarantee.md` in the repository states the exact guarantees.
@@ -53,6 +53,7 @@ pub mod registry;
 mod schedule;
 #[doc(hidden)]
 pub mod store;
+#[cfg(feature = "subscribers")]
 mod subscriber;
 mod task;
 #[cfg(feature = "sqlite")]
@@ -69,6 +70,7 @@ pub use internal::clock;
 
 pub use internal::signals::shutdown_signal;
 
+#[cfg(feature = "subscribers")]
 pub use subscriber::publisher as publish;
 
 pub use bytes::Bytes;
@@ -86,6 +88,7 @@ pub use store::connect::{Credentials, CredentialsProvider, RedisOptions};
 #[cfg(feature = "sqlite")]
 pub use store::connect::{SqliteOptions, Synchronous};
 pub use store::{ActionOutcome, CancelOutcome, DeadLetterPage, EventQuery, Pruned, StoreError, TaskPage, Warning};
+#[cfg(feature = "subscribers")]
 pub use subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,
 };
@@ -167,7 +170,8 @@ pub use workflow::{Flow, FlowFuture, StepError, StepSummary};
 pub use dtq_macros::task;
 
 /// Turns a function into a handler of messages that other programs write to a Redis stream, list or channel. The page
-/// `docs/settlement.md` lists the forms, the options, and how each outcome is settled.
+/// `docs/settlement.md` lists the forms, the options, and how each outcome is settled. It needs the `subscribers`
+/// feature, which is on by default.
 ///
 /// ```
 /// use dtq::prelude::*;

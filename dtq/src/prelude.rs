@@ -4,7 +4,8 @@
 pub use crate::testing::TestApp;
 pub use crate::types::{QueueName, TaskId};
 pub use crate::{
-    App, Call, Client, Context, EnqueueError, Fields, Flow, Handle, Json, Message, Outcome, ResultExt, Task, TaskError,
-    TaskOutput,
+    App, Call, Client, Context, EnqueueError, Flow, Handle, Outcome, ResultExt, Task, TaskError, TaskOutput,
 };
+#[cfg(feature = "subscribers")]
+pub use crate::{Fields, Json, Message};
 pub use dtq_macros::{subscriber, task};

@@ -40,6 +40,9 @@ features() {
         step "only this feature: ${feature:-none}"
         CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features --features "$feature" -- -D warnings
     done
+    step "all features except subscribers"
+    CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features \
+        --features "$(grep -vxE 'default|subscribers' <<<"$names" | paste -sd, -)" -- -D warnings
 }
 
 suite() {

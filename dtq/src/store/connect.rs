@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+#[cfg(feature = "subscribers")]
 use super::messages::Broker;
 #[cfg(feature = "redis")]
 use super::redis::RedisStore;
@@ -99,6 +100,7 @@ pub(crate) fn redis(url: &str, options: RedisOptions) -> Result<Arc<dyn Store>, 
 ///
 /// # Errors
 /// When the URL is invalid, or its store has no such messages.
+#[cfg(feature = "subscribers")]
 pub fn broker(url: &str) -> Result<Arc<dyn Broker>, StoreError> {
     let store = open(url)?;
     store.broker().ok_or_else(|| {

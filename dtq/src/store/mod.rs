@@ -27,6 +27,7 @@ mod schedule_text;
 pub mod sqlite;
 
 mod listing;
+#[cfg(feature = "subscribers")]
 pub mod messages;
 mod pruning;
 pub mod sampling;
@@ -104,6 +105,7 @@ pub trait Store: Send + Sync + 'static {
     async fn describe(&self) -> Result<Description>;
 
     /// Returns access to messages on the same server that dtq did not write, or `None` if the store has no such server.
+    #[cfg(feature = "subscribers")]
     fn broker(&self) -> Option<Arc<dyn messages::Broker>> {
         None
     }

@@ -3,7 +3,8 @@
 
 mod definition;
 mod from_message;
-pub(crate) mod linked;
+pub(crate) mod generated;
+mod linked;
 mod message;
 mod order_key;
 pub mod publisher;

@@ -54,16 +54,22 @@ pub(crate) struct Subscribers {
 }
 
 impl Subscribers {
-    /// Returns all linked subscribers and the explicit ones. An explicit subscriber replaces the linked one
-    /// of the same type.
-    pub(crate) fn gather(explicit: Vec<SubscriberRegistration>) -> Self {
-        let named = |one: &SubscriberRegistration| explicit.iter().any(|other| (other.identity)() == (one.identity)());
-        let linked: Vec<_> = linked::subscribers().filter(|one| !named(one)).collect();
-        Self::of(linked.into_iter().chain(explicit))
+    /// Registers a subscriber explicitly.
+    pub(crate) fn add(&mut self, subscriber: SubscriberRegistration) {
+        self.all.push(subscriber);
+    }
+
+    /// Returns the subscribers that a worker runs: these, and the linked ones if `with_linked` is true. An explicit
+    /// subscriber replaces the linked one of the same type.
+    pub(crate) fn resolve(&self, with_linked: bool) -> Self {
+        let is_replaced =
+            |linked: &SubscriberRegistration| self.iter().any(|own| (own.identity)() == (linked.identity)());
+        let linked = linked::subscribers().filter(|linked| with_linked && !is_replaced(linked));
+        Self::of(linked.chain(self.iter().copied()))
     }
 
     /// Returns these subscribers. Duplicates with the same source are removed.
-    pub(crate) fn of(all: impl IntoIterator<Item = SubscriberRegistration>) -> Self {
+    fn of(all: impl IntoIterator<Item = SubscriberRegistration>) -> Self {
         let mut kept: Vec<SubscriberRegistration> = Vec::new();
         for one in all {
             let source = |one: &SubscriberRegistration| {

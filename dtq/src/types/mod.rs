@@ -17,6 +17,7 @@ mod keys;
 mod lease;
 pub mod limits;
 mod listing;
+#[cfg(feature = "subscribers")]
 mod message;
 pub mod metrics;
 mod name;
@@ -26,6 +27,7 @@ mod rate;
 mod record;
 pub mod schedule;
 mod status;
+#[cfg(feature = "subscribers")]
 pub mod subscriber;
 pub(crate) mod task_error;
 mod timestamp;
@@ -45,7 +47,10 @@ pub use status::Status;
 pub use timestamp::Timestamp;
 
 // Inside the crate, all types have one path.
-pub(crate) use {event::*, limits::*, metrics::*, schedule::*, subscriber::*, worker::*};
+pub(crate) use {event::*, limits::*, metrics::*, schedule::*, worker::*};
+
+#[cfg(feature = "subscribers")]
+pub(crate) use subscriber::*;
 
 pub(crate) use name::check_task_name;
 pub(crate) use options::attempt_limit;
@@ -53,8 +58,10 @@ pub(crate) use record::cut;
 
 // Parts of the store contract.
 #[doc(hidden)]
+#[cfg(feature = "subscribers")]
+pub use message::{Incoming, header};
+#[doc(hidden)]
 pub use {
     lease::{Delivery, Lease},
-    message::{Incoming, header},
     workflow::WorkflowStep,
 };

@@ -2,15 +2,17 @@
 
 use std::future::Future;
 
-use super::errors::WorkerError;
+use super::subscriptions::Subscribers;
 use crate::context::Context;
 use crate::context::shared_state::States;
 use crate::registry::Registration;
 use crate::registry::middleware::{Middleware, Next};
 use crate::registry::{Registry, RegistryError};
-use crate::subscriber::{Subscriber, SubscriberRegistration, Subscribers};
+#[cfg(feature = "subscribers")]
+use crate::subscriber::{Subscriber, SubscriberRegistration};
 use crate::task::definition::Task;
 use crate::task::outcome::AttemptOutcome;
+#[cfg(feature = "subscribers")]
 use crate::types::SubscriberDef;
 
 /// The set-up of a worker: shared state, and tasks and subscribers that are registered explicitly. A
@@ -20,7 +22,7 @@ pub struct App {
     states: States,
     middleware: Middleware,
     explicit: Vec<Registration>,
-    subscribers: Vec<SubscriberRegistration>,
+    subscribers: Subscribers,
     only_explicit: bool,
 }
 
@@ -80,8 +82,9 @@ impl App {
 
     /// Registers a subscriber explicitly, for platforms without link-time registration. A subscriber that is
     /// also linked in is registered once.
+    #[cfg(feature = "subscribers")]
     pub fn subscribe<S: Subscriber>(&mut self) -> &mut Self {
-        self.subscribers.push(SubscriberRegistration::of::<S>());
+        self.subscribers.add(SubscriberRegistration::of::<S>());
         self
     }
 
@@ -89,10 +92,11 @@ impl App {
     /// message source.
     ///
     /// The compiler checks the options in the attribute. Options that are set here are checked when the worker starts.
+    #[cfg(feature = "subscribers")]
     pub fn subscribe_with<S: Subscriber>(&mut self, options: impl FnOnce(&mut SubscriberDef)) -> &mut Self {
-        let mut one = SubscriberRegistration::of::<S>();
-        options(&mut one.def);
-        self.subscribers.push(one);
+        let mut subscriber = SubscriberRegistration::of::<S>();
+        options(&mut subscriber.def);
+        self.subscribers.add(subscriber);
         self
     }
 
@@ -123,14 +127,12 @@ impl App {
     }
 
     pub(crate) fn subscribers(&self) -> Subscribers {
-        let explicit = self.subscribers.clone();
-        if self.only_explicit { Subscribers::of(explicit) } else { Subscribers::gather(explicit) }
+        self.subscribers.resolve(!self.only_explicit)
     }
 
-    pub(crate) fn checked(self) -> Result<(Registry, Subscribers, States), WorkerError> {
+    pub(crate) fn checked(self) -> Result<(Registry, Subscribers, States), RegistryError> {
         let (registry, subscribers) = (self.registry()?, self.subscribers());
         registry.check_state(&self.states)?;
-        subscribers.check(&self.states)?;
         Ok((registry, subscribers, self.states))
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::registry::RegistryError;
 use crate::store::StoreError;
+#[cfg(feature = "subscribers")]
 use crate::subscriber::SubscriberError;
 
 /// Why a worker did not start.
@@ -11,7 +12,8 @@ pub enum WorkerError {
     /// The registered tasks or their shared state are not valid.
     #[error(transparent)]
     Registry(#[from] RegistryError),
-    /// A subscriber has no server to read from.
+    /// A subscriber is not valid, or has no server to read from.
+    #[cfg(feature = "subscribers")]
     #[error(transparent)]
     Subscriber(#[from] SubscriberError),
     /// The store cannot be used.

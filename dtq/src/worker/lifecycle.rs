@@ -16,18 +16,18 @@ use super::config::WorkerConfig;
 use super::errors::WorkerError;
 use super::health::liveness::Liveness;
 use super::health::readiness::{LoopMonitor, Readiness};
+use super::health::subscriber_stats::SubscriberStats;
 use super::health::supervise::supervise;
 use super::leases::renewal;
 use super::state::WorkerState;
 use super::state::capacity::Capacity;
-use super::subscriptions::{self, SubscriberStats};
+use super::subscriptions::{self, Subscriptions};
 use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::handler::panics;
+use crate::internal::lock;
 use crate::registry::Registry;
 use crate::store::StoreError;
-use crate::store::messages::Broker;
-use crate::subscriber::Subscribers;
 use crate::types::WorkerId;
 
 /// The most task names in the first log line of a worker.
@@ -38,9 +38,7 @@ const LOGGED_NAMES: usize = 100;
 pub struct Worker {
     client: Client,
     registry: Registry,
-    subscribers: Subscribers,
-    /// The server that subscribers read from.
-    broker: Option<Arc<dyn Broker>>,
+    subscriptions: Subscriptions,
     states: States,
     config: WorkerConfig,
 }
@@ -57,8 +55,8 @@ impl Worker {
             config.queues = registry.queues().into_iter().map(|queue| (queue, 1)).collect();
         }
         config.check().map_err(WorkerError::Config)?;
-        let broker = subscriptions::broker(&client, &subscribers, &config)?;
-        Ok(Self { client, registry, subscribers, broker, states, config })
+        let subscriptions = Subscriptions::new(subscribers, &states, &client, &config)?;
+        Ok(Self { client, registry, subscriptions, states, config })
     }
 
     /// Returns the tasks that this worker runs.
@@ -89,17 +87,11 @@ impl Worker {
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, "worker starts");
         crate::workflow::calls::note_start();
-        Ok(RunningWorker::launch(worker, &self.subscribers, self.broker.as_ref())?)
+        Ok(RunningWorker::launch(worker, &self.subscriptions)?)
     }
 
     async fn probe(&self) -> Result<(), StoreError> {
-        if let Some(broker) = &self.broker
-            && let Err(error) = broker.probe().await
-            && !error.is_transient()
-        {
-            // If the server is unreachable, the subscriber loops log it and retry.
-            return Err(error);
-        }
+        self.subscriptions.probe().await?;
         match self.client.check().await {
             Ok(warnings) => {
                 warnings.iter().for_each(|warning| tracing::warn!("{}", warning.0));
@@ -153,11 +145,7 @@ pub(crate) struct Observed {
 const LAST_SETTLEMENTS: Duration = Duration::from_secs(2);
 
 impl RunningWorker {
-    fn launch(
-        worker: Arc<WorkerState>,
-        subscribers: &Subscribers,
-        broker: Option<&Arc<dyn Broker>>,
-    ) -> std::io::Result<Self> {
+    fn launch(worker: Arc<WorkerState>, subscriptions: &Subscriptions) -> std::io::Result<Self> {
         let monitor = LoopMonitor::new(worker.config.ready_threshold);
         let readiness = monitor.readiness();
         let renewal_ended = renewal::start(worker.clone(), readiness.clone())?;
@@ -166,10 +154,10 @@ impl RunningWorker {
         let ends_renewal = worker.leaving.clone().drop_guard();
         // Created before a message can take a slot.
         let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency);
-        let subscribed = subscriptions::Running::launch(subscribers, broker, &worker, &monitor)?;
+        let subscribed = subscriptions.launch(&worker, &monitor)?;
         let (finished, when_finished) = mpsc::unbounded_channel();
         let executor = Executor::new(worker.clone(), finished, Duration::MAX);
-        let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscribers.is_empty()));
+        let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscriptions.is_empty()));
         let claim = tokio::spawn(async move {
             // The settler ends when the last executor is dropped, and a worker that only has subscribers has no claim loop.
             let executor = executor;
@@ -226,7 +214,7 @@ impl RunningWorker {
 
     /// Returns the message counters of each subscriber since the worker started.
     pub fn subscriber_stats(&self) -> Vec<SubscriberStats> {
-        self.subscribed.stats()
+        self.subscribed.counters().iter().map(|counters| *lock(counters)).collect()
     }
 
     /// Stops the worker. It claims no more tasks, and waits for running ones up to the drain timeout.

@@ -15,13 +15,14 @@ pub(crate) mod lifecycle;
 mod manual;
 mod pruning;
 pub(crate) mod state;
+#[cfg_attr(not(feature = "subscribers"), path = "no_subscriptions.rs")]
 mod subscriptions;
 
 pub use config::{QueueOrder, WorkerConfig};
 pub use errors::WorkerError;
 pub use health::liveness::Liveness;
 pub use health::readiness::Readiness;
+pub use health::subscriber_stats::SubscriberStats;
 pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 #[cfg(feature = "sqlite")]
 pub(crate) use manual::{ManualWorker, tick};
-pub use subscriptions::SubscriberStats;

@@ -134,6 +134,17 @@ fn write(file: &Path, text: &str) {
 const FOUND: &str = "deep_in_library\nin_library\nin_program\n";
 
 #[test]
+fn a_subscriber_without_its_feature_is_one_error_that_names_the_feature() {
+    let fixtures = fixtures();
+    let output = cargo_in(&fixtures.root).args(["check", "--offline", "-p", "no-subscribers"]).output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        errors.contains("needs dtq's feature \"subscribers\"") && errors.contains("due to 1 previous error"),
+        "{errors}"
+    );
+}
+
+#[test]
 fn tasks_of_libraries_are_found_in_the_smallest_release_build() {
     let fixtures = fixtures();
     for packages in [&["-p", "found"][..], &["-p", "found", "--features", "linkme"]] {

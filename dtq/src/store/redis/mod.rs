@@ -23,6 +23,7 @@ mod connection;
 mod key_names;
 mod lease_token;
 mod library;
+#[cfg(feature = "subscribers")]
 mod messages;
 mod operations;
 mod reply;

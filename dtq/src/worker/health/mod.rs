@@ -5,4 +5,5 @@ pub(crate) mod counts;
 pub(crate) mod liveness;
 pub(crate) mod outage;
 pub(crate) mod readiness;
+pub(crate) mod subscriber_stats;
 pub(crate) mod supervise;

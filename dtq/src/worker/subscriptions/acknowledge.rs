@@ -12,6 +12,7 @@ use crate::store::messages::{Ending, Settling};
 use crate::store::{Result, StoreError};
 use crate::subscriber::Settle;
 use crate::types::{ErrorKind, Incoming, SubscriptionForm};
+use crate::worker::health::subscriber_stats::SubscriberStats;
 
 /// Settles a message. Retries until the server applies it or the worker has stopped.
 pub(crate) async fn settle(subscribed: &Arc<Subscribed>, message: &Incoming, ending: Ending) {
@@ -98,7 +99,7 @@ async fn persist(subscribed: &Subscribed, message: &Incoming, sent: Sent<'_>) ->
 
 fn done(subscribed: &Subscribed, message: &Incoming, ending: &Ending) {
     let def = subscribed.def();
-    lock(&subscribed.stats).ended(ending, def.dead_letter.is_some());
+    count(&mut lock(&subscribed.stats), ending, def.dead_letter.is_some());
     let (subscriber, source, id, attempt) = (def.name, &message.source, message.id.as_deref(), message.attempt());
     match ending {
         Ending::Dead { kind, reason } => {
@@ -122,6 +123,17 @@ fn done(subscribed: &Subscribed, message: &Incoming, ending: &Ending) {
             tracing::info!(subscriber, source, id, attempt, "unfinished message released; the attempt does not count");
         }
         ending => tracing::debug!(subscriber, source, id, attempt, ?ending, "settled"),
+    }
+}
+
+/// Counts an ending that the server applied.
+fn count(stats: &mut SubscriberStats, ending: &Ending, keeps_dead_letters: bool) {
+    match ending {
+        Ending::Ack => stats.acked += 1,
+        Ending::Retry | Ending::Later { .. } => stats.retried += 1,
+        Ending::Dead { .. } if keeps_dead_letters => stats.dead_lettered += 1,
+        Ending::Dead { .. } | Ending::Drop => stats.dropped += 1,
+        Ending::Release => {}
     }
 }
 

@@ -8,54 +8,76 @@ mod heartbeat;
 mod in_progress;
 mod ordering;
 mod read;
-mod stats;
 mod subscribed;
 mod suspects;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use self::read::Reader;
-pub use self::stats::SubscriberStats;
 use self::subscribed::Subscribed;
 use crate::client::Client;
-use crate::internal::lock;
-use crate::store::connect;
+use crate::context::shared_state::States;
 use crate::store::messages::Broker;
-use crate::subscriber::{SubscriberError, Subscribers};
+use crate::store::{StoreError, connect};
+use crate::subscriber::SubscriberError;
+pub(crate) use crate::subscriber::Subscribers;
 use crate::types::{SubscriberDef, SubscriptionForm, WorkerId};
 use crate::worker::config::WorkerConfig;
 use crate::worker::errors::WorkerError;
 use crate::worker::health::readiness::LoopMonitor;
+use crate::worker::health::subscriber_stats::SubscriberStats;
 use crate::worker::health::supervise::supervise;
 use crate::worker::state::WorkerState;
 
 /// The upper limit for a blocking read. It delays a shutdown, and the delivery of delayed copies.
 const LONGEST_BLOCK: Duration = Duration::from_secs(1);
 
-/// The running subscribers of a worker.
-#[derive(Debug, Default)]
-pub(crate) struct Running {
-    subscribed: Vec<Arc<Subscribed>>,
-    heartbeat_ended: Option<oneshot::Receiver<()>>,
+/// The checked subscribers of a worker that has not started yet.
+#[derive(Debug)]
+pub(crate) struct Subscriptions {
+    subscribers: Subscribers,
+    /// The server that they read from; `None` if there are no subscribers.
+    broker: Option<Arc<dyn Broker>>,
 }
 
-impl Running {
+impl Subscriptions {
+    /// Checks the options and the state of the subscribers, and finds their server.
+    pub(crate) fn new(
+        subscribers: Subscribers,
+        states: &States,
+        client: &Client,
+        config: &WorkerConfig,
+    ) -> Result<Self, WorkerError> {
+        subscribers.check(states)?;
+        let broker = subscribers.iter().next().map(|first| broker(&first.def, client, config)).transpose()?;
+        Ok(Self { subscribers, broker })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.subscribers.is_empty()
+    }
+
+    /// Returns an error if the server cannot be used. If it is only unreachable, the read loops log that and retry.
+    pub(crate) async fn probe(&self) -> Result<(), StoreError> {
+        let Some(broker) = &self.broker else { return Ok(()) };
+        match broker.probe().await {
+            Err(error) if !error.is_transient() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Starts the read loop of each subscriber, and the heartbeat thread.
-    pub(crate) fn launch(
-        subscribers: &Subscribers,
-        broker: Option<&Arc<dyn Broker>>,
-        worker: &Arc<WorkerState>,
-        monitor: &LoopMonitor,
-    ) -> std::io::Result<Self> {
-        let Some(broker) = broker.filter(|_| !subscribers.is_empty()) else { return Ok(Self::default()) };
+    pub(crate) fn launch(&self, worker: &Arc<WorkerState>, monitor: &LoopMonitor) -> std::io::Result<Running> {
+        let Some(broker) = &self.broker else { return Ok(Running::default()) };
+
         // Outages of another server are logged separately.
         let same_server = worker.config.subscribe_url.is_none();
         let shared_outage = if same_server { worker.shared_outage.clone() } else { Arc::default() };
         let mut subscribed = Vec::new();
-        for (n, one) in subscribers.iter().enumerate() {
+        for (n, one) in self.subscribers.iter().enumerate() {
             // Subscribers of the same group need different consumer names, so that they do not share pending
             // messages.
             let inbox = broker.open(&one.def, &WorkerId::named(format!("{}.{n}", worker.id)));
@@ -70,9 +92,31 @@ impl Running {
             subscribed.push(one);
         }
         let heartbeat_ended = heartbeat::start(worker.clone(), subscribed.clone())?;
-        Ok(Self { subscribed, heartbeat_ended: Some(heartbeat_ended) })
+        Ok(Running { subscribed, heartbeat_ended: Some(heartbeat_ended) })
     }
+}
 
+/// Returns the server that subscribers read from. The error names the subscriber `def`.
+fn broker(def: &SubscriberDef, client: &Client, config: &WorkerConfig) -> Result<Arc<dyn Broker>, WorkerError> {
+    if let Some(url) = &config.subscribe_url {
+        return Ok(connect::broker(&url.0)?);
+    }
+    let missing = || SubscriberError::NoServer {
+        subscriber: def.name,
+        form: format!("{} {:?}", def.form, def.source),
+        store: client.store().address().to_owned(),
+    };
+    Ok(client.store().broker().ok_or_else(missing)?)
+}
+
+/// The running subscribers of a worker.
+#[derive(Debug, Default)]
+pub(crate) struct Running {
+    subscribed: Vec<Arc<Subscribed>>,
+    heartbeat_ended: Option<oneshot::Receiver<()>>,
+}
+
+impl Running {
     /// Waits until the heartbeat thread has removed all consumers.
     pub(crate) async fn left(&mut self) {
         if let Some(ended) = &mut self.heartbeat_ended {
@@ -82,32 +126,9 @@ impl Running {
     }
 
     /// Returns the counters of each subscriber, which keep changing.
-    #[cfg(feature = "web")]
-    pub(crate) fn counters(&self) -> Vec<Arc<std::sync::Mutex<SubscriberStats>>> {
+    pub(crate) fn counters(&self) -> Vec<Arc<Mutex<SubscriberStats>>> {
         self.subscribed.iter().map(|one| one.stats.clone()).collect()
     }
-
-    pub(crate) fn stats(&self) -> Vec<SubscriberStats> {
-        self.subscribed.iter().map(|one| *lock(&one.stats)).collect()
-    }
-}
-
-/// Returns the server that the subscribers read from, or `None` if there are no subscribers.
-pub(crate) fn broker(
-    client: &Client,
-    subscribers: &Subscribers,
-    config: &WorkerConfig,
-) -> Result<Option<Arc<dyn Broker>>, WorkerError> {
-    let Some(first) = subscribers.iter().next() else { return Ok(None) };
-    if let Some(url) = &config.subscribe_url {
-        return Ok(Some(connect::broker(&url.0)?));
-    }
-    let missing = || SubscriberError::NoServer {
-        subscriber: first.def.name,
-        form: format!("{} {:?}", first.def.form, first.def.source),
-        store: client.store().address().to_owned(),
-    };
-    Ok(Some(client.store().broker().ok_or_else(missing)?))
 }
 
 /// Logs the start of a subscriber, and how it can lose messages.

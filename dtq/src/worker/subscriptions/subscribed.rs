@@ -6,11 +6,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::in_progress::InProgress;
 use super::ordering::Turns;
-use super::stats::SubscriberStats;
 use crate::store::messages::Inbox;
 use crate::subscriber::{OrderKey, SubscriberRegistration};
 use crate::types::SubscriberDef;
 use crate::worker::health::outage::{Outage, SharedOutage};
+use crate::worker::health::subscriber_stats::SubscriberStats;
 use crate::worker::state::WorkerState;
 
 /// A running subscriber.

@@ -33,7 +33,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::runtime::Handle;
 
-use super::{RedisStore, messages};
+use super::RedisStore;
 use crate::store::{
     ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed, ClusterStore,
     DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
@@ -71,8 +71,9 @@ impl Store for RedisStore {
         probe::describe(self).await
     }
 
+    #[cfg(feature = "subscribers")]
     fn broker(&self) -> Option<Arc<dyn crate::store::messages::Broker>> {
-        Some(Arc::new(messages::RedisBroker::on(self.router.only_server()?.clone())))
+        Some(Arc::new(super::messages::RedisBroker::on(self.router.only_server()?.clone())))
     }
 
     fn cluster(&self) -> Option<&dyn ClusterStore> {

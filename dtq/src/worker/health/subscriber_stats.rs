@@ -1,7 +1,5 @@
 //! Message counters of a subscriber.
 
-use crate::store::messages::Ending;
-
 /// The message counters of a subscriber since its worker started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,17 +18,4 @@ pub struct SubscriberStats {
     pub dead_lettered: u64,
     /// Attempts whose settlement was rejected, because another consumer had reclaimed the message.
     pub lost: u64,
-}
-
-impl SubscriberStats {
-    /// Counts an ending that the server applied.
-    pub(super) fn ended(&mut self, ending: &Ending, keeps_dead_letters: bool) {
-        *match ending {
-            Ending::Ack => &mut self.acked,
-            Ending::Retry | Ending::Later { .. } => &mut self.retried,
-            Ending::Dead { .. } if keeps_dead_letters => &mut self.dead_lettered,
-            Ending::Dead { .. } | Ending::Drop => &mut self.dropped,
-            Ending::Release => return,
-        } += 1;
-    }
 }
