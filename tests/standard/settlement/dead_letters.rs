@@ -1,5 +1,6 @@
 //! Dead letters: messages without attempts left, undecodable ones, and permanent errors.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use dtq::WorkerConfig;
@@ -114,6 +115,36 @@ async fn stream_dead_letter_that_cannot_be_written_keeps_its_message_pending() {
     bench.settled().await;
     assert_eq!(bench.entries("dead").len(), 1);
     assert!(worker.stop().await.drained);
+}
+
+/// The message must not be lost between its copy and its acknowledgement.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_retry_whose_copy_is_refused_stays_pending_until_the_copy_is_written() {
+    // With `min_idle`, a script settles the message.
+    for min_idle in [None, Some(Duration::from_secs(600))] {
+        let bench = Bench::new();
+        let worker = bench.worker(with(options(stream()), |def| def.min_idle = min_idle)).await;
+        bench.server.command::<()>(&["ACL", "SETUSER", "messages", "-xadd"]);
+        bench.append("error 1");
+        bench.handled("error 1 #1").await;
+
+        // After the second refusal, the worker has handled the first one.
+        let refused_twice = || async { (refused_commands(&bench) >= 2).then_some(()) };
+        eventually("the copy is refused twice", refused_twice).await;
+        assert_eq!((bench.pending(), bench.entries(KEY).len()), (1, 1), "neither copied nor acknowledged");
+
+        bench.server.command::<()>(&["ACL", "SETUSER", "messages", "+xadd"]);
+        bench.handled("error 1 #2").await;
+        bench.settled().await;
+        assert_eq!(bench.entries(KEY).len(), 2);
+        assert!(worker.stop().await.drained);
+    }
+}
+
+/// Returns how many commands the server has refused because of an ACL.
+fn refused_commands(bench: &Bench) -> i64 {
+    let log: Vec<HashMap<String, redis::Value>> = bench.server.command(&["ACL", "LOG"]);
+    log.iter().map(|entry| if let redis::Value::Int(count) = entry["count"] { count } else { 0 }).sum()
 }
 
 /// A message that cannot be settled keeps its slot, so the subscriber would never free any memory.

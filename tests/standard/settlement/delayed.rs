@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::types::Backoff;
 use dtq::types::subscriber::{DelayedRetry, SubscriberDef, SubscriptionForm};
 
-use super::bench::{reading, stream, with};
+use super::bench::{reading, reliable, stream, with};
 use super::{Bench, GROUP, KEY};
 
 const SET: &str = "{orders}:delayed:billing";
@@ -136,6 +136,31 @@ async fn stream_retry_of_an_entry_of_many_fields_is_no_poison() {
             assert_eq!(copy[2..10_002], fields, "{what}");
             assert!(worker.stop().await.drained);
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn list_is_read_while_its_due_copies_cannot_be_moved() {
+    const DELAYED: &str = "{orders}:delayed";
+    for list in [reading(SubscriptionForm::List, KEY), reliable(HOUR)] {
+        let bench = Bench::new();
+        let worker = bench.worker(with(list, |def| def.backoff = Backoff::Fixed(HOUR))).await;
+        bench.push("error 1");
+        bench.answers(&["ZCARD", DELAYED], 1).await;
+
+        bench.server.command::<()>(&["RENAME", DELAYED, "aside"]);
+        bench.server.command::<()>(&["SET", DELAYED, "not a sorted set"]);
+        bench.server.advance(HOUR);
+        // The read of the first message may have begun before the key changed.
+        for text in ["ack 9 first", "ack 9 second"] {
+            bench.push(text);
+            bench.handled(&format!("{text} #1")).await;
+        }
+        assert_eq!(bench.count("error 1 #2"), 0);
+
+        bench.server.command::<()>(&["RENAME", "aside", DELAYED]);
+        bench.handled("error 1 #2").await;
+        assert!(worker.stop().await.drained);
     }
 }
 
