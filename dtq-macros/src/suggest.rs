@@ -3,7 +3,7 @@
 /// The most similar candidate, if it is similar enough.
 pub(crate) fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str> {
     let word = word.to_lowercase();
-    let (distance, best) = candidates.iter().map(|known| (distance(&word, known), *known)).min()?;
+    let (distance, best) = candidates.iter().map(|known| (strsim::osa_distance(&word, known), *known)).min()?;
     // One mistake in three letters is a typing error.
     (distance <= (word.chars().count().max(best.len()) / 3).max(1)).then_some(best)
 }
@@ -12,23 +12,6 @@ pub(crate) fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str>
 pub(crate) fn hint(word: &str, candidates: &[&str]) -> String {
     let meant = nearest(word, candidates).map(|best| format!("did you mean `{best}`? ")).unwrap_or_default();
     format!("{meant}known: `{}`", candidates.join("`, `"))
-}
-
-/// The number of letters to insert, remove, replace, or swap with their neighbour.
-fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];
-    for i in 0..a.len() {
-        let mut row = vec![i + 1];
-        for j in 0..b.len() {
-            let replaced = rows[i][j] + usize::from(a[i] != b[j]);
-            let least = replaced.min(rows[i][j + 1] + 1).min(row[j] + 1);
-            let swapped = i > 0 && j > 0 && a[i] == b[j - 1] && a[i - 1] == b[j];
-            row.push(if swapped { least.min(rows[i - 1][j - 1] + 1) } else { least });
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use super::times::format_utc;
 use crate::types::Timestamp;
-
-const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /// Times that are further from now have a date.
 const SAME_DAY: Duration = Duration::from_secs(20 * 3600);
@@ -46,16 +45,12 @@ pub(crate) fn duration(time: Duration) -> String {
 
 /// Formats `02:41:07`.
 pub(crate) fn time_of_day(at: Timestamp) -> String {
-    let seconds = at.as_millis().max(0) / 1000;
-    format!("{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
+    format_utc(at, "%T")
 }
 
 /// Formats `14 Dec`.
 pub(crate) fn date(at: Timestamp) -> String {
-    let text = at.to_string();
-    let mut parts = text.split(['-', 'T']).skip(1).map_while(|part| part.parse::<usize>().ok());
-    let month = parts.next().and_then(|month| MONTHS.get(month.checked_sub(1)?));
-    format!("{} {}", parts.next().unwrap_or_default(), month.unwrap_or(&""))
+    format_utc(at, "%-d %b")
 }
 
 /// Returns true if the time of day is enough to name an instant.

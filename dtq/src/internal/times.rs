@@ -11,8 +11,13 @@ pub(crate) fn instant(at: Timestamp, now: Timestamp) -> String {
 
 /// Formats a time such as `2026-11-30 13:22:16Z`.
 pub(crate) fn absolute(at: Timestamp) -> String {
-    let text = at.to_string().replace('T', " ");
-    format!("{}Z", text.split('.').next().unwrap_or_default())
+    format_utc(at, "%F %TZ")
+}
+
+/// Formats a time in UTC with a `strftime` pattern.
+pub(super) fn format_utc(at: Timestamp, pattern: &str) -> String {
+    let time = jiff::Timestamp::from_millisecond(at.as_millis().max(0)).unwrap_or(jiff::Timestamp::MAX);
+    time.strftime(pattern).to_string()
 }
 
 /// Formats a time such as `3m ago` or `in 2h 5m`.
@@ -56,10 +61,7 @@ impl When {
     pub(crate) fn by(self, now: Timestamp) -> Timestamp {
         match self {
             Self::At(at) => at,
-            Self::Ago(ago) => {
-                let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
-                Timestamp::from_millis(now.as_millis().saturating_sub(ago))
-            }
+            Self::Ago(ago) => now.minus(ago),
         }
     }
 }

@@ -48,13 +48,14 @@ const OWNED: &[(&str, &str)] = &[
     ("RedisStore", "store/redis/"),
     ("rusqlite::", "store/sqlite/"),
     ("SqliteStore", "store/sqlite/"),
-    ("jiff::", "schedule/"),
+    ("jiff::tz", "schedule/"),
     ("axum::", "web/"),
     ("hyper::", "web/"),
     ("maud::", "web/dashboard/"),
     ("clap::", "cli/"),
     ("tracing_subscriber::", "cli/"),
     ("SystemTime::now", "internal/clock.rs"),
+    ("Timestamp::now", "internal/clock.rs"),
 ];
 
 /// Checks one file of the library.
