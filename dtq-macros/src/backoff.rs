@@ -4,17 +4,17 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
 use syn::Expr;
 
-use crate::entries::{self, Known};
+use crate::entries::{self, OptionTable};
 use crate::errors::Errors;
 use crate::values;
 
 const FORMS: &str = "write `exponential(base = \"1s\", factor = 2, cap = \"10m\", jitter = 0.2)`, \
                      `linear(step = \"1s\", cap = \"10m\")`, `fixed(\"5s\")` or the path of a `fn(u32) -> Duration`";
 
-const EXPONENTIAL: &Known =
+const EXPONENTIAL: &OptionTable =
     &[("base", "base = \"1s\""), ("factor", "factor = 2"), ("cap", "cap = \"10m\""), ("jitter", "jitter = 0.2")];
 
-const LINEAR: &Known = &[("step", "step = \"1s\""), ("cap", "cap = \"10m\"")];
+const LINEAR: &OptionTable = &[("step", "step = \"1s\""), ("cap", "cap = \"10m\"")];
 
 /// Returns the backoff as a value of `dtq::types::Backoff`.
 pub(crate) fn backoff(value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
@@ -46,9 +46,13 @@ pub(crate) fn backoff(value: &Expr, private: &TokenStream, errors: &mut Errors) 
 }
 
 /// The first delay, its factor, the longest delay, and the jitter. Times are in milliseconds.
-fn fields(arguments: TokenStream, known: &Known, errors: &mut Errors) -> Option<(u64, f64, u64, f64)> {
+fn fields(arguments: TokenStream, known: &OptionTable, errors: &mut Errors) -> Option<(u64, f64, u64, f64)> {
     let before = errors.count();
-    let (mut first, mut factor, mut cap, mut jitter) = (1_000, 2.0, None, 0.2);
+    let mut first = 1_000;
+    let mut factor = 2.0;
+    let mut cap = None;
+    let mut jitter = 0.2;
+
     for entry in entries::parse(arguments, known, errors) {
         let Some(value) = entry.set(errors) else { continue };
         match entry.name().as_str() {
@@ -58,6 +62,7 @@ fn fields(arguments: TokenStream, known: &Known, errors: &mut Errors) -> Option<
             _ => first = values::millis(value, 1, errors)?,
         }
     }
+
     match cap {
         Some((cap, value)) if cap < first => errors.at(value, "`cap` is shorter than the first delay: lengthen it"),
         // A first delay above the default cap replaces it.

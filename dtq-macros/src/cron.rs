@@ -27,11 +27,11 @@ pub(crate) fn check(text: &str) -> Result<(), String> {
             NICKNAMES.join(", ")
         ));
     }
-    for (field, (what, least, most, names)) in fields.iter().zip(FIELDS) {
-        if !field.split(',').all(|item| is_item(item, least, most, names)) {
+    for (field, (what, min, max, names)) in fields.iter().zip(FIELDS) {
+        if !field.split(',').all(|item| is_item(item, min, max, names)) {
             let names = names.get(1).map(|name| format!(" or a name such as {name}")).unwrap_or_default();
             return Err(format!(
-                "{field:?} is not a {what}: write `*`, {least} to {most}{names}, a range such as \"1-5\", a step of `*` or a \
+                "{field:?} is not a {what}: write `*`, {min} to {max}{names}, a range such as \"1-5\", a step of `*` or a \
                  range such as \"*/2\", or several of these with `,` between them"
             ));
         }
@@ -40,16 +40,16 @@ pub(crate) fn check(text: &str) -> Result<(), String> {
 }
 
 /// True for `*`, a value, a range, or a step of `*` or a range.
-fn is_item(item: &str, least: u32, most: u32, names: &[&str]) -> bool {
+fn is_item(item: &str, min: u32, max: u32, names: &[&str]) -> bool {
     // `parse` accepts a sign, too.
     let number = |text: &str| text.parse::<u32>().ok().filter(|_| !text.starts_with('+'));
-    let name = |text: &str| (least..).zip(names).find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(n, _)| n);
-    let value = |text: &str| number(text).or_else(|| name(text)).filter(|value| (least..=most).contains(value));
+    let name = |text: &str| (min..).zip(names).find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(n, _)| n);
+    let value = |text: &str| number(text).or_else(|| name(text)).filter(|value| (min..=max).contains(value));
     let (range, step) = item.split_once('/').map_or((item, None), |(range, step)| (range, Some(step)));
     // 7 is Sunday, as 0. At the end of a range, `SUN` is 7.
-    let longest = if most == 7 { 6 } else { most - least };
+    let longest = if max == 7 { 6 } else { max - min };
     let is_range = match range.split_once('-') {
-        Some((first, last)) if most == 7 && last.eq_ignore_ascii_case("SUN") => value(first).is_some(),
+        Some((first, last)) if max == 7 && last.eq_ignore_ascii_case("SUN") => value(first).is_some(),
         Some((first, last)) => value(first).zip(value(last)).is_some_and(|(first, last)| first <= last),
         None => range == "*" || step.is_none() && value(range).is_some(),
     };

@@ -8,7 +8,7 @@ use crate::errors::Errors;
 use crate::suggest;
 
 /// The settings of an attribute: the name of each, followed by its names in other frameworks, and an example.
-pub(crate) type Known = [(&'static str, &'static str)];
+pub(crate) type OptionTable = [(&'static str, &'static str)];
 
 /// One setting.
 pub(crate) struct Entry {
@@ -45,7 +45,7 @@ impl Entry {
 }
 
 /// Parses a list of known settings. An invalid setting is an error and does not hide the others.
-pub(crate) fn parse(tokens: TokenStream, known: &Known, errors: &mut Errors) -> Vec<Entry> {
+pub(crate) fn parse(tokens: TokenStream, known: &OptionTable, errors: &mut Errors) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     let tokens: Vec<_> = tokens.into_iter().collect();
     for setting in tokens.split(|token| matches!(token, TokenTree::Punct(comma) if comma.as_char() == ',')) {
@@ -76,8 +76,8 @@ fn entry(tokens: &[TokenTree], errors: &mut Errors) -> Option<Entry> {
             match syn::parse2(value.iter().cloned().collect()) {
                 Ok(value) => (key, Value::Set(value)),
                 Err(error) => {
-                    let place = value.first().map_or(equals.span(), |_| error.span());
-                    errors.at_span(place, format!("write `{key} = value`, and `,` before the next setting ({error})"));
+                    let span = value.first().map_or(equals.span(), |_| error.span());
+                    errors.at_span(span, format!("write `{key} = value`, and `,` before the next setting ({error})"));
                     return None;
                 }
             }
@@ -95,7 +95,7 @@ fn own(names: &'static str) -> &'static str {
     names.split(' ').next().unwrap_or(names)
 }
 
-fn hint(name: &str, known: &Known) -> String {
+fn hint(name: &str, known: &OptionTable) -> String {
     let meant = known.iter().find(|(names, _)| names.split(' ').any(|other| other == name));
     let keys: Vec<_> = known.iter().map(|(names, _)| own(names)).collect();
     suggest::hint(meant.map_or(name, |(names, _)| own(names)), &keys)

@@ -6,7 +6,7 @@ use syn::parse::{Parse, ParseStream};
 use syn::spanned::Spanned;
 use syn::{Attribute, FnArg, Meta, Path, ReturnType, Signature, Type, Visibility};
 
-use crate::entries::{self, Entry, Known};
+use crate::entries::{self, Entry, OptionTable};
 use crate::errors::Errors;
 use crate::values;
 
@@ -21,7 +21,8 @@ pub(crate) struct Function {
 
 impl Parse for Function {
     fn parse(input: ParseStream<'_>) -> syn::Result<Self> {
-        let (attrs, vis) = (Attribute::parse_outer(input)?, input.parse()?);
+        let attrs = Attribute::parse_outer(input)?;
+        let vis = input.parse()?;
         let sig = input.parse()?;
         let body = input.parse().map_err(|_| input.error("expected the function's body"))?;
         Ok(Self { attrs, vis, sig, body })
@@ -43,7 +44,7 @@ pub(crate) struct Input {
 pub(crate) fn expand(
     (args, item): (TokenStream, TokenStream),
     subject: &str,
-    known: &Known,
+    known: &OptionTable,
     expand: impl FnOnce(Input, Errors) -> TokenStream,
 ) -> TokenStream {
     let mut errors = Errors::default();
@@ -57,10 +58,11 @@ pub(crate) fn expand(
         Some(path) => quote_spanned!(at(path.span())=> #path::__private),
         None => quote!(::dtq::__private),
     };
+
     match syn::parse2::<Function>(item.clone()) {
         Ok(mut function) => {
             let before = errors.count();
-            refuse_forms(&mut function, subject, &mut errors);
+            check_signature(&mut function, subject, &mut errors);
             let is_broken = errors.count() > before;
             expand(Input { function, is_broken, settings, private }, errors)
         }
@@ -74,7 +76,7 @@ pub(crate) fn expand(
 
 /// Reports what no attribute of dtq accepts: generic or qualified functions, methods, and a second attribute that
 /// generates code for the function.
-fn refuse_forms(function: &mut Function, subject: &str, errors: &mut Errors) {
+fn check_signature(function: &mut Function, subject: &str, errors: &mut Errors) {
     let Signature { constness, safety, abi, generics, inputs, .. } = &function.sig;
     let receiver = inputs.iter().find(|input| matches!(input, FnArg::Receiver(_)));
     for (tokens, remedy) in [
@@ -114,7 +116,9 @@ pub(crate) fn stripped(function: &Function) -> TokenStream {
 /// The code next to errors in `main` or a test: the function inside a plain one with its name. So the program has an
 /// entry point, and the compiler checks the body.
 pub(crate) fn plain(function: &Function, errors: Errors) -> TokenStream {
-    let (errors, ident, inner) = (errors.into_tokens(&[]), &function.sig.ident, stripped(function));
+    let errors = errors.into_tokens(&[]);
+    let ident = &function.sig.ident;
+    let inner = stripped(function);
     match function.sig.receiver() {
         Some(_) => quote!(#errors #inner),
         None => quote!(#errors #[allow(dead_code)] fn #ident() { #inner }),
@@ -128,8 +132,9 @@ pub(crate) fn attributes(attrs: &[Attribute], name: &str) -> Vec<TokenStream> {
 
 /// The attributes of generated code that uses the function: its conditions, and the lints that the user disabled. Only
 /// the callers of a deprecated function get a warning.
-pub(crate) fn calm(attrs: &[Attribute]) -> TokenStream {
-    let (cfgs, allowed) = (attributes(attrs, "cfg"), attributes(attrs, "allow"));
+pub(crate) fn inherited_attributes(attrs: &[Attribute]) -> TokenStream {
+    let cfgs = attributes(attrs, "cfg");
+    let allowed = attributes(attrs, "allow");
     // The lint of an `expect` fires only in the user's code.
     let expected = attrs.iter().filter(|attr| attr.path().is_ident("expect"));
     let expected = expected.filter_map(|attr| Some(&attr.meta.require_list().ok()?.tokens));
@@ -139,8 +144,8 @@ pub(crate) fn calm(attrs: &[Attribute]) -> TokenStream {
 
 /// Gives a generated token the location of a user's token: errors point there, but names resolve as in generated code.
 /// A span of the user's own, from `macro_rules!`, could not see the generated local variables.
-pub(crate) fn at(place: Span) -> Span {
-    Span::call_site().located_at(place)
+pub(crate) fn at(span: Span) -> Span {
+    Span::call_site().located_at(span)
 }
 
 /// The locations of the first and the last token of the user's code. Generated tokens that begin and end there are
@@ -152,22 +157,22 @@ pub(crate) fn ends(tokens: &impl ToTokens) -> (Span, Span) {
 }
 
 /// Moves tokens to a location in the user's code.
-pub(crate) fn moved(tokens: TokenStream, place: Span) -> TokenStream {
-    placed(tokens, at(place))
+pub(crate) fn respan(tokens: TokenStream, span: Span) -> TokenStream {
+    respan_as_user_code(tokens, at(span))
 }
 
 /// Generated code that counts as the user's own, for the locations that `Location::caller` returns and for errors in
 /// constants.
-pub(crate) fn placed(tokens: TokenStream, place: Span) -> TokenStream {
-    let moved = tokens.into_iter().map(|mut token| {
-        token.set_span(place);
+pub(crate) fn respan_as_user_code(tokens: TokenStream, span: Span) -> TokenStream {
+    let spanned_private = tokens.into_iter().map(|mut token| {
+        token.set_span(span);
         token
     });
-    moved.collect()
+    spanned_private.collect()
 }
 
 /// A name of the user's on a generated item, without lints about naming and dead code.
-pub(crate) fn quiet(ident: &Ident) -> Ident {
+pub(crate) fn without_lints(ident: &Ident) -> Ident {
     let mut ident = ident.clone();
     ident.set_span(at(ident.span()));
     ident
@@ -176,7 +181,9 @@ pub(crate) fn quiet(ident: &Ident) -> Ident {
 /// `<ty as trait_>::item`. The path spans the type, so errors about the path are reported at the type.
 pub(crate) fn item_of(ty: &Type, trait_: TokenStream, item: &str) -> TokenStream {
     let (first, last) = ends(ty);
-    let (trait_, open, item) = (moved(trait_, ty.span()), quote_spanned!(first=> <), Ident::new(item, last));
+    let trait_ = respan(trait_, ty.span());
+    let open = quote_spanned!(first=> <);
+    let item = Ident::new(item, last);
     quote_spanned!(last=> #open #ty as #trait_>::#item)
 }
 
@@ -202,10 +209,11 @@ pub(crate) fn outcome(
         ReturnType::Default => (sig.ident.span(), sig.ident.span()),
         ReturnType::Type(_, ty) => ends(ty),
     };
-    let (outcome, it) = (item_of_output(sig, trait_, "into_outcome"), quote_spanned!(at(last)=> __it));
+    let outcome = item_of_output(sig, trait_, "into_outcome");
+    let returned = quote_spanned!(at(last)=> __it);
     // From the first to the last token of the type, so that an error about the type spans all of it.
-    let outcome = quote_spanned!(last=> #outcome(#it));
-    let private = moved(private.clone(), first);
+    let outcome = quote_spanned!(last=> #outcome(#returned));
+    let private = respan(private.clone(), first);
     match permanent_if {
         Some(rule) => quote!(#private::permanent_if(#outcome, #rule)),
         None => quote!(#private::settled(#outcome)),

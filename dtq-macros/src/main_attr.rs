@@ -5,12 +5,12 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{FnArg, ReturnType};
 
-use crate::entries::Known;
+use crate::entries::OptionTable;
 use crate::function::{self, Function, Input};
 use crate::values;
 
 /// The settings of a worker are given at run time.
-const OPTIONS: &Known = &[("connect", "connect = function"), ("crate", "crate = \"path::to::dtq\"")];
+const OPTIONS: &OptionTable = &[("connect", "connect = function"), ("crate", "crate = \"path::to::dtq\"")];
 
 pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "`main`", OPTIONS, |Input { function, settings, private, .. }, mut errors| {
@@ -26,7 +26,9 @@ pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
         if errors.count() > 0 {
             return function::plain(&function, errors);
         }
-        let (cfgs, ident, set_up) = (function::attributes(attrs, "cfg"), &sig.ident, function::stripped(&function));
+        let cfgs = function::attributes(attrs, "cfg");
+        let ident = &sig.ident;
+        let set_up = function::stripped(&function);
         // At the user's types, so that errors are reported there.
         let call = match sig.inputs.first() {
             Some(FnArg::Typed(app)) => quote_spanned!(function::at(app.ty.span())=> #ident(__app)),

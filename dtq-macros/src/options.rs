@@ -17,7 +17,7 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
 
 /// Sets a field of `def`.
 pub(crate) fn set(field: &Ident, value: &TokenStream) -> TokenStream {
-    let field = function::quiet(field);
+    let field = function::without_lints(field);
     quote!(def.#field = #value;)
 }
 
@@ -34,9 +34,10 @@ pub(crate) fn permanent_if(value: &Expr, errors: &mut Errors) -> Option<Path> {
 fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
     let text = |wanted: &str, errors: &mut Errors| values::string(value, wanted, errors).map(ToTokens::to_token_stream);
     let time =
-        |least, errors: &mut Errors| values::millis(value, least, errors).map(|time| quote!(#private::millis(#time)));
+        |min, errors: &mut Errors| values::millis(value, min, errors).map(|time| quote!(#private::millis(#time)));
     let word = |ty: &str, words: &[&str], errors: &mut Errors| {
-        let (ty, word) = (Ident::new(ty, Span::call_site()), values::one_of(value, words, errors)?);
+        let ty = Ident::new(ty, Span::call_site());
+        let word = values::one_of(value, words, errors)?;
         Some(quote!(#private::#ty::#word))
     };
     match name {

@@ -6,14 +6,14 @@ use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Attribute, FnArg, Meta, Pat, PatType, Signature, Type};
 
-use crate::entries::{self, Known, Value};
+use crate::entries::{self, OptionTable, Value};
 use crate::errors::Errors;
 use crate::{function, types, values};
 
 /// A valid parameter, in the order of the function.
 pub(crate) enum Param {
     /// `ctx: &Context` or `meta: &Message`, with the location of its type.
-    Lent(Span),
+    Context(Span),
     /// `flow: &Flow`, with the location of its type.
     Flow(Span),
     /// `#[state] x: &T`, with `T`.
@@ -43,35 +43,36 @@ impl Argument {
     }
 }
 
-const ARG: &Known = &[("default", "default"), ("alias", "alias = \"old_name\"")];
+const ARG: &OptionTable = &[("default", "default"), ("alias", "alias = \"old_name\"")];
 
-/// Validates all parameters. `lent` is the type that is passed by reference: `Context` or `Message`.
-pub(crate) fn validate(sig: &Signature, lent: &str, errors: &mut Errors) -> Vec<Param> {
+/// Validates all parameters. `context_type` is the type that is passed by reference: `Context` or `Message`.
+pub(crate) fn validate(sig: &Signature, context_type: &str, errors: &mut Errors) -> Vec<Param> {
     let mut params: Vec<Param> = Vec::new();
     for input in &sig.inputs {
         if let FnArg::Typed(input) = input {
-            params.extend(param(input, lent, errors));
+            params.extend(param(input, context_type, errors));
         }
     }
     params
 }
 
-fn param(input: &PatType, lent: &str, errors: &mut Errors) -> Option<Param> {
+fn param(input: &PatType, context_type: &str, errors: &mut Errors) -> Option<Param> {
     for attr in input.attrs.iter().filter(|attr| attr.path().is_ident("cfg") || attr.path().is_ident("cfg_attr")) {
         errors.at(&attr.meta, "a parameter cannot have conditions: write one function for each case");
     }
-    let (ty, reference) = (&*input.ty, types::reference(&input.ty));
+    let ty = &*input.ty;
+    let reference = types::reference(&input.ty);
     let state = input.attrs.iter().any(|attr| attr.path().is_ident("state"));
     match reference {
         Some(reference)
             if !state
-                && lent == "Context"
+                && context_type == "Context"
                 && reference.mutability.is_none()
                 && types::is_called(&reference.elem, &["Flow"]) =>
         {
             Some(Param::Flow(ty.span()))
         }
-        Some(reference) if state || types::is_called(&reference.elem, &[lent]) => {
+        Some(reference) if state || types::is_called(&reference.elem, &[context_type]) => {
             let is_static = reference.lifetime.as_ref().is_some_and(|lifetime| lifetime.ident == "static");
             if reference.mutability.is_some() || is_static {
                 let elem = types::plain(&reference.elem);
@@ -86,10 +87,10 @@ fn param(input: &PatType, lent: &str, errors: &mut Errors) -> Option<Param> {
             Some(if state {
                 Param::State(types::without_parentheses(&reference.elem).clone())
             } else {
-                Param::Lent(ty.span())
+                Param::Context(ty.span())
             })
         }
-        Some(reference) if lent == "Message" && types::is_called(&reference.elem, &["Context"]) => {
+        Some(reference) if context_type == "Message" && types::is_called(&reference.elem, &["Context"]) => {
             errors.at(ty, "a subscriber has no task and so no `Context`: take `&Message`");
             None
         }
@@ -106,8 +107,11 @@ fn param(input: &PatType, lent: &str, errors: &mut Errors) -> Option<Param> {
             None
         }
         // Other types of this name can be written with their path.
-        None if matches!(types::peel(ty), Type::Path(path) if path.path.is_ident(lent)) => {
-            errors.at(ty, format!("it is lent: take `&{lent}` (for a type of your own, write `self::{lent}`)"));
+        None if matches!(types::peel(ty), Type::Path(path) if path.path.is_ident(context_type)) => {
+            errors.at(
+                ty,
+                format!("it is lent: take `&{context_type}` (for a type of your own, write `self::{context_type}`)"),
+            );
             None
         }
         None => argument(input, errors).map(Param::Argument),
@@ -127,6 +131,7 @@ fn argument(input: &PatType, errors: &mut Errors) -> Option<Argument> {
         }
     };
     types::check_stored(ty, "an argument", errors);
+
     let ident = match &*input.pat {
         Pat::Ident(name) => name.ident.clone(),
         // Allowed for the payload of a message only.
@@ -135,6 +140,7 @@ fn argument(input: &PatType, errors: &mut Errors) -> Option<Argument> {
     let docs = input.attrs.iter().filter(|attr| attr.path().is_ident("doc")).cloned().collect();
     let mut argument =
         Argument { ident, ty: ty.clone(), each: each.is_some(), default: false, aliases: Vec::new(), docs };
+
     for attr in input.attrs.iter().filter(|attr| attr.path().is_ident("arg")) {
         let Meta::List(list) = &attr.meta else {
             errors.at(&attr.meta, "write `#[arg(default)]` or `#[arg(alias = \"old_name\")]`");
@@ -182,14 +188,15 @@ pub(crate) fn call(
     argument: impl Fn(&Argument) -> TokenStream,
 ) -> TokenStream {
     let given = params.iter().map(|param| match param {
-        Param::Lent(place) => quote_spanned!(function::at(*place)=> &__ctx),
-        Param::Flow(place) => quote_spanned!(function::at(*place)=> &#private::current_flow()),
+        Param::Context(span) => quote_spanned!(function::at(*span)=> &__ctx),
+        Param::Flow(span) => quote_spanned!(function::at(*span)=> &#private::current_flow()),
         Param::State(ty) => {
             let of = function::item_of(ty, quote!(#private::SharedState), of);
             quote!(#of(&__ctx))
         }
         Param::Argument(one) => argument(one),
     });
-    let (name, wait) = (&sig.ident, sig.asyncness.map(|_| quote!(.await)));
+    let name = &sig.ident;
+    let wait = sig.asyncness.map(|_| quote!(.await));
     quote!(let __it = #name(#(#given),*) #wait;)
 }

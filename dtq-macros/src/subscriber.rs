@@ -5,7 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::{LitStr, Path, Signature};
 
-use crate::entries::Known;
+use crate::entries::OptionTable;
 use crate::function::{self, Function, Input};
 use crate::params::{self, Argument, Param};
 use crate::{options, values};
@@ -21,7 +21,7 @@ const SOURCES: [(&str, &str); 7] = [
     ("sharded", "Sharded"),
 ];
 
-const OPTIONS: &Known = &[
+const OPTIONS: &OptionTable = &[
     ("stream", "stream = \"orders\", group = \"billing\""),
     ("claiming", "claiming = \"orders\", group = \"billing\", min_idle = \"60s\""),
     ("reliable_list", "reliable_list = \"jobs\", min_idle = \"60s\""),
@@ -51,7 +51,9 @@ const OPTIONS: &Known = &[
 pub(crate) fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "a subscriber", OPTIONS, |input, mut errors| {
         let Input { function, settings, private, .. } = input;
-        let (mut source, mut permanent_if, mut def) = (None, None, TokenStream::new());
+        let mut source = None;
+        let mut permanent_if = None;
+        let mut def = TokenStream::new();
         for entry in &settings {
             let Some(value) = entry.set(&mut errors) else { continue };
             match SOURCES.iter().find(|(name, _)| entry.key == name) {
@@ -78,10 +80,11 @@ pub(crate) fn subscriber(args: TokenStream, item: TokenStream) -> TokenStream {
             errors
                 .at(&more.ty, "a subscriber takes one payload: take one `Json<T>`, or `Fields` for a stream's fields");
         }
-        let (cfgs, user) = (function::attributes(&function.attrs, "cfg"), function::stripped(&function));
+        let cfgs = function::attributes(&function.attrs, "cfg");
+        let user = function::stripped(&function);
         let source = source.filter(|_| errors.count() == 0);
-        let (errors, code) =
-            (errors.into_tokens(&cfgs), expand(&function, source, &def, permanent_if.as_ref(), &params, &private));
+        let errors = errors.into_tokens(&cfgs);
+        let code = expand(&function, source, &def, permanent_if.as_ref(), &params, &private);
         quote!(#errors #user #code)
     })
 }
@@ -96,38 +99,41 @@ fn expand(
     params: &[Param],
     private: &TokenStream,
 ) -> TokenStream {
-    let (name, ident, calm) = (sig.ident.unraw().to_string(), function::quiet(&sig.ident), function::calm(attrs));
-    let (docs, deprecated) =
-        (function::docs(attrs, &format!("The subscriber `{name}`.")), function::attributes(attrs, "deprecated"));
-    let new = function::placed(quote!(#private::SubscriberDef::new), sig.ident.span());
+    let name = sig.ident.unraw().to_string();
+    let ident = function::without_lints(&sig.ident);
+    let inherited_attributes = function::inherited_attributes(attrs);
+    let docs = function::docs(attrs, &format!("The subscriber `{name}`."));
+    let deprecated = function::attributes(attrs, "deprecated");
+    let new = function::respan_as_user_code(quote!(#private::SubscriberDef::new), sig.ident.span());
     let structure = quote! {
-        #docs #calm #(#deprecated)*
+        #docs #inherited_attributes #(#deprecated)*
         #[allow(dead_code)]
         #vis struct #ident {}
     };
+
     let Some((key, form, source)) = source else {
         return quote! {
             #structure
-            #calm
+            #inherited_attributes
             impl #private::Subscriber for #ident {
                 const DEF: #private::SubscriberDef = #new(#name, #private::SubscriptionForm::List, "");
                 async fn handler(_: #private::Message) -> #private::AttemptOutcome { ::core::unreachable!() }
             }
         };
     };
-    let (form, states, handler) = (
-        Ident::new(form, Span::call_site()),
-        params::states(params, private),
-        handler(sig, params, permanent_if, private),
-    );
-    let (needs_ack, blocking) =
-        (function::item_of_output(sig, quote!(#private::SubscriberOutput), "NEEDS_ACK"), sig.asyncness.is_none());
+
+    let form = Ident::new(form, Span::call_site());
+    let states = params::states(params, private);
+    let handler = handler(sig, params, permanent_if, private);
+    let needs_ack = function::item_of_output(sig, quote!(#private::SubscriberOutput), "NEEDS_ACK");
+    let blocking = sig.asyncness.is_none();
     let valid = quote!(#private::check_subscriber(&<#ident as #private::Subscriber>::DEF));
     // The location of errors that concern several options.
-    let valid = function::placed(valid, key.span());
+    let valid = function::respan_as_user_code(valid, key.span());
+
     quote! {
         #structure
-        #calm
+        #inherited_attributes
         impl #private::Subscriber for #ident {
             const DEF: #private::SubscriberDef = {
                 let mut def = #new(#name, #private::SubscriptionForm::#form, #source);
@@ -139,9 +145,9 @@ fn expand(
             #states
             #handler
         }
-        #calm
+        #inherited_attributes
         const _: () = #valid;
-        #private::register! { #calm SUBSCRIBERS: SubscriberRegistration<#ident> }
+        #private::register! { #inherited_attributes SUBSCRIBERS: SubscriberRegistration<#ident> }
     }
 }
 
@@ -158,8 +164,11 @@ fn handler(sig: &Signature, params: &[Param], permanent_if: Option<&Path>, priva
     });
     let call = params::call(sig, params, "of_message", private, |_| quote!(__payload));
     let outcome = function::outcome(sig, quote!(#private::SubscriberOutput), permanent_if, private);
+
     // The location of the error when the function's future is not `Send`.
-    let (moved, place) = (function::moved(private.clone(), sig.ident.span()), function::at(sig.ident.span()));
-    let head = quote_spanned!(place=> async fn handler(__ctx: #moved::Message) -> #moved::AttemptOutcome);
+    let spanned_private = function::respan(private.clone(), sig.ident.span());
+    let span = function::at(sig.ident.span());
+    let head =
+        quote_spanned!(span=> async fn handler(__ctx: #spanned_private::Message) -> #spanned_private::AttemptOutcome);
     quote!(#head { #payload #call #outcome })
 }

@@ -6,14 +6,14 @@ use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Expr, FnArg, Path, ReturnType, Signature, Type};
 
-use crate::entries::{self, Entry, Known, Value};
+use crate::entries::{self, Entry, OptionTable, Value};
 use crate::errors::Errors;
 use crate::function::{self, Function, Input};
 use crate::options::{set, some};
 use crate::params::{self, Argument, Param};
 use crate::{options, suggest, types, values};
 
-const OPTIONS: &Known = &[
+const OPTIONS: &OptionTable = &[
     ("name rename task", "name = \"charge\""),
     ("aliases alias", "aliases = [\"old_name\"]"),
     ("queue", "queue = \"high\""),
@@ -43,20 +43,20 @@ const OPTIONS: &Known = &[
     ("crate", "crate = \"path::to::dtq\""),
 ];
 
-const IDEMPOTENCY: &Known = &[("key", "key = \"order-{order}\""), ("keep", "keep = \"24h\"")];
+const IDEMPOTENCY: &OptionTable = &[("key", "key = \"order-{order}\""), ("keep", "keep = \"24h\"")];
 
-const GROUP: &Known = &[("key", "key = \"{tenant}\"")];
+const GROUP: &OptionTable = &[("key", "key = \"{tenant}\"")];
 
-const UNIQUE: &Known = &[
+const UNIQUE: &OptionTable = &[
     ("key", "key = \"order-{order}\""),
     ("until", "until = \"started\""),
     ("period", "period = \"10m\""),
     ("on_conflict", "on_conflict = \"replace\""),
 ];
 
-const BATCH: &Known = &[("size max", "size = 100"), ("wait timeout", "wait = \"1s\"")];
+const BATCH: &OptionTable = &[("size max", "size = 100"), ("wait timeout", "wait = \"1s\"")];
 
-const DEBOUNCE: &Known =
+const DEBOUNCE: &OptionTable =
     &[("key", "key = \"{user}\""), ("wait delay", "wait = \"10s\""), ("max_wait", "max_wait = \"5m\"")];
 
 /// The parts of a task that its code is generated from.
@@ -78,7 +78,8 @@ struct Task {
 
 pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "a task", OPTIONS, |Input { function, is_broken, settings, private }, mut errors| {
-        let (before, name) = (errors.count(), function.sig.ident.unraw().to_string());
+        let before = errors.count();
+        let name = function.sig.ident.unraw().to_string();
         let params = params::validate(&function.sig, "Context", &mut errors);
         let mut names = Vec::new();
         for argument in params::arguments(&params) {
@@ -106,7 +107,8 @@ pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
         }
         task.compare(&settings, &mut errors);
         let errors = errors.into_tokens(&function::attributes(&task.function.attrs, "cfg"));
-        let (function, task) = (function::stripped(&task.function), task.expand());
+        let function = function::stripped(&task.function);
+        let task = task.expand();
         quote!(#errors #function #task)
     })
 }
@@ -147,12 +149,14 @@ impl Task {
             "group" => (GROUP, quote!(::std::string::String), quote!(group)),
             _ => (IDEMPOTENCY, quote!(#private::Idempotency), quote!(idempotency)),
         };
+
         let fields = match &entry.value {
             Value::List(fields) => entries::parse(fields.clone(), known, errors),
             _ => Vec::new(),
         };
         let find = |name: &str| fields.iter().find(|field| field.key == name);
         let (template, names) = values::template(find("key").unwrap_or(entry).set(errors)?, errors)?;
+
         if names.is_empty() && entry.key == "idempotency_key" {
             errors.at(
                 &template,
@@ -162,6 +166,7 @@ impl Task {
         if let (Some(_), Some(period)) = (find("until"), find("period")) {
             errors.at(&period.key, "a key is held either `until` a point or for a `period`: remove one of the two");
         }
+
         let mut settings = match &*entry.name() {
             "debounce" => {
                 let Some(wait) = find("wait") else {
@@ -173,7 +178,8 @@ impl Task {
             _ => TokenStream::new(),
         };
         for field in fields.iter().filter(|field| !["key", "wait", "max_wait"].contains(&&*field.name())) {
-            let (name, value) = (&field.key, field.set(errors)?);
+            let name = &field.key;
+            let value = field.set(errors)?;
             settings.extend(match name.to_string().as_str() {
                 "keep" | "period" => {
                     let time = values::millis(value, 1, errors)?;
@@ -190,19 +196,21 @@ impl Task {
                 }
             });
         }
+
         let known: Vec<_> = params::arguments(&self.params).map(Argument::name).collect();
         let known: Vec<_> = known.iter().map(String::as_str).collect();
         let mut parts = Vec::new();
         for name in &names {
             match params::arguments(&self.params).find(|argument| argument.name() == *name) {
                 Some(Argument { ident, ty, .. }) => {
-                    let field = function::quiet(ident);
+                    let field = function::without_lints(ident);
                     parts.push(quote_spanned!(function::at(ty.span())=> &self.#field));
                 }
                 None => errors
                     .at(&template, format!("`{name}` is no argument of the task: {}", suggest::hint(name, &known))),
             }
         }
+
         let key = quote!(#private::key(#template, &[#(#parts),*]));
         let key = if entry.key == "group" { key } else { quote!(#ty::new(#key) #settings) };
         self.keys.extend(quote! {
@@ -225,7 +233,8 @@ impl Task {
         let size = values::integer(size, 2..=u32::MAX, "the maximum number of tasks in a batch, 2 or more", errors)?;
         let wait = find("wait").map_or(Some(1000), |wait| values::millis(wait.set(errors)?, 1, errors))?;
         let each = params::arguments(&self.params).find(|argument| argument.each)?;
-        let (name, aliases) = (each.name(), &each.aliases);
+        let name = each.name();
+        let aliases = &each.aliases;
         let each = quote!(&[#name #(, #aliases)*]);
         let batch = quote!(#private::BatchOptions::new(#size, #private::millis(#wait), #each));
         Some(set(&entry.key, &some(batch)))
@@ -269,13 +278,14 @@ impl Task {
                     Param::State(ty) => {
                         errors.at(ty, "a workflow only calls tasks: take shared state in the task that uses it");
                     }
-                    Param::Lent(place) => {
-                        errors.at_span(*place, "a workflow takes `flow: &Flow` in place of a context");
+                    Param::Context(span) => {
+                        errors.at_span(*span, "a workflow takes `flow: &Flow` in place of a context");
                     }
                     _ => {}
                 }
             }
         }
+
         let mut each = params::arguments(&self.params).filter(|argument| argument.each);
         match (find("batch"), each.next()) {
             (Some(batch), None) => {
@@ -290,8 +300,8 @@ impl Task {
                     errors.at(ident, "a batch collects one argument: put both into one type, or into a tuple");
                 }
                 for param in &self.params {
-                    if let Param::Lent(place) = param {
-                        errors.at_span(*place, "a batch has many tasks, and so no context: remove this");
+                    if let Param::Context(span) = param {
+                        errors.at_span(*span, "a batch has many tasks, and so no context: remove this");
                     }
                 }
                 for entry in ["concurrency", "group_concurrency"].into_iter().filter_map(find) {
@@ -303,6 +313,7 @@ impl Task {
             }
             (None, None) => {}
         }
+
         if let (Some(unique), Some(_)) = (find("unique"), find("debounce")) {
             errors.at(&unique.key, "the `key` of `debounce` is a unique key: remove this one");
         }
@@ -316,7 +327,9 @@ impl Task {
                 errors.at(&entry.key, message);
             }
         }
-        let (cron, every) = (find("cron"), find("every"));
+
+        let cron = find("cron");
+        let every = find("every");
         for (option, schedule) in [("tz", cron), ("missed", cron.or(every)), ("overlap", cron.or(every))] {
             if let (Some(entry), None) = (find(option), schedule) {
                 errors.at(&entry.key, format!("`{option}` belongs to a schedule: write `cron = \"..\"` beside it"));
@@ -335,6 +348,7 @@ impl Task {
                     .at(ident, format!("a schedule calls the task without arguments: write `#[arg(default)] {ident}`"));
             }
         }
+
         if !values::is_name(&self.name, true) {
             let rule = values::name_rule("task");
             errors.at(&self.function.sig.ident, format!("not a task name: {rule}, in `#[dtq::task(name = \"..\")]`"));
@@ -349,28 +363,38 @@ impl Task {
             // An `impl` with a method cannot contain a type.
             return TokenStream::new();
         }
-        let (ident, calm) = (function::quiet(&sig.ident), function::calm(attrs));
+
+        let ident = function::without_lints(&sig.ident);
+        let inherited_attributes = function::inherited_attributes(attrs);
         let docs = function::docs(attrs, &format!("The arguments of the task `{name}`, and what enqueues it."));
         let deprecated = function::attributes(attrs, "deprecated");
         let fields = self.arguments().map(|argument| {
-            let (name, ty, docs) = (function::quiet(&argument.ident), &argument.ty, &argument.docs);
+            let name = function::without_lints(&argument.ident);
+            let ty = &argument.ty;
+            let docs = &argument.docs;
             let about = docs
                 .is_empty()
                 .then(|| format!("The argument `{}`.", argument.name()))
                 .map(|text| quote!(#[doc = #text]));
             quote!(#about #(#docs)* #vis #name: #ty)
         });
-        let (output, def, states) = (self.output(), self.definition(), params::states(params, private));
-        let (stored, handler, enqueue) = (self.stored(), self.handler(), self.enqueue());
+
+        let output = self.output();
+        let def = self.definition();
+        let states = params::states(params, private);
+        let stored = self.stored();
+        let handler = self.handler();
+        let enqueue = self.enqueue();
         let by_key = self.by_key();
+
         quote! {
-            #docs #calm #(#deprecated)*
+            #docs #inherited_attributes #(#deprecated)*
             #[allow(private_interfaces, clippy::pub_underscore_fields)]
             #vis struct #ident { #(#fields),* }
-            #calm
+            #inherited_attributes
             #[allow(private_interfaces, dead_code)]
             impl #ident { #enqueue #by_key }
-            #calm
+            #inherited_attributes
             impl #private::Task for #ident {
                 #output
                 const DEF: #private::TaskDef = { #def };
@@ -379,7 +403,7 @@ impl Task {
                 #stored
                 #handler
             }
-            #private::register! { #calm TASKS: Registration<#ident> }
+            #private::register! { #inherited_attributes TASKS: Registration<#ident> }
         }
     }
 
@@ -394,11 +418,13 @@ impl Task {
         let one = format!("Enqueues the task `{name}`: set options on the call, then await it.");
         let many = format!("Enqueues many calls of the task `{name}`, in one round trip a batch.");
         let many = quote!(#[doc = #many] #vis fn enqueue_many);
+
         if self.is_broken {
             let is_argument = |input: &&FnArg| match input {
                 FnArg::Typed(input) => {
-                    let lent = types::reference(&input.ty).is_some_and(|ty| types::is_called(&ty.elem, &["Context"]));
-                    !lent && !input.attrs.iter().any(|attr| attr.path().is_ident("state"))
+                    let context_type =
+                        types::reference(&input.ty).is_some_and(|ty| types::is_called(&ty.elem, &["Context"]));
+                    !context_type && !input.attrs.iter().any(|attr| attr.path().is_ident("state"))
                 }
                 FnArg::Receiver(_) => false,
             };
@@ -408,12 +434,14 @@ impl Task {
                 #many<T>(_: impl ::core::iter::IntoIterator<Item = T>) -> #private::CallMany<Self> { ::core::unreachable!() }
             };
         }
-        let names: Vec<_> = self.arguments().map(|argument| function::quiet(&argument.ident)).collect();
+
+        let names: Vec<_> = self.arguments().map(|argument| function::without_lints(&argument.ident)).collect();
         let types: Vec<_> = self.arguments().map(|argument| &argument.ty).collect();
         let (item, pattern) = match (types.as_slice(), names.as_slice()) {
             ([ty], [name]) => (quote!(#ty), quote!(#name)),
             _ => (quote!((#(#types),*)), quote!((#(#names),*))),
         };
+
         quote! {
             #[doc = #one]
             #vis fn enqueue(#(#names: #types),*) -> #private::Call<Self> {
@@ -439,7 +467,8 @@ impl Task {
 
     /// The result type.
     fn output(&self) -> TokenStream {
-        let (private, sig) = (&self.private, &self.signature_for_one());
+        let private = &self.private;
+        let sig = &self.signature_for_one();
         let (first, last) = match &sig.output {
             ReturnType::Type(_, ty) if !self.is_broken || self.returns_stored(ty) => function::ends(ty),
             _ => {
@@ -468,7 +497,8 @@ impl Task {
         let blocking = sig.asyncness.is_none();
         let workflow = self.is_workflow().then(|| quote!(def.workflow = true;));
         // The location of this call is that of the task in messages, so it must be that of the function's name.
-        let new = function::placed(quote!(#private::TaskDef::new(#name)), sig.ident.span());
+        let new = function::respan_as_user_code(quote!(#private::TaskDef::new(#name)), sig.ident.span());
+
         quote! {
             let mut def = #new;
             #def
@@ -491,19 +521,20 @@ impl Task {
             quote!(#call?)
         };
         let writes = self.arguments().map(|argument| {
-            let (field, name) = (function::quiet(&argument.ident), argument.name());
+            let field = function::without_lints(&argument.ident);
+            let name = argument.name();
             call(&argument.ty, "write", quote!(&self.#field, #name, __to))
         });
         let reads = self.arguments().map(|argument| {
             let Argument { ident, ty, default, aliases, .. } = argument;
-            let (field, name) = (function::quiet(ident), argument.name());
+            let field = function::without_lints(ident);
+            let name = argument.name();
             let names = quote!(&[#name #(, #aliases)*]);
-            let value = match default {
-                true => {
-                    let fallback = function::item_of(ty, quote!(#private::Fallback), "fallback");
-                    call(ty, "take_or", quote!(__from, #names, #fallback))
-                }
-                false => call(ty, "take", quote!(__from, #names)),
+            let value = if *default {
+                let fallback = function::item_of(ty, quote!(#private::Fallback), "fallback");
+                call(ty, "take_or", quote!(__from, #names, #fallback))
+            } else {
+                call(ty, "take", quote!(__from, #names))
             };
             quote!(#field: #value)
         });
@@ -520,19 +551,22 @@ impl Task {
 
     /// The call of the user's function with its arguments.
     fn handler(&self) -> TokenStream {
-        let (private, sig) = (&self.private, &self.function.sig);
+        let private = &self.private;
+        let sig = &self.function.sig;
         let name = &sig.ident;
         // The location of the error when the function's future is not `Send`.
-        let (moved, place) = (function::moved(private.clone(), name.span()), function::at(name.span()));
-        let head =
-            quote_spanned!(place=> async fn handler(__ctx: #moved::Context, __args: Self) -> #moved::AttemptOutcome);
+        let spanned_private = function::respan(private.clone(), name.span());
+        let span = function::at(name.span());
+        let head = quote_spanned!(span=> async fn handler(__ctx: #spanned_private::Context, __args: Self) -> #spanned_private::AttemptOutcome);
         if self.is_broken {
             return quote!(#head { ::core::unreachable!() });
         }
-        let call = params::call(sig, &self.params, "of", private, |argument| match argument.each {
-            true => quote!(__each),
-            false => {
-                let field = function::quiet(&argument.ident);
+
+        let call = params::call(sig, &self.params, "of", private, |argument| {
+            if argument.each {
+                quote!(__each)
+            } else {
+                let field = function::without_lints(&argument.ident);
                 quote!(__args.#field)
             }
         });
@@ -541,14 +575,15 @@ impl Task {
         let returned = self.signature_for_one();
         let outcome = function::outcome(&returned, quote!(#private::IntoOutcome), self.permanent_if.as_ref(), private);
         let checks = quote!(let _ = (#(#checks,)*););
+
         let Some(each) = self.arguments().find(|argument| argument.each) else {
             return quote!(#head { #checks #call #outcome });
         };
-        let each = function::quiet(&each.ident);
+        let each = function::without_lints(&each.ident);
         let has_results = matches!(&sig.output, ReturnType::Type(_, ty) if types::item(ty).is_some());
         let outcome = if has_results { quote!(#private::each(__it, |__it| #outcome)) } else { outcome };
-        let batch = quote_spanned!(place=>
-            async fn batch(__ctx: #moved::Context, __calls: ::std::vec::Vec<Self>) -> #moved::AttemptOutcome);
+        let batch = quote_spanned!(span=>
+            async fn batch(__ctx: #spanned_private::Context, __calls: ::std::vec::Vec<Self>) -> #spanned_private::AttemptOutcome);
         quote! {
             #head { #private::only(Self::batch(__ctx, ::std::vec![__args]).await) }
             #batch {

@@ -5,11 +5,11 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{FnArg, ReturnType};
 
-use crate::entries::Known;
+use crate::entries::OptionTable;
 use crate::function::{self, Function, Input};
 use crate::{types, values};
 
-const OPTIONS: &Known = &[("flavor", "flavor = \"multi_thread\""), ("crate", "crate = \"path::to::dtq\"")];
+const OPTIONS: &OptionTable = &[("flavor", "flavor = \"multi_thread\""), ("crate", "crate = \"path::to::dtq\"")];
 
 pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "a test", OPTIONS, |Input { function, settings, private, .. }, mut errors| {
@@ -30,7 +30,8 @@ pub(crate) fn test(args: TokenStream, item: TokenStream) -> TokenStream {
             }
             return function::plain(&function, errors);
         };
-        let (several_threads, ident) = (flavor.is_some_and(|flavor| flavor == "MultiThread"), &sig.ident);
+        let several_threads = flavor.is_some_and(|flavor| flavor == "MultiThread");
+        let ident = &sig.ident;
         // The attributes belong to the test, such as `#[ignore]` and `#[should_panic]`.
         let inner = function::stripped(&Function { attrs: Vec::new(), ..function.clone() });
         // At the user's types, so that errors are reported there.

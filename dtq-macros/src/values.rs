@@ -76,16 +76,16 @@ pub(crate) fn number(expr: &Expr, range: RangeInclusive<f64>, wanted: &str, erro
     value
 }
 
-/// A duration in a string literal, in milliseconds; at least `least`.
-pub(crate) fn millis(expr: &Expr, least: u64, errors: &mut Errors) -> Option<u64> {
+/// A duration in a string literal, in milliseconds; at least `min`.
+pub(crate) fn millis(expr: &Expr, min: u64, errors: &mut Errors) -> Option<u64> {
     const WANTED: &str = "a duration such as \"30s\", \"5m\" or \"1h30m\"";
     /// A longer duration is a typing error, and instants could overflow.
     const CENTURY: u64 = 36_525 * 86_400_000;
 
     let text = string(expr, WANTED, errors)?;
     match parse_millis(&text.value()).filter(|millis| *millis <= CENTURY) {
-        Some(millis) if millis >= least => return Some(millis),
-        Some(_) => errors.at(text, format!("the duration is too short: write \"{least}ms\" or more")),
+        Some(millis) if millis >= min => return Some(millis),
+        Some(_) => errors.at(text, format!("the duration is too short: write \"{min}ms\" or more")),
         None => errors.at(text, format!("write {WANTED}, up to a century; the units are d, h, m, s and ms")),
     }
     None
@@ -94,7 +94,8 @@ pub(crate) fn millis(expr: &Expr, least: u64, errors: &mut Errors) -> Option<u64
 /// Parses numbers with their units.
 fn parse_millis(text: &str) -> Option<u64> {
     const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-    let (mut total, mut rest) = (0_u64, text);
+    let mut total = 0_u64;
+    let mut rest = text;
     while !rest.is_empty() {
         let (count, behind) = rest.split_at(rest.find(|char: char| !char.is_ascii_digit())?);
         let (unit, next) = behind.split_at(behind.find(|char: char| char.is_ascii_digit()).unwrap_or(behind.len()));
@@ -159,11 +160,12 @@ pub(crate) fn path(expr: &Expr, wanted: &str, errors: &mut Errors) -> Option<Pat
 pub(crate) fn template(expr: &Expr, errors: &mut Errors) -> Option<(LitStr, Vec<String>)> {
     let literal = string(expr, "text with names in braces, such as \"order-{order}\",", errors)?;
     let text = literal.value();
-    // Text and names take turns.
+    // Text and names alternate.
     let pieces: Vec<&str> = text.split(['{', '}']).collect();
     let names: Vec<_> = pieces.iter().skip(1).step_by(2).map(|name| (*name).to_owned()).collect();
     let between = pieces.iter().step_by(2).skip(1).take(names.len().saturating_sub(1));
     let braces: String = text.matches(['{', '}']).collect();
+
     if braces != "{}".repeat(names.len()) || names.contains(&String::new()) {
         errors.at(literal, "write each name in braces, as in \"order-{order}\"");
     } else if between.into_iter().any(|text| text.is_empty() || text.starts_with('\\')) {

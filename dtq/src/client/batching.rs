@@ -47,7 +47,8 @@ impl Batcher {
             return self.store.enqueue(tasks).await;
         };
         let reply = reply.await.unwrap_or_else(|_| {
-            let (store, detail) = (self.store.address().to_owned(), "the runtime of this call has ended".into());
+            let store = self.store.address().to_owned();
+            let detail = "the runtime of this call has ended".into();
             Err(StoreError::Unreachable { operation: "enqueue", store, detail, sent: true })
         });
         Ok(vec![reply?])
@@ -105,7 +106,8 @@ struct SendNext<'a> {
 
 impl Drop for SendNext<'_> {
     fn drop(&mut self) {
-        let (key, batcher) = (self.key.clone(), self.batcher.clone());
+        let key = self.key.clone();
+        let batcher = self.batcher.clone();
         let mut calls = batcher.next(&key);
         if !calls.is_empty() {
             self.runtime.spawn(async move {

@@ -48,10 +48,10 @@ impl Options {
 
     /// Returns the task to enqueue. `limit` is the maximum size of the arguments in bytes.
     fn new_task<T: Task>(&self, args: &T, limit: usize) -> Result<NewTask, EnqueueError> {
-        let blank = self.blank::<T>()?;
+        let template = self.template::<T>()?;
         let payload = args.append_payload(Vec::with_capacity(Fields::CAPACITY), limit);
         let payload = payload.map_err(|error| unencodable::<T>(&error, limit))?.into();
-        Ok(self.with_keys(NewTask { payload, ..blank }, args))
+        Ok(self.with_keys(NewTask { payload, ..template }, args))
     }
 
     /// Returns the tasks of many calls. They share the options, and their arguments share buffers.
@@ -59,12 +59,14 @@ impl Options {
         if calls.is_empty() {
             return Ok(Vec::new());
         }
-        let blank = self.blank::<T>()?;
-        let (mut tasks, mut payloads) = (Vec::with_capacity(calls.len()), Payloads::default());
+
+        let template = self.template::<T>()?;
+        let mut tasks = Vec::with_capacity(calls.len());
+        let mut payloads = Payloads::default();
         for (index, args) in calls.iter().enumerate() {
             let added = payloads.add(args, limit);
             added.map_err(|error| unencodable::<T>(&error, limit).of_many(index, calls.len()))?;
-            tasks.push(self.with_keys(blank.clone(), args));
+            tasks.push(self.with_keys(template.clone(), args));
             if payloads.is_buffer_full() {
                 payloads.assign_to(&mut tasks);
             }
@@ -74,7 +76,7 @@ impl Options {
     }
 
     /// Returns the task without its arguments and the keys derived from them.
-    fn blank<T: Task>(&self) -> Result<NewTask, EnqueueError> {
+    fn template<T: Task>(&self) -> Result<NewTask, EnqueueError> {
         let mut policy = Policy { ttl: self.ttl::<T>()?, ..self.policy.clone() };
         if T::DEF.workflow {
             policy.max_attempts = T::DEF.policy().max_attempts;
@@ -350,8 +352,9 @@ pub(crate) fn new_task(
 
 fn unencodable<T: Task>(error: &serde_json::Error, limit: usize) -> EnqueueError {
     let task = T::DEF.name.to_owned();
-    match error.is_io() {
-        true => EnqueueError::PayloadTooLarge { task, limit },
-        false => EnqueueError::Unencodable { task, detail: error.to_string() },
+    if error.is_io() {
+        EnqueueError::PayloadTooLarge { task, limit }
+    } else {
+        EnqueueError::Unencodable { task, detail: error.to_string() }
     }
 }

@@ -15,8 +15,8 @@ use crate::types::{Event, EventCursor, EventKind, QueueName, Status, TaskId};
 
 /// How often a waiter reads the task's record without an event: first after 20 s, then less and less often. This limits
 /// the delay when an event is lost, which happens only when the log is trimmed faster than it is read.
-const FIRST_CHECK: Duration = Duration::from_secs(20);
-const LONGEST_CHECK: Duration = Duration::from_secs(60);
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long the reader pauses after it failed to read the event log.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -33,15 +33,15 @@ struct Notice {
 
 type Waiters = HashMap<TaskId, watch::Sender<Notice>>;
 
-pub(super) struct Watch {
-    shared: Arc<WatchState>,
+pub(super) struct CompletionWatcher {
+    shared: Arc<WatcherState>,
 }
 
-struct WatchState {
+struct WatcherState {
     store: Arc<dyn Store>,
     state: Mutex<State>,
     /// Notified when a waiter subscribes to a queue that the reader does not cover yet.
-    widened: Notify,
+    queue_added: Notify,
 }
 
 #[derive(Default)]
@@ -49,33 +49,33 @@ struct State {
     waiters: Waiters,
     /// The number of the running reader; 0 when there is none.
     reader: u64,
-    readers_ever: u64,
+    readers_started: u64,
 }
 
-impl Watch {
+impl CompletionWatcher {
     pub(super) fn new(store: Arc<dyn Store>) -> Self {
-        Self { shared: Arc::new(WatchState { store, state: Mutex::default(), widened: Notify::new() }) }
+        Self { shared: Arc::new(WatcherState { store, state: Mutex::default(), queue_added: Notify::new() }) }
     }
 
     /// Subscribes to the end of a task. Must be called within a tokio runtime.
     pub(super) fn subscribe(&self, id: &TaskId) -> Waiter {
         let mut state = lock(&self.shared.state);
-        let widens = !state.waiters.keys().any(|known| known.queue() == id.queue());
+        let is_new_queue = !state.waiters.keys().any(|known| known.queue() == id.queue());
         let sender = state.waiters.entry(id.clone()).or_insert_with(|| watch::channel(Notice::default()).0);
         let receiver = sender.subscribe();
         if state.reader == 0 {
-            state.readers_ever += 1;
-            state.reader = state.readers_ever;
+            state.readers_started += 1;
+            state.reader = state.readers_started;
             let guard = ReaderGuard { shared: self.shared.clone(), number: state.reader };
             tokio::spawn(async move { read(&guard.shared).await });
-        } else if widens {
-            self.shared.widened.notify_one();
+        } else if is_new_queue {
+            self.shared.queue_added.notify_one();
         }
         Waiter { receiver, id: id.clone(), shared: Arc::downgrade(&self.shared), own_checks: 0 }
     }
 }
 
-impl WatchState {
+impl WatcherState {
     /// Returns the queues with waiters. When there are none, the reader ends.
     fn watched(&self) -> Vec<QueueName> {
         let mut state = lock(&self.state);
@@ -91,7 +91,7 @@ impl WatchState {
     fn notify(&self, events: &[Event]) {
         let state = lock(&self.state);
         for event in events {
-            if let (Some(id), Some(status)) = (&event.task, ended_as(event.kind))
+            if let (Some(id), Some(status)) = (&event.task, terminal_status(event.kind))
                 && let Some(waiter) = state.waiters.get(id)
             {
                 waiter.send_modify(|notice| notice.ended = Some(status));
@@ -100,7 +100,7 @@ impl WatchState {
     }
 
     /// Makes every waiter check its task's record: tasks that ended before the first read are in no later event.
-    fn check_again(&self) {
+    fn request_checks(&self) {
         for waiter in lock(&self.state).waiters.values() {
             waiter.send_modify(|notice| notice.checks += 1);
         }
@@ -109,7 +109,7 @@ impl WatchState {
 
 /// Marks the reader as ended, also when its runtime is shut down during a read. Another reader may run by then.
 struct ReaderGuard {
-    shared: Arc<WatchState>,
+    shared: Arc<WatcherState>,
     number: u64,
 }
 
@@ -122,7 +122,7 @@ impl Drop for ReaderGuard {
     }
 }
 
-async fn read(shared: &WatchState) {
+async fn read(shared: &WatcherState) {
     let mut after = EventCursor::end();
     let mut covered = Vec::new();
     loop {
@@ -136,7 +136,7 @@ async fn read(shared: &WatchState) {
         let query = EventQuery { queues: queues.clone(), after: after.clone(), limit: 1000, wait };
         let page = tokio::select! {
             page = shared.store.events(query) => page,
-            () = shared.widened.notified() => continue,
+            () = shared.queue_added.notified() => continue,
         };
         match page {
             Ok(page) => {
@@ -144,21 +144,21 @@ async fn read(shared: &WatchState) {
                 after = page.next;
                 if begins {
                     covered = queues;
-                    shared.check_again();
+                    shared.request_checks();
                 }
             }
             Err(_) => {
                 // The waiters report the outage when they check the record. The next successful read makes them check
                 // again.
                 covered.clear();
-                shared.check_again();
+                shared.request_checks();
                 tokio::time::sleep(PAUSE).await;
             }
         }
     }
 }
 
-fn ended_as(kind: EventKind) -> Option<Status> {
+fn terminal_status(kind: EventKind) -> Option<Status> {
     match kind {
         EventKind::Succeeded => Some(Status::Succeeded),
         EventKind::Failed => Some(Status::Failed),
@@ -173,7 +173,7 @@ fn ended_as(kind: EventKind) -> Option<Status> {
 pub(super) struct Waiter {
     receiver: watch::Receiver<Notice>,
     id: TaskId,
-    shared: Weak<WatchState>,
+    shared: Weak<WatcherState>,
     /// How often the waiter checked the record without an event.
     own_checks: u32,
 }
@@ -186,7 +186,8 @@ impl Waiter {
 
     /// Waits until an event reports the end of the task, the next check is due, or the deadline passes.
     pub(super) async fn changed(&mut self, deadline: Option<Instant>) {
-        let pause = backoff::growing_pause(FIRST_CHECK, LONGEST_CHECK, self.own_checks, fastrand::f64());
+        let pause =
+            backoff::exponential_pause(FIRST_CHECK_INTERVAL, MAX_CHECK_INTERVAL, self.own_checks, fastrand::f64());
         if self.changed_within(pause, deadline).await.is_err() {
             self.own_checks = self.own_checks.saturating_add(1);
         }

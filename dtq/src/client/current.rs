@@ -17,7 +17,7 @@ tokio::task_local! {
 thread_local! {
     /// The client of a thread that belongs to a test. Tasks spawned by the test are outside of any scope, and must not
     /// use a real store.
-    static OF_THREAD: RefCell<Option<Client>> = const { RefCell::new(None) };
+    static THREAD_CLIENT: RefCell<Option<Client>> = const { RefCell::new(None) };
 }
 
 static PROCESS: Mutex<Option<Client>> = Mutex::new(None);
@@ -30,25 +30,28 @@ pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
     if let Ok(client) = SCOPED.try_with(Client::clone) {
         return Ok(client);
     }
-    if let Ok(Some(client)) = OF_THREAD.try_with(|client| client.borrow().clone()) {
+    if let Ok(Some(client)) = THREAD_CLIENT.try_with(|client| client.borrow().clone()) {
         return Ok(client);
     }
+
     // Locked while the client is created, so that concurrent first uses share one client. This does no network I/O.
     let mut process = lock(&PROCESS);
     if let Some(client) = process.as_ref() {
         return Ok(client.clone());
     }
+
     let url = connect::configured_url()?;
     let is_new = enqueues && connect::missing_file(&url).is_some();
     let client = Client::connect(&url)?;
     let store = client.store().address();
-    match is_new {
-        true => tracing::warn!(
+    if is_new {
+        tracing::warn!(
             store,
             "this client created a new store; workers that use another file or folder do not see its tasks: set {} for both",
             connect::URL_VARIABLE
-        ),
-        false => tracing::info!(store, "the store of this program"),
+        );
+    } else {
+        tracing::info!(store, "the store of this program");
     }
     Ok(process.insert(client).clone())
 }
@@ -63,7 +66,7 @@ pub(super) fn set(client: Client) -> bool {
 }
 
 /// Returns the function with the client of the surrounding scope, if any, so that it can run on another thread.
-pub(super) fn carry<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
+pub(super) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
     let scoped = SCOPED.try_with(Client::clone).ok();
     move || match scoped {
         Some(client) => SCOPED.sync_scope(client, function),
@@ -77,6 +80,6 @@ pub(super) fn scope<F: Future>(client: Client, future: F) -> ClientScope<F> {
 
 /// Sets the client of this thread and returns the previous one.
 #[cfg(feature = "sqlite")]
-pub(super) fn replace_of_thread(client: Option<Client>) -> Option<Client> {
-    OF_THREAD.with(|slot| slot.replace(client))
+pub(super) fn replace_thread_client(client: Option<Client>) -> Option<Client> {
+    THREAD_CLIENT.with(|slot| slot.replace(client))
 }

@@ -29,7 +29,8 @@ impl Counters {
     pub(super) fn of(tasks: &[NewTask]) -> Self {
         let State { labels, counters } = &mut *lock(&COUNTS);
         let counter = |task: &NewTask| {
-            let (queue, task) = (labels.queue(task.queue.as_str()), labels.task(&task.task));
+            let queue = labels.queue(task.queue.as_str());
+            let task = labels.task(&task.task);
             let known = counters.get(queue).and_then(|tasks| tasks.get(task)).cloned();
             known.unwrap_or_else(|| counters.entry(queue.into()).or_default().entry(task.into()).or_default().clone())
         };

@@ -242,7 +242,8 @@ fn unfinished(status: Option<Status>) -> String {
 /// Formats a duration in days, as on the command line, not in years and months.
 fn days(duration: Duration) -> String {
     const DAY: u64 = 86_400;
-    let (days, rest) = (duration.as_secs() / DAY, Duration::from_secs(duration.as_secs() % DAY));
+    let days = duration.as_secs() / DAY;
+    let rest = Duration::from_secs(duration.as_secs() % DAY);
     match (days, rest.is_zero()) {
         (0, _) => humantime::format_duration(duration).to_string(),
         (days, true) => format!("{days}d"),

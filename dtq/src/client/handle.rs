@@ -91,43 +91,46 @@ impl<T: DeserializeOwned> Handle<T> {
     /// After `timeout` the call returns an error, but the task is not cancelled.
     pub async fn result(&self, timeout: Duration) -> Result<T, ResultError> {
         // Subscribes before the first read of the record, so that no end is missed in between.
-        let mut ended = self.client.inner.watch.subscribe(&self.id);
+        let mut waiter = self.client.inner.watch.subscribe(&self.id);
         let deadline = Instant::now().checked_add(timeout);
-        let (mut missed, mut status) = (false, None);
+        let mut missed = false;
+        let mut status = None;
         loop {
-            let seen = ended.status();
-            let last = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+            let seen = waiter.status();
+            let is_past_deadline = deadline.is_some_and(|deadline| Instant::now() >= deadline);
             let record = self.record_by(deadline).await;
             if let Some(Ok(Some(record))) = &record {
                 status = Some(record.status);
             }
             match record {
-                Some(Ok(Some(record))) if record.status.is_terminal() => return self.read(record),
+                Some(Ok(Some(record))) if record.status.is_terminal() => return self.result_of(record),
                 // With a retention of zero the record is deleted when the task ends. The event of the end may still be
                 // in flight.
-                Some(Ok(None)) if seen.is_none() && !last && !std::mem::replace(&mut missed, true) => {
-                    ended.changed_soon(deadline).await;
+                Some(Ok(None)) if seen.is_none() && !is_past_deadline && !std::mem::replace(&mut missed, true) => {
+                    waiter.changed_soon(deadline).await;
                 }
-                Some(Ok(None)) => return self.read_forgotten(seen),
+                Some(Ok(None)) => return self.result_without_record(seen),
                 // A transient error may pass before the deadline.
-                Some(Err(error)) if last || !error.is_transient() => return Err(error.into()),
+                Some(Err(error)) if is_past_deadline || !error.is_transient() => return Err(error.into()),
                 None => return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status }),
-                Some(_) if last => return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status }),
-                Some(_) => ended.changed(deadline).await,
+                Some(_) if is_past_deadline => {
+                    return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status });
+                }
+                Some(_) => waiter.changed(deadline).await,
             }
         }
     }
 
     /// Reads the record; returns `None` when the store did not reply in time. The first read has at least 250 ms.
     async fn record_by(&self, deadline: Option<Instant>) -> Option<Result<Option<Record>, StoreError>> {
-        const SHORTEST_READ: Duration = Duration::from_millis(250);
-        match deadline.map(|deadline| deadline.max(Instant::now() + SHORTEST_READ)) {
+        const MIN_READ_TIME: Duration = Duration::from_millis(250);
+        match deadline.map(|deadline| deadline.max(Instant::now() + MIN_READ_TIME)) {
             Some(deadline) => tokio::time::timeout_at(deadline, self.record()).await.ok(),
             None => Some(self.record().await),
         }
     }
 
-    fn read(&self, record: Record) -> Result<T, ResultError> {
+    fn result_of(&self, record: Record) -> Result<T, ResultError> {
         let id = || self.id.clone();
         if record.status != Status::Succeeded {
             let failure = record.last_failure().cloned();
@@ -137,7 +140,7 @@ impl<T: DeserializeOwned> Handle<T> {
     }
 
     /// Returns the result of a task whose record is gone. With a retention of zero only the event shows how it ended.
-    fn read_forgotten(&self, seen: Option<Status>) -> Result<T, ResultError> {
+    fn result_without_record(&self, seen: Option<Status>) -> Result<T, ResultError> {
         let not_kept = || ResultError::NotFound { id: self.id.clone() };
         match seen {
             Some(Status::Succeeded) => {

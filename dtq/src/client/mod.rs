@@ -7,6 +7,7 @@ mod by_key;
 mod call;
 mod completion;
 mod current;
+mod enqueue_all;
 #[cfg(feature = "web")]
 pub(crate) mod enqueue_counts;
 mod errors;
@@ -16,7 +17,6 @@ mod queue;
 mod replies;
 mod request;
 mod schedules;
-mod together;
 pub(crate) mod validation;
 
 use std::fmt;
@@ -29,12 +29,12 @@ pub use by_key::KeyLookup;
 pub(crate) use call::new_task;
 pub use call::{Call, CallMany};
 pub use current::ClientScope;
+pub use enqueue_all::Calls;
 pub use errors::{EnqueueError, ResultError};
 pub use handle::Handle;
 pub use queue::Queue;
 pub(crate) use request::CallGuard;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
-pub use together::Calls;
 pub use validation::ClientLimits;
 
 use crate::internal::{failpoint, traces};
@@ -46,7 +46,7 @@ use crate::store::{CancelOutcome, CancelRequest, Enqueued, EventQuery, Store, St
 use crate::types::{By, EventPage, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
 
 use batching::Batcher;
-use completion::Watch;
+use completion::CompletionWatcher;
 
 /// A client of a store. It is cheap to clone, and clones share the connection.
 #[derive(Clone)]
@@ -60,7 +60,7 @@ struct Inner {
     store: Arc<dyn Store>,
     batcher: Arc<Batcher>,
     limits: ClientLimits,
-    watch: Watch,
+    watch: CompletionWatcher,
     /// Callback for the store's reply to each enqueued task.
     recorder: Option<Recorder>,
 }
@@ -115,7 +115,8 @@ impl Client {
     }
 
     fn new(store: Arc<dyn Store>, limits: ClientLimits, recorder: Option<Recorder>) -> Self {
-        let (batcher, watch) = (Batcher::new(store.clone()), Watch::new(store.clone()));
+        let batcher = Batcher::new(store.clone());
+        let watch = CompletionWatcher::new(store.clone());
         Self { inner: Arc::new(Inner { store, batcher, limits, watch, recorder }), actor: actor::default() }
     }
 
@@ -153,12 +154,12 @@ impl Client {
 
     /// Sets the current client of this thread, outside of any scope, and returns the previous one.
     #[cfg(feature = "sqlite")]
-    pub(crate) fn replace_of_thread(client: Option<Self>) -> Option<Self> {
-        current::replace_of_thread(client)
+    pub(crate) fn replace_thread_client(client: Option<Self>) -> Option<Self> {
+        current::replace_thread_client(client)
     }
 
-    pub(crate) fn carry<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
-        current::carry(function)
+    pub(crate) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
+        current::propagate_scope(function)
     }
 
     #[doc(hidden)]
@@ -198,22 +199,26 @@ impl Client {
         &self,
         mut tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
-        traces::note_caller(&mut tasks);
+        traces::set_traceparent(&mut tasks);
         failpoint::reach("enqueue", "before");
-        let (count, names) = (tasks.len(), replies::Names::of(&tasks));
+        let count = tasks.len();
+        let names = replies::Names::of(&tasks);
         #[cfg(feature = "web")]
         let counters = enqueue_counts::Counters::of(&tasks);
         let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));
-        let (store, after) = (&self.inner.store, self.inner.limits.time_for(count));
+
+        let store = &self.inner.store;
+        let after = self.inner.limits.time_for(count);
         let too_late = || Err(StoreError::Timeout { operation: "enqueue", store: store.address().to_owned(), after });
         let replies = within(after, self.inner.batcher.enqueue(tasks)).await.unwrap_or_else(too_late);
         let replies = replies.map_err(|cause| EnqueueError::Store { tasks: count, cause })?;
+
         #[cfg(feature = "web")]
         counters.count(&replies);
         if let Some((recorder, tasks)) = recorded {
             tasks.into_iter().zip(&replies).for_each(|(task, reply)| recorder(task, reply));
         }
-        Ok(replies::judge(self, replies, names.as_ref()))
+        Ok(replies::into_results(self, replies, names.as_ref()))
     }
 
     /// Returns the record of a task; `None` when the task is unknown or its retention is over.

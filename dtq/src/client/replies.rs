@@ -31,7 +31,7 @@ impl Names {
 }
 
 /// Returns a handle or an error for each reply, in order.
-pub(super) fn judge(
+pub(super) fn into_results(
     client: &Client,
     replies: Vec<Enqueued>,
     names: Option<&Names>,
@@ -39,7 +39,7 @@ pub(super) fn judge(
     let refused = replies.iter().any(|reply| matches!(reply, Enqueued::Refused(_)));
     let stored: Arc<[TaskId]> = if refused { replies.iter().filter_map(stored).collect() } else { Arc::default() };
     let known: HashSet<&TaskId> = stored.iter().collect();
-    let judged = replies.into_iter().enumerate().map(|(place, reply)| match reply {
+    let results = replies.into_iter().enumerate().map(|(index, reply)| match reply {
         Enqueued::New(id) => Ok(Handle::new(client.clone(), id, true)),
         Enqueued::Existing { id, other_arguments } => Ok(Handle::existing(client.clone(), id, other_arguments)),
         // Two tasks of one call with the same idempotency key are one task, not an error.
@@ -47,11 +47,11 @@ pub(super) fn judge(
             Ok(Handle::existing(client.clone(), id, other_arguments))
         }
         Enqueued::Refused(refusal) => {
-            let named = names.and_then(|names| names.0.get(place)).cloned().unwrap_or_default();
+            let named = names.and_then(|names| names.0.get(index)).cloned().unwrap_or_default();
             Err(error(refusal, named, &stored))
         }
     });
-    judged.collect()
+    results.collect()
 }
 
 fn stored(reply: &Enqueued) -> Option<TaskId> {

@@ -11,7 +11,7 @@ use crate::types::{
 };
 
 /// The maximum number of attempts to run a schedule now, when its regular runs interfere.
-const TRIES: usize = 10;
+const MAX_TRIES: usize = 10;
 
 /// An error of a call on schedules.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -235,7 +235,7 @@ impl Schedules {
     /// # Errors
     /// Returns an error when there is no such schedule, it changes during each attempt, or the store fails.
     pub async fn run_now(&self, id: &ScheduleId) -> Result<Handle<serde_json::Value>, ScheduleError> {
-        for _ in 0..TRIES {
+        for _ in 0..MAX_TRIES {
             let info = self.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
             let schedule = info.schedule;
             // At least the time from now to the next run, without reading a clock.

@@ -77,6 +77,7 @@ impl ClientLimits {
         if task.policy.timeout.is_some_and(|timeout| timeout.is_zero()) {
             return invalid("timeout", "it must be longer than zero");
         }
+
         if let Some(key) = &task.idempotency {
             check_key(&task.task, "idempotency_key", &key.key)?;
             if key.keep.is_zero() {
@@ -97,6 +98,7 @@ impl ClientLimits {
         if let Some(group) = &task.group {
             check_key(&task.task, "group", group)?;
         }
+
         if task.payload.len() > self.max_payload {
             return Err(EnqueueError::PayloadTooLarge { task: task.task.clone(), limit: self.max_payload });
         }
@@ -120,7 +122,9 @@ pub(crate) fn is_too_deep(json: &[u8]) -> bool {
     if json.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() <= MAX_DEPTH {
         return false;
     }
-    let (mut depth, mut in_text, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_text = false;
+    let mut escaped = false;
     json.iter().any(|byte| {
         match byte {
             _ if escaped => escaped = false,

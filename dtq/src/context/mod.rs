@@ -18,7 +18,7 @@ use crate::store::Store;
 use crate::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use crate::types::{Delivery, Lease, Priority, QueueName, TaskId, Timestamp};
 use once::{OnceFuture, OnceResults, OnceValue};
-use progress::{PendingReports, Reporting, Written};
+use progress::{PendingReports, Reporting, SendResult};
 use shared_state::States;
 
 /// The context of the attempt that a handler runs in. Cheap to clone.
@@ -209,11 +209,11 @@ impl Context {
     /// Returns an error if this attempt lost its lease, or if the store rejects the report.
     pub async fn flush(&self) -> Result<(), ClassifiedError> {
         match self.inner.reporting.written().await {
-            Written::Kept => Ok(()),
-            Written::Lost => {
+            SendResult::Stored => Ok(()),
+            SendResult::Lost => {
                 Err(TaskError::new("this attempt lost its lease, so the store keeps no more of its reports").into())
             }
-            Written::Refused(why) => Err(TaskError::new(why).into()),
+            SendResult::Refused(why) => Err(TaskError::new(why).into()),
         }
     }
 

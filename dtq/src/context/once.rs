@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 
 use crate::internal::{backoff, codec, lock};
 use crate::store::{OnceEnd, OnceRequest, OnceState, Result as StoreResult, Store};
-use crate::types::Lease;
 use crate::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
+use crate::types::{Lease, MAX_KEY_LEN};
 
 /// The future of [`Context::once`](crate::Context::once).
 pub type OnceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClassifiedError>> + Send + 'a>>;
@@ -52,12 +52,10 @@ impl<T: Serialize + DeserializeOwned> OnceValue for T {
     }
 }
 
-/// The longest key in bytes.
-const LONGEST_KEY: usize = 512;
 /// The shortest and the longest pause between two requests while another attempt runs the work, or the store
 /// is unreachable.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The results of `once`, as one attempt sees them.
 pub(crate) struct OnceResults {
@@ -80,10 +78,11 @@ impl OnceResults {
         E: IntoTaskError<M>,
         F: Future<Output = Result<T, E>>,
     {
-        if key.is_empty() || key.len() > LONGEST_KEY {
+        if key.is_empty() || key.len() > MAX_KEY_LEN {
             let length = key.len();
-            return Err(permanent(format!("the key of ctx.once has {length} bytes; it must have 1 to {LONGEST_KEY}")));
+            return Err(permanent(format!("the key of ctx.once has {length} bytes; it must have 1 to {MAX_KEY_LEN}")));
         }
+
         let own = lock(&self.keys).entry(key.clone()).or_default().clone();
         let mut own = own.lock().await;
         let request = OnceRequest { lease: lease.clone(), key, run: fastrand::u64(..) };
@@ -94,15 +93,17 @@ impl OnceResults {
         let OnceRequest { lease, key, run } = request;
         if let Some(result) = found {
             return T::from_stored(&result)
-                .map_err(|why| permanent(format!("the stored result of {key:?} has another type: {why}")));
+                .map_err(|error| permanent(format!("the stored result of {key:?} has another type: {error}")));
         }
+
         let (done, returned) = match work().await.map_err(IntoTaskError::into_task_error) {
             Err(error) => (None, Err(error.into())),
             Ok(value) => match value.to_stored() {
                 Ok(result) => (Some((result, ttl)), Ok(value)),
-                Err(why) => (None, Err(permanent(format!("the result of {key:?} cannot be encoded: {why}")))),
+                Err(error) => (None, Err(permanent(format!("the result of {key:?} cannot be encoded: {error}")))),
             },
         };
+
         let Some(store) = &self.store else {
             *own = done.map(|(result, _)| result);
             return returned;
@@ -141,14 +142,14 @@ where
                 tracing::debug!(%error, "a running task could not reach the store; retrying");
                 pause(&mut tries).await;
             }
-            answer => return answer,
+            reply => return reply,
         }
     }
 }
 
 /// Pauses before the next request. The pause grows with the number of tries.
 async fn pause(tries: &mut u32) {
-    let pause = backoff::growing_pause(FIRST_PAUSE, LONGEST_PAUSE, *tries, fastrand::f64());
+    let pause = backoff::exponential_pause(FIRST_PAUSE, MAX_PAUSE, *tries, fastrand::f64());
     *tries = tries.saturating_add(1);
     tokio::time::sleep(pause).await;
 }

@@ -16,7 +16,7 @@ use crate::types::task_error::{ClassifiedError, TaskError};
 use crate::types::{Fraction, Lease, LogLine, Progress, QueueName, cut};
 
 /// The largest encoded checkpoint in bytes.
-const LARGEST_CHECKPOINT: usize = 64 * 1024;
+const MAX_CHECKPOINT_SIZE: usize = 64 * 1024;
 
 /// The attempts of one worker that have reports to send.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl PendingReports {
     }
 
     /// Waits until an attempt needs its report to be sent at once.
-    pub(crate) async fn urged(&self) {
+    pub(crate) async fn wait_until_urgent(&self) {
         self.urgent.notified().await;
     }
 
@@ -54,10 +54,10 @@ impl PendingReports {
 
 /// The result of sending a report.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum Written {
+pub(crate) enum SendResult {
     /// The store has saved it.
     #[default]
-    Kept,
+    Stored,
     /// The lease is lost. The store rejects all further reports of this attempt.
     Lost,
     /// The store rejected it, for this reason.
@@ -70,7 +70,7 @@ pub(crate) struct ReportBuffer {
     lease: Lease,
     state: Mutex<State>,
     /// How many reports were sent or rejected, and the result for the last one.
-    sent: watch::Sender<(u64, Written)>,
+    sent: watch::Sender<(u64, SendResult)>,
 }
 
 #[derive(Debug, Default)]
@@ -100,12 +100,13 @@ impl ReportBuffer {
         let lines: Vec<_> = state.lines.drain(..).collect();
         let first_line = state.first_line;
         state.first_line += lines.len() as u64;
-        let (progress, checkpoint) = (state.progress.take(), state.checkpoint.take());
+        let progress = state.progress.take();
+        let checkpoint = state.checkpoint.take();
         (Report { lease: self.lease.clone(), progress, lines, first_line, checkpoint }, state.revision)
     }
 
     /// Records the result of sending all reports up to `revision`. Ignores a second result.
-    pub(crate) fn done(&self, revision: u64, written: Written) {
+    pub(crate) fn done(&self, revision: u64, written: SendResult) {
         self.sent.send_if_modified(|sent| {
             let is_new = sent.0 < revision;
             if is_new {
@@ -150,8 +151,9 @@ impl Reporting {
 
     pub(crate) fn checkpoint<T: Serialize + ?Sized>(&self, lease: &Lease, value: &T) -> Result<(), ClassifiedError> {
         let encoded =
-            codec::encode(value).map_err(|why| permanent(format!("a checkpoint cannot be encoded: {why}")))?;
-        let (size, limit) = (encoded.len(), LARGEST_CHECKPOINT);
+            codec::encode(value).map_err(|error| permanent(format!("a checkpoint cannot be encoded: {error}")))?;
+        let size = encoded.len();
+        let limit = MAX_CHECKPOINT_SIZE;
         if size > limit {
             return Err(permanent(format!(
                 "a checkpoint takes {size} bytes, the limit is {limit}; store large data elsewhere and keep a reference"
@@ -168,14 +170,16 @@ impl Reporting {
         let own = self.reports.get().and_then(|reports| lock(&reports.state).latest.clone());
         let Some(encoded) = own.as_ref().or(self.resumed.as_ref()) else { return Ok(None) };
         let decoded = codec::decode(encoded);
-        decoded.map(Some).map_err(|why| permanent(format!("the last checkpoint is not of the type asked for: {why}")))
+        decoded
+            .map(Some)
+            .map_err(|error| permanent(format!("the last checkpoint is not of the type asked for: {error}")))
     }
 
     fn update(&self, lease: &Lease, change: impl FnOnce(&mut State)) {
         let reports = self.reports.get_or_init(|| {
             Arc::new(ReportBuffer { lease: lease.clone(), state: Mutex::default(), sent: watch::Sender::default() })
         });
-        if matches!(reports.sent.borrow().1, Written::Lost) {
+        if matches!(reports.sent.borrow().1, SendResult::Lost) {
             return;
         }
         let mut state = lock(&reports.state);
@@ -190,9 +194,9 @@ impl Reporting {
     }
 
     /// Waits until all reports so far are sent or rejected.
-    pub(crate) async fn written(&self) -> Written {
+    pub(crate) async fn written(&self) -> SendResult {
         let (Some(reports), Some(pending_reports)) = (self.reports.get(), &self.pending_reports) else {
-            return Written::Kept;
+            return SendResult::Stored;
         };
         let revision = lock(&reports.state).revision;
         let mut sent = reports.sent.subscribe();
@@ -202,7 +206,7 @@ impl Reporting {
         tokio::select! {
             biased;
             Ok(sent) = sent.wait_for(|(sent, _)| *sent >= revision) => sent.1.clone(),
-            () = pending_reports.closed.cancelled() => Written::Refused("the worker has stopped".into()),
+            () = pending_reports.closed.cancelled() => SendResult::Refused("the worker has stopped".into()),
         }
     }
 }
@@ -224,7 +228,8 @@ mod tests {
     #[tokio::test]
     async fn frequent_calls_become_one_report_with_the_last_value() {
         let pending_reports = Arc::new(PendingReports::default());
-        let (reporting, lease) = (Reporting::new(Some(pending_reports.clone()), None), lease());
+        let reporting = Reporting::new(Some(pending_reports.clone()), None);
+        let lease = lease();
         for n in 0..1000 {
             reporting.progress(&lease, f64::from(n) / 1000.0, format!("step {n}"));
             reporting.log(&lease, format!("line {n}"));
@@ -243,18 +248,19 @@ mod tests {
     #[tokio::test]
     async fn a_wait_ends_when_the_report_is_saved_or_the_lease_is_lost() {
         let pending_reports = Arc::new(PendingReports::default());
-        let (reporting, lease) = (Reporting::new(Some(pending_reports.clone()), None), lease());
-        assert!(matches!(reporting.written().await, Written::Kept), "there is no report");
+        let reporting = Reporting::new(Some(pending_reports.clone()), None);
+        let lease = lease();
+        assert!(matches!(reporting.written().await, SendResult::Stored), "there is no report");
         reporting.checkpoint(&lease, &1).unwrap();
         let reports = pending_reports.take_all().await.remove(0);
         let revision = reports.take().1;
-        let (written, ()) = tokio::join!(reporting.written(), async { reports.done(revision, Written::Kept) });
-        assert!(matches!(written, Written::Kept));
+        let (written, ()) = tokio::join!(reporting.written(), async { reports.done(revision, SendResult::Stored) });
+        assert!(matches!(written, SendResult::Stored));
         reporting.checkpoint(&lease, &2).unwrap();
         let revision = pending_reports.take_all().await[0].take().1;
-        reports.done(revision, Written::Lost);
+        reports.done(revision, SendResult::Lost);
         reporting.checkpoint(&lease, &3).unwrap();
-        assert!(matches!(reporting.written().await, Written::Lost));
+        assert!(matches!(reporting.written().await, SendResult::Lost));
         assert!(lock(&pending_reports.attempts).is_empty(), "no more reports are sent");
     }
 
@@ -265,7 +271,7 @@ mod tests {
         reporting.checkpoint(&lease(), &7_u32).unwrap();
         assert_eq!(reporting.last_checkpoint::<u32>().unwrap(), Some(7));
         assert!(reporting.last_checkpoint::<String>().unwrap_err().to_string().contains("not of the type"));
-        let large = "x".repeat(LARGEST_CHECKPOINT);
+        let large = "x".repeat(MAX_CHECKPOINT_SIZE);
         assert!(reporting.checkpoint(&lease(), &large).unwrap_err().to_string().contains("the limit is 65536"));
     }
 }

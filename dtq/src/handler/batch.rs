@@ -31,10 +31,10 @@ pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
 
 /// Decodes the arguments of each task. Returns how a task ends whose arguments do not fit the function.
 fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<AttemptOutcome>>, Vec<T>) {
-    let (mut undecodable_ones, mut calls) =
-        (Vec::with_capacity(others.len() + 1), Vec::with_capacity(others.len() + 1));
+    let mut outcomes = Vec::with_capacity(others.len() + 1);
+    let mut calls = Vec::with_capacity(others.len() + 1);
     for payload in std::iter::once(payload).chain(others) {
-        undecodable_ones.push(match T::from_payload(&payload) {
+        outcomes.push(match T::from_payload(&payload) {
             Ok(call) => {
                 calls.push(call);
                 None
@@ -42,12 +42,12 @@ fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<AttemptOut
             Err(error) => Some(undecodable(&error)),
         });
     }
-    (undecodable_ones, calls)
+    (outcomes, calls)
 }
 
 /// Returns how each task ended. `returned` is the outcome of the function for the tasks that have no end yet.
-fn assign(ends: Vec<Option<AttemptOutcome>>, returned: AttemptOutcome) -> AttemptOutcome {
-    let called = ends.iter().filter(|end| end.is_none()).count();
+fn assign(outcomes: Vec<Option<AttemptOutcome>>, returned: AttemptOutcome) -> AttemptOutcome {
+    let called = outcomes.iter().filter(|outcome| outcome.is_none()).count();
     let mut returned = match returned {
         AttemptOutcome::Batch(each) if each.len() != called => {
             let error = format!("the function returned {} results for a batch of {called} tasks", each.len());
@@ -57,7 +57,7 @@ fn assign(ends: Vec<Option<AttemptOutcome>>, returned: AttemptOutcome) -> Attemp
         one => vec![one; called],
     }
     .into_iter();
-    AttemptOutcome::Batch(ends.into_iter().filter_map(|end| end.or_else(|| returned.next())).collect())
+    AttemptOutcome::Batch(outcomes.into_iter().filter_map(|outcome| outcome.or_else(|| returned.next())).collect())
 }
 
 /// Converts what the function returned for each task.
@@ -85,15 +85,17 @@ mod tests {
 
     #[test]
     fn each_task_gets_its_own_end() {
-        let ends = || vec![None, Some(failed("no such argument")), None];
+        let outcomes = || vec![None, Some(failed("no such argument")), None];
         let done = || AttemptOutcome::Succeeded(None);
-        assert_eq!(assign(ends(), done()), AttemptOutcome::Batch(vec![done(), failed("no such argument"), done()]));
+        assert_eq!(assign(outcomes(), done()), AttemptOutcome::Batch(vec![done(), failed("no such argument"), done()]));
         let each = AttemptOutcome::Batch(vec![done(), failed("late")]);
         assert_eq!(
-            assign(ends(), each),
+            assign(outcomes(), each),
             AttemptOutcome::Batch(vec![done(), failed("no such argument"), failed("late")])
         );
-        let AttemptOutcome::Batch(all) = assign(ends(), AttemptOutcome::Batch(vec![done()])) else { panic!("one end") };
+        let AttemptOutcome::Batch(all) = assign(outcomes(), AttemptOutcome::Batch(vec![done()])) else {
+            panic!("one end")
+        };
         assert_eq!(all[0], failed("the function returned 1 results for a batch of 2 tasks"));
         assert_eq!(all.len(), 3);
     }

@@ -65,15 +65,16 @@ pub(crate) fn run_blocking<T: Task>(call: ExecutionCall) -> HandlerFuture {
 }
 
 fn undecodable(error: &str) -> AttemptOutcome {
-    AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, misfit(error)))
+    AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, undecodable_message(error)))
 }
 
 /// Returns the error message for stored arguments that cannot be decoded, with a remedy where there is one. `error` is
 /// the decoder's message.
-pub(crate) fn misfit(error: &str) -> String {
-    let remedy = match error.starts_with("missing field") {
-        true => "; mark a new argument `#[arg(default)]`, or a renamed one `#[arg(alias = \"its old name\")]`",
-        false => "",
+pub(crate) fn undecodable_message(error: &str) -> String {
+    let remedy = if error.starts_with("missing field") {
+        "; mark a new argument `#[arg(default)]`, or a renamed one `#[arg(alias = \"its old name\")]`"
+    } else {
+        ""
     };
     format!("the stored arguments do not fit the function: {error}{remedy}")
 }

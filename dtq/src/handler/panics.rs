@@ -32,19 +32,19 @@ pub(crate) fn install_hook() {
 
 /// Awaits a future. A panic in it becomes a failed attempt.
 // This function and the next one are not `async fn`, because the future would then be stored twice.
-pub(crate) fn caught<T>(future: impl Future<Output = T>) -> impl Future<Output = Result<T, AttemptOutcome>> {
+pub(crate) fn catch<T>(future: impl Future<Output = T>) -> impl Future<Output = Result<T, AttemptOutcome>> {
     AssertUnwindSafe(future).catch_unwind().map(|caught| caught.map_err(panicked))
 }
 
 /// Starts and awaits a handler. A panic in it becomes a failed attempt.
-pub(crate) fn caught_in<F: Future<Output = AttemptOutcome>>(
+pub(crate) fn catch_handler<F: Future<Output = AttemptOutcome>>(
     handler: impl FnOnce() -> F,
 ) -> impl Future<Output = AttemptOutcome> {
-    caught(async { handler().await }).map(|ended| ended.unwrap_or_else(|panicked| panicked))
+    catch(async { handler().await }).map(|ended| ended.unwrap_or_else(|panicked| panicked))
 }
 
 /// Calls a function. A panic in it becomes a failed attempt.
-pub(crate) fn caught_now(function: impl FnOnce() -> AttemptOutcome) -> AttemptOutcome {
+pub(crate) fn catch_sync(function: impl FnOnce() -> AttemptOutcome) -> AttemptOutcome {
     catch_unwind(AssertUnwindSafe(function)).unwrap_or_else(panicked)
 }
 

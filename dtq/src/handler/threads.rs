@@ -69,8 +69,9 @@ impl Thread {
         self,
         function: impl FnOnce() -> AttemptOutcome + Send + 'static,
     ) -> AttemptOutcome {
-        let (span, running) = (Span::current(), self.running);
-        let function = Client::carry(|| panics::caught_now(function));
+        let span = Span::current();
+        let running = self.running;
+        let function = Client::propagate_scope(|| panics::catch_sync(function));
         let work = move || {
             let ended = span.in_scope(function);
             drop(running);

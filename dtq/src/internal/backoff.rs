@@ -25,7 +25,7 @@ pub(crate) fn delay(backoff: &Backoff, attempt: u32, roll: f64) -> Duration {
 /// Returns the pause after failed attempt `tries` (0 for the first) of an operation that is repeated until it succeeds.
 /// The pause doubles from `first` to `longest`. `roll` (0.0 to 1.0) shortens it by up to half, so that many clients of
 /// one server do not retry at the same moment.
-pub(crate) fn growing_pause(first: Duration, longest: Duration, tries: u32, roll: f64) -> Duration {
+pub(crate) fn exponential_pause(first: Duration, longest: Duration, tries: u32, roll: f64) -> Duration {
     let pause = first.saturating_mul(1 << tries.min(16)).min(longest);
     pause.mul_f64(0.5 + 0.5 * roll.clamp(0.0, 1.0))
 }
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_the_longest() {
-        let pause = |tries, roll| growing_pause(Duration::from_millis(20), Duration::from_secs(1), tries, roll);
+        let pause = |tries, roll| exponential_pause(Duration::from_millis(20), Duration::from_secs(1), tries, roll);
         assert_eq!(pause(0, 1.0), Duration::from_millis(20));
         assert_eq!(pause(1, 0.0), Duration::from_millis(20));
         assert_eq!(pause(u32::MAX, 1.0), Duration::from_secs(1));

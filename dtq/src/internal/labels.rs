@@ -24,6 +24,6 @@ impl Labels {
     }
 }
 
-fn value<'a>(known: &mut BTreeSet<String>, most: usize, name: &'a str) -> &'a str {
-    if known.contains(name) || known.len() < most && known.insert(name.to_owned()) { name } else { "other" }
+fn value<'a>(known: &mut BTreeSet<String>, max: usize, name: &'a str) -> &'a str {
+    if known.contains(name) || known.len() < max && known.insert(name.to_owned()) { name } else { "other" }
 }

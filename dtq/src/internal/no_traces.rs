@@ -4,7 +4,7 @@ use tracing::Span;
 
 use crate::types::{Delivery, Failure, NewTask};
 
-pub(crate) fn note_caller(_: &mut [NewTask]) {}
+pub(crate) fn set_traceparent(_: &mut [NewTask]) {}
 
 pub(crate) fn attempt_begins(_: &Span, _: &'static str, _: &Delivery) {}
 

@@ -22,10 +22,7 @@ pub(super) fn format_utc(at: Timestamp, pattern: &str) -> String {
 
 /// Formats a time such as `3m ago` or `in 2h 5m`.
 pub(crate) fn relative(at: Timestamp, now: Timestamp) -> String {
-    match at > now {
-        true => format!("in {}", span(at.since(now))),
-        false => ago(at, now),
-    }
+    if at > now { format!("in {}", span(at.since(now))) } else { ago(at, now) }
 }
 
 /// Formats a past time such as `3m ago`. A time after `now` gives `0ms ago`.
@@ -74,9 +71,10 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     }
     humantime::parse_duration(text).map_err(|_| {
         let bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        match bare {
-            true => format!("it has no unit: write {text}s for seconds, or {text}m for minutes"),
-            false => "write numbers with their units, such as 30s, 10m or 1h30m".into(),
+        if bare {
+            format!("it has no unit: write {text}s for seconds, or {text}m for minutes")
+        } else {
+            "write numbers with their units, such as 30s, 10m or 1h30m".into()
         }
     })
 }

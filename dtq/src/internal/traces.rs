@@ -8,7 +8,7 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 use crate::types::{Delivery, Failure, NewTask};
 
 /// Sets the `traceparent` of the tasks that have none to the current span, if there is one.
-pub(crate) fn note_caller(tasks: &mut [NewTask]) {
+pub(crate) fn set_traceparent(tasks: &mut [NewTask]) {
     // A program may use the API of OpenTelemetry without `tracing`.
     let Some(caller) = traceparent(&Span::current().context()).or_else(|| Context::map_current(traceparent)) else {
         return;
@@ -24,6 +24,7 @@ pub(crate) fn attempt_begins(span: &Span, task: &'static str, delivery: &Deliver
     if span.set_parent(Context::new()).is_err() {
         return;
     }
+
     let id = &delivery.lease.task_id;
     span.record("otel.name", format!("process {}", id.queue()));
     span.record("otel.kind", "consumer");
@@ -34,6 +35,7 @@ pub(crate) fn attempt_begins(span: &Span, task: &'static str, delivery: &Deliver
     span.set_attribute("messaging.message.id", id.to_string());
     span.set_attribute("dtq.task", task);
     span.set_attribute("dtq.attempt", i64::from(delivery.lease.attempt));
+
     if let Some(caller) = delivery.traceparent.as_deref().and_then(parse) {
         span.add_link(caller);
     }
@@ -50,13 +52,16 @@ pub(crate) fn attempt_ended(span: Span, failure: Option<&Failure>) {
 /// Formats the span of a context as in W3C Trace Context.
 fn traceparent(context: &Context) -> Option<String> {
     let span = context.span();
-    let it = span.span_context();
-    it.is_valid().then(|| format!("00-{}-{}-{:02x}", it.trace_id(), it.span_id(), it.trace_flags().to_u8()))
+    let span_context = span.span_context();
+    span_context.is_valid().then(|| {
+        format!("00-{}-{}-{:02x}", span_context.trace_id(), span_context.span_id(), span_context.trace_flags().to_u8())
+    })
 }
 
 fn parse(traceparent: &str) -> Option<SpanContext> {
     let mut parts = traceparent.split('-').skip(1);
-    let (trace, span) = (TraceId::from_hex(parts.next()?).ok()?, SpanId::from_hex(parts.next()?).ok()?);
+    let trace = TraceId::from_hex(parts.next()?).ok()?;
+    let span = SpanId::from_hex(parts.next()?).ok()?;
     let flags = TraceFlags::new(u8::from_str_radix(parts.next()?, 16).ok()?);
     Some(SpanContext::new(trace, span, flags, true, TraceState::NONE))
 }

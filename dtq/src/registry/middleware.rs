@@ -29,7 +29,8 @@ impl Middleware {
         if this.0.is_empty() {
             return (task.handler)(call);
         }
-        let (middleware, handler) = (Arc::clone(this), task.handler);
+        let middleware = Arc::clone(this);
+        let handler = task.handler;
         Next { middleware, position: 0, handler, call }.start()
     }
 }
@@ -71,7 +72,7 @@ impl Next {
         let function = self.middleware.0.get(self.position).cloned();
         self.position += 1;
         // A panic also counts as a failure for the middleware around it.
-        Box::pin(panics::caught_in(move || match function {
+        Box::pin(panics::catch_handler(move || match function {
             Some(function) => function(self.call.ctx.clone(), self),
             None => (self.handler)(self.call),
         }))

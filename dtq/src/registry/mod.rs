@@ -116,7 +116,8 @@ impl Registry {
             if let Some(earlier) = tasks.insert(name, registration)
                 && (earlier.identity)() != (registration.identity)()
             {
-                let (first, second) = (earlier.def.location, registration.def.location);
+                let first = earlier.def.location;
+                let second = registration.def.location;
                 return Err(RegistryError::Duplicate { name, first, second });
             }
         }
@@ -160,9 +161,9 @@ impl Registry {
         self.all_names().filter_map(entry).collect()
     }
 
-    /// Returns the names of up to `most` tasks for a log line.
-    pub(crate) fn names(&self, most: usize) -> String {
-        let names: Vec<_> = self.tasks.keys().copied().take(most).collect();
+    /// Returns the names of up to `max` tasks for a log line.
+    pub(crate) fn names(&self, max: usize) -> String {
+        let names: Vec<_> = self.tasks.keys().copied().take(max).collect();
         match self.tasks.len() - names.len() {
             0 => names.join(", "),
             more => format!("{} and {more} more", names.join(", ")),

@@ -110,7 +110,7 @@ pub(crate) fn without_position(error: &str) -> &str {
 
 fn hint(name: &str, arguments: &[&str]) -> String {
     match (suggest::nearest(name, arguments), arguments) {
-        (Some(meant), _) => format!(": did you mean `{meant}`?"),
+        (Some(suggestion), _) => format!(": did you mean `{suggestion}`?"),
         (None, []) => ": the task takes no arguments".into(),
         (None, _) => format!(": the task takes {}", suggest::list(arguments)),
     }

@@ -2,19 +2,22 @@
 //!
 //! The syntax is common to cron daemons: `*`, numbers, ranges, steps of both, lists, names of months and
 //! weekdays, and names such as `@hourly`. `dtq-macros/src/cron.rs` checks the syntax at compile time.
+//!
+//! The `croner` crate does not fit: it drops a run if a daylight saving gap ends on a day that does not match, its errors
+//! do not name the field, and it finds out that an expression never matches only by a long search.
 
 /// The longest accepted expression in bytes.
-pub(super) const LONGEST: usize = 256;
+pub(super) const MAX_LEN: usize = 256;
 
 const DAY: i64 = 86_400;
 /// The number of days to search for a match. The rarest match is a 29 February on a certain weekday, which
 /// can be 40 years away.
-const HORIZON: i64 = 100 * 366;
+const MAX_SEARCH_DAYS: i64 = 100 * 366;
 
 const MONTHS: [&str; 12] = ["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"];
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 /// The length of each month in a leap year.
-const LENGTHS: [u32; 12] = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+const MONTH_LENGTHS: [u32; 12] = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
 const NICKNAMES: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
@@ -43,25 +46,26 @@ pub(super) struct Cron {
 /// One of the five fields.
 struct Field {
     name: &'static str,
-    least: u32,
-    most: u32,
+    min: u32,
+    max: u32,
     names: &'static [&'static str],
 }
 
 const FIELDS: [Field; 5] = [
-    Field { name: "minute", least: 0, most: 59, names: &[] },
-    Field { name: "hour", least: 0, most: 23, names: &[] },
-    Field { name: "day of the month", least: 1, most: 31, names: &[] },
-    Field { name: "month", least: 1, most: 12, names: &MONTHS },
-    Field { name: "day of the week", least: 0, most: 7, names: &WEEKDAYS },
+    Field { name: "minute", min: 0, max: 59, names: &[] },
+    Field { name: "hour", min: 0, max: 23, names: &[] },
+    Field { name: "day of the month", min: 1, max: 31, names: &[] },
+    Field { name: "month", min: 1, max: 12, names: &MONTHS },
+    Field { name: "day of the week", min: 0, max: 7, names: &WEEKDAYS },
 ];
 
 impl Cron {
     /// Parses an expression. Returns a description of the problem if it is not valid or never matches.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        if text.len() > LONGEST {
-            return Err(format!("it is longer than {LONGEST} bytes"));
+        if text.len() > MAX_LEN {
+            return Err(format!("it is longer than {MAX_LEN} bytes"));
         }
+
         let lower = text.trim().to_ascii_lowercase();
         let plain = match NICKNAMES.iter().find(|(nickname, _)| *nickname == lower) {
             Some((_, plain)) => plain,
@@ -72,6 +76,7 @@ impl Cron {
         let [minute, hour, day, month, weekday] = fields[..] else {
             return Err(wrong_count(fields.len()));
         };
+
         let weekdays = FIELDS[4].parse(weekday)?;
         let cron = Self {
             minutes: FIELDS[0].parse(minute)?,
@@ -94,12 +99,13 @@ impl Cron {
     /// Returns true if none of the months has any of the days.
     fn never_matches(&self) -> bool {
         let long_enough =
-            |month: u32| has(self.months, month) && self.days.trailing_zeros() <= LENGTHS[month as usize - 1];
+            |month: u32| has(self.months, month) && self.days.trailing_zeros() <= MONTH_LENGTHS[month as usize - 1];
         !self.either_day && !(1..=12).any(long_enough)
     }
 
     fn matches_day(&self, date: Date) -> bool {
-        let (day, weekday) = (has(self.days, date.day), has(self.weekdays, date.weekday));
+        let day = has(self.days, date.day);
+        let weekday = has(self.weekdays, date.weekday);
         has(self.months, date.month) && if self.either_day { day || weekday } else { day && weekday }
     }
 
@@ -110,7 +116,7 @@ impl Cron {
         let minute = local.div_euclid(60) + i64::from(local.rem_euclid(60) > 0);
         let today = (minute * 60).div_euclid(DAY);
         let mut from = u32::try_from(minute.rem_euclid(DAY / 60)).ok()?;
-        for day in today..today + HORIZON {
+        for day in today..today + MAX_SEARCH_DAYS {
             if self.matches_day(Date::of(day))
                 && let Some(minute) = self.first_minute(from)
             {
@@ -123,7 +129,8 @@ impl Cron {
 
     /// Returns the first match at or after a minute of the day.
     fn first_minute(&self, from: u32) -> Option<u32> {
-        let (hour, minute) = (from / 60, from % 60);
+        let hour = from / 60;
+        let minute = from % 60;
         let later = next(self.minutes, minute).filter(|_| has(self.hours, hour));
         if let Some(minute) = later {
             return Some(hour * 60 + minute);
@@ -148,11 +155,12 @@ impl Field {
             None => (item, 1),
         };
         let (first, last) = match range.split_once('-') {
-            _ if range == "*" => (self.least, self.last_value()),
+            _ if range == "*" => (self.min, self.last_value()),
             Some((first, last)) => (self.value(first)?, self.end(last)?),
             None if item.contains('/') => {
-                let (value, most) = (self.value(range)?, self.most);
-                let remedy = format!("a step follows `*` or a range, as in \"{value}-{most}/{step}\"");
+                let value = self.value(range)?;
+                let max = self.max;
+                let remedy = format!("a step follows `*` or a range, as in \"{value}-{max}/{step}\"");
                 return Err(format!("{item:?} is not {}: {remedy}", self.name_with_article()));
             }
             None => (self.value(range)?, self.value(range)?),
@@ -170,29 +178,29 @@ impl Field {
 
     /// Returns the last value of `*`. For weekdays it is 6, because 7 is Sunday again.
     fn last_value(&self) -> u32 {
-        if self.most == 7 { 6 } else { self.most }
+        if self.max == 7 { 6 } else { self.max }
     }
 
     fn step(&self, text: &str) -> Result<u32, String> {
-        let most = self.last_value() - self.least;
-        match number(text).filter(|step| (1..=most).contains(step)) {
+        let max = self.last_value() - self.min;
+        match number(text).filter(|step| (1..=max).contains(step)) {
             Some(step) => Ok(step),
-            None => Err(format!("{text:?} is not a step of the {}: write 1 to {most}", self.name)),
+            None => Err(format!("{text:?} is not a step of the {}: write 1 to {max}", self.name)),
         }
     }
 
     /// Parses the end of a range. There, `SUN` means 7.
     fn end(&self, text: &str) -> Result<u32, String> {
         let value = self.value(text)?;
-        Ok(if self.most == 7 && value == 0 && number(text).is_none() { 7 } else { value })
+        Ok(if self.max == 7 && value == 0 && number(text).is_none() { 7 } else { value })
     }
 
     fn value(&self, text: &str) -> Result<u32, String> {
         let named = || self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
-        let value = number(text).or_else(|| Some(u32::try_from(named()?).ok()? + self.least));
-        value.filter(|value| (self.least..=self.most).contains(value)).ok_or_else(|| {
+        let value = number(text).or_else(|| Some(u32::try_from(named()?).ok()? + self.min));
+        value.filter(|value| (self.min..=self.max).contains(value)).ok_or_else(|| {
             let names = if self.names.is_empty() { String::new() } else { format!(", or {} and so on", self.names[1]) };
-            format!("{text:?} is not {}: write {} to {}{names}", self.name_with_article(), self.least, self.most)
+            format!("{text:?} is not {}: write {} to {}{names}", self.name_with_article(), self.min, self.max)
         })
     }
 }

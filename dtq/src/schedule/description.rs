@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::cron::Cron;
 
 /// The most times of day to list individually. More are described by their hours and minutes.
-const LISTED: usize = 6;
+const MAX_LISTED: usize = 6;
 
 const DAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 #[rustfmt::skip]
@@ -27,22 +27,24 @@ pub(super) fn every(interval: Duration) -> String {
 
 /// Describes a cron expression, such as `at 02:30 on Monday, Europe/Berlin`.
 pub(super) fn cron(cron: &Cron, zone: &str) -> String {
-    let mut words = times(cron);
+    let mut text = times(cron);
     let days = days(cron);
     let months = values(cron.months, 1, 12);
     if !days.is_empty() {
-        words = words + " " + &days;
+        text = text + " " + &days;
     }
     if months.len() < 12 {
-        words = words + " in " + &names(&months, |month| MONTHS[month as usize - 1].to_owned());
+        text = text + " in " + &names(&months, |month| MONTHS[month as usize - 1].to_owned());
     }
     // A schedule that runs in every hour does not depend on the zone.
-    if cron.every_hour() && days.is_empty() && months.len() == 12 { words } else { words + ", " + zone }
+    if cron.every_hour() && days.is_empty() && months.len() == 12 { text } else { text + ", " + zone }
 }
 
 fn times(cron: &Cron) -> String {
-    let (minutes, hours) = (values(cron.minutes, 0, 59), values(cron.hours, 0, 23));
+    let minutes = values(cron.minutes, 0, 59);
+    let hours = values(cron.hours, 0, 23);
     let past = |minute: &u32| format!(":{minute:02}");
+
     if hours.len() == 24 {
         return match (even_step(&minutes, 60), &minutes[..]) {
             (Some(1), _) => "every minute".to_owned(),
@@ -51,10 +53,11 @@ fn times(cron: &Cron) -> String {
             (None, _) => format!("every hour at {}", and(minutes.iter().map(past).collect())),
         };
     }
-    if minutes.len() * hours.len() <= LISTED {
+    if minutes.len() * hours.len() <= MAX_LISTED {
         let times = hours.iter().flat_map(|hour| minutes.iter().map(move |minute| format!("{hour:02}:{minute:02}")));
         return format!("at {}", and(times.collect()));
     }
+
     let often = match even_step(&minutes, 60) {
         Some(1) => "every minute".to_owned(),
         Some(step) => format!("every {step} minutes"),
@@ -71,7 +74,8 @@ fn times(cron: &Cron) -> String {
 }
 
 fn days(cron: &Cron) -> String {
-    let (days, weekdays) = (values(cron.days, 1, 31), values(cron.weekdays, 0, 6));
+    let days = values(cron.days, 1, 31);
+    let weekdays = values(cron.weekdays, 0, 6);
     let of_month = (days.len() < 31).then(|| format!("on the {}", names(&days, ordinal)));
     // Weeks start on Monday, so that Saturday and Sunday are adjacent.
     let from_monday: Vec<u32> = (1..=7).filter(|day| weekdays.contains(&(day % 7))).collect();
@@ -111,11 +115,11 @@ fn names(values: &[u32], name: impl Fn(u32) -> String) -> String {
     and(runs.collect())
 }
 
-fn and(mut words: Vec<String>) -> String {
-    let last = words.pop().unwrap_or_default();
-    if words.is_empty() { last } else { format!("{} and {last}", words.join(", ")) }
+fn and(mut text: Vec<String>) -> String {
+    let last = text.pop().unwrap_or_default();
+    if text.is_empty() { last } else { format!("{} and {last}", text.join(", ")) }
 }
 
-fn values(bits: u64, least: u32, most: u32) -> Vec<u32> {
-    (least..=most).filter(|value| bits >> value & 1 == 1).collect()
+fn values(bits: u64, min: u32, max: u32) -> Vec<u32> {
+    (min..=max).filter(|value| bits >> value & 1 == 1).collect()
 }

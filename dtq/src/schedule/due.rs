@@ -10,14 +10,14 @@ use crate::types::{Timestamp, Timing};
 pub(crate) struct Due {
     /// The latest due runs, in order. The caller limits their number.
     pub(crate) runs: Vec<Timestamp>,
-    /// The number of all due runs, at most [`COUNTED`].
+    /// The number of all due runs, at most [`MAX_COUNT`].
     pub(crate) count: usize,
     /// The first run after now.
     pub(crate) next: Option<Timestamp>,
 }
 
 /// The most runs to count, which limits the cost after a long outage.
-const COUNTED: usize = 10_000;
+const MAX_COUNT: usize = 10_000;
 
 /// A cron schedule repeats no run if the clock is set back by at most this much.
 const SMALL_STEP: Duration = Duration::from_secs(5 * 60);
@@ -32,19 +32,19 @@ pub(crate) fn first_run(recurrence: &Recurrence, after: Timestamp, last: Option<
     if first == last || is_small_step { recurrence.next_after(last) } else { Some(first) }
 }
 
-/// Returns the latest `most` runs from `from` (inclusive) to `now`.
-pub(crate) fn due(recurrence: &Recurrence, from: Timestamp, now: Timestamp, most: usize) -> Due {
+/// Returns the latest `max` runs from `from` (inclusive) to `now`.
+pub(crate) fn due(recurrence: &Recurrence, from: Timestamp, now: Timestamp, max: usize) -> Due {
     let next = recurrence.next_after(now);
     let before = Timestamp::from_millis(from.as_millis().saturating_sub(1));
-    let count = between(recurrence, before, now).take(COUNTED).count();
+    let count = between(recurrence, before, now).take(MAX_COUNT).count();
     // Search back from now, twice as far each time. The cost depends on the number of runs to return, not on
     // the length of the outage.
     let mut back: i64 = 60_000;
     loop {
         let begin = Timestamp::from_millis(now.as_millis().saturating_sub(back)).max(before);
         let mut runs: Vec<_> = between(recurrence, begin, now).collect();
-        if runs.len() >= most || begin == before {
-            runs.drain(..runs.len().saturating_sub(most));
+        if runs.len() >= max || begin == before {
+            runs.drain(..runs.len().saturating_sub(max));
             return Due { runs, count, next };
         }
         back = back.saturating_mul(2);

@@ -28,9 +28,9 @@ use cron::Cron;
 use zone::Zone;
 
 /// The shortest interval.
-const SHORTEST: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest interval: 100 years.
-const LONGEST: Duration = Duration::from_secs(36_525 * 86_400);
+const MAX_INTERVAL: Duration = Duration::from_secs(36_525 * 86_400);
 
 /// A validated [`Timing`], which computes the next run. `Display` describes it in English.
 ///
@@ -108,7 +108,7 @@ impl Recurrence {
     pub fn every(interval: Duration) -> Result<Self, RecurrenceError> {
         let whole = interval.subsec_nanos().is_multiple_of(1_000_000);
         let millis = i64::try_from(interval.as_millis()).ok();
-        let millis = millis.filter(|_| whole && (SHORTEST..=LONGEST).contains(&interval));
+        let millis = millis.filter(|_| whole && (MIN_INTERVAL..=MAX_INTERVAL).contains(&interval));
         let millis = millis.ok_or(RecurrenceError::Interval(interval))?;
         Ok(Self { timing: Timing::Every(interval), kind: Kind::Every(millis) })
     }

@@ -7,7 +7,7 @@ use super::cron::Cron;
 use super::zone::Zone;
 
 /// The most offset changes to search. Most zones have two a year, and a match is at most 40 years away.
-const MOST_CHANGES: usize = 1_000;
+const MAX_OFFSET_CHANGES: usize = 1_000;
 
 /// Returns the first match after `after`. Both are seconds since the start of 1970 (UTC).
 pub(super) fn next(cron: &Cron, zone: &Zone, after: i64) -> Option<i64> {
@@ -16,14 +16,16 @@ pub(super) fn next(cron: &Cron, zone: &Zone, after: i64) -> Option<i64> {
     let mut offset = zone.offset(from);
     // Local times before this one have already occurred.
     let mut seen = if once { seen_before(zone, from) } else { i64::MIN };
-    for _ in 0..MOST_CHANGES {
+
+    for _ in 0..MAX_OFFSET_CHANGES {
         let change = zone.next_change(from);
         let found = cron.first_from((from + offset).max(seen)).map(|local| local - offset);
         let Some(change) = change else { return found };
         if let Some(found) = found.filter(|found| *found < change.at) {
             return Some(found);
         }
-        let (old, new) = (change.at + offset, change.at + change.offset);
+        let old = change.at + offset;
+        let new = change.at + change.offset;
         let skips_match = || cron.first_from(old.max(seen)).is_some_and(|local| local < new);
         if once && skips_match() {
             return Some(change.at);
@@ -31,7 +33,8 @@ pub(super) fn next(cron: &Cron, zone: &Zone, after: i64) -> Option<i64> {
         if once {
             seen = seen.max(old);
         }
-        (from, offset) = (change.at, change.offset);
+        from = change.at;
+        offset = change.offset;
     }
     None
 }

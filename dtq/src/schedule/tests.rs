@@ -12,9 +12,9 @@ fn recurrence(expression: &str, zone: &str) -> Recurrence {
 }
 
 /// Returns the runs after one time and up to another one.
-fn ticks(recurrence: &Recurrence, after: &str, until: &str) -> Vec<String> {
-    let ticks = std::iter::successors(recurrence.next_after(at(after)), |tick| recurrence.next_after(*tick));
-    ticks.take_while(|tick| *tick <= at(until)).map(|tick| tick.to_string().replace(":00.000Z", "Z")).collect()
+fn runs(recurrence: &Recurrence, after: &str, until: &str) -> Vec<String> {
+    let runs = std::iter::successors(recurrence.next_after(at(after)), |run| recurrence.next_after(*run));
+    runs.take_while(|run| *run <= at(until)).map(|run| run.to_string().replace(":00.000Z", "Z")).collect()
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn either_day_field_is_enough_when_both_restrict() {
         "2026-06-29T00:00Z",
         "2026-07-01T00:00Z",
     ];
-    assert_eq!(ticks(&first_or_monday, "2026-05-31T00:00Z", "2026-07-01T00:00Z"), expected);
+    assert_eq!(runs(&first_or_monday, "2026-05-31T00:00Z", "2026-07-01T00:00Z"), expected);
 }
 
 #[cfg(feature = "time-zones")]
@@ -118,19 +118,19 @@ mod zones {
     fn a_skipped_time_runs_at_the_moment_of_the_change() {
         let half_past_two = recurrence("30 2 * * *", NEW_YORK);
         let expected = ["2026-03-08T07:00Z", "2026-03-09T06:30Z"];
-        assert_eq!(ticks(&half_past_two, "2026-03-07T12:00Z", "2026-03-09T12:00Z"), expected);
+        assert_eq!(runs(&half_past_two, "2026-03-07T12:00Z", "2026-03-09T12:00Z"), expected);
         let several = recurrence("*/15 2 * * *", NEW_YORK);
-        assert_eq!(ticks(&several, "2026-03-07T12:00Z", "2026-03-08T12:00Z"), ["2026-03-08T07:00Z"], "once for all");
+        assert_eq!(runs(&several, "2026-03-07T12:00Z", "2026-03-08T12:00Z"), ["2026-03-08T07:00Z"], "once for all");
         let also_at_the_change = recurrence("0,30 2,3 * * *", NEW_YORK);
         let expected = ["2026-03-08T07:00Z", "2026-03-08T07:30Z"];
-        assert_eq!(ticks(&also_at_the_change, "2026-03-07T12:00Z", "2026-03-08T12:00Z"), expected);
+        assert_eq!(runs(&also_at_the_change, "2026-03-07T12:00Z", "2026-03-08T12:00Z"), expected);
     }
 
     #[test]
     fn a_repeated_time_runs_once() {
         let half_past_one = recurrence("30 1 * * *", NEW_YORK);
         let expected = ["2026-11-01T05:30Z", "2026-11-02T06:30Z"];
-        assert_eq!(ticks(&half_past_one, "2026-10-31T12:00Z", "2026-11-02T12:00Z"), expected);
+        assert_eq!(runs(&half_past_one, "2026-10-31T12:00Z", "2026-11-02T12:00Z"), expected);
         // The same if the search starts within the repeated hour.
         assert_eq!(half_past_one.next_after(at("2026-11-01T06:10Z")), Some(at("2026-11-02T06:30Z")));
     }
@@ -139,10 +139,10 @@ mod zones {
     fn an_hourly_schedule_ignores_the_change() {
         let half_hours = recurrence("*/30 * * * *", NEW_YORK);
         let expected = ["2026-11-01T05:00Z", "2026-11-01T05:30Z", "2026-11-01T06:00Z", "2026-11-01T06:30Z"];
-        assert_eq!(ticks(&half_hours, "2026-11-01T04:59Z", "2026-11-01T06:59Z"), expected);
+        assert_eq!(runs(&half_hours, "2026-11-01T04:59Z", "2026-11-01T06:59Z"), expected);
         let quarter_past = recurrence("15 * * * *", NEW_YORK);
         let expected = ["2026-03-08T06:15Z", "2026-03-08T07:15Z"];
-        assert_eq!(ticks(&quarter_past, "2026-03-08T06:00Z", "2026-03-08T08:00Z"), expected);
+        assert_eq!(runs(&quarter_past, "2026-03-08T06:00Z", "2026-03-08T08:00Z"), expected);
     }
 
     #[test]
@@ -150,20 +150,20 @@ mod zones {
         let quarter_past_two = recurrence("15 2 * * *", "Australia/Lord_Howe");
         // The clocks change from 02:00 (+10:30) to 02:30 (+11:00).
         let expected = ["2026-10-02T15:45Z", "2026-10-03T15:30Z", "2026-10-04T15:15Z"];
-        assert_eq!(ticks(&quarter_past_two, "2026-10-02T12:00Z", "2026-10-05T12:00Z"), expected);
+        assert_eq!(runs(&quarter_past_two, "2026-10-02T12:00Z", "2026-10-05T12:00Z"), expected);
         // The clocks change back from 02:00 (+11:00) to 01:30 (+10:30).
         let quarter_to_two = recurrence("45 1 * * *", "Australia/Lord_Howe");
         let expected = ["2026-04-04T14:45Z", "2026-04-05T15:15Z"];
-        assert_eq!(ticks(&quarter_to_two, "2026-04-04T12:00Z", "2026-04-05T18:00Z"), expected);
+        assert_eq!(runs(&quarter_to_two, "2026-04-04T12:00Z", "2026-04-05T18:00Z"), expected);
     }
 
     #[test]
     fn berlin_in_both_directions() {
         let half_past_two = recurrence("30 2 * * *", "Europe/Berlin");
         let expected = ["2026-03-28T01:30Z", "2026-03-29T01:00Z", "2026-03-30T00:30Z"];
-        assert_eq!(ticks(&half_past_two, "2026-03-28T00:00Z", "2026-03-30T12:00Z"), expected);
+        assert_eq!(runs(&half_past_two, "2026-03-28T00:00Z", "2026-03-30T12:00Z"), expected);
         let expected = ["2026-10-24T00:30Z", "2026-10-25T00:30Z", "2026-10-26T01:30Z"];
-        assert_eq!(ticks(&half_past_two, "2026-10-24T00:00Z", "2026-10-26T12:00Z"), expected);
+        assert_eq!(runs(&half_past_two, "2026-10-24T00:00Z", "2026-10-26T12:00Z"), expected);
     }
 
     #[test]
@@ -172,12 +172,12 @@ mod zones {
         // 16 February 2019.
         let midnight = recurrence("0 0 * * *", "America/Sao_Paulo");
         let expected = ["2018-11-03T03:00Z", "2018-11-04T03:00Z", "2018-11-05T02:00Z"];
-        assert_eq!(ticks(&midnight, "2018-11-03T00:00Z", "2018-11-05T12:00Z"), expected);
+        assert_eq!(runs(&midnight, "2018-11-03T00:00Z", "2018-11-05T12:00Z"), expected);
         let late = recurrence("30 23 * * *", "America/Sao_Paulo");
         let expected = ["2019-02-16T01:30Z", "2019-02-17T01:30Z", "2019-02-18T02:30Z"];
-        assert_eq!(ticks(&late, "2019-02-16T00:00Z", "2019-02-18T12:00Z"), expected);
+        assert_eq!(runs(&late, "2019-02-16T00:00Z", "2019-02-18T12:00Z"), expected);
         assert_eq!(
-            ticks(&midnight, "2019-02-16T12:00Z", "2019-02-18T12:00Z"),
+            runs(&midnight, "2019-02-16T12:00Z", "2019-02-18T12:00Z"),
             ["2019-02-17T03:00Z", "2019-02-18T03:00Z"]
         );
     }
@@ -187,7 +187,14 @@ mod zones {
         // Apia skipped 30 December 2011.
         let noon = recurrence("0 12 * * *", "Pacific/Apia");
         let expected = ["2011-12-29T22:00Z", "2011-12-30T10:00Z", "2011-12-30T22:00Z"];
-        assert_eq!(ticks(&noon, "2011-12-29T12:00Z", "2011-12-31T00:00Z"), expected);
+        assert_eq!(runs(&noon, "2011-12-29T12:00Z", "2011-12-31T00:00Z"), expected);
+    }
+
+    #[test]
+    fn a_skipped_time_runs_even_if_the_change_ends_on_another_day() {
+        // The clocks in Nuuk change from 23:00 on Saturday to 00:00 on Sunday.
+        let saturday_night = recurrence("30 23 * * SAT", "America/Nuuk");
+        assert_eq!(runs(&saturday_night, "2026-03-28T12:00Z", "2026-03-30T12:00Z"), ["2026-03-29T01:00Z"]);
     }
 
     #[test]
@@ -210,7 +217,8 @@ mod zones {
         let once = !cron.every_hour();
         let matches = |local: i64| cron.first_from(local) == Some(local);
         let fires = |place: usize| {
-            let (now, before) = (shown[place], shown[place.saturating_sub(1)]);
+            let now = shown[place];
+            let before = shown[place.saturating_sub(1)];
             let again = shown[..place].contains(&now);
             let left_out = (before + 60..now).step_by(60).any(matches);
             if once { matches(now) && !again || left_out } else { matches(now) }
@@ -242,9 +250,9 @@ mod zones {
                 for expression in expressions {
                     let looked = by_definition(&Cron::parse(expression).unwrap(), from, &shown);
                     let recurrence = recurrence(expression, zone);
-                    let next = |tick: &Timestamp| recurrence.next_after(*tick);
-                    let ticks = std::iter::successors(next(&Timestamp::from_millis(from * 1000)), next);
-                    let found = ticks.map(|tick| tick.as_millis() / 1000).take_while(|at| *at < from + 30 * 3600);
+                    let next = |run: &Timestamp| recurrence.next_after(*run);
+                    let runs = std::iter::successors(next(&Timestamp::from_millis(from * 1000)), next);
+                    let found = runs.map(|run| run.as_millis() / 1000).take_while(|at| *at < from + 30 * 3600);
                     assert_eq!(found.collect::<Vec<_>>(), looked, "{expression} in {zone} from {day}");
                 }
             }

@@ -9,7 +9,7 @@ use super::OffsetChange;
 use crate::internal::suggest;
 
 /// The longest zone name in bytes.
-const LONGEST: usize = 64;
+const MAX_NAME_LEN: usize = 64;
 
 static DATABASE: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundled);
 
@@ -30,11 +30,11 @@ impl Zone {
         known.map(Self).ok_or_else(|| {
             let same = names().find(|known| known.eq_ignore_ascii_case(name));
             let near = || suggest::nearest(name, &names().collect::<Vec<_>>());
-            let meant = same.or_else(|| if name.len() <= LONGEST { near() } else { None });
-            let meant = meant.map(|meant| format!("; did you mean {meant:?}?")).unwrap_or_default();
+            let suggestion = same.or_else(|| if name.len() <= MAX_NAME_LEN { near() } else { None });
+            let suggestion = suggestion.map(|suggestion| format!("; did you mean {suggestion:?}?")).unwrap_or_default();
             // Do not show a long invalid name in full.
-            let shown: String = name.chars().take(LONGEST).collect();
-            format!("{shown:?} is not a name of the IANA time zone database, such as \"Europe/Berlin\"{meant}")
+            let shown: String = name.chars().take(MAX_NAME_LEN).collect();
+            format!("{shown:?} is not a name of the IANA time zone database, such as \"Europe/Berlin\"{suggestion}")
         })
     }
 

@@ -20,6 +20,7 @@ mod operations;
 #[cfg(any(feature = "redis", feature = "sqlite"))]
 mod point_text;
 #[cfg(feature = "redis")]
+#[cfg_attr(not(feature = "subscribers"), allow(dead_code, reason = "some connection code only serves subscribers"))]
 pub mod redis;
 #[cfg(any(feature = "redis", feature = "sqlite"))]
 mod schedule_text;

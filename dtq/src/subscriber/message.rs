@@ -74,7 +74,8 @@ impl Message {
         cancellation: CancellationToken,
         settler: Option<Arc<dyn Settle>>,
     ) -> Self {
-        let (settled, begun) = (tokio::sync::Mutex::new(false), OnceLock::new());
+        let settled = tokio::sync::Mutex::new(false);
+        let begun = OnceLock::new();
         Self { inner: Arc::new(Inner { incoming, def, states, cancellation, settler, settled, begun }) }
     }
 
@@ -135,7 +136,7 @@ impl Message {
     /// Returns the number of attempts after which the message becomes a dead letter, or `None` if there is no
     /// limit.
     pub fn max_attempts(&self) -> Option<u32> {
-        Some(self.inner.def.max_attempts).filter(|most| *most < u32::MAX)
+        Some(self.inner.def.max_attempts).filter(|max| *max < u32::MAX)
     }
 
     /// Returns true if this is the last attempt.
@@ -189,10 +190,12 @@ impl Message {
         if !def.form.acknowledges() {
             return Err(AckError::Unsupported { form: def.form });
         }
+
         let mut settled = settled.lock().await;
         if *settled {
             return Err(AckError::Settled);
         }
+
         let settling = match settler {
             Some(settler) => settler.settle(incoming, ending).await?,
             None => Settling::Done,

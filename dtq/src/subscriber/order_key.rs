@@ -27,7 +27,7 @@ impl OrderKey {
     pub(crate) fn of(&self, message: &Incoming) -> Result<String, String> {
         let json: Option<serde_json::Value> =
             message.payload.as_ref().and_then(|payload| serde_json::from_slice(payload).ok());
-        // Text and names take turns.
+        // Text and names alternate.
         let pieces = self.0.split(['{', '}']).enumerate().map(|(n, piece)| match n % 2 {
             0 => Ok(piece.to_owned()),
             _ => field(piece, json.as_ref(), message)

@@ -106,7 +106,8 @@ impl Publisher {
     }
 
     fn unanswered(&self) -> StoreError {
-        let (operation, store) = ("publish", self.broker.address().to_owned());
+        let operation = "publish";
+        let store = self.broker.address().to_owned();
         StoreError::Corrupt { operation, store, detail: "the server sent no reply for a message".into() }
     }
 }

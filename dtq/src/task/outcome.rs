@@ -168,7 +168,7 @@ where
     ended(outcome.map_err(|error| {
         let permanent = rule(&error);
         let error = error.into_task_error();
-        if permanent { error.made_permanent() } else { error }
+        if permanent { error.into_permanent() } else { error }
     }))
 }
 

@@ -6,7 +6,7 @@ use std::panic::Location;
 use std::time::{Duration, Instant};
 
 use super::report::{AttemptReport, DrainReport};
-use super::{TestApp, shown};
+use super::{TestApp, format_duration};
 use crate::context::shared_state::States;
 use crate::internal::lock;
 use crate::registry::{Registry, RegistryError};
@@ -15,14 +15,14 @@ use crate::types::{Delivery, EventCursor, EventKind, Lease, TaskId};
 use crate::worker::{ManualWorker, WorkerConfig};
 
 /// How long handlers may run, in real time, before the test fails.
-const LIMIT: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to check for new tasks while handlers run, because handlers may wait for them.
-const PAUSE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum number of clock steps in [`TestApp::run_to_end`].
-const STEPS: usize = 1_000;
+const MAX_CLOCK_STEPS: usize = 1_000;
 
 /// The line of the test that called, for the message of a panic: a future does not know its caller.
-type Place = &'static Location<'static>;
+type Caller = &'static Location<'static>;
 
 #[allow(clippy::panic, reason = "a test fails by it")]
 impl TestApp {
@@ -34,7 +34,7 @@ impl TestApp {
     /// handlers still run after a minute of real time.
     #[track_caller]
     pub fn drain(&self) -> impl Future<Output = DrainReport> + '_ {
-        self.drain_within(LIMIT)
+        self.drain_within(DRAIN_TIMEOUT)
     }
 
     /// Like [`TestApp::drain`], with another limit of real time.
@@ -43,8 +43,8 @@ impl TestApp {
     /// See [`TestApp::drain`].
     #[track_caller]
     pub fn drain_within(&self, limit: Duration) -> impl Future<Output = DrainReport> + '_ {
-        let place = Location::caller();
-        self.drained(limit, place)
+        let caller = Location::caller();
+        self.drained(limit, caller)
     }
 
     /// Runs all ready tasks, advances the clock to the next delayed task or retry, and repeats this until no task is
@@ -54,18 +54,18 @@ impl TestApp {
     /// See [`TestApp::drain`]. Also panics when tasks are left after 1,000 steps of the clock.
     #[track_caller]
     pub fn run_to_end(&self) -> impl Future<Output = DrainReport> + '_ {
-        let place = Location::caller();
+        let caller = Location::caller();
         async move {
-            let mut all = self.drained(LIMIT, place).await;
-            for _ in 0..STEPS {
+            let mut all = self.drained(DRAIN_TIMEOUT, caller).await;
+            for _ in 0..MAX_CLOCK_STEPS {
                 let Some(next) = all.next_due() else { return all };
                 self.advance(next).await;
-                let more = self.drained(LIMIT, place).await;
+                let more = self.drained(DRAIN_TIMEOUT, caller).await;
                 all.ran.extend(more.ran);
                 all.next_due = more.next_due;
             }
             panic!(
-                "{place}: after {STEPS} steps of the clock there are still tasks to run; does one snooze forever?\n{all}"
+                "{caller}: after {MAX_CLOCK_STEPS} steps of the clock there are still tasks to run; does one snooze forever?\n{all}"
             )
         }
     }
@@ -83,25 +83,27 @@ impl TestApp {
             if claimed.deliveries.is_empty() && !claimed.more {
                 return lost;
             }
-            let mut sent = self.sent();
-            claimed.deliveries.iter().for_each(|delivery| sent.note_run(delivery));
+            let mut call_log = self.call_log();
+            claimed.deliveries.iter().for_each(|delivery| call_log.record_delivery(delivery));
             lost.extend(claimed.deliveries.into_iter().map(|delivery| delivery.lease.task_id));
         }
     }
 
-    async fn drained(&self, limit: Duration, place: Place) -> DrainReport {
-        let (began, states) = (Instant::now(), self.app().states());
-        let mut worker = self.worker(place);
-        let (_, log) = self.events(EventCursor::end(), place).await;
+    async fn drained(&self, limit: Duration, caller: Caller) -> DrainReport {
+        let began = Instant::now();
+        let states = self.app().states();
+        let mut worker = self.worker(caller);
+        let (_, log) = self.events(EventCursor::end(), caller).await;
         let mut running: HashMap<Lease, String> = HashMap::new();
         let mut report = DrainReport::default();
+
         loop {
             let step = self.step.lock().await;
-            let claimed = self.claimed(&worker, place).await;
+            let claimed = self.claimed(&worker, caller).await;
             let some = claimed.more || !claimed.deliveries.is_empty();
             for delivery in claimed.deliveries {
-                self.check_state(&delivery, &states, place);
-                self.sent().note_run(&delivery);
+                self.check_state(&delivery, &states, caller);
+                self.call_log().record_delivery(&delivery);
                 running.insert(delivery.lease.clone(), delivery.task.clone());
                 worker.start(delivery);
             }
@@ -110,55 +112,57 @@ impl TestApp {
                 break;
             }
             if began.elapsed() >= limit {
-                panic!("{}", hanging(place, limit, running.values()));
+                panic!("{}", hanging(caller, limit, running.values()));
             }
             // Renews leases after the claim: a lease that expired when the clock was advanced is then reclaimed, as if
             // this worker had been paused.
-            ok(worker.renew().await, place);
+            ok(worker.renew().await, caller);
             drop(step);
             // The wait is short, because handlers may wait for tasks that they enqueued, or for the cancellation of
             // their own task.
-            for (settlement, answer) in ok(worker.settle(PAUSE).await, place) {
+            for (settlement, reply) in ok(worker.settle(POLL_INTERVAL).await, caller) {
                 running.remove(&settlement.delivery.lease);
-                report.ran.push(AttemptReport::of(settlement, answer));
+                report.ran.push(AttemptReport::of(settlement, reply));
             }
         }
-        self.note_unrun(&mut report, log, place).await;
+
+        self.add_tasks_without_attempt(&mut report, log, caller).await;
         report
     }
 
-    fn worker(&self, place: Place) -> ManualWorker {
+    fn worker(&self, caller: Caller) -> ManualWorker {
         let registry = match self.app().registry() {
             Ok(registry) => registry,
             // Then no task can run. Stored tasks end as unknown tasks, and their error explains what to do.
             Err(RegistryError::Empty) => Registry::empty(),
-            Err(error) => panic!("{place}: {error}"),
+            Err(error) => panic!("{caller}: {error}"),
         };
         // No other program can run the tasks of a test. Functions may wait for each other on any machine.
         let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO).threads(usize::MAX);
         let worker = ManualWorker::new(self.client.clone(), registry, self.app().states(), config);
-        worker.unwrap_or_else(|error| panic!("{place}: no threads for the test's tasks: {error}"))
+        worker.unwrap_or_else(|error| panic!("{caller}: no threads for the test's tasks: {error}"))
     }
 
-    fn check_state(&self, delivery: &Delivery, states: &States, place: Place) {
+    fn check_state(&self, delivery: &Delivery, states: &States, caller: Caller) {
         let Ok(registry) = self.app().registry() else { return };
         let Some(task) = registry.get(&delivery.task) else { return };
-        if lock(&self.answered).contains_key(task.def.name) {
+        if lock(&self.mocks).contains_key(task.def.name) {
             return;
         }
         if let Some(missing) = task.state.iter().find(|state| !states.holds(state)) {
-            let (name, state) = (task.def.name, missing.name());
+            let name = task.def.name;
+            let state = missing.name();
             panic!(
-                "{place}: task `{name}` takes #[state] of type {state}, but the test provides none: call t.state(..) before"
+                "{caller}: task `{name}` takes #[state] of type {state}, but the test provides none: call t.state(..) before"
             );
         }
     }
 
     /// Claims the ready tasks of all queues.
-    async fn claimed(&self, worker: &ManualWorker, place: Place) -> Claimed {
+    async fn claimed(&self, worker: &ManualWorker, caller: Caller) -> Claimed {
         let mut all = Claimed::default();
-        for queue in ok(self.client.queues().await, place) {
-            let claimed = ok(worker.claim(&queue).await, place);
+        for queue in ok(self.client.queues().await, caller) {
+            let claimed = ok(worker.claim(&queue).await, caller);
             all.more |= claimed.more;
             all.next_due = all.next_due.into_iter().chain(claimed.next_due).min();
             all.deliveries.extend(claimed.deliveries);
@@ -168,23 +172,24 @@ impl TestApp {
 
     /// Adds the tasks that ended without an attempt to the report: expired ones, and ones whose last attempt lost its
     /// worker.
-    async fn note_unrun(&self, report: &mut DrainReport, log: EventCursor, place: Place) {
-        let (ended, _) = self.events(log, place).await;
+    async fn add_tasks_without_attempt(&self, report: &mut DrainReport, log: EventCursor, caller: Caller) {
+        let (ended, _) = self.events(log, caller).await;
         for (id, kind) in ended {
             if report.ran.iter().any(|ran| ran.id == id) {
                 continue;
             }
-            let record = ok(self.client.get(&id).await, place);
+            let record = ok(self.client.get(&id).await, caller);
             report.ran.push(AttemptReport::without_attempt(id, kind, record));
         }
     }
 
     /// Returns the tasks that ended after a position in the event log, and the position of the latest event.
-    async fn events(&self, mut after: EventCursor, place: Place) -> (Vec<(TaskId, EventKind)>, EventCursor) {
-        let (queues, mut ends) = (ok(self.client.queues().await, place), Vec::new());
+    async fn events(&self, mut after: EventCursor, caller: Caller) -> (Vec<(TaskId, EventKind)>, EventCursor) {
+        let queues = ok(self.client.queues().await, caller);
+        let mut ends = Vec::new();
         loop {
             let query = EventQuery { queues: queues.clone(), after: after.clone(), limit: 1_000, wait: Duration::ZERO };
-            let page = ok(self.client.events(query).await, place);
+            let page = ok(self.client.events(query).await, caller);
             after = page.next;
             if page.events.is_empty() {
                 return (ends, after);
@@ -196,19 +201,19 @@ impl TestApp {
 }
 
 #[allow(clippy::panic, reason = "a test fails by it")]
-fn ok<T>(answer: crate::store::Result<T>, place: Place) -> T {
-    answer.unwrap_or_else(|error| panic!("{place}: {error}"))
+fn ok<T>(reply: crate::store::Result<T>, caller: Caller) -> T {
+    reply.unwrap_or_else(|error| panic!("{caller}: {error}"))
 }
 
-fn hanging<'a>(place: Place, limit: Duration, running: impl Iterator<Item = &'a String>) -> String {
+fn hanging<'a>(caller: Caller, limit: Duration, running: impl Iterator<Item = &'a String>) -> String {
     let mut names: Vec<_> = running.map(|name| format!("`{name}`")).collect();
     if names.is_empty() {
         names.push("plain functions whose attempts have ended, while other tasks wait for their threads".into());
     }
     format!(
-        "{place}: handlers still run after {} of real time: {}; do they wait for something that the test does not do? (the test's \
+        "{caller}: handlers still run after {} of real time: {}; do they wait for something that the test does not do? (the test's \
          clock does not affect `timeout` and sleeps)",
-        shown(limit),
+        format_duration(limit),
         names.join(", ")
     )
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;
 
-use super::{TestApp, shown};
+use super::{TestApp, format_duration};
 use crate::internal::suggest;
 use crate::store;
 use crate::task::definition::Task;
 use crate::types::{Delay, Delivery, NewTask, Priority, TaskId};
 
 /// The maximum number of calls that a message lists.
-const LISTED: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// An enqueued call. The arguments are available as fields: `call.order`.
 #[derive(Debug, Clone)]
@@ -37,10 +37,10 @@ impl<T> Deref for EnqueuedCall<T> {
 
 /// Everything that the test enqueued, in order.
 #[derive(Debug, Default)]
-pub(super) struct Sent(Vec<One>);
+pub(super) struct CallLog(Vec<RecordedCall>);
 
 #[derive(Debug)]
-struct One {
+struct RecordedCall {
     id: TaskId,
     task: String,
     payload: bytes::Bytes,
@@ -48,41 +48,44 @@ struct One {
     delay: Delay,
 }
 
-impl Sent {
+impl CallLog {
     /// Adds a task that a client enqueued, if the store created one.
-    pub(super) fn note(&mut self, task: NewTask, reply: &store::Enqueued) {
+    pub(super) fn record(&mut self, task: NewTask, reply: &store::Enqueued) {
         let store::Enqueued::New(id) = reply else { return };
         let NewTask { task, payload, priority, delay, .. } = task;
-        let one = One { id: id.clone(), task, payload, priority, delay };
+        let recorded = RecordedCall { id: id.clone(), task, payload, priority, delay };
         // The task may have started before the client received the store's reply.
-        match self.0.iter_mut().find(|known| known.id == one.id) {
-            Some(known) => *known = one,
-            None => self.0.push(one),
+        match self.0.iter_mut().find(|known| known.id == recorded.id) {
+            Some(known) => *known = recorded,
+            None => self.0.push(recorded),
         }
     }
 
     /// Adds a task that is about to run, if it is missing. The store may have created it, or the reply to the client is
     /// still in flight.
-    pub(super) fn note_run(&mut self, delivery: &Delivery) {
+    pub(super) fn record_delivery(&mut self, delivery: &Delivery) {
         let Delivery { lease, task, payload, priority, .. } = delivery;
         if !self.0.iter().any(|known| known.id == lease.task_id) {
-            let (id, task, payload, priority) = (lease.task_id.clone(), task.clone(), payload.clone(), *priority);
-            self.0.push(One { id, task, payload, priority, delay: Delay::None });
+            let id = lease.task_id.clone();
+            let task = task.clone();
+            let payload = payload.clone();
+            let priority = *priority;
+            self.0.push(RecordedCall { id, task, payload, priority, delay: Delay::None });
         }
     }
 
-    fn of<T: Task>(&self) -> impl Iterator<Item = &One> {
-        let names = |one: &&One| T::DEF.has_name(&one.task);
+    fn of<T: Task>(&self) -> impl Iterator<Item = &RecordedCall> {
+        let names = |recorded: &&RecordedCall| T::DEF.has_name(&recorded.task);
         self.0.iter().filter(names)
     }
 
     /// Returns the calls of one task. A call whose arguments cannot be decoded is an error.
     fn decoded<T: Task>(&self) -> Vec<Result<EnqueuedCall<T>, String>> {
-        self.of::<T>().map(One::decoded).collect()
+        self.of::<T>().map(RecordedCall::decoded).collect()
     }
 }
 
-impl One {
+impl RecordedCall {
     fn decoded<T: Task>(&self) -> Result<EnqueuedCall<T>, String> {
         let args = T::from_payload(&self.payload)?;
         let delay = match self.delay {
@@ -100,7 +103,7 @@ impl One {
         }
         match self.delay {
             Delay::None => {}
-            Delay::After(delay) => add(format!(", delayed by {}", shown(delay))),
+            Delay::After(delay) => add(format!(", delayed by {}", format_duration(delay))),
             Delay::At(instant) => add(format!(", at {instant}")),
         }
         if let Err(error) = self.decoded::<T>() {
@@ -134,7 +137,7 @@ impl TestApp {
     pub fn enqueued<T: Task>(&self) -> Vec<EnqueuedCall<T>> {
         // A closure would hide the caller's line from the panic.
         let mut calls = Vec::new();
-        for call in self.sent().decoded::<T>() {
+        for call in self.call_log().decoded::<T>() {
             match call {
                 Ok(call) => calls.push(call),
                 Err(error) => panic!("a call of `{}` has arguments that cannot be decoded: {error}", T::DEF.name),
@@ -148,8 +151,8 @@ impl TestApp {
     /// # Panics
     /// Panics when there is no such call. The message lists the enqueued calls.
     #[track_caller]
-    pub fn assert_enqueued<T: Task>(&self, fits: impl Fn(&T) -> bool) -> EnqueuedCall<T> {
-        let found = self.sent().decoded::<T>().into_iter().flatten().find(|call| fits(call));
+    pub fn assert_enqueued<T: Task>(&self, matches: impl Fn(&T) -> bool) -> EnqueuedCall<T> {
+        let found = self.call_log().decoded::<T>().into_iter().flatten().find(|call| matches(call));
         match found {
             Some(call) => call,
             None => panic!("{}", self.not_found::<T>()),
@@ -161,21 +164,23 @@ impl TestApp {
     /// # Panics
     /// Panics when there is such a call. The message shows it.
     #[track_caller]
-    pub fn assert_not_enqueued<T: Task>(&self, fits: impl Fn(&T) -> bool) {
+    pub fn assert_not_enqueued<T: Task>(&self, matches: impl Fn(&T) -> bool) {
         let unwanted: Vec<String> = {
-            let sent = self.sent();
-            let fits = |one: &&One| one.decoded::<T>().is_ok_and(|call| fits(&call));
-            sent.of::<T>().filter(fits).map(One::described::<T>).collect()
+            let call_log = self.call_log();
+            let matches = |recorded: &&RecordedCall| recorded.decoded::<T>().is_ok_and(|call| matches(&call));
+            call_log.of::<T>().filter(matches).map(RecordedCall::described::<T>).collect()
         };
         if !unwanted.is_empty() {
-            let (count, list) = (calls(unwanted.len()), listed(&unwanted));
+            let count = calls(unwanted.len());
+            let list = listed(&unwanted);
             panic!("{count} of `{}` should not have been enqueued:\n{list}", T::DEF.name);
         }
     }
 
     fn not_found<T: Task>(&self) -> String {
-        let (sent, name) = (self.sent(), T::DEF.name);
-        let of_task: Vec<String> = sent.of::<T>().map(One::described::<T>).collect();
+        let call_log = self.call_log();
+        let name = T::DEF.name;
+        let of_task: Vec<String> = call_log.of::<T>().map(RecordedCall::described::<T>).collect();
         let mut message = match of_task.len() {
             0 => format!("no call of `{name}` was enqueued"),
             count => {
@@ -183,9 +188,10 @@ impl TestApp {
                 format!("no enqueued call of `{name}` meets the condition; enqueued: {}\n{list}", calls(count))
             }
         };
+
         let mut others: BTreeMap<&str, usize> = BTreeMap::new();
-        let of_others = sent.0.iter().filter(|one| !sent.of::<T>().any(|mine| mine.id == one.id));
-        of_others.for_each(|one| *others.entry(one.task.as_str()).or_default() += 1);
+        let of_others = call_log.0.iter().filter(|recorded| !call_log.of::<T>().any(|mine| mine.id == recorded.id));
+        of_others.for_each(|recorded| *others.entry(recorded.task.as_str()).or_default() += 1);
         let names: Vec<&str> = others.keys().copied().collect();
         let counted: Vec<String> = others.iter().map(|(name, count)| format!("`{name}` ({count})")).collect();
         match (of_task.len(), counted.len()) {
@@ -197,10 +203,11 @@ impl TestApp {
             (0, _) => message.push_str(&format!("\n  enqueued: {}", counted.join(", "))),
             _ => message.push_str(&format!("\n  other tasks: {}", counted.join(", "))),
         }
+
         if of_task.is_empty()
-            && let Some(meant) = suggest::nearest(name, &names)
+            && let Some(suggestion) = suggest::nearest(name, &names)
         {
-            message.push_str(&format!("\n  did you mean `{meant}`?"));
+            message.push_str(&format!("\n  did you mean `{suggestion}`?"));
         }
         message
     }
@@ -211,9 +218,9 @@ fn calls(count: usize) -> String {
 }
 
 fn listed(lines: &[String]) -> String {
-    let mut list: Vec<String> = lines.iter().take(LISTED).map(|line| format!("  - {line}")).collect();
-    if lines.len() > LISTED {
-        list.push(format!("  - and {} more", lines.len() - LISTED));
+    let mut list: Vec<String> = lines.iter().take(MAX_LISTED).map(|line| format!("  - {line}")).collect();
+    if lines.len() > MAX_LISTED {
+        list.push(format!("  - and {} more", lines.len() - MAX_LISTED));
     }
     list.join("\n")
 }
@@ -245,9 +252,12 @@ mod tests {
             resumes: false,
             traceparent: None,
         };
-        let mut sent = Sent::default();
-        sent.note_run(&delivery);
-        sent.note(task, &store::Enqueued::New(id));
-        assert_eq!(sent.0.iter().map(|one| one.delay).collect::<Vec<_>>(), [Delay::After(Duration::from_secs(1))]);
+        let mut call_log = CallLog::default();
+        call_log.record_delivery(&delivery);
+        call_log.record(task, &store::Enqueued::New(id));
+        assert_eq!(
+            call_log.0.iter().map(|recorded| recorded.delay).collect::<Vec<_>>(),
+            [Delay::After(Duration::from_secs(1))]
+        );
     }
 }

@@ -18,9 +18,9 @@ use crate::client::Client;
 pub fn run(several_threads: bool, test: impl for<'a> FnOnce(&'a TestApp) -> Pin<Box<dyn Future<Output = ()> + 'a>>) {
     let app = TestApp::new();
     let runtime = runtime(several_threads, app.client.clone());
-    let before = Client::replace_of_thread(Some(app.client.clone()));
+    let before = Client::replace_thread_client(Some(app.client.clone()));
     let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(app.scope(test(&app)))));
-    Client::replace_of_thread(before);
+    Client::replace_thread_client(before);
     // A plain function that hangs must not delay the result of the test.
     runtime.shutdown_background();
     if let Err(panic) = ended {
@@ -32,7 +32,7 @@ pub fn run(several_threads: bool, test: impl for<'a> FnOnce(&'a TestApp) -> Pin<
 fn runtime(several_threads: bool, client: Client) -> Runtime {
     let mut builder = if several_threads { Builder::new_multi_thread() } else { Builder::new_current_thread() };
     let builder = builder.enable_all().worker_threads(2).on_thread_start(move || {
-        Client::replace_of_thread(Some(client.clone()));
+        Client::replace_thread_client(Some(client.clone()));
     });
     builder.build().unwrap_or_else(|error| panic!("a runtime for the test could not be started: {error}"))
 }

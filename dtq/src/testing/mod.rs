@@ -32,7 +32,7 @@ use crate::task::outcome::{AttemptOutcome, Outcome, Storable};
 use crate::types::Timestamp;
 use crate::types::task_error::TaskError;
 use crate::worker::app::App;
-use enqueued::Sent;
+use enqueued::CallLog;
 use schedules::Schedules;
 
 /// The environment of one test: a store in memory, its clock, the program's tasks, and their shared state.
@@ -64,8 +64,8 @@ pub struct TestApp {
     clock: ManualClock,
     app: Mutex<App>,
     /// The tasks whose functions the test replaces, and how often it has done so.
-    answered: Arc<Mutex<HashMap<&'static str, u32>>>,
-    sent: Arc<Mutex<Sent>>,
+    mocks: Arc<Mutex<HashMap<&'static str, u32>>>,
+    call_log: Arc<Mutex<CallLog>>,
     schedules: Schedules,
     /// Locked while tasks are claimed and leases are renewed. The clock advances only before or after that, so that
     /// expired leases are detected.
@@ -83,15 +83,15 @@ impl TestApp {
         let clock = ManualClock::new();
         let store = connect::in_memory(Clock::Manual(clock.clone()))
             .unwrap_or_else(|error| panic!("a store in memory could not be opened: {error}"));
-        let sent: Arc<Mutex<Sent>> = Arc::default();
-        let notes = Arc::clone(&sent);
-        let client = Client::recorded(store, Arc::new(move |task, answer| lock(&notes).note(task, answer)));
+        let call_log: Arc<Mutex<CallLog>> = Arc::default();
+        let notes = Arc::clone(&call_log);
+        let client = Client::recorded(store, Arc::new(move |task, reply| lock(&notes).record(task, reply)));
         Self {
             client,
             clock,
             app: Mutex::default(),
-            answered: Arc::default(),
-            sent,
+            mocks: Arc::default(),
+            call_log,
             schedules: Schedules::default(),
             step: Arc::default(),
         }
@@ -122,8 +122,8 @@ impl TestApp {
         self
     }
 
-    /// Replaces the function of a task. Its calls are enqueued and run as usual, but `answer` returns the result. It needs no
-    /// shared state. A later answer replaces an earlier one.
+    /// Replaces the function of a task. Its calls are enqueued and run as usual, but `function` returns the result. It needs no
+    /// shared state. A later mock replaces an earlier one.
     ///
     /// ```standalone_crate
     /// # use dtq::prelude::*;
@@ -137,20 +137,20 @@ impl TestApp {
     /// # }
     /// # tokio::runtime::Runtime::new().unwrap().block_on(test(&TestApp::new()));
     /// ```
-    pub fn mock<T: Task>(&self, answer: impl Fn(T) -> Result<T::Output, TaskError> + Send + Sync + 'static) -> &Self
+    pub fn mock<T: Task>(&self, function: impl Fn(T) -> Result<T::Output, TaskError> + Send + Sync + 'static) -> &Self
     where
         T::Output: Storable,
     {
-        let answered = self.answered.clone();
-        let number = *lock(&answered).entry(T::DEF.name).and_modify(|count| *count += 1).or_default();
+        let mocks = self.mocks.clone();
+        let number = *lock(&mocks).entry(T::DEF.name).and_modify(|count| *count += 1).or_default();
         lock(&self.app).middleware(move |ctx, next| {
-            let is_answered = ctx.task() == T::DEF.name && lock(&answered).get(T::DEF.name) == Some(&number);
-            let ended = is_answered.then(|| {
-                let answer = |payload| {
+            let is_mocked = ctx.task() == T::DEF.name && lock(&mocks).get(T::DEF.name) == Some(&number);
+            let ended = is_mocked.then(|| {
+                let run = |payload| {
                     let args = T::from_payload(payload).map_err(TaskError::permanent);
-                    settled(args.and_then(&answer).map(Outcome::Ack))
+                    settled(args.and_then(&function).map(Outcome::Ack))
                 };
-                AttemptOutcome::Batch(next.arguments_of_each().map(answer).collect())
+                AttemptOutcome::Batch(next.arguments_of_each().map(run).collect())
             });
             async move {
                 match ended {
@@ -194,12 +194,16 @@ impl TestApp {
     /// Panics when a text is not a duration such as `"1h30m"`.
     #[track_caller]
     pub fn advance<S: IntoDuration>(&self, by: S) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        let (clock, by, step) = (self.clock.clone(), by.into_duration(), Arc::clone(&self.step));
-        let (schedules, store, place) = (self.schedules.clone(), self.client.store().clone(), Location::caller());
+        let clock = self.clock.clone();
+        let by = by.into_duration();
+        let step = Arc::clone(&self.step);
+        let schedules = self.schedules.clone();
+        let store = self.client.store().clone();
+        let caller = Location::caller();
         // The returned type does not contain `S`, so that the compiler reports a wrong `S` only once.
         Box::pin(async move {
             let _step = step.lock().await;
-            schedules.advance(&*store, &clock, by, place).await;
+            schedules.advance(&*store, &clock, by, caller).await;
             // Lets futures continue that wait for the time that was reached.
             tokio::task::yield_now().await;
         })
@@ -214,8 +218,8 @@ impl TestApp {
         lock(&self.app)
     }
 
-    fn sent(&self) -> MutexGuard<'_, Sent> {
-        lock(&self.sent)
+    fn call_log(&self) -> MutexGuard<'_, CallLog> {
+        lock(&self.call_log)
     }
 }
 
@@ -226,6 +230,6 @@ impl fmt::Debug for TestApp {
 }
 
 /// Formats a duration as text.
-fn shown(duration: Duration) -> String {
+fn format_duration(duration: Duration) -> String {
     humantime::format_duration(duration).to_string()
 }

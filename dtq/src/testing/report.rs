@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use super::shown;
+use super::format_duration;
 use crate::internal::codec;
 use crate::store::{Settled, Settlement, Verdict};
 use crate::task::definition::Task;
@@ -38,9 +38,9 @@ pub struct AttemptReport {
 }
 
 impl AttemptReport {
-    pub(super) fn of(settlement: Settlement, answer: Settled) -> Self {
+    pub(super) fn of(settlement: Settlement, reply: Settled) -> Self {
         let Settlement { delivery, verdict } = settlement;
-        let status = match answer {
+        let status = match reply {
             Settled::Applied(status) => status,
             Settled::Stale => Status::Running,
         };
@@ -122,7 +122,7 @@ impl fmt::Display for AttemptReport {
             write!(f, ": {failure}")?;
         }
         match self.due_in {
-            Some(due_in) => write!(f, " (next attempt after t.advance({:?}))", shown(due_in)),
+            Some(due_in) => write!(f, " (next attempt after t.advance({:?}))", format_duration(due_in)),
             None => Ok(()),
         }
     }
@@ -224,8 +224,8 @@ impl DrainReport {
         let mut places: HashMap<&TaskId, usize> = HashMap::new();
         let mut last: Vec<&AttemptReport> = Vec::new();
         for ran in &self.ran {
-            let place = *places.entry(&ran.id).or_insert(last.len());
-            match last.get_mut(place) {
+            let index = *places.entry(&ran.id).or_insert(last.len());
+            match last.get_mut(index) {
                 Some(slot) => *slot = ran,
                 None => last.push(ran),
             }
@@ -236,7 +236,7 @@ impl DrainReport {
     fn why_nothing(&self) -> String {
         match self.next_due {
             Some(due) => {
-                format!("the next task is due in {}: call t.advance({0:?}) before t.drain()", shown(due))
+                format!("the next task is due in {}: call t.advance({0:?}) before t.drain()", format_duration(due))
             }
             None => "no task is in the store; was the call awaited?".into(),
         }

@@ -9,10 +9,10 @@ use crate::internal::clock::ManualClock;
 use crate::internal::lock;
 use crate::store::Store;
 use crate::types::ScheduleSpec;
-use crate::worker::tick;
+use crate::worker::run_due_schedules;
 
 /// The shortest step of the clock: stores count in milliseconds.
-const SHORTEST: Duration = Duration::from_millis(1);
+const MIN_STEP: Duration = Duration::from_millis(1);
 
 /// The schedules that follow the test's clock. There are none until the test starts them.
 #[derive(Debug, Clone, Default)]
@@ -23,18 +23,18 @@ pub(super) struct Schedules {
 impl Schedules {
     /// Advances the clock from one run to the next.
     #[allow(clippy::panic, reason = "a test fails by it")]
-    pub(super) async fn advance(&self, store: &dyn Store, clock: &ManualClock, by: Duration, place: &Location<'_>) {
+    pub(super) async fn advance(&self, store: &dyn Store, clock: &ManualClock, by: Duration, caller: &Location<'_>) {
         let specs = lock(&self.specs).clone();
         if specs.is_empty() {
             return clock.advance(by);
         }
         let mut left = by;
         loop {
-            let next = tick(store, &specs).await.unwrap_or_else(|error| panic!("{place}: {error}"));
+            let next = run_due_schedules(store, &specs).await.unwrap_or_else(|error| panic!("{caller}: {error}"));
             if left.is_zero() {
                 return;
             }
-            let step = next.unwrap_or(left).max(SHORTEST).min(left);
+            let step = next.unwrap_or(left).max(MIN_STEP).min(left);
             clock.advance(step);
             left -= step;
         }
@@ -65,11 +65,11 @@ impl TestApp {
     #[track_caller]
     #[allow(clippy::panic, reason = "a test fails by it")]
     pub fn start_schedules(&self) -> impl Future<Output = ()> + '_ {
-        let place = Location::caller();
+        let caller = Location::caller();
         async move {
-            let registry = self.app().registry().unwrap_or_else(|error| panic!("{place}: {error}"));
+            let registry = self.app().registry().unwrap_or_else(|error| panic!("{caller}: {error}"));
             *lock(&self.schedules.specs) = registry.schedules();
-            self.schedules.advance(&**self.client.store(), &self.clock, Duration::ZERO, place).await;
+            self.schedules.advance(&**self.client.store(), &self.clock, Duration::ZERO, caller).await;
         }
     }
 }

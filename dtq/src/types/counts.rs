@@ -46,7 +46,8 @@ impl Histogram {
     /// the times in that bucket.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let mut rank = share.clamp(0.0, 1.0) * self.count() as f64;
-        let (mut lower, mut sum_above) = (0.0, self.sum.as_secs_f64());
+        let mut lower = 0.0;
+        let mut sum_above = self.sum.as_secs_f64();
         let [limited @ .., longer] = self.buckets.map(|count| count as f64);
         for (count, upper) in limited.into_iter().zip(Self::BOUNDS) {
             if count > 0.0 && rank <= count {

@@ -112,7 +112,9 @@ fn numbers(text: &str) -> Option<(Priority, u64, u64)> {
         number.bytes().all(|byte| byte.is_ascii_digit()).then(|| number.parse::<u64>().ok())?
     });
     let mut next = || numbers.next().flatten();
-    let (priority, time, number) = (u8::try_from(next()?).ok()?, next()?, next()?);
+    let priority = u8::try_from(next()?).ok()?;
+    let time = next()?;
+    let number = next()?;
     let priority = Priority::new(priority).ok()?;
     numbers.next().is_none().then_some((priority, time, number))
 }

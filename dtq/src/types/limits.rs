@@ -203,7 +203,7 @@ impl GroupLimits {
     /// Returns the limits from their stored numbers.
     pub(crate) fn read([concurrency, starts, seconds, burst]: [u32; 4]) -> Self {
         let rate = (starts > 0).then(|| Rate::of_parts([starts, seconds, burst]));
-        Self { concurrency: Some(concurrency).filter(|most| *most > 0), rate }
+        Self { concurrency: Some(concurrency).filter(|max| *max > 0), rate }
     }
 }
 

@@ -102,6 +102,7 @@ fn check(what: &'static str, name: &str) -> Result<(), NameError> {
     if name.len() > MAX_LEN {
         return refuse("it is longer than 64 bytes");
     }
+
     let path = what != "queue";
     let may_begin = first.is_ascii_alphanumeric() || (path && first == b'_');
     if !may_begin {

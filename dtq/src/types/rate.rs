@@ -23,7 +23,8 @@ const PERIODS: [(&str, u32); 4] = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_40
 impl Rate {
     /// Allows this many starts in a period of so many seconds. Zero starts count as one.
     pub const fn new(starts: u32, seconds: u32) -> Self {
-        let (starts, seconds) = (if starts == 0 { 1 } else { starts }, if seconds == 0 { 1 } else { seconds });
+        let starts = if starts == 0 { 1 } else { starts };
+        let seconds = if seconds == 0 { 1 } else { seconds };
         let tenth = starts / seconds / 10;
         Self { starts, seconds, burst: if tenth == 0 { 1 } else { tenth } }
     }

@@ -195,10 +195,10 @@ impl ScheduleSpec {
     /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
     /// until then, at most 7 days, so that the last run has a result.
     pub(crate) fn task_before(&self, next_run: Duration) -> NewTask {
-        const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
+        const MAX_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
         let mut task = self.new_task();
         if task.policy.retention == Policy::DEFAULT.retention {
-            task.policy.retention = next_run.clamp(Policy::DEFAULT.retention, LONGEST);
+            task.policy.retention = next_run.clamp(Policy::DEFAULT.retention, MAX_RETENTION);
         }
         task
     }

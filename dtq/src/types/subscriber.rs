@@ -182,7 +182,8 @@ impl SubscriberDef {
     /// Returns the first invalid option and what to write. It is checked at compile time, and again when the worker
     /// starts.
     pub const fn problem(&self) -> Option<&'static str> {
-        let (form, stream) = (self.form, self.form.is_stream());
+        let form = self.form;
+        let stream = self.form.is_stream();
         let too_short = match self.min_idle {
             Some(idle) => idle.as_millis() < 100,
             None => matches!(form, SubscriptionForm::Claiming | SubscriptionForm::ReliableList),
@@ -217,7 +218,9 @@ impl SubscriberDef {
     /// Returns true if the subscriber would read messages that are sent to `to`. Only the beginning of a pattern is
     /// compared, up to its first wildcard.
     const fn reads(&self, to: &str) -> bool {
-        let (source, to, mut same) = (self.source.as_bytes(), to.as_bytes(), 0);
+        let source = self.source.as_bytes();
+        let to = to.as_bytes();
+        let mut same = 0;
         while same < source.len() && same < to.len() && source[same] == to[same] {
             same += 1;
         }

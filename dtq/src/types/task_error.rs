@@ -68,7 +68,7 @@ impl TaskError {
     }
 
     /// Returns the same error as a permanent one.
-    pub(crate) fn made_permanent(self) -> Self {
+    pub(crate) fn into_permanent(self) -> Self {
         Self(ClassifiedError { directive: Directive::Permanent, ..self.0 })
     }
 

@@ -131,7 +131,8 @@ impl App {
     }
 
     pub(crate) fn checked(self) -> Result<(Registry, Subscribers, States), RegistryError> {
-        let (registry, subscribers) = (self.registry()?, self.subscribers());
+        let registry = self.registry()?;
+        let subscribers = self.subscribers();
         registry.check_state(&self.states)?;
         Ok((registry, subscribers, self.states))
     }

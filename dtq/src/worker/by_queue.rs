@@ -15,7 +15,10 @@ pub(crate) async fn by_queue<T, F: Future<Output = ()>>(
     queue_of: fn(&T) -> &QueueName,
     run: impl Fn(UnboundedReceiver<T>) -> F,
 ) {
-    let (mut senders, mut loops, mut received) = (HashMap::new(), FuturesUnordered::new(), Vec::new());
+    let mut senders = HashMap::new();
+    let mut loops = FuturesUnordered::new();
+    let mut received = Vec::new();
+
     loop {
         tokio::select! {
             biased;
@@ -32,6 +35,7 @@ pub(crate) async fn by_queue<T, F: Future<Output = ()>>(
             let _ = sender.send(item);
         }
     }
+
     drop(senders);
     while loops.next().await.is_some() {}
 }

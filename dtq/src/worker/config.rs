@@ -209,18 +209,16 @@ impl WorkerConfig {
     /// Formats the queues as the setting is written: `high, default`, or `high=3, default=1`.
     pub(crate) fn queue_list(&self) -> String {
         let weighted = self.order == QueueOrder::Weighted;
-        let show = |(name, weight): &(QueueName, u32)| match weighted {
-            true => format!("{name}={weight}"),
-            false => name.to_string(),
-        };
+        let show =
+            |(name, weight): &(QueueName, u32)| if weighted { format!("{name}={weight}") } else { name.to_string() };
         self.queues.iter().map(show).collect::<Vec<_>>().join(", ")
     }
 
     /// Returns the time between heartbeats. A lease lasts at least four heartbeats. So an outage that is too
     /// short to miss a heartbeat does not end a lease.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
-        const SHORTEST: Duration = Duration::from_millis(100);
-        self.heartbeat.min((self.lease / MISSED_HEARTBEATS).max(SHORTEST))
+        const MIN_INTERVAL: Duration = Duration::from_millis(100);
+        self.heartbeat.min((self.lease / MISSED_HEARTBEATS).max(MIN_INTERVAL))
     }
 
     /// Returns the heartbeat timeout: other workers reclaim this worker's tasks if it sends no heartbeat for
@@ -236,28 +234,32 @@ impl WorkerConfig {
     }
 
     pub(crate) fn check(&self) -> Result<(), String> {
-        const SHORTEST_LEASE: Duration = Duration::from_millis(100);
-        const SHORTEST_POLL: Duration = Duration::from_millis(1);
-        const LONGEST: Duration = Duration::from_secs(24 * 3600);
+        const MIN_LEASE: Duration = Duration::from_millis(100);
+        const MIN_POLL: Duration = Duration::from_millis(1);
+        const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+
         if self.concurrency == 0 {
             return Err("concurrency is 0: a worker must run at least 1 task at once".into());
         }
         if self.threads == 0 {
             return Err("threads is 0: a worker must run at least 1 plain function at once".into());
         }
-        for (name, value, shortest) in [
-            ("lease", self.lease, SHORTEST_LEASE),
-            ("heartbeat", self.heartbeat, SHORTEST_LEASE),
-            ("poll", self.poll, SHORTEST_POLL),
-            ("ready_threshold", self.ready_threshold, SHORTEST_LEASE),
-            ("stall_timeout", self.stall_timeout, SHORTEST_LEASE),
+
+        for (name, value, min) in [
+            ("lease", self.lease, MIN_LEASE),
+            ("heartbeat", self.heartbeat, MIN_LEASE),
+            ("poll", self.poll, MIN_POLL),
+            ("ready_threshold", self.ready_threshold, MIN_LEASE),
+            ("stall_timeout", self.stall_timeout, MIN_LEASE),
         ] {
-            if value < shortest || value > LONGEST {
+            if value < min || value > MAX_DURATION {
                 let show = humantime::format_duration;
-                let (shortest, longest) = (show(shortest), show(LONGEST));
-                return Err(format!("{name} is {}: it must be between {shortest} and {longest}", show(value)));
+                let min = show(min);
+                let max = show(MAX_DURATION);
+                return Err(format!("{name} is {}: it must be between {min} and {max}", show(value)));
             }
         }
+
         match self.queues.iter().find(|(_, weight)| *weight == 0) {
             Some((queue, _)) => {
                 Err(format!("queue {queue:?} has weight 0, so the worker would never claim from it: remove it"))

@@ -31,7 +31,7 @@ use crate::store::StoreError;
 use crate::types::WorkerId;
 
 /// The most task names in the first log line of a worker.
-const LOGGED_NAMES: usize = 100;
+const MAX_LOGGED_NAMES: usize = 100;
 
 /// A worker whose tasks, state and settings were checked. Call [`Worker::start`].
 #[derive(Debug)]
@@ -83,10 +83,10 @@ impl Worker {
         // Tasks that a handler spawns do not inherit its client. They must use the same store.
         self.client.make_current();
         let worker = WorkerState::new(self.client, self.registry, self.states, self.config)?;
-        tracing::info!(worker = %worker.id, store = worker.store().address(), tasks = worker.registry.names(LOGGED_NAMES),
+        tracing::info!(worker = %worker.id, store = worker.store().address(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, "worker starts");
-        crate::workflow::calls::note_start();
+        crate::workflow::calls::record_start();
         Ok(RunningWorker::launch(worker, &self.subscriptions)?)
     }
 
@@ -125,7 +125,7 @@ pub struct RunningWorker {
     /// Resolves when the renewal thread has ended.
     renewal_ended: oneshot::Receiver<()>,
     readiness: Readiness,
-    subscribed: subscriptions::Running,
+    running_subscriptions: subscriptions::Running,
 }
 
 /// What can be observed of a worker, also after it has stopped.
@@ -142,7 +142,7 @@ pub(crate) struct Observed {
 
 /// How long the last settlements may take after the drain, so that an unreachable store does not delay the
 /// exit.
-const LAST_SETTLEMENTS: Duration = Duration::from_secs(2);
+const FINAL_SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RunningWorker {
     fn launch(worker: Arc<WorkerState>, subscriptions: &Subscriptions) -> std::io::Result<Self> {
@@ -152,9 +152,11 @@ impl RunningWorker {
         // Without this guard, the renewal thread would continue after a runtime shutdown, and renew the
         // leases of tasks that no longer run.
         let ends_renewal = worker.leaving.clone().drop_guard();
+
         // Created before a message can take a slot.
         let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency);
-        let subscribed = subscriptions.launch(&worker, &monitor)?;
+        let running_subscriptions = subscriptions.launch(&worker, &monitor)?;
+
         let (finished, when_finished) = mpsc::unbounded_channel();
         let executor = Executor::new(worker.clone(), finished, Duration::MAX);
         let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscriptions.is_empty()));
@@ -164,11 +166,13 @@ impl RunningWorker {
             join_all(claim_loops.iter().map(|claim_loop| supervise("claim", || claim_loop.run()))).await;
             executor.worker.stopping.cancelled().await;
         });
+
         let watching = worker.clone();
         worker.tracker.spawn(async move {
             let watch = join(watching.slots.watch(monitor, &watching.liveness), watching.liveness.watch_runtime());
             watching.stopping.run_until_cancelled(watch).await;
         });
+
         let settling = worker.clone();
         let settle = tokio::spawn(async move {
             let _ends_renewal = ends_renewal;
@@ -178,7 +182,8 @@ impl RunningWorker {
             settling.tracker.close();
             settling.tracker.wait().await;
         });
-        Ok(Self { worker, claim, settle, renewal_ended, readiness, subscribed })
+
+        Ok(Self { worker, claim, settle, renewal_ended, readiness, running_subscriptions })
     }
 
     /// Returns the worker's id, which is random for each start.
@@ -200,12 +205,13 @@ impl RunningWorker {
     /// Returns what the HTTP API shows of the worker.
     #[cfg(feature = "web")]
     pub(crate) fn observed(&self) -> Observed {
-        let (counts, slots) = (self.worker.counts.clone(), self.worker.slots.clone());
+        let counts = self.worker.counts.clone();
+        let slots = self.worker.slots.clone();
         Observed {
             registry: self.worker.registry.clone(),
             readiness: self.readiness(),
             liveness: self.liveness(),
-            subscribers: self.subscribed.counters(),
+            subscribers: self.running_subscriptions.counters(),
             counts,
             slots,
             concurrency: self.worker.config.concurrency,
@@ -214,7 +220,7 @@ impl RunningWorker {
 
     /// Returns the message counters of each subscriber since the worker started.
     pub fn subscriber_stats(&self) -> Vec<SubscriberStats> {
-        self.subscribed.counters().iter().map(|counters| *lock(counters)).collect()
+        self.running_subscriptions.counters().iter().map(|counters| *lock(counters)).collect()
     }
 
     /// Stops the worker. It claims no more tasks, and waits for running ones up to the drain timeout.
@@ -225,12 +231,14 @@ impl RunningWorker {
         let worker = &self.worker;
         tracing::info!(worker = %worker.id, "worker stops: no more claims, waiting for running tasks");
         worker.stopping.cancel();
+
         let drain = async {
             let _ = (&mut self.claim).await;
             worker.tracker.close();
             worker.tracker.wait().await;
         };
         let drained = tokio::time::timeout(worker.config.drain_timeout, drain).await.is_ok();
+
         worker.tracker.close();
         worker.abort.cancel();
         self.claim.abort();
@@ -239,18 +247,20 @@ impl RunningWorker {
             worker.tracker.wait().await;
             let _ = (&mut self.settle).await;
         };
-        let settled = tokio::time::timeout(LAST_SETTLEMENTS, last).await.is_ok();
+        let settled = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, last).await.is_ok();
         if !settled {
             tracing::warn!(worker = %worker.id, "the last attempts were not settled; other workers reclaim their tasks");
         }
         self.settle.abort();
+
         worker.leaving.cancel();
         // The renewal thread removes the worker from the store. Do not wait longer than this.
         let left = async {
             (&mut self.renewal_ended).await.ok();
-            self.subscribed.left().await;
+            self.running_subscriptions.left().await;
         };
-        let _ = tokio::time::timeout(LAST_SETTLEMENTS, left).await;
+        let _ = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, left).await;
+
         tracing::info!(worker = %worker.id, drained, "worker stopped");
         ShutdownReport { drained: drained && settled && !worker.settlement_failed.load(Ordering::Acquire) }
     }

@@ -9,7 +9,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::attempt::execute::Executor;
 use super::attempt::settle::Finished;
-use super::claim::{claim_request, schedule_runs};
+use super::claim::claim_request;
+use super::claim::schedule_runs::{self, FailedRuns};
 use super::config::WorkerConfig;
 use super::declared_schedules::DeclaredSchedules;
 use super::leases::reports;
@@ -50,7 +51,8 @@ impl ManualWorker {
 
     /// Claims ready tasks of one queue, up to the free capacity. Starts none of them.
     pub(crate) async fn claim(&self, queue: &QueueName) -> Result<Claimed> {
-        let (worker, max) = (self.worker(), self.capacity.free().min(BATCH));
+        let worker = self.worker();
+        let max = self.capacity.free().min(BATCH);
         if max == 0 {
             // There may be more tasks than the worker has slots for.
             return Ok(Claimed { more: true, ..Claimed::default() });
@@ -69,7 +71,7 @@ impl ManualWorker {
     /// Starts a claimed task.
     pub(crate) fn start(&self, delivery: Delivery) {
         // A claim never exceeds the free capacity.
-        if let Some(permits) = self.capacity.take(1) {
+        if let Some(permits) = self.capacity.try_acquire(1) {
             self.executor.start(delivery, permits);
         }
     }
@@ -94,25 +96,31 @@ impl ManualWorker {
     }
 }
 
-/// The most rounds in one call of `tick`. The next call starts the remaining runs.
-const ROUNDS: usize = 100;
+/// The most rounds in one call of `run_due_schedules`. The next call starts the remaining runs.
+const MAX_ROUNDS: usize = 100;
 
 /// Declares schedules and starts their due runs. Returns the time until the next task or run in their queues
 /// is due.
-pub(crate) async fn tick(store: &dyn Store, schedules: &[ScheduleSpec]) -> Result<Option<Duration>> {
+pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSpec]) -> Result<Option<Duration>> {
     let mut queues: Vec<_> = schedules.iter().map(|spec| spec.id.queue().clone()).collect();
     queues.dedup();
     DeclaredSchedules::new(schedules, &queues).declare(store).await?;
-    let (worker, config, failed, mut next) = (WorkerId::random(), WorkerConfig::new(), Default::default(), None);
-    let liveness = super::Liveness::new(config.stall_timeout);
+
+    let worker = WorkerId::random();
+    let config = WorkerConfig::new();
+    let failed = FailedRuns::default();
+    let mut next_due = None;
     for queue in queues {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             let claimed = store.claim(claim_request(&config, &worker, &queue, 0)).await?;
-            if !schedule_runs::start_due(store, &liveness, &claimed.due_schedules, &failed).await {
-                next = [next, claimed.next_due].into_iter().flatten().min();
+            if claimed.due_schedules.is_empty() {
+                next_due = [next_due, claimed.next_due].into_iter().flatten().min();
                 break;
+            }
+            for schedule in &claimed.due_schedules {
+                schedule_runs::start(store, schedule, &failed).await;
             }
         }
     }
-    Ok(next)
+    Ok(next_due)
 }

@@ -35,31 +35,32 @@ fn start(call: ExecutionCall, function: Function) -> HandlerFuture {
 }
 
 /// Added to the error of a workflow that fails again at once.
-const IN_VAIN: &str = " (the requeue repeated no step: the workflow had called another one after its failure, or failed by itself; enqueue a new one)";
+const NO_PROGRESS_HINT: &str = " (the requeue repeated no step: the workflow had called another one after its failure, or failed by itself; enqueue a new one)";
 
 /// The number of lost attempts in a row after which a workflow becomes a dead letter. Its attempts are otherwise
 /// unlimited, so it could crash workers forever.
-const MOST_CRASHES: u32 = 5;
+const MAX_CRASHES: u32 = 5;
 
 /// Returns an error if the attempt failed. It is repeated then, and the workflow continues where it was.
 async fn attempt(call: ExecutionCall, function: Function) -> Result<AttemptOutcome, AttemptOutcome> {
     let ExecutionCall { ctx, payload, thread, .. } = call;
-    let store = ctx.store().ok_or_else(|| again("a workflow needs a worker or a `TestApp`"))?;
+    let store = ctx.store().ok_or_else(|| retry("a workflow needs a worker or a `TestApp`"))?;
     let id = ctx.task_id().clone();
     let history = store.history(&id).await.map_err(unavailable)?;
-    let (seen, mut known) = (history.wakes, history.entries.len());
+    let seen = history.wakes;
+    let mut known = history.entries.len();
     if let Some(reason) = history.cancel {
         cancel(&*store, &id, |_| true).await.map_err(unavailable)?;
         return Ok(AttemptOutcome::Drop(reason));
     }
-    if ctx.attempt() > MOST_CRASHES && is_poison(&*store, &id).await.map_err(unavailable)? {
+    if ctx.attempt() > MAX_CRASHES && is_poison(&*store, &id).await.map_err(unavailable)? {
         let message = format!(
-            "its worker was lost {MOST_CRASHES} times in a row: check whether the workflow function aborts the process or \
+            "its worker was lost {MAX_CRASHES} times in a row: check whether the workflow function aborts the process or \
              overflows its stack, then requeue it"
         );
         return Ok(AttemptOutcome::Failed(Failure::new(ErrorKind::WorkerLost, message)));
     }
-    let replay = Replay::new(history, ctx.claimed_at()).map_err(again)?;
+    let replay = Replay::new(history, ctx.claimed_at()).map_err(retry)?;
     let was_requeued = replay.was_requeued();
     let flow = Flow::new(id.clone(), replay);
     let decided = Arc::new(Mutex::new(None));
@@ -74,24 +75,24 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<AttemptOutco
     let decided = lock(&decided).take();
     let (decision, returned) = decided.ok_or_else(|| explain(ended))?.map_err(stopped)?;
 
-    let is_in_vain = was_requeued && decision.is_idle();
+    let made_no_progress = was_requeued && decision.is_idle();
     let Decision { batches, cancel: dropped, lines, until, waits_for } = decision;
     if !dropped.is_empty() {
         cancel(&*store, &id, |number| dropped.contains(&call_of(number))).await.map_err(unavailable)?;
     }
     for Batch { entries, tasks: mut steps, .. } in batches {
-        traces::note_caller(&mut steps);
-        let entries: Vec<_> = entries.iter().map(codec::encode).collect::<Result<_, _>>().map_err(again)?;
+        traces::set_traceparent(&mut steps);
+        let entries: Vec<_> = entries.iter().map(codec::encode).collect::<Result<_, _>>().map_err(retry)?;
         let count = entries.len();
         advance(&*store, Advance { lease: ctx.lease().clone(), known, entries, steps }).await?;
         known += count;
     }
     lines.into_iter().for_each(|line| ctx.log(line));
     let waits_for = summary(waits_for);
-    Ok(match returned.map(final_end) {
+    Ok(match returned.map(final_outcome) {
         None => AttemptOutcome::Suspend(Suspension { until, seen, known, waits_for }),
-        Some(AttemptOutcome::Failed(mut failure)) if is_in_vain => {
-            failure.message.push_str(IN_VAIN);
+        Some(AttemptOutcome::Failed(mut failure)) if made_no_progress => {
+            failure.message.push_str(NO_PROGRESS_HINT);
             AttemptOutcome::Failed(failure)
         }
         Some(ended) => ended,
@@ -101,13 +102,13 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<AttemptOutco
 async fn is_poison(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
     let attempts = store.get(workflow).await?.map(|record| record.attempts).unwrap_or_default();
     let crashes = attempts.iter().rev().take_while(|attempt| attempt.failure.kind == ErrorKind::WorkerLost);
-    Ok(crashes.count() >= MOST_CRASHES as usize)
+    Ok(crashes.count() >= MAX_CRASHES as usize)
 }
 
 async fn advance(store: &dyn Store, advance: Advance) -> Result<(), AttemptOutcome> {
     match store.advance(advance).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(again("the attempt lost its lease, or the store lost its last writes")),
+        Ok(false) => Err(retry("the attempt lost its lease, or the store lost its last writes")),
         Err(error) => Err(unavailable(error)),
     }
 }
@@ -134,7 +135,8 @@ async fn cancel(store: &dyn Store, workflow: &TaskId, which: impl Fn(u32) -> boo
     for of_queue in steps.chunk_by(|one, other| one.queue() == other.queue()) {
         let queue: QueueName = of_queue[0].queue().clone();
         let targets = of_queue.iter().cloned().map(Into::into).collect();
-        let (action, description) = (TaskAction::Cancel { statuses: Vec::new() }, format!("steps of {workflow}"));
+        let action = TaskAction::Cancel { statuses: Vec::new() };
+        let description = format!("steps of {workflow}");
         // Without an actor, because the audit log has only manual actions.
         let by = By::new("", format!("the workflow {workflow} does not need it"));
         store.act(ActionRequest { queue, targets, action, description, by }).await?;
@@ -143,24 +145,24 @@ async fn cancel(store: &dyn Store, workflow: &TaskId, which: impl Fn(u32) -> boo
 }
 
 /// A returned error is final, because another attempt would return it again.
-fn final_end(ended: AttemptOutcome) -> AttemptOutcome {
+fn final_outcome(ended: AttemptOutcome) -> AttemptOutcome {
     match ended {
         AttemptOutcome::Retry { failure, .. } | AttemptOutcome::RateLimited { failure, .. } => {
             AttemptOutcome::Failed(failure)
         }
-        AttemptOutcome::Snooze(_) => again("it returned a snooze: wait with `flow.sleep(..)`"),
+        AttemptOutcome::Snooze(_) => retry("it returned a snooze: wait with `flow.sleep(..)`"),
         ended => ended,
     }
 }
 
-fn again(error: impl Into<String>) -> AttemptOutcome {
+fn retry(error: impl Into<String>) -> AttemptOutcome {
     AttemptOutcome::Retry { after: None, failure: Failure::new(ErrorKind::Error, error) }
 }
 
 /// Returns how an attempt ends whose execution could not continue.
 fn stopped(Stop { reason, next }: Stop) -> AttemptOutcome {
     match next {
-        Next::Corrected => again(reason),
+        Next::Corrected => retry(reason),
         Next::OtherWorker => {
             tracing::info!(reason, "workflow left to other workers");
             // A due task always goes to the same idle worker, but one that is ready at once goes to the one that has waited
@@ -172,7 +174,7 @@ fn stopped(Stop { reason, next }: Stop) -> AttemptOutcome {
 }
 
 fn unavailable(error: StoreError) -> AttemptOutcome {
-    again(error.to_string())
+    retry(error.to_string())
 }
 
 thread_local! {

@@ -174,8 +174,10 @@ impl From<String> for Stop {
 static BUILD: LazyLock<u64> = LazyLock::new(|| {
     let read = || {
         let mut file = File::open(std::env::current_exe()?)?;
-        let (metadata, mut begin) = (file.metadata()?, [0; 4096]);
-        let (size, time) = (metadata.len(), Timestamp::from(metadata.modified()?));
+        let metadata = file.metadata()?;
+        let mut begin = [0; 4096];
+        let size = metadata.len();
+        let time = Timestamp::from(metadata.modified()?);
         file.read_exact(&mut begin)?;
         let parts = [&begin[..], &size.to_le_bytes(), &time.as_millis().to_le_bytes()];
         std::io::Result::Ok(parts.into_iter().fold(NO_VALUES, hash))
@@ -187,7 +189,7 @@ static BUILD: LazyLock<u64> = LazyLock::new(|| {
 static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Called when a worker starts.
-pub(crate) fn note_start() {
+pub(crate) fn record_start() {
     LazyLock::force(&STARTED);
 }
 

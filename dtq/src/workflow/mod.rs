@@ -138,11 +138,13 @@ impl Flow {
 
     /// `parts`: the number of tasks for a call of many. `detached`: the workflow does not wait for the task.
     fn call<T: Task>(&self, calls: &impl Calls, parts: Option<u32>, detached: bool) -> Wanted {
-        let (mut tasks, limits) = (Vec::new(), ClientLimits::default());
+        let mut tasks = Vec::new();
+        let limits = ClientLimits::default();
         let added = calls.add_to(&mut tasks, limits.max_payload);
         if let Err(error) = added.and_then(|()| tasks.iter().try_for_each(|task| limits.check(task))) {
             return Wanted::Invalid(error.to_string());
         }
+
         for task in tasks.iter_mut().filter(|_| !detached) {
             // The workflow gets the error instead.
             task.policy.dead_letter = false;

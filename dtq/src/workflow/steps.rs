@@ -132,7 +132,9 @@ impl Step {
         // The workflow resumes when so many tasks have ended.
         let repeated = self.requeues.values().filter(|one| **one == requeue).count();
         let repeated = u32::try_from(repeated).unwrap_or(u32::MAX);
-        let (enqueued, mut first, mut again) = (self.enqueued(), Vec::new(), Vec::new());
+        let enqueued = self.enqueued();
+        let mut first = Vec::new();
+        let mut again = Vec::new();
         for (part, mut task) in (0..).zip(tasks) {
             let is_again = self.repeat.contains(&part);
             if let Some(step) = &mut task.step {
@@ -223,7 +225,10 @@ pub(super) fn end(task: &str, message: &Message) -> Option<StepEnd> {
     match message {
         Message::Ended(_, _, json) => Some(Ok(json.get().to_owned())),
         Message::Failed(_, _, id, status, message) | Message::Refused(_, _, id, status, message) => {
-            let (task, id, status, message) = (task.to_owned(), id.clone(), status.clone(), message.clone());
+            let task = task.to_owned();
+            let id = id.clone();
+            let status = status.clone();
+            let message = message.clone();
             Some(Err(StepError { task, id, status, message }))
         }
         _ => None,

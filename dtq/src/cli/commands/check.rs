@@ -75,7 +75,7 @@ async fn check_queue(
     loop {
         let page = unfinished.page(after, PAGE).await?;
         let reasons = stream::iter(page.tasks).map(|task| async move {
-            let reason = misfit(client, registry, &task).await?;
+            let reason = undecodable_message(client, registry, &task).await?;
             Ok::<_, StoreError>(reason.map(|reason| (task, reason)))
         });
         let found: Vec<_> = reasons.buffered(READS).try_collect().await?;
@@ -90,7 +90,11 @@ async fn check_queue(
 }
 
 /// Returns why the program cannot run a task; `None` when it can.
-async fn misfit(client: &Client, registry: &Registry, task: &TaskSummary) -> Result<Option<String>, StoreError> {
+async fn undecodable_message(
+    client: &Client,
+    registry: &Registry,
+    task: &TaskSummary,
+) -> Result<Option<String>, StoreError> {
     let Some(registration) = registry.get(&task.task) else {
         return Ok(Some(
             "this program has no task of this name; if it was renamed, add the old name to its `aliases`".into(),
@@ -100,7 +104,9 @@ async fn misfit(client: &Client, registry: &Registry, task: &TaskSummary) -> Res
         return Ok(None);
     }
     let record = client.get(&task.id).await?;
-    Ok(record.and_then(|record| (registration.keys)(&record.payload).err()).map(|error| handler::misfit(&error)))
+    Ok(record
+        .and_then(|record| (registration.keys)(&record.payload).err())
+        .map(|error| handler::undecodable_message(&error)))
 }
 
 fn print(session: &mut Session, misfits: &Misfits, json: bool) -> Done {

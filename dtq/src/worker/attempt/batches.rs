@@ -16,7 +16,7 @@ use crate::types::Delivery;
 use crate::worker::state::WorkerState;
 
 /// After each failed attempt, tasks return in batches of an eighth. So a task that makes its batch fail soon fails alone.
-const SPLIT: u32 = 8;
+const SPLIT_FACTOR: u32 = 8;
 
 /// A claimed task, until its batch starts.
 pub(super) struct Member {
@@ -34,113 +34,123 @@ pub(super) struct OpenBatch {
     since: Instant,
     members: Mutex<Vec<Member>>,
     /// Cancelled when the batch does not wait any longer.
-    waits: CancellationToken,
+    closed: CancellationToken,
 }
 
 /// The batches that take more tasks.
 #[derive(Default)]
-struct Open {
+struct OpenBatches {
     batches: HashMap<Key, Arc<OpenBatch>>,
     /// The number of their tasks.
     tasks: usize,
 }
 
-impl Open {
-    fn has(&self, it: &Arc<OpenBatch>) -> bool {
-        self.batches.get(&it.key).is_some_and(|other| Arc::ptr_eq(other, it))
+impl OpenBatches {
+    fn contains(&self, batch: &Arc<OpenBatch>) -> bool {
+        self.batches.get(&batch.key).is_some_and(|other| Arc::ptr_eq(other, batch))
     }
 
     /// Removes a batch, which starts then.
-    fn end(&mut self, it: &Arc<OpenBatch>) {
-        if self.has(it) {
-            self.batches.remove(&it.key);
-            self.tasks -= lock(&it.members).len();
-            it.waits.cancel();
+    fn close(&mut self, batch: &Arc<OpenBatch>) {
+        if self.contains(batch) {
+            self.batches.remove(&batch.key);
+            self.tasks -= lock(&batch.members).len();
+            batch.closed.cancel();
         }
     }
 }
 
 /// The batches of a worker.
 pub(crate) struct Batches {
-    open: Mutex<Open>,
+    open: Mutex<OpenBatches>,
     /// How many batches run at once.
     slots: usize,
     /// Limits the wait of all batches.
-    longest_wait: Duration,
+    max_wait: Duration,
 }
 
 impl Batches {
-    pub(crate) fn new(slots: usize, longest_wait: Duration) -> Self {
-        Self { open: Mutex::default(), slots, longest_wait }
+    pub(crate) fn new(slots: usize, max_wait: Duration) -> Self {
+        Self { open: Mutex::default(), slots, max_wait }
     }
 
     /// Adds a task to its batch. Returns the batch if the task is its first one: the caller must start it.
     pub(super) fn add(
         &self,
-        batch: &BatchOptions,
+        options: &BatchOptions,
         delivery: Delivery,
         token: CancellationToken,
     ) -> Option<Arc<OpenBatch>> {
         let failures = delivery.lease.attempt.saturating_sub(1);
-        let size = if delivery.suspect { 1 } else { (batch.size / SPLIT.saturating_pow(failures)).max(1) };
+        let size = if delivery.suspect { 1 } else { (options.size / SPLIT_FACTOR.saturating_pow(failures)).max(1) };
         let count = |size| usize::try_from(size).unwrap_or(usize::MAX);
-        let key = (delivery.task.clone(), size, Payload::without(&delivery.payload, batch.each));
+        let key = (delivery.task.clone(), size, Payload::without(&delivery.payload, options.each));
+
         let mut open = lock(&self.open);
         let joined = open.batches.get(&key).cloned();
         let is_first = joined.is_none();
-        let it = joined.unwrap_or_else(|| {
-            let (members, waits) = Default::default();
-            let it = Arc::new(OpenBatch { key: key.clone(), since: Instant::now(), members, waits });
-            open.batches.insert(key, it.clone());
-            it
+        let batch = joined.unwrap_or_else(|| {
+            let batch = Arc::new(OpenBatch {
+                key: key.clone(),
+                since: Instant::now(),
+                members: Mutex::default(),
+                closed: CancellationToken::new(),
+            });
+            open.batches.insert(key, batch.clone());
+            batch
         });
-        let mut members = lock(&it.members);
+
+        let mut members = lock(&batch.members);
         members.push(Member { delivery, token });
         let is_full = members.len() >= count(size);
         drop(members);
         open.tasks += 1;
+
         if is_full {
-            open.end(&it);
-        } else if open.tasks > self.slots.saturating_mul(count(batch.size))
+            open.close(&batch);
+        } else if open.tasks > self.slots.saturating_mul(count(options.size))
             && let Some(oldest) = open.batches.values().min_by_key(|other| other.since).cloned()
         {
             // With more tasks than its slots could run, a worker does not wait for full batches.
-            open.end(&oldest);
+            open.close(&oldest);
         }
-        is_first.then_some(it)
+        is_first.then_some(batch)
     }
 
     /// Returns the tasks of a batch when it is full, has waited long enough, makes room for another one, or the worker stops.
     /// Before that, tasks that are cancelled `leave` it.
     pub(super) async fn members(
         &self,
-        batch: &BatchOptions,
-        it: Arc<OpenBatch>,
+        options: &BatchOptions,
+        batch: Arc<OpenBatch>,
         worker: &WorkerState,
         leave: impl Fn(Member),
     ) -> Vec<Member> {
         let mut cancellations = worker.leases.cancellations();
-        let mut waited = pin!(tokio::time::sleep(batch.wait.min(self.longest_wait)));
+        let mut waited = pin!(tokio::time::sleep(options.wait.min(self.max_wait)));
+
         loop {
-            self.take_cancelled(&it).into_iter().for_each(&leave);
+            self.take_cancelled(&batch).into_iter().for_each(&leave);
             tokio::select! {
                 biased;
-                () = it.waits.cancelled() => break,
+                () = batch.closed.cancelled() => break,
                 () = worker.stopping.cancelled() => break,
                 () = &mut waited => break,
                 _ = cancellations.changed() => {}
             }
         }
-        lock(&self.open).end(&it);
-        std::mem::take(&mut *lock(&it.members))
+
+        lock(&self.open).close(&batch);
+        std::mem::take(&mut *lock(&batch.members))
     }
 
-    fn take_cancelled(&self, it: &Arc<OpenBatch>) -> Vec<Member> {
-        let (mut open, mut members) = (lock(&self.open), lock(&it.members));
+    fn take_cancelled(&self, batch: &Arc<OpenBatch>) -> Vec<Member> {
+        let mut open = lock(&self.open);
+        let mut members = lock(&batch.members);
         let (taken, left): (Vec<_>, _) =
             std::mem::take(&mut *members).into_iter().partition(|member| member.token.is_cancelled());
         *members = left;
-        if open.has(it) {
+        if open.contains(batch) {
             open.tasks -= taken.len();
         }
         taken

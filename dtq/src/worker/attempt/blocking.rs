@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use crate::internal::lock;
-use crate::worker::health::outage::shown;
+use crate::worker::health::outage::format_millis;
 
 /// How long one poll of a handler may take.
 const THRESHOLD: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ impl Handler<'_> {
         let duration = began.elapsed();
         let past_timeout = deadline.is_some_and(|deadline| deadline <= began + duration);
         if duration >= if past_timeout { THRESHOLD_AT_TIMEOUT } else { THRESHOLD } {
-            tracing::warn!(id = %self.id, function = self.function, duration = %shown(duration), past_timeout,
+            tracing::warn!(id = %self.id, function = self.function, duration = %format_millis(duration), past_timeout,
                 "an async function blocked its thread: make it a plain `fn`, or use `spawn_blocking`");
         }
         polled

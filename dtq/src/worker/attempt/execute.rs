@@ -22,7 +22,7 @@ use crate::store::{Settlement, Verdict};
 use crate::task::definition::BatchOptions;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::{Backoff, Delivery, ErrorKind, Failure};
-use crate::worker::health::outage::shown;
+use crate::worker::health::outage::format_millis;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
 use crate::worker::state::slots::Slot;
@@ -37,13 +37,13 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
-    /// `longest_wait` limits how long the tasks of a batch wait for others.
+    /// `max_batch_wait` limits how long the tasks of a batch wait for others.
     pub(crate) fn new(
         worker: Arc<WorkerState>,
         finished: mpsc::UnboundedSender<Finished>,
-        longest_wait: Duration,
+        max_batch_wait: Duration,
     ) -> Self {
-        let batches = Arc::new(Batches::new(worker.config.concurrency, longest_wait));
+        let batches = Arc::new(Batches::new(worker.config.concurrency, max_batch_wait));
         Self { worker, finished, batches }
     }
 
@@ -53,6 +53,7 @@ impl Executor {
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let isolation = self.worker.isolation.guard(&delivery);
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
+
         if delivery.suspect {
             tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,
                 "suspect started; this worker starts no other suspect until it ends or has run for ten minutes");
@@ -60,11 +61,12 @@ impl Executor {
         if let Some(batch) = def.and_then(|def| def.batch) {
             return self.join_batch(batch, delivery, token, permits);
         }
+
         let Permits { running, unsettled, functions } = permits;
         let this = self.clone();
         // Boxed, because a spawned future is moved several times.
         self.worker.tracker.spawn(Box::pin(async move {
-            let attempt = panics::caught(this.attempt(&delivery, token, running, functions)).await;
+            let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
             // After a panic outside of the handler, such as in a backoff function or in a destructor, the task's own
             // backoff is not used. Without a verdict the worker would renew the lease for ever.
             let verdict = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
@@ -84,17 +86,17 @@ impl Executor {
     /// Adds a task to its batch. The first task of a batch starts it.
     fn join_batch(&self, batch: BatchOptions, delivery: Delivery, token: CancellationToken, permits: Permits) {
         drop(permits);
-        let Some(begun) = self.batches.add(&batch, delivery, token) else { return };
+        let Some(opened) = self.batches.add(&batch, delivery, token) else { return };
         let this = self.clone();
         self.worker.tracker.spawn(Box::pin(async move {
-            let leave = |member: Member| this.return_unrun(member.delivery);
-            let members = this.batches.members(&batch, begun, &this.worker, leave).await;
+            let leave = |member: Member| this.release(member.delivery);
+            let members = this.batches.members(&batch, opened, &this.worker, leave).await;
             this.run_batch(members).await;
         }));
     }
 
     /// Returns a task that did not run to its queue, unless it was cancelled.
-    fn return_unrun(&self, delivery: Delivery) {
+    fn release(&self, delivery: Delivery) {
         let verdict = self.cancelled(&delivery).unwrap_or(Verdict::Release);
         self.finish(delivery, verdict, None);
     }
@@ -104,7 +106,7 @@ impl Executor {
         let mut outage = self.worker.outage("check tasks before their start");
         let check = outage.until_answered(|| self.worker.store().may_start(deliveries.clone()));
         match self.worker.stopping.run_until_cancelled(check).await {
-            Some(Ok(answers)) => answers,
+            Some(Ok(replies)) => replies,
             Some(Err(error)) => {
                 // Released tasks would be claimed and rejected again without end.
                 tracing::error!(%error, tasks = deliveries.len(), "tasks could not be checked before their start; starting them");
@@ -117,10 +119,10 @@ impl Executor {
     /// Returns the tasks of a batch that may still start, and releases the others.
     async fn startable(&self, members: Vec<Member>) -> Vec<Member> {
         let deliveries = members.iter().map(|member| member.delivery.clone()).collect();
-        let mut answers = self.may_start(deliveries).await.into_iter();
-        let may_start = |member: &Member| answers.next() == Some(true) && !member.token.is_cancelled();
+        let mut replies = self.may_start(deliveries).await.into_iter();
+        let may_start = |member: &Member| replies.next() == Some(true) && !member.token.is_cancelled();
         let (members, refused): (Vec<_>, Vec<_>) = members.into_iter().partition(may_start);
-        refused.into_iter().for_each(|member| self.return_unrun(member.delivery));
+        refused.into_iter().for_each(|member| self.release(member.delivery));
         members
     }
 
@@ -130,9 +132,10 @@ impl Executor {
         let Some(registration) = members.first().and_then(|member| worker.registry.get(&member.delivery.task)) else {
             return;
         };
-        let Some(Some(slot)) = worker.stopping.run_until_cancelled(worker.slots.take(registration.def.blocking)).await
+        let Some(Some(slot)) =
+            worker.stopping.run_until_cancelled(worker.slots.acquire(registration.def.blocking)).await
         else {
-            return members.into_iter().for_each(|member| self.return_unrun(member.delivery));
+            return members.into_iter().for_each(|member| self.release(member.delivery));
         };
 
         let members = self.startable(members).await;
@@ -143,7 +146,7 @@ impl Executor {
         let others = members[1..].iter().map(|member| member.delivery.payload.clone()).collect();
         // The others continue if one of them is cancelled.
         let attempt = self.run(&first, others, registration, CancellationToken::new(), slot);
-        let ended = panics::caught(attempt).await.unwrap_or_else(Some);
+        let ended = panics::catch(attempt).await.unwrap_or_else(Some);
         let mut each = match ended {
             Some(AttemptOutcome::Batch(each)) => each.into_iter().map(Some).collect(),
             ended => vec![ended; members.len()],
@@ -151,10 +154,10 @@ impl Executor {
         .into_iter();
         for Member { delivery, .. } in members {
             let Some(ended) = each.next().flatten() else {
-                self.return_unrun(delivery);
+                self.release(delivery);
                 continue;
             };
-            let decided = panics::caught(async { self.decide(&delivery, &registration.def.backoff, ended) }).await;
+            let decided = panics::catch(async { self.decide(&delivery, &registration.def.backoff, ended) }).await;
             let verdict = decided.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
             self.finish(delivery, verdict, None);
         }
@@ -197,6 +200,7 @@ impl Executor {
         if worker.stopping.is_cancelled() || token.is_cancelled() {
             return None;
         }
+
         let mut checkpoint = None;
         if delivery.resumes {
             // Boxed to keep the future of an attempt without a checkpoint small. Nearly all attempts have
@@ -206,12 +210,15 @@ impl Executor {
                 Err(failure) => return Some(AttemptOutcome::Retry { after: None, failure }),
             };
         }
-        let (states, store, reports) =
-            (worker.states.clone(), worker.client.store().clone(), worker.pending_reports.clone());
+
+        let states = worker.states.clone();
+        let store = worker.client.store().clone();
+        let reports = worker.pending_reports.clone();
         let ctx = Context::of(registration.def.name, delivery, token.clone(), states, store, reports, checkpoint);
         let returned = registration.def.blocking.then(CancellationToken::new);
         let thread = worker.slots.threads.thread(returned.as_ref());
         let call = ExecutionCall { ctx: ctx.clone(), payload: delivery.payload.clone(), others, thread };
+
         let lease = &delivery.lease;
         // At the level `ERROR`, so that filters keep it.
         let span = tracing::error_span!(target: "dtq::attempt", "attempt", task = registration.def.name,
@@ -219,15 +226,17 @@ impl Executor {
             otel.name = Empty, otel.kind = Empty);
         traces::attempt_begins(&span, registration.def.name, delivery);
         tracing::debug!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, "started");
+
         let handler = || worker.registry.run(registration, call).instrument(span.clone());
         let began = Instant::now();
         let identity = Handler { function: registration.def.name, id: &lease.task_id };
         let ended = run_handler(worker, identity, &token, delivery.policy.timeout, handler).await;
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
+
         match returned.filter(|returned| !returned.is_cancelled()) {
             Some(returned) => {
-                worker.slots.keep(slot, returned, delivery.task.clone(), lease.task_id.to_string());
+                worker.slots.keep_while_hanging(slot, returned, delivery.task.clone(), lease.task_id.to_string());
             }
             None => drop(slot),
         }
@@ -268,11 +277,14 @@ impl Executor {
         {
             return cancelled;
         }
+
         let failure = ended.failure().cloned();
         let verdict = policy::decide(ended, lease.attempt, &delivery.policy, backoff, fastrand::f64());
         if let Some(failure) = failure {
             let retry_in = match &verdict {
-                Verdict::Retry { delay, .. } | Verdict::RateLimited { delay, .. } => Some(shown(*delay).to_string()),
+                Verdict::Retry { delay, .. } | Verdict::RateLimited { delay, .. } => {
+                    Some(format_millis(*delay).to_string())
+                }
                 _ => None,
             };
             tracing::warn!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, error = ?failure.message,

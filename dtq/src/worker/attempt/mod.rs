@@ -40,8 +40,9 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
             None => std::future::pending().await,
         }
     };
+
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let mut running = pin!(worker.client.scope(panics::caught_in(handler)));
+    let mut running = pin!(worker.client.scope(panics::catch_handler(handler)));
     tokio::select! {
         biased;
         ended = poll_fn(|cx| identity.watch(deadline, || running.as_mut().poll(cx))) => Some(ended),

@@ -13,7 +13,7 @@ use crate::store::{BATCH, Result, Settled, Settlement, Verdict};
 use crate::types::Status;
 use crate::worker::by_queue::by_queue;
 use crate::worker::health::outage::Outage;
-use crate::worker::health::supervise::contain;
+use crate::worker::health::supervise::catch_panic;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{self, UnsettledPermit};
 
@@ -29,42 +29,96 @@ const MAX_CALLS: usize = 4;
 
 /// On a cluster, the finished attempts of a queue free their capacity after this time without progress. Otherwise the outage
 /// of their queue could stop the claims from all others.
-const STALL: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Settles finished attempts until all senders are dropped.
 pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedReceiver<Finished>) {
-    by_queue(finished, |one| one.settlement.delivery.lease.task_id.queue(), |of_queue| run_queue(worker, of_queue))
-        .await;
+    by_queue(
+        finished,
+        |attempt| attempt.settlement.delivery.lease.task_id.queue(),
+        |of_queue| run_queue(worker, of_queue),
+    )
+    .await;
 }
 
 async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<Finished>) {
     let is_cluster = worker.store().cluster().is_some();
-    let (mut received, mut waiting, mut permits) = (Vec::new(), Vec::new(), Vec::new());
+    let mut backlog = Backlog::default();
     let mut calls = FuturesUnordered::new();
-    let (mut open, mut unsettled) = (true, 0);
-    while open || unsettled > 0 {
+    let mut received = Vec::new();
+
+    while !backlog.is_done() {
+        let may_stall = is_cluster && backlog.holds_capacity();
         tokio::select! {
             biased;
-            Some(settled) = calls.next() => {
-                unsettled -= settled;
-                capacity::free(permits.drain(permits.len().min(unsettled)..));
-            }
-            count = finished.recv_many(&mut received, BATCH), if open => open = count > 0,
-            () = async { tokio::time::sleep(STALL).await }, if is_cluster && !permits.is_empty() => permits.clear(),
+            Some(count) = calls.next() => backlog.mark_settled(count),
+            count = finished.recv_many(&mut received, BATCH), if !backlog.is_closed => backlog.is_closed = count == 0,
+            () = async { tokio::time::sleep(STALL_TIMEOUT).await }, if may_stall => backlog.free_capacity(),
         }
-        if calls.is_empty() && (1..BATCH).contains(&(waiting.len() + received.len())) {
+        backlog.extend(received.drain(..));
+
+        if calls.is_empty() && backlog.has_partial_batch() {
             // Tasks that were claimed together often end together. Yield once, so that they share a batch.
             tokio::task::yield_now().await;
-            received.extend(std::iter::from_fn(|| finished.try_recv().ok()));
+            backlog.extend(std::iter::from_fn(|| finished.try_recv().ok()));
         }
-        unsettled += received.len();
-        for one in received.drain(..) {
-            waiting.push(one.settlement);
-            permits.extend(one.unsettled);
+
+        while let Some(batch) = backlog.next_batch(calls.len()) {
+            calls.push(settle(worker, batch));
         }
-        while calls.is_empty() && !waiting.is_empty() || waiting.len() >= BATCH && calls.len() < MAX_CALLS {
-            calls.push(settle(worker, waiting.drain(..waiting.len().min(BATCH)).collect()));
+    }
+}
+
+/// The finished attempts of one queue that the store has not settled yet.
+#[derive(Default)]
+struct Backlog {
+    /// The settlements that were not sent yet.
+    unsent: Vec<Settlement>,
+    /// The number of settlements that are unsent or in flight.
+    unsettled: usize,
+    /// The capacity that these attempts still use. Permits are interchangeable.
+    permits: Vec<UnsettledPermit>,
+    /// True when no more attempts can arrive.
+    is_closed: bool,
+}
+
+impl Backlog {
+    fn extend(&mut self, attempts: impl Iterator<Item = Finished>) {
+        for attempt in attempts {
+            self.unsent.push(attempt.settlement);
+            self.unsettled += 1;
+            self.permits.extend(attempt.unsettled);
         }
+    }
+
+    fn has_partial_batch(&self) -> bool {
+        (1..BATCH).contains(&self.unsent.len())
+    }
+
+    /// Takes the batch to send next. A partial batch is sent only when no call is in flight.
+    fn next_batch(&mut self, calls_in_flight: usize) -> Option<Vec<Settlement>> {
+        let size = self.unsent.len().min(BATCH);
+        let max_calls = if size == BATCH { MAX_CALLS } else { 1 };
+        (size > 0 && calls_in_flight < max_calls).then(|| self.unsent.drain(..size).collect())
+    }
+
+    /// Records that a call has settled `count` attempts, and frees their capacity.
+    fn mark_settled(&mut self, count: usize) {
+        self.unsettled -= count;
+        let kept = self.permits.len().min(self.unsettled);
+        capacity::free(self.permits.drain(kept..));
+    }
+
+    fn holds_capacity(&self) -> bool {
+        !self.permits.is_empty()
+    }
+
+    fn free_capacity(&mut self) {
+        self.permits.clear();
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_closed && self.unsettled == 0
     }
 }
 
@@ -73,18 +127,19 @@ async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
     let mut outage = worker.outage("settle");
     if !try_send(worker, &settlements, &mut outage).await {
         // One rejected settlement must not affect the others. A batch of one was already rejected.
-        for one in &settlements {
-            let rejected = settlements.len() == 1 || !try_send(worker, std::slice::from_ref(one), &mut outage).await;
+        for settlement in &settlements {
+            let rejected =
+                settlements.len() == 1 || !try_send(worker, std::slice::from_ref(settlement), &mut outage).await;
             worker.settlement_failed.fetch_or(rejected, Ordering::AcqRel);
         }
     }
-    settlements.iter().for_each(|one| worker.leases.remove(&one.delivery.lease));
+    settlements.iter().for_each(|settlement| worker.leases.remove(&settlement.delivery.lease));
     settlements.len()
 }
 
 /// Returns true if the store has applied the settlements. A panic counts as a rejection.
 async fn try_send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> bool {
-    matches!(contain("settle", send(worker, settlements, outage)).await, Some(Ok(())))
+    matches!(catch_panic("settle", send(worker, settlements, outage)).await, Some(Ok(())))
 }
 
 /// Sends settlements until the store applies or rejects them. A retry is safe, because an applied settlement has no
@@ -95,27 +150,32 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
         let _pending = worker.liveness.call("settle tasks");
         worker.store().settle(settlements.to_vec()).await
     };
-    let answers = outage.until_answered(call).await.inspect_err(|error| {
-        let tasks: Vec<_> = settlements.iter().map(|one| &one.delivery.lease.task_id).collect();
+    let replies = outage.until_answered(call).await.inspect_err(|error| {
+        let tasks: Vec<_> = settlements.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
         tracing::error!(%error, ?tasks, "attempts could not be settled together; those that cannot be settled \
             one by one run again when their leases expire");
     })?;
+
     worker.pruner.count(settlements);
     // The settlements are applied, even if the program's log subscriber panics.
-    contain("settle", async { settlements.iter().zip(answers).for_each(|(one, answer)| log(one, answer)) }).await;
+    catch_panic("settle", async {
+        settlements.iter().zip(replies).for_each(|(settlement, reply)| log(settlement, reply));
+    })
+    .await;
     Ok(())
 }
 
-fn log(one: &Settlement, answer: Settled) {
-    let (id, attempt) = (&one.delivery.lease.task_id, one.delivery.lease.attempt);
-    let task = one.delivery.task.as_str();
-    match answer {
+fn log(settlement: &Settlement, reply: Settled) {
+    let id = &settlement.delivery.lease.task_id;
+    let attempt = settlement.delivery.lease.attempt;
+    let task = settlement.delivery.task.as_str();
+    match reply {
         Settled::Stale => tracing::warn!(
             %id, task, attempt,
             "lease lost: this attempt's settlement was rejected (was the worker paused longer than its lease?)"
         ),
         Settled::Applied(status @ (Status::Failed | Status::DeadLettered)) => {
-            let error = match &one.verdict {
+            let error = match &settlement.verdict {
                 Verdict::Failed { failure } => failure.to_string(),
                 _ => String::new(),
             };

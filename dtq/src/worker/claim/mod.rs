@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::attempt::execute::Executor;
 use super::config::{QueueOrder, WorkerConfig};
+use super::health::outage::Outage;
 use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
@@ -51,6 +52,7 @@ impl ClaimLoop {
         let for_functions = capacity.for_functions(executor.worker.slots.functions.clone());
         let loops = [(functions, for_functions), (others, capacity)];
         let used = loops.into_iter().filter(|(queues, _)| !queues.is_empty());
+
         let claim_loop = |(queues, capacity)| Self {
             executor: executor.clone(),
             monitor: monitor.for_another_loop(),
@@ -81,83 +83,86 @@ impl ClaimLoop {
     /// nothing outside of its `select!` while a round is pending.
     async fn claim_tasks(&self) {
         let stopping = &self.worker().stopping;
-        let mut outage = self.worker().outage("claim tasks");
+        let mut state = LoopState::new(self.worker().outage("claim tasks"), self.functions.request());
         let mut rounds = FuturesUnordered::new();
-        let mut max_rounds = 1;
-        // The results of the rounds that ended while others were running.
-        let mut found = Found::default();
-        // True after a wait, which may have taken a notification, until the next round.
-        let mut notified = false;
-        let mut thread = self.functions.request();
+
         loop {
             self.idle.store(false, Ordering::Relaxed);
             let redeliver = self.queues.iter().any(|queue| queue.redelivery_is_due(Instant::now()));
             if redeliver {
                 // Such a round runs alone.
-                max_rounds = 1;
+                state.max_rounds = 1;
             }
-            let least = if rounds.is_empty() { 1 } else { BATCH };
+
+            let min_permits = if rounds.is_empty() { 1 } else { BATCH };
             let round = tokio::select! {
                 biased;
                 () = stopping.cancelled() => break,
                 Some(round) = rounds.next() => round,
-                Some(mut permits) = self.capacity.some(least, BATCH), if rounds.len() < max_rounds => {
-                    self.functions.reserve(&mut permits, &mut thread, &self.capacity);
-                    rounds.push(self.round(permits, redeliver, std::mem::take(&mut notified)));
+                Some(mut permits) = self.capacity.acquire(min_permits, BATCH), if rounds.len() < state.max_rounds => {
+                    self.functions.reserve(&mut permits, &mut state.thread, &self.capacity);
+                    rounds.push(self.round(permits, redeliver, std::mem::take(&mut state.notified)));
                     continue;
                 }
             };
-            max_rounds = if round.full { MAX_ROUNDS } else { 1 };
-            if round.needs_threads {
-                thread.start();
-            }
-            found.add(&round.found);
-            let idle = rounds.is_empty() && !found.more;
-            self.idle.store(idle, Ordering::Relaxed);
-            let result = match round.failed {
-                Some(error) => Err(error),
-                None if idle => self.wait(&found, &mut thread).await.map(|woken| notified = woken),
-                None => Ok(()),
-            };
-            match result {
-                Ok(()) => outage.over(),
-                Err(error) => {
-                    let pause = outage.failed(&error);
-                    // A failing queue must not delay the others.
-                    if idle {
-                        stopping.run_until_cancelled(tokio::time::sleep(pause)).await;
-                    }
+            self.finish_round(&mut state, round, rounds.is_empty()).await;
+        }
+
+        while rounds.next().await.is_some() {}
+        if state.notified {
+            let _ = tokio::time::timeout(NOTIFY_TIMEOUT, self.check_all(self.queues.iter())).await;
+        }
+    }
+
+    /// Records the result of a round. If it was the last pending one and the queues are empty, waits for new tasks, or pauses
+    /// after a failure.
+    async fn finish_round(&self, state: &mut LoopState, round: Round, is_last: bool) {
+        state.record(&round);
+        let idle = is_last && !state.remaining.more;
+        self.idle.store(idle, Ordering::Relaxed);
+
+        let result = match round.failed {
+            Some(error) => Err(error),
+            None if idle => self.wait(&state.remaining, &mut state.thread).await.map(|woken| state.notified = woken),
+            None => Ok(()),
+        };
+        match result {
+            Ok(()) => state.outage.over(),
+            Err(error) => {
+                let pause = state.outage.failed(&error);
+                // A failing queue must not delay the others.
+                if idle {
+                    self.worker().stopping.run_until_cancelled(tokio::time::sleep(pause)).await;
                 }
             }
-            if rounds.is_empty() {
-                found = Found::default();
-            }
         }
-        while rounds.next().await.is_some() {}
-        if notified {
-            let _ = tokio::time::timeout(NOTIFY_TIMEOUT, self.check_all(self.queues.iter())).await;
+
+        if is_last {
+            state.remaining = Remaining::default();
         }
     }
 
     /// Waits for a notification, a timeout or the requested thread, or until the worker can claim a suspect. Returns false
     /// if the worker stops first.
-    async fn wait(&self, found: &Found, thread: &mut ThreadRequest) -> Result<bool> {
+    async fn wait(&self, remaining: &Remaining, thread: &mut ThreadRequest) -> Result<bool> {
         let worker = self.worker();
         let poll = worker.config.poll_interval();
-        let timeout = found.next_due.unwrap_or(poll).min(poll);
+        let timeout = remaining.next_due.unwrap_or(poll).min(poll);
         let queues = self.queues.iter().map(|queue| queue.name.clone()).collect();
         let mut wait = Wait { queues, timeout, unknown: worker.unknown_tasks.names() };
         if thread.is_started() {
             wait.unknown.extend_from_slice(&self.functions.names);
         }
+
         let woken = async {
             tokio::select! {
                 biased;
                 () = thread.granted() => Ok(()),
-                () = worker.isolation.free(), if found.suspects => Ok(()),
+                () = worker.isolation.free(), if remaining.suspects => Ok(()),
                 waited = worker.store().wait(wait) => waited,
             }
         };
+
         self.monitor.call_started(Instant::now() + timeout);
         let _pending = worker.liveness.blocking_call("wait for tasks", timeout);
         let waited = worker.stopping.run_until_cancelled(woken).await.transpose()?;
@@ -187,15 +192,21 @@ impl ClaimLoop {
     /// Claims zero tasks from a queue. This starts the runs of schedules that are due, and notifies another worker if
     /// tasks are ready.
     async fn check(&self, queue: &Queue) {
-        match self.claim(queue, Wanted::default()).await {
+        match self.claim(queue, ClaimOptions::default()).await {
             Ok(claimed) => drop(self.start_runs(&claimed.due_schedules).await),
             // The claims of the main loop report outages.
             Err(error) => tracing::debug!(queue = %queue.name, %error, "schedules could not be checked; retrying"),
         }
     }
 
+    /// Starts the runs of due schedules. Returns true if there were any.
     async fn start_runs(&self, due: &[DueSchedule]) -> bool {
-        schedule_runs::start_due(self.worker().store(), &self.worker().liveness, due, &self.failed_runs).await
+        let worker = self.worker();
+        for schedule in due {
+            let _pending = worker.liveness.call("start scheduled runs");
+            schedule_runs::start(worker.store(), schedule, &self.failed_runs).await;
+        }
+        !due.is_empty()
     }
 
     /// Claims from each queue until `permits` are used up, which are at most a batch.
@@ -210,28 +221,30 @@ impl ClaimLoop {
             let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
             let isolation = if redeliver { None } else { self.worker().isolation.try_claim() };
             let functions = self.functions.limit(&permits);
-            let wanted = Wanted { max: permits.count(), functions, accepts_suspect: isolation.is_some(), redeliver };
-            match self.claim(queue, wanted).await {
+            let options =
+                ClaimOptions { max: permits.count(), functions, accepts_suspect: isolation.is_some(), redeliver };
+            match self.claim(queue, options).await {
                 Ok(claimed) => {
                     // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit.
                     let has_reclaimed = claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
                     let is_limited = isolation.is_some() && !has_reclaimed;
-                    round.found.suspects |= claimed.has_suspects && !is_limited;
-                    round.found.more |= claimed.more;
+                    round.remaining.suspects |= claimed.has_suspects && !is_limited;
+                    round.remaining.more |= claimed.more;
                     round.needs_threads |= claimed.needs_threads;
                     round.full |= claimed.more && claimed.deliveries.len() == BATCH;
-                    round.found.next_due = earliest([round.found.next_due, claimed.next_due, claimed.next_upkeep]);
+                    round.remaining.next_due =
+                        earliest([round.remaining.next_due, claimed.next_due, claimed.next_upkeep]);
                     self.start(claimed.deliveries, &mut permits);
                     drop(isolation);
                     // A run of a schedule creates a ready task, which this worker may claim next.
-                    round.found.more |= self.start_runs(&claimed.due_schedules).await;
+                    round.remaining.more |= self.start_runs(&claimed.due_schedules).await;
                 }
                 Err(error) => round.failed = Some(error),
             }
             if permits.count() == 0 {
                 // This worker has no capacity for the remaining queues. If it was notified, it notifies
                 // another worker.
-                round.found.more = true;
+                round.remaining.more = true;
                 if notified {
                     self.check_all(queues).await;
                 }
@@ -251,13 +264,14 @@ impl ClaimLoop {
         }
     }
 
-    async fn claim(&self, queue: &Queue, wanted: Wanted) -> Result<Claimed> {
-        let Wanted { max, functions, accepts_suspect, redeliver } = wanted;
+    async fn claim(&self, queue: &Queue, options: ClaimOptions) -> Result<Claimed> {
+        let ClaimOptions { max, functions, accepts_suspect, redeliver } = options;
         let worker = self.worker();
         self.monitor.call_started(Instant::now());
         let _pending = worker.liveness.call("claim tasks");
         queue.declare_limits(worker.store()).await?;
         failpoint::reach("claim", "before");
+
         // A worker without capacity could not run what it reclaims, and the owner may still come back.
         let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| max > 0);
         let claim = Claim {
@@ -272,6 +286,7 @@ impl ClaimLoop {
         if reclaim_until.is_some() {
             failpoint::reach("reclaim", "applied");
         }
+
         match &claimed {
             Ok(claimed) => {
                 self.monitor.call_succeeded();
@@ -326,9 +341,35 @@ pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &Qu
     }
 }
 
+/// What the claim loop carries from one round to the next.
+struct LoopState {
+    outage: Outage,
+    /// How many rounds may be pending.
+    max_rounds: usize,
+    /// The combined results of the rounds that overlapped.
+    remaining: Remaining,
+    /// True after a wait, which may have taken a notification, until the next round.
+    notified: bool,
+    thread: ThreadRequest,
+}
+
+impl LoopState {
+    fn new(outage: Outage, thread: ThreadRequest) -> Self {
+        Self { outage, max_rounds: 1, remaining: Remaining::default(), notified: false, thread }
+    }
+
+    fn record(&mut self, round: &Round) {
+        self.max_rounds = if round.full { MAX_ROUNDS } else { 1 };
+        if round.needs_threads {
+            self.thread.start();
+        }
+        self.remaining.add(&round.remaining);
+    }
+}
+
 /// The tasks that one claim asks for; none by default. [`Claim`] describes the fields.
 #[derive(Default)]
-struct Wanted {
+struct ClaimOptions {
     max: usize,
     functions: Option<FunctionLimit>,
     accepts_suspect: bool,
@@ -339,7 +380,7 @@ struct Wanted {
 /// The result of a claim round.
 #[derive(Default)]
 struct Round {
-    found: Found,
+    remaining: Remaining,
     /// A claim returned a whole batch, and more tasks are ready.
     full: bool,
     /// A claim skipped plain functions, because no thread was free.
@@ -350,7 +391,7 @@ struct Round {
 
 /// The work that claims have left in their queues.
 #[derive(Default)]
-struct Found {
+struct Remaining {
     /// More tasks may be ready.
     more: bool,
     /// Suspects wait for a worker that holds no reclaimed task.
@@ -359,7 +400,7 @@ struct Found {
     next_due: Option<Duration>,
 }
 
-impl Found {
+impl Remaining {
     fn add(&mut self, other: &Self) {
         self.more |= other.more;
         self.suspects |= other.suspects;

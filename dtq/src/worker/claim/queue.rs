@@ -69,6 +69,7 @@ impl Queue {
             DeclaredLimits { concurrency: def.concurrency, rate: def.rate.map(with_burst), groups }
         };
         let tasks = names.map(|(name, def)| (name.to_owned(), limits(def))).collect();
+
         let has_schedules = registry.schedules().iter().any(|spec| *spec.id.queue() == name);
         let state = State {
             paused: false,
@@ -85,7 +86,8 @@ impl Queue {
     /// Returns an error only if the first declaration fails, because a claim could exceed the limits before
     /// it. Later failures are logged.
     pub(crate) async fn declare_limits(&self, store: &dyn Store) -> Result<()> {
-        let (now, due) = (Instant::now(), lock(&self.state).declare_at);
+        let now = Instant::now();
+        let due = lock(&self.state).declare_at;
         if self.limits.tasks.is_empty() || due.is_some_and(|due| now < due) {
             return Ok(());
         }
@@ -106,9 +108,10 @@ impl Queue {
         state.has_schedules |= !claimed.due_schedules.is_empty();
         state.schedules_checked = Instant::now();
         if std::mem::replace(&mut state.paused, claimed.paused) != claimed.paused {
-            match claimed.paused {
-                true => tracing::info!(queue = %self.name, "queue paused; running tasks continue"),
-                false => tracing::info!(queue = %self.name, "queue resumed"),
+            if claimed.paused {
+                tracing::info!(queue = %self.name, "queue paused; running tasks continue");
+            } else {
+                tracing::info!(queue = %self.name, "queue resumed");
             }
         }
     }
@@ -162,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_redelivery_is_requested_at_once_and_every_second_until_a_lease_has_passed() {
-        let (queue, began) = (Queue::new(QueueName::default(), 1, &Registry::empty()), Instant::now());
+        let queue = Queue::new(QueueName::default(), 1, &Registry::empty());
+        let began = Instant::now();
         let lease = Duration::from_secs(30);
         assert!(!queue.redelivery_is_due(began));
         queue.reply_lost(lease, began);

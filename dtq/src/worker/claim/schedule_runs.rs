@@ -7,41 +7,30 @@ use crate::internal::{failpoint, lock};
 use crate::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
 use crate::store::{DueSchedule, RunOutcome, ScheduleRun, Store};
 use crate::types::{MissedRunPolicy, OverlapPolicy, ScheduleId, ScheduleSpec, Timestamp};
-use crate::worker::health::liveness::Liveness;
 
 /// Schedules whose last run failed to start. The failure is logged once.
 pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;
 
-/// Starts the due runs. Returns true if there were any. If one fails, the next claim of any worker returns the run
-/// again.
-pub(crate) async fn start_due(
-    store: &dyn Store,
-    liveness: &Liveness,
-    due: &[DueSchedule],
-    failed: &FailedRuns,
-) -> bool {
-    for one in due {
-        let id = &one.schedule.spec.id;
-        let _pending = liveness.call("start scheduled runs");
-        match run_schedule(store, one).await {
-            Ok(()) => drop(lock(failed).remove(id)),
-            Err(error) if lock(failed).insert(id.clone()) => {
-                tracing::warn!(schedule = %id, error, "a scheduled run could not be started; retrying");
-            }
-            Err(_) => {}
+/// Starts the due runs of a schedule, and logs a failure. The next claim of any worker then returns the schedule again.
+pub(crate) async fn start(store: &dyn Store, due: &DueSchedule, failed: &FailedRuns) {
+    let id = &due.schedule.spec.id;
+    match try_start(store, due).await {
+        Ok(()) => drop(lock(failed).remove(id)),
+        Err(error) if lock(failed).insert(id.clone()) => {
+            tracing::warn!(schedule = %id, error, "a scheduled run could not be started; retrying");
         }
+        Err(_) => {}
     }
-    !due.is_empty()
 }
 
-/// Starts the due runs of one schedule.
-async fn run_schedule(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
+async fn try_start(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
     let id = &due.schedule.spec.id;
     // This worker may be older than the worker that declared the schedule, or lack the feature `time-zones`.
     let run = compute(due).map_err(|error| error.to_string())?;
     failpoint::reach("run_schedule", "before");
     let missed = run.missed;
     let outcome = store.run_schedule(run).await.map_err(|error| error.to_string())?;
+
     if missed > 0 && outcome != RunOutcome::Stale {
         tracing::warn!(schedule = %id, missed, "runs of a schedule were missed: no worker could start them in time");
     }
@@ -58,10 +47,11 @@ async fn run_schedule(store: &dyn Store, due: &DueSchedule) -> Result<(), String
 }
 
 /// Computes which runs of a schedule to start now, and its next run.
-fn compute(one: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
-    let DueSchedule { schedule, now } = one;
+fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
+    let DueSchedule { schedule, now } = due_schedule;
     let recurrence = Recurrence::from_timing(&schedule.spec.timing)?;
     let spec = &schedule.spec;
+
     let first = match schedule.next {
         Some(next) if next <= *now => Some(next),
         // The store returns a schedule before its next run if the clock was set back.
@@ -73,6 +63,7 @@ fn compute(one: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
         next => Due { runs: Vec::new(), count: 0, next },
     };
     let runs: Vec<_> = runs.into_iter().filter(|run| !is_skipped(spec, *run, *now)).collect();
+
     Ok(ScheduleRun {
         id: spec.id.clone(),
         revision: schedule.revision,
@@ -109,7 +100,7 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     /// An hourly schedule with the next run at 01:00, `minutes` after midnight.
-    fn tick(missed: MissedRunPolicy, overlap: OverlapPolicy, minutes: i64) -> DueSchedule {
+    fn hourly(missed: MissedRunPolicy, overlap: OverlapPolicy, minutes: i64) -> DueSchedule {
         let spec = ScheduleSpec {
             id: "a".parse().unwrap(),
             timing: Timing::Cron { expression: "0 * * * *".into(), zone: "UTC".into() },
@@ -138,40 +129,40 @@ mod tests {
         DueSchedule { schedule, now: Timestamp::from_millis(minutes * 60_000) }
     }
 
-    fn computed(tick: &DueSchedule) -> (usize, Option<i64>, Option<i64>) {
-        let run = compute(tick).unwrap();
-        assert_eq!((run.revision, run.from), (tick.schedule.revision, tick.schedule.next));
-        (run.tasks.len(), run.latest.map(|tick| tick.as_millis() / HOUR), run.next.map(|next| next.as_millis() / HOUR))
+    fn computed(due: &DueSchedule) -> (usize, Option<i64>, Option<i64>) {
+        let run = compute(due).unwrap();
+        assert_eq!((run.revision, run.from), (due.schedule.revision, due.schedule.next));
+        (run.tasks.len(), run.latest.map(|run| run.as_millis() / HOUR), run.next.map(|next| next.as_millis() / HOUR))
     }
 
     #[test]
     fn a_run_in_time_starts_one_task_with_every_policy() {
         for missed in [MissedRunPolicy::Skip, MissedRunPolicy::Once, MissedRunPolicy::All] {
-            assert_eq!(computed(&tick(missed, OverlapPolicy::Allow, 60)), (1, Some(1), Some(2)));
-            assert_eq!(computed(&tick(missed, OverlapPolicy::Allow, 61)), (1, Some(1), Some(2)));
+            assert_eq!(computed(&hourly(missed, OverlapPolicy::Allow, 60)), (1, Some(1), Some(2)));
+            assert_eq!(computed(&hourly(missed, OverlapPolicy::Allow, 61)), (1, Some(1), Some(2)));
         }
     }
 
     #[test]
     fn the_policy_decides_how_many_missed_runs_start() {
         // At 05:30.
-        assert_eq!(computed(&tick(MissedRunPolicy::Skip, OverlapPolicy::Allow, 330)), (0, None, Some(6)));
-        assert_eq!(computed(&tick(MissedRunPolicy::Once, OverlapPolicy::Allow, 330)), (1, Some(5), Some(6)));
-        assert_eq!(computed(&tick(MissedRunPolicy::All, OverlapPolicy::Allow, 330)), (5, Some(5), Some(6)));
-        assert_eq!(computed(&tick(MissedRunPolicy::All, OverlapPolicy::Skip, 330)), (1, Some(5), Some(6)));
+        assert_eq!(computed(&hourly(MissedRunPolicy::Skip, OverlapPolicy::Allow, 330)), (0, None, Some(6)));
+        assert_eq!(computed(&hourly(MissedRunPolicy::Once, OverlapPolicy::Allow, 330)), (1, Some(5), Some(6)));
+        assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Allow, 330)), (5, Some(5), Some(6)));
+        assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Skip, 330)), (1, Some(5), Some(6)));
         // At 05:00 the run of that time is not missed.
-        assert_eq!(computed(&tick(MissedRunPolicy::Skip, OverlapPolicy::Allow, 300)), (1, Some(5), Some(6)));
+        assert_eq!(computed(&hourly(MissedRunPolicy::Skip, OverlapPolicy::Allow, 300)), (1, Some(5), Some(6)));
         let year = 365 * 24 * 60;
-        assert_eq!(computed(&tick(MissedRunPolicy::All, OverlapPolicy::Allow, year)).0, MissedRunPolicy::MAX_RUNS);
+        assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Allow, year)).0, MissedRunPolicy::MAX_RUNS);
     }
 
     #[test]
     fn a_task_with_the_default_retention_is_kept_until_the_next_run() {
         let hours_kept = |expression: &str, retention| {
-            let mut tick = tick(MissedRunPolicy::Once, OverlapPolicy::Allow, 60);
-            tick.schedule.spec.timing = Timing::Cron { expression: expression.into(), zone: "UTC".into() };
-            tick.schedule.spec.policy.retention = retention;
-            compute(&tick).unwrap().tasks[0].policy.retention.as_secs() / 3600
+            let mut due = hourly(MissedRunPolicy::Once, OverlapPolicy::Allow, 60);
+            due.schedule.spec.timing = Timing::Cron { expression: expression.into(), zone: "UTC".into() };
+            due.schedule.spec.policy.retention = retention;
+            compute(&due).unwrap().tasks[0].policy.retention.as_secs() / 3600
         };
         let by_default = |expression| hours_kept(expression, Policy::DEFAULT.retention);
         assert_eq!(["* * * * *", "0 1 * * *", "0 1 1 * *"].map(by_default), [1, 24, 7 * 24]);
@@ -180,13 +171,13 @@ mod tests {
 
     /// Returns the minute of the next run after the clock was set back to `minute`. The latest run was at 05:00.
     fn next_after_step(timing: &Timing, minute: i64) -> i64 {
-        let mut tick = tick(MissedRunPolicy::All, OverlapPolicy::Allow, minute);
+        let mut due = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, minute);
         let last = Timestamp::from_millis(5 * HOUR);
-        tick.schedule.spec.timing = timing.clone();
-        tick.schedule.last = Some(last);
-        tick.schedule.next = Recurrence::from_timing(timing).unwrap().next_after(last);
+        due.schedule.spec.timing = timing.clone();
+        due.schedule.last = Some(last);
+        due.schedule.next = Recurrence::from_timing(timing).unwrap().next_after(last);
 
-        let run = compute(&tick).unwrap();
+        let run = compute(&due).unwrap();
         assert_eq!((run.tasks.len(), run.missed), (0, 0));
         run.next.unwrap().as_millis() / 60_000
     }
@@ -203,8 +194,9 @@ mod tests {
 
     #[test]
     fn the_first_run_is_after_the_creation() {
-        let mut fresh = tick(MissedRunPolicy::All, OverlapPolicy::Allow, 60);
-        (fresh.schedule.next, fresh.schedule.since) = (None, Timestamp::from_millis(HOUR));
+        let mut fresh = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, 60);
+        fresh.schedule.next = None;
+        fresh.schedule.since = Timestamp::from_millis(HOUR);
         assert_eq!(computed(&fresh), (0, None, Some(2)));
     }
 }

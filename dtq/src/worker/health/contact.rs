@@ -12,7 +12,7 @@ use crate::internal::lock;
 use crate::types::{QueueName, Timestamp};
 
 /// The minimum contact time if heartbeat timeouts are shorter. Every live worker reconnects within this time.
-const RETURN: Duration = Duration::from_secs(2);
+const RECONNECT_TIME: Duration = Duration::from_secs(2);
 
 /// The period of successful heartbeats without a gap, in the store's time. Each queue has its own, because the nodes of a
 /// cluster have their own outages and clocks.
@@ -49,7 +49,7 @@ impl StoreContact {
     /// short. A claim that arrives later may have been delayed by an outage.
     pub(crate) fn reclaims_until(&self, queue: &QueueName) -> Option<Timestamp> {
         let Span { first, latest } = *lock(&self.spans).get(queue)?;
-        let long_enough = latest.since(first) >= self.heartbeat_timeout.max(RETURN);
+        let long_enough = latest.since(first) >= self.heartbeat_timeout.max(RECONNECT_TIME);
         long_enough.then(|| latest.plus(self.longest_gap()))
     }
 

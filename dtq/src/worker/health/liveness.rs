@@ -14,7 +14,7 @@ use crate::internal::lock;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a store call can take during an outage, with the default time limits: to connect, load the library and run.
-const LONGEST_CALL: Duration = Duration::from_secs(20);
+const MAX_CALL_TIME: Duration = Duration::from_secs(20);
 
 /// Reports whether the loops of a worker make progress, for probes that restart the process. Cheap to clone.
 ///
@@ -67,7 +67,7 @@ impl Liveness {
 
     /// Records the start of a store call that blocks for up to `block`.
     pub(crate) fn blocking_call(&self, doing: &'static str, block: Duration) -> PendingCall<'_> {
-        self.expect_within(doing, block + LONGEST_CALL)
+        self.expect_within(doing, block + MAX_CALL_TIME)
     }
 
     /// Records that the worker waits for something that should happen within `time`.
@@ -127,7 +127,7 @@ mod tests {
         let claim = liveness.call("claim");
         assert!(liveness.is_alive());
 
-        pass(&liveness, LONGEST_CALL + MINUTE + Duration::from_secs(1));
+        pass(&liveness, MAX_CALL_TIME + MINUTE + Duration::from_secs(1));
         drop(liveness.call("renew"));
         assert_eq!(liveness.stalled(), Some("claim"), "the progress of other loops does not count");
         drop(claim);

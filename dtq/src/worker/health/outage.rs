@@ -8,21 +8,21 @@ use crate::internal::{backoff, lock};
 use crate::store::{Result, StoreError};
 
 /// The longest pause between two retries. A loop continues within two such pauses after the store's return.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Outages that follow each other within this time are logged as one.
-const CALM: Duration = Duration::from_secs(10);
+const MERGE_WINDOW: Duration = Duration::from_secs(10);
 
 /// An outage that lasts this long is always logged, and so is a new reason that lasts this long.
-const LASTING: Duration = Duration::from_secs(1);
+const MIN_LOGGED_DURATION: Duration = Duration::from_secs(1);
 
 /// The interval at which repeated outages are logged. It also applies to a reason that returns within an
 /// outage.
-const REMINDER: Duration = Duration::from_secs(60);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Formats a duration for a log line, in whole milliseconds.
-pub(crate) fn shown(duration: Duration) -> humantime::FormattedDuration {
+pub(crate) fn format_millis(duration: Duration) -> humantime::FormattedDuration {
     let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     humantime::format_duration(Duration::from_millis(millis))
 }
@@ -53,7 +53,7 @@ struct State {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reason {
     /// The store does not reply. The exact error often changes while a server restarts.
-    Away,
+    Unreachable,
     /// The store rejects calls for now. The text is the remedy.
     Refused(&'static str),
     /// An operator must act: a password was changed, or a file was moved.
@@ -63,7 +63,7 @@ enum Reason {
 impl From<&StoreError> for Reason {
     fn from(error: &StoreError) -> Self {
         match error {
-            StoreError::Unreachable { .. } | StoreError::Timeout { .. } => Self::Away,
+            StoreError::Unreachable { .. } | StoreError::Timeout { .. } => Self::Unreachable,
             StoreError::Refused { remedy, .. } => Self::Refused(remedy),
             _ => Self::Unusable,
         }
@@ -84,12 +84,14 @@ impl State {
         self.failing += usize::from(first_of_loop);
         let since = *self.since.get_or_insert(now);
         let (_, seen_since) = *self.reason.insert(self.reason.filter(|seen| seen.0 == reason).unwrap_or((reason, now)));
-        let reminds = passed(self.logged_at, REMINDER);
+
+        let reminds = passed(self.logged_at, REMINDER_INTERVAL);
         let line = match self.logged.last() {
-            None => (passed(self.over, CALM) || reminds || passed(Some(since), LASTING)).then_some(LogLine::Outage),
+            None => (passed(self.over, MERGE_WINDOW) || reminds || passed(Some(since), MIN_LOGGED_DURATION))
+                .then_some(LogLine::Outage),
             Some(latest) if *latest == reason => None,
             // While a store stops or starts, loops see different errors.
-            Some(_) => (passed(Some(seen_since), LASTING) && (reminds || !self.logged.contains(&reason)))
+            Some(_) => (passed(Some(seen_since), MIN_LOGGED_DURATION) && (reminds || !self.logged.contains(&reason)))
                 .then_some(LogLine::OtherReason),
         };
         if line.is_some() {
@@ -149,7 +151,7 @@ impl Outage {
     /// Records and logs a failed call. Returns the pause before the next retry.
     pub(crate) fn failed(&mut self, error: &StoreError) -> Duration {
         self.log(error);
-        let pause = backoff::growing_pause(FIRST_PAUSE, LONGEST_PAUSE, self.tries, fastrand::f64());
+        let pause = backoff::exponential_pause(FIRST_PAUSE, MAX_PAUSE, self.tries, fastrand::f64());
         self.tries = self.tries.saturating_add(1);
         pause
     }
@@ -172,7 +174,7 @@ impl Outage {
     /// Records a successful call. Logs the end of an outage.
     pub(crate) fn over(&mut self) {
         if let Some(since) = self.leave() {
-            let after = shown(since.elapsed());
+            let after = format_millis(since.elapsed());
             tracing::info!(%after, "the store works again");
         }
     }
@@ -203,47 +205,50 @@ mod tests {
         let mut outage = Outage::new("test", &Arc::default());
         let pauses: Vec<_> = (0..50).map(|_| outage.failed(&down)).collect();
         assert!(pauses[0] <= Duration::from_millis(100));
-        assert!(pauses.iter().all(|pause| *pause <= LONGEST_PAUSE));
-        assert!(pauses[49] >= LONGEST_PAUSE / 2);
+        assert!(pauses.iter().all(|pause| *pause <= MAX_PAUSE));
+        assert!(pauses[49] >= MAX_PAUSE / 2);
     }
 
     const LOOP_BEGINS: bool = true;
 
     #[test]
     fn an_outage_is_logged_once_for_all_loops_until_it_ends_for_all() {
-        let (mut state, now) = (State::default(), Instant::now());
-        assert_eq!(state.fails(now, LOOP_BEGINS, Reason::Away), Some(LogLine::Outage));
-        assert_eq!(state.fails(now, false, Reason::Away), None);
-        assert_eq!(state.fails(now, LOOP_BEGINS, Reason::Away), None);
+        let mut state = State::default();
+        let now = Instant::now();
+        assert_eq!(state.fails(now, LOOP_BEGINS, Reason::Unreachable), Some(LogLine::Outage));
+        assert_eq!(state.fails(now, false, Reason::Unreachable), None);
+        assert_eq!(state.fails(now, LOOP_BEGINS, Reason::Unreachable), None);
         assert_eq!(state.works(now), None);
         assert_eq!(state.works(now), Some(now));
-        assert!(state.fails(now + CALM, LOOP_BEGINS, Reason::Away).is_some(), "the calm period is over");
+        assert!(state.fails(now + MERGE_WINDOW, LOOP_BEGINS, Reason::Unreachable).is_some(), "the calm period is over");
     }
 
     #[test]
     fn a_new_reason_is_logged_once_it_lasts() {
-        let (mut state, now) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let now = Instant::now();
         let mut fails = |millis, reason| state.fails(now + Duration::from_millis(millis), millis == 0, reason);
-        assert_eq!(fails(0, Reason::Away), Some(LogLine::Outage));
+        assert_eq!(fails(0, Reason::Unreachable), Some(LogLine::Outage));
         assert_eq!(fails(100, Reason::Refused("wait")), None);
-        assert_eq!(fails(900, Reason::Away), None);
+        assert_eq!(fails(900, Reason::Unreachable), None);
         assert_eq!(fails(1000, Reason::Refused("wait")), None, "two loops see different errors");
         assert_eq!(fails(2000, Reason::Refused("wait")), Some(LogLine::OtherReason));
         assert_eq!(fails(9000, Reason::Refused("wait")), None);
         assert_eq!(fails(9100, Reason::Refused("free some disk space")), None);
         assert_eq!(fails(10_100, Reason::Refused("free some disk space")), Some(LogLine::OtherReason));
-        assert_eq!(fails(11_000, Reason::Away), None);
-        assert_eq!(fails(13_000, Reason::Away), None, "this reason was logged before");
-        assert_eq!(fails(70_100, Reason::Away), Some(LogLine::OtherReason));
+        assert_eq!(fails(11_000, Reason::Unreachable), None);
+        assert_eq!(fails(13_000, Reason::Unreachable), None, "this reason was logged before");
+        assert_eq!(fails(70_100, Reason::Unreachable), Some(LogLine::OtherReason));
     }
 
     /// Returns the number of log lines in an hour if the store fails for `lasting`, once in each `every`.
     fn logged_in_an_hour(every: Duration, lasting: Duration) -> usize {
-        let (mut state, began) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let began = Instant::now();
         let breaks = (0..).map(|n| began + every * n).take_while(|now| now.duration_since(began).as_secs() < 3600);
         let logged = breaks.map(|now| {
-            let logged = state.fails(now, LOOP_BEGINS, Reason::Away).is_some();
-            let logged = state.fails(now + lasting, false, Reason::Away).is_some() || logged;
+            let logged = state.fails(now, LOOP_BEGINS, Reason::Unreachable).is_some();
+            let logged = state.fails(now + lasting, false, Reason::Unreachable).is_some() || logged;
             state.works(now + lasting);
             usize::from(logged)
         });

@@ -64,9 +64,9 @@ impl Readiness {
             // Started calls do not wake this loop. A call that starts now ends the readiness after the
             // threshold at the earliest.
             let latest = Instant::now() + self.threshold;
-            let next_look = status.ready_until(self.threshold).filter(|_| ready).unwrap_or(latest);
+            let next_check = status.ready_until(self.threshold).filter(|_| ready).unwrap_or(latest);
             // An error means that the sender is gone. It has set `stopped` before.
-            let _ = tokio::time::timeout_at(next_look.into(), self.status.changed()).await;
+            let _ = tokio::time::timeout_at(next_check.into(), self.status.changed()).await;
         }
     }
 
@@ -101,7 +101,7 @@ impl WorkerStatus {
 pub(crate) struct LoopMonitor {
     status: watch::Sender<WorkerStatus>,
     /// The index of the loop.
-    at: usize,
+    index: usize,
     threshold: Duration,
 }
 
@@ -109,19 +109,19 @@ impl LoopMonitor {
     pub(crate) fn new(threshold: Duration) -> Self {
         Self {
             status: watch::Sender::new(WorkerStatus { loops: vec![LoopStatus::default()], stopped: false }),
-            at: 0,
+            index: 0,
             threshold,
         }
     }
 
     /// Creates the monitor of another loop. The worker is ready if all of its loops are.
     pub(crate) fn for_another_loop(&self) -> Self {
-        let mut at = 0;
+        let mut index = 0;
         self.status.send_modify(|status| {
-            at = status.loops.len();
+            index = status.loops.len();
             status.loops.push(LoopStatus::default());
         });
-        Self { status: self.status.clone(), at, threshold: self.threshold }
+        Self { status: self.status.clone(), index, threshold: self.threshold }
     }
 
     pub(crate) fn readiness(&self) -> Readiness {
@@ -131,7 +131,7 @@ impl LoopMonitor {
     /// Records the start of a store call that should return by `due`.
     pub(crate) fn call_started(&self, due: Instant) {
         self.status.send_if_modified(|status| {
-            status.loops[self.at].trying_since.get_or_insert(due);
+            status.loops[self.index].trying_since.get_or_insert(due);
             false
         });
     }
@@ -140,7 +140,7 @@ impl LoopMonitor {
     pub(crate) fn call_succeeded(&self) {
         self.status.send_if_modified(|status| {
             let was_ready = status.is_ready(self.threshold);
-            status.loops[self.at] = LoopStatus { begun: true, trying_since: None };
+            status.loops[self.index] = LoopStatus { begun: true, trying_since: None };
             !was_ready && status.is_ready(self.threshold)
         });
     }
@@ -198,7 +198,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiting_handle_notices_the_threshold() {
-        let (_heart, mut readiness) = trying_for(THRESHOLD - Duration::from_millis(50));
+        let (_monitor, mut readiness) = trying_for(THRESHOLD - Duration::from_millis(50));
         assert_eq!(readiness.changed().await, Some(true));
         assert_eq!(readiness.changed().await, Some(false));
     }

@@ -11,14 +11,14 @@ use tokio::sync::oneshot;
 /// Runs a loop until it returns. If it panics, logs an error and starts it again.
 pub(crate) async fn supervise<F: Future<Output = ()>>(name: &'static str, mut start: impl FnMut() -> F) {
     const PAUSE: Duration = Duration::from_millis(500);
-    while contain(name, start()).await.is_none() {
+    while catch_panic(name, start()).await.is_none() {
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Runs a part of the named loop. If it panics, logs an error and returns `None`. A loop that has work waiting in
 /// memory wraps each batch in this, because a restart would drop that work.
-pub(crate) async fn contain<T>(name: &'static str, part: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn catch_panic<T>(name: &'static str, part: impl Future<Output = T>) -> Option<T> {
     let output = AssertUnwindSafe(part).catch_unwind().await.ok();
     if output.is_none() {
         // The cause may be the program's log subscriber, which would panic again.

@@ -78,9 +78,11 @@ async fn renew(worker: &WorkerState, store: &dyn Store) {
 
 /// Waits for cancellation requests while tasks are running. Sends no request while the worker is idle.
 async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
-    let (leases, leaving) = (&worker.leases, &worker.leaving);
+    let leases = &worker.leases;
+    let leaving = &worker.leaving;
     let mut outage = worker.outage("watch for cancellations");
-    let (mut after, mut wait) = (None, CANCELLATION_WAIT);
+    let mut after = None;
+    let mut wait = CANCELLATION_WAIT;
     loop {
         if leases.count() == 0 {
             // This loop calls the store only while tasks are running.
@@ -92,7 +94,8 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
         match answer {
             Ok(cancellations) => {
                 outage.over();
-                (after, wait) = (cancellations.next, CANCELLATION_WAIT);
+                after = cancellations.next;
+                wait = CANCELLATION_WAIT;
                 leases.cancel_requested(cancellations.tasks);
                 if cancellations.incomplete {
                     leases.renew_at_once(|_| true);
@@ -101,7 +104,8 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
             Err(error) => {
                 // After a failure, request all known cancellations again rather than miss one. Do not
                 // wait for new ones, so that the end of the outage is noticed at once.
-                (after, wait) = (None, Duration::ZERO);
+                after = None;
+                wait = Duration::ZERO;
                 pause(worker, outage.failed(&error)).await;
             }
         }
@@ -111,7 +115,8 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
 /// Sends heartbeats until the worker leaves. On a cluster each queue has its own, so that the outage of one node does not
 /// silence the worker on the others.
 async fn beat(worker: &WorkerState, store: &dyn Store) {
-    let (queues, ttl) = (worker.config.queue_names(), worker.config.heartbeat_timeout());
+    let queues = worker.config.queue_names();
+    let ttl = worker.config.heartbeat_timeout();
     let heartbeat = |holding| store.heartbeat(Heartbeat { worker: worker.info(), ttl, holding });
     if let Some(cluster) = store.cluster() {
         let of_queues = queues.iter().map(|queue| {

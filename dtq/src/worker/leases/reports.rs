@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::context::progress::{ReportBuffer, Written};
+use crate::context::progress::{ReportBuffer, SendResult};
 use crate::store::{BATCH, Report, Result, Store};
 use crate::worker::by_queue::by_queue;
 use crate::worker::health::outage::Outage;
-use crate::worker::health::supervise::contain;
+use crate::worker::health::supervise::catch_panic;
 use crate::worker::state::WorkerState;
 
 /// The pause between two calls, unless an attempt waits for its report.
@@ -23,14 +23,14 @@ struct Sent {
 }
 
 impl Sent {
-    fn answer(&self, written: Written) {
+    fn answer(&self, written: SendResult) {
         self.reports.done(self.revision, written);
     }
 }
 
 impl Drop for Sent {
     fn drop(&mut self) {
-        self.answer(Written::Refused("the report was not sent".into()));
+        self.answer(SendResult::Refused("the report was not sent".into()));
     }
 }
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(worker: &WorkerState, store: &dyn Store) {
                 let _ = sender.send(attempt);
             }
             // An elapsed timeout means that no attempt waits.
-            let _ = tokio::time::timeout(PAUSE, worker.pending_reports.urged()).await;
+            let _ = tokio::time::timeout(PAUSE, worker.pending_reports.wait_until_urgent()).await;
         }
     };
     tokio::join!(
@@ -54,9 +54,10 @@ pub(crate) async fn run(worker: &WorkerState, store: &dyn Store) {
 }
 
 async fn run_queue(worker: &WorkerState, store: &dyn Store, mut attempts: mpsc::UnboundedReceiver<Arc<ReportBuffer>>) {
-    let (mut outage, mut batch) = (worker.outage("send reports"), Vec::new());
+    let mut outage = worker.outage("send reports");
+    let mut batch = Vec::new();
     while attempts.recv_many(&mut batch, BATCH).await > 0 {
-        contain("reports", send_batch(store, std::mem::take(&mut batch), &mut outage)).await;
+        catch_panic("reports", send_batch(store, std::mem::take(&mut batch), &mut outage)).await;
     }
 }
 
@@ -74,7 +75,7 @@ async fn send_batch(store: &dyn Store, batch: Vec<Arc<ReportBuffer>>, outage: &m
         let alone = send(store, std::slice::from_ref(report), std::slice::from_ref(sent), outage).await;
         if let Err(error) = alone {
             tracing::warn!(id = %report.lease.task_id, %error, "report rejected by the store");
-            sent.answer(Written::Refused(error.to_string()));
+            sent.answer(SendResult::Refused(error.to_string()));
         }
     }
 }
@@ -84,7 +85,7 @@ async fn send_batch(store: &dyn Store, batch: Vec<Arc<ReportBuffer>>, outage: &m
 async fn send(store: &dyn Store, reports: &[Report], sent: &[Sent], outage: &mut Outage) -> Result<()> {
     let answers = outage.until_answered(|| store.report(reports.to_vec())).await?;
     for (sent, kept) in sent.iter().zip(answers) {
-        sent.answer(if kept { Written::Kept } else { Written::Lost });
+        sent.answer(if kept { SendResult::Stored } else { SendResult::Lost });
     }
     Ok(())
 }

@@ -71,19 +71,19 @@ impl Capacity {
         if self.is_shared { free.div_ceil(2) } else { free }
     }
 
-    /// Waits for `least` permits, and takes all free ones up to `most`. Cancel safe.
-    pub(crate) async fn some(&self, least: usize, most: usize) -> Option<Permits> {
+    /// Waits for `min` permits, and takes all free ones up to `max`. Cancel safe.
+    pub(crate) async fn acquire(&self, min: usize, max: usize) -> Option<Permits> {
         // Functions of other queues may take a permit between these two steps.
-        if self.free() >= least
-            && let Some(permits) = self.take(most)
+        if self.free() >= min
+            && let Some(permits) = self.try_acquire(max)
         {
             return Some(permits);
         }
         // These are kept while it waits for the rest, because another claim loop may take all permits that become free.
-        let mut permits = self.wait_for(u32::try_from(least).ok()?).await?;
+        let mut permits = self.wait_for(u32::try_from(min).ok()?).await?;
         // Let other tasks that end now free their permits, too.
         tokio::task::yield_now().await;
-        if let Some(more) = self.take(most.saturating_sub(least)) {
+        if let Some(more) = self.try_acquire(max.saturating_sub(min)) {
             permits.merge(more);
         }
         Some(permits)
@@ -99,15 +99,15 @@ impl Capacity {
         Some(Permits { running, unsettled, functions })
     }
 
-    /// Takes the free permits, up to `most`. Returns `None` if there are none.
-    pub(crate) fn take(&self, most: usize) -> Option<Permits> {
-        let count = u32::try_from(self.free().min(most)).ok().filter(|&count| count > 0)?;
-        let take = |permits: &Arc<Semaphore>| permits.clone().try_acquire_many_owned(count).ok();
+    /// Takes the free permits, up to `max`. Returns `None` if there are none.
+    pub(crate) fn try_acquire(&self, max: usize) -> Option<Permits> {
+        let count = u32::try_from(self.free().min(max)).ok().filter(|&count| count > 0)?;
+        let try_acquire = |permits: &Arc<Semaphore>| permits.clone().try_acquire_many_owned(count).ok();
         let functions = match &self.functions {
-            Some(functions) => Some(take(functions)?),
+            Some(functions) => Some(try_acquire(functions)?),
             None => None,
         };
-        Some(Permits { running: take(&self.running)?, unsettled: take(&self.unsettled)?, functions })
+        Some(Permits { running: try_acquire(&self.running)?, unsettled: try_acquire(&self.unsettled)?, functions })
     }
 }
 
@@ -139,7 +139,8 @@ impl Permits {
 
     /// Splits off the permits of one task. Returns `None` if none are left.
     pub(crate) fn split(&mut self, needs_thread: bool) -> Option<Self> {
-        let (running, unsettled) = (self.running.split(1)?, self.unsettled.split(1)?);
+        let running = self.running.split(1)?;
+        let unsettled = self.unsettled.split(1)?;
         let functions = self.functions.as_mut().filter(|_| needs_thread).and_then(|functions| functions.split(1));
         Some(Self { running, unsettled, functions })
     }
@@ -166,24 +167,24 @@ mod tests {
 
     #[test]
     fn a_claim_leaves_half_of_the_free_slots_to_subscribers() {
-        let reserved = |slots| capacity(slots, 0).shared(true).take(100).unwrap().count();
+        let reserved = |slots| capacity(slots, 0).shared(true).try_acquire(100).unwrap().count();
         assert_eq!([1, 2, 64].map(reserved), [1, 1, 32]);
     }
 
     #[test]
     fn a_finished_task_frees_its_slot_and_the_number_of_unsettled_tasks_is_limited() {
         let capacity = capacity(2, 1);
-        let mut permits = capacity.take(5).unwrap();
+        let mut permits = capacity.try_acquire(5).unwrap();
         assert_eq!((permits.count(), capacity.free()), (2, 0));
         let first = permits.split(false).unwrap().unsettled;
         assert_eq!(capacity.free(), 1, "one task has ended, one runs");
         drop(permits.running);
         let second = permits.unsettled;
         assert_eq!(capacity.free(), 1, "two tasks have ended; one more may be unsettled");
-        let third = capacity.take(5).unwrap().unsettled;
-        assert!(capacity.take(1).is_none(), "nothing runs, but three tasks are unsettled");
+        let third = capacity.try_acquire(5).unwrap().unsettled;
+        assert!(capacity.try_acquire(1).is_none(), "nothing runs, but three tasks are unsettled");
         free([first, third].into_iter());
-        assert_eq!(capacity.take(5).unwrap().count(), 2);
+        assert_eq!(capacity.try_acquire(5).unwrap().count(), 2);
         drop(second);
     }
 
@@ -191,22 +192,22 @@ mod tests {
     async fn a_loop_that_waits_gets_a_permit_although_another_takes_all_free_ones() {
         let capacity = capacity(2, 2);
         let functions = capacity.for_functions(Arc::new(Semaphore::new(1)));
-        let all = capacity.take(2).unwrap();
-        let mut waiting = Box::pin(functions.some(1, 2));
+        let all = capacity.try_acquire(2).unwrap();
+        let mut waiting = Box::pin(functions.acquire(1, 2));
         assert!((&mut waiting).now_or_never().is_none());
         drop(all);
-        assert_eq!(capacity.take(2).unwrap().count(), 1);
+        assert_eq!(capacity.try_acquire(2).unwrap().count(), 1);
         assert_eq!(waiting.await.unwrap().count(), 1);
     }
 
     #[tokio::test]
     async fn a_dropped_wait_takes_no_permits() {
         let capacity = capacity(3, 0);
-        let mut permits = capacity.some(1, 2).await.unwrap();
+        let mut permits = capacity.acquire(1, 2).await.unwrap();
         assert_eq!(permits.count(), 2);
-        assert!(capacity.some(2, 3).now_or_never().is_none());
+        assert!(capacity.acquire(2, 3).now_or_never().is_none());
         assert_eq!(capacity.free(), 1);
-        let more = capacity.some(2, 3);
+        let more = capacity.acquire(2, 3);
         drop(permits.split(false));
         assert_eq!(more.await.unwrap().count(), 2);
     }

@@ -65,6 +65,7 @@ impl Isolation {
 
     /// Returns the guard of a suspect message, or `None` if a reclaimed task or another suspect is running. Pending claims
     /// do not count, because a busy worker always has one.
+    #[cfg(feature = "subscribers")]
     pub(crate) fn try_start_message(&self) -> Option<IsolationGuard> {
         self.try_guard(false)
     }
@@ -97,7 +98,7 @@ impl Drop for IsolationGuard {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "subscribers"))]
 mod tests {
     use super::*;
     use crate::types::Lease;
@@ -106,7 +107,9 @@ mod tests {
     #[test]
     fn a_running_task_keeps_suspects_waiting_until_its_probation_ends() {
         for (is_suspect, probation) in [(false, PROBATION), (true, SUSPECT_PROBATION)] {
-            let (isolation, leases, began) = (Isolation::default(), HeldLeases::default(), Instant::now());
+            let isolation = Isolation::default();
+            let leases = HeldLeases::default();
+            let began = Instant::now();
             let lease = Lease { task_id: "default:5-1000-0".parse().unwrap(), attempt: 3, token: String::new() };
             leases.add(lease, None, Some(isolation.guard_reclaimed(is_suspect)));
 

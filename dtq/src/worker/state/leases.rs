@@ -47,7 +47,7 @@ struct State {
 }
 
 /// An upper bound for the time until the reply of a claim arrives.
-const LONGEST_CLAIM: Duration = Duration::from_secs(30);
+const MAX_CLAIM_TIME: Duration = Duration::from_secs(30);
 
 impl HeldLeases {
     /// Adds a lease, and returns the cancellation token for its handler.
@@ -80,9 +80,10 @@ impl HeldLeases {
     /// Renews the leases of tasks whose cancellation was requested at once. A lease that is added later is
     /// included.
     pub(crate) fn cancel_requested(&self, tasks: Vec<TaskId>) {
-        let (now, tasks) = (Instant::now(), HashSet::<_>::from_iter(tasks));
+        let now = Instant::now();
+        let tasks = HashSet::<_>::from_iter(tasks);
         let mut state = lock(&self.state);
-        state.cancelled.retain(|_, requested| now.duration_since(*requested) < LONGEST_CLAIM);
+        state.cancelled.retain(|_, requested| now.duration_since(*requested) < MAX_CLAIM_TIME);
         state.cancelled.extend(tasks.iter().map(|task| (task.clone(), now)));
         drop(state);
         self.renew_at_once(|lease| tasks.contains(&lease.task_id));

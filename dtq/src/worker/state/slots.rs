@@ -78,7 +78,7 @@ impl Slots {
     }
 
     /// Waits for a free slot and takes it, for a message or a batch. Returns `None` if hanging functions use all slots.
-    pub(crate) async fn take(&self, for_function: bool) -> Option<Slot<'_>> {
+    pub(crate) async fn acquire(&self, for_function: bool) -> Option<Slot<'_>> {
         let acquire = async {
             let function = if for_function { Some(self.functions.clone().acquire_owned().await.ok()?) } else { None };
             let permit = self.free.clone().acquire_owned().await.ok()?;
@@ -87,7 +87,7 @@ impl Slots {
         tokio::select! {
             biased;
             slot = acquire => slot,
-            () = self.all_hang() => None,
+            () = self.wait_until_all_hang() => None,
         }
     }
 
@@ -107,13 +107,14 @@ impl Slots {
     }
 
     /// Waits until a slot is free, and returns the number of free slots. Takes none.
-    pub(crate) async fn some_free(&self) -> usize {
+    #[cfg(feature = "subscribers")]
+    pub(crate) async fn wait_for_free(&self) -> usize {
         drop(self.free.acquire().await);
         self.free.available_permits()
     }
 
     /// Waits until hanging functions use all slots.
-    async fn all_hang(&self) {
+    async fn wait_until_all_hang(&self) {
         let _ = self.hanging.subscribe().wait_for(|&hanging| hanging >= self.count).await;
     }
 
@@ -128,7 +129,7 @@ impl Slots {
     pub(crate) async fn watch(&self, monitor: LoopMonitor, liveness: &Liveness) {
         loop {
             monitor.call_succeeded();
-            self.all_hang().await;
+            self.wait_until_all_hang().await;
             monitor.call_started(Instant::now());
             let _pending = liveness.expect_within("free a slot from hanging functions", Duration::ZERO);
             self.usable().await;
@@ -136,7 +137,7 @@ impl Slots {
     }
 
     /// Keeps the slot of a hanging function until `returned` fires.
-    pub(crate) fn keep(
+    pub(crate) fn keep_while_hanging(
         self: &Arc<Self>,
         Slot { permit, .. }: Slot<'_>,
         returned: CancellationToken,

@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 use crate::internal::lock;
 use crate::store::{Result, Store, Verdict};
 use crate::types::{Delivery, ErrorKind, Failure};
-use crate::worker::health::outage::shown;
+use crate::worker::health::outage::format_millis;
 
 /// How often the worker checks the tasks of an unknown name within the timeout.
-const LOOKS: u32 = 24;
+const CHECKS_PER_TIMEOUT: u32 = 24;
 
 /// The shortest and the longest time for which claims skip an unknown name.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3600));
 
 /// The most names that claims skip. Tasks with further names are snoozed instead.
-const MOST: usize = 1000;
+const MAX_NAMES: usize = 1000;
 
 /// The delay of such a snooze.
-const SNOOZE: Duration = Duration::from_secs(60);
+const SNOOZE_DELAY: Duration = Duration::from_secs(60);
 
 /// The names of claimed tasks that this worker does not know.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ struct Seen {
 impl UnknownTasks {
     /// Creates the list. `timeout` is the time that a task may wait for a worker that has its task function.
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self { names: Mutex::default(), timeout, pause: (timeout / LOOKS).clamp(PAUSE.0, PAUSE.1) }
+        Self { names: Mutex::default(), timeout, pause: (timeout / CHECKS_PER_TIMEOUT).clamp(PAUSE.0, PAUSE.1) }
     }
 
     /// Returns the names that the next claim skips.
@@ -63,10 +63,7 @@ impl UnknownTasks {
         {
             return Verdict::Failed { failure: self.failure(&delivery.task) };
         }
-        match self.skip(delivery) {
-            true => Verdict::Release,
-            false => Verdict::Snooze { delay: SNOOZE },
-        }
+        if self.skip(delivery) { Verdict::Release } else { Verdict::Snooze { delay: SNOOZE_DELAY } }
     }
 
     /// Returns false for a while after the first claim of the name: after a deployment, workers that have the
@@ -77,12 +74,13 @@ impl UnknownTasks {
 
     /// Lets claims skip the tasks of this name for a while. Returns false if there are too many names.
     fn skip(&self, delivery: &Delivery) -> bool {
-        let (mut names, now) = (lock(&self.names), Instant::now());
+        let mut names = lock(&self.names);
+        let now = Instant::now();
         if let Some(seen) = names.get_mut(&delivery.task) {
             seen.last = now;
             return true;
         }
-        if names.len() >= MOST {
+        if names.len() >= MAX_NAMES {
             return false;
         }
         tracing::warn!(task = %delivery.task, queue = %delivery.lease.task_id.queue(), "unknown task returned to its queue");
@@ -95,7 +93,7 @@ impl UnknownTasks {
             "no task named {name:?} is registered in a live worker of this queue (the timeout for unknown tasks is {}): if it \
              was renamed, add the old name to its `aliases`; if it is in a library, check that its crate is linked in; then \
              requeue it",
-            shown(self.timeout)
+            format_millis(self.timeout)
         );
         Failure::new(ErrorKind::UnknownTask, message)
     }

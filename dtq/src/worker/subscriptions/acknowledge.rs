@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::subscribed::Subscribed;
+use super::subscription::Subscription;
 use crate::internal::lock;
 use crate::store::messages::{Ending, Settling};
 use crate::store::{Result, StoreError};
@@ -15,50 +15,53 @@ use crate::types::{ErrorKind, Incoming, SubscriptionForm};
 use crate::worker::health::subscriber_stats::SubscriberStats;
 
 /// Settles a message. Retries until the server applies it or the worker has stopped.
-pub(crate) async fn settle(subscribed: &Arc<Subscribed>, message: &Incoming, ending: Ending) {
-    if ending == Ending::Release && subscribed.worker.stopping.is_cancelled() {
-        subscribed.reading_over.cancelled().await;
+pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, ending: Ending) {
+    if ending == Ending::Release && subscription.worker.stopping.is_cancelled() {
+        subscription.reader_stopped.cancelled().await;
     }
-    let def = subscribed.def();
+
+    let def = subscription.def();
     let delayed_copy = match &ending {
         Ending::Later { delay, counted } if def.retries_in_process() && def.form != SubscriptionForm::Claiming => {
             Some((*delay, *counted))
         }
         _ => None,
     };
+
     // A copy in this process is lost in a crash, so the original is acknowledged first. The worker logs this
     // risk when it starts.
     let sent = if delayed_copy.is_some() { Ending::Ack } else { ending.clone() };
-    match persist(subscribed, message, Sent::Ending(&sent)).await {
-        Some(Settling::Done) => done(subscribed, message, &ending),
+    match persist(subscription, message, Sent::Ending(&sent)).await {
+        Some(Settling::Done) => done(subscription, message, &ending),
         Some(Settling::Lost) => {
-            lost(subscribed, message);
+            lost(subscription, message);
             return;
         }
         None => {
-            subscribed.worker.settlement_failed.store(true, Ordering::Release);
+            subscription.worker.settlement_failed.store(true, Ordering::Release);
             return;
         }
     }
+
     if let Some((delay, counted)) = delayed_copy {
-        keep_copy(subscribed.clone(), message.clone(), delay, counted);
+        keep_copy(subscription.clone(), message.clone(), delay, counted);
     }
 }
 
 /// Returns a suspect to its source before its handler has started. Its attempt does not count.
-pub(super) async fn release_suspect(subscribed: &Subscribed, message: &Incoming) {
-    if persist(subscribed, message, Sent::Ending(&Ending::Release)).await.is_none() {
-        subscribed.worker.settlement_failed.store(true, Ordering::Release);
+pub(super) async fn release_suspect(subscription: &Subscription, message: &Incoming) {
+    if persist(subscription, message, Sent::Ending(&Ending::Release)).await.is_none() {
+        subscription.worker.settlement_failed.store(true, Ordering::Release);
     }
 }
 
 /// Keeps a copy until its delay is over. If the worker stops first, the copy is sent early rather than lost.
-fn keep_copy(subscribed: Arc<Subscribed>, message: Incoming, delay: Duration, counted: bool) {
-    let tracker = subscribed.worker.tracker.clone();
+fn keep_copy(subscription: Arc<Subscription>, message: Incoming, delay: Duration, counted: bool) {
+    let tracker = subscription.worker.tracker.clone();
     tracker.spawn(async move {
-        subscribed.reading_over.run_until_cancelled(tokio::time::sleep(delay)).await;
-        if persist(&subscribed, &message, Sent::Copy { counted }).await.is_none() {
-            subscribed.worker.settlement_failed.store(true, Ordering::Release);
+        subscription.reader_stopped.run_until_cancelled(tokio::time::sleep(delay)).await;
+        if persist(&subscription, &message, Sent::Copy { counted }).await.is_none() {
+            subscription.worker.settlement_failed.store(true, Ordering::Release);
         }
     });
 }
@@ -72,19 +75,19 @@ enum Sent<'a> {
 
 /// Sends an ending or a copy, and retries until the server applies it. Returns `None` if the worker stopped
 /// first. A retry is safe, because it can only create a duplicate.
-async fn persist(subscribed: &Subscribed, message: &Incoming, sent: Sent<'_>) -> Option<Settling> {
-    let mut outage = subscribed.outage("settle messages");
+async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>) -> Option<Settling> {
+    let mut outage = subscription.outage("settle messages");
     let mut may_be_applied = false;
     loop {
-        let answer = match sent {
-            Sent::Ending(ending) => subscribed.inbox.settle(message, ending).await,
-            Sent::Copy { counted } => subscribed.inbox.put_back(message, counted).await.map(|()| Settling::Done),
+        let reply = match sent {
+            Sent::Ending(ending) => subscription.inbox.settle(message, ending).await,
+            Sent::Copy { counted } => subscription.inbox.put_back(message, counted).await.map(|()| Settling::Done),
         };
-        let pause = match answer {
-            Ok(answer) => {
+        let pause = match reply {
+            Ok(reply) => {
                 outage.over();
                 // The fence also rejects the repetition of an ending that was applied. Its copy must still be kept.
-                return Some(if may_be_applied { Settling::Done } else { answer });
+                return Some(if may_be_applied { Settling::Done } else { reply });
             }
             // Also retry rejected calls. An operator can solve the problem, such as a dead letter destination
             // of the wrong type, and the message must not be lost.
@@ -93,14 +96,18 @@ async fn persist(subscribed: &Subscribed, message: &Incoming, sent: Sent<'_>) ->
                 outage.failed(&error)
             }
         };
-        subscribed.worker.leaving.run_until_cancelled(tokio::time::sleep(pause)).await?;
+        subscription.worker.leaving.run_until_cancelled(tokio::time::sleep(pause)).await?;
     }
 }
 
-fn done(subscribed: &Subscribed, message: &Incoming, ending: &Ending) {
-    let def = subscribed.def();
-    count(&mut lock(&subscribed.stats), ending, def.dead_letter.is_some());
-    let (subscriber, source, id, attempt) = (def.name, &message.source, message.id.as_deref(), message.attempt());
+fn done(subscription: &Subscription, message: &Incoming, ending: &Ending) {
+    let def = subscription.def();
+    count(&mut lock(&subscription.stats), ending, def.dead_letter.is_some());
+
+    let subscriber = def.name;
+    let source = &message.source;
+    let id = message.id.as_deref();
+    let attempt = message.attempt();
     match ending {
         Ending::Dead { kind, reason } => {
             let kind = kind.as_str();
@@ -137,10 +144,10 @@ fn count(stats: &mut SubscriberStats, ending: &Ending, keeps_dead_letters: bool)
     }
 }
 
-fn lost(subscribed: &Subscribed, message: &Incoming) {
-    lock(&subscribed.stats).lost += 1;
+fn lost(subscription: &Subscription, message: &Incoming) {
+    lock(&subscription.stats).lost += 1;
     tracing::warn!(
-        subscriber = subscribed.def().name,
+        subscriber = subscription.def().name,
         source = message.source,
         id = message.id.as_deref(),
         attempt = message.attempt(),
@@ -150,7 +157,7 @@ fn lost(subscribed: &Subscribed, message: &Incoming) {
 
 /// Settles a message when its handler requests it.
 #[async_trait]
-impl Settle for Subscribed {
+impl Settle for Subscription {
     async fn settle(&self, message: &Incoming, ending: Ending) -> Result<Settling, StoreError> {
         self.in_progress.end(message.id.as_deref());
         let ending = match ending {

@@ -9,8 +9,8 @@ use tracing::Instrument;
 
 use super::acknowledge;
 use super::ending::{decide, over_max_attempts};
-use super::ordering::Turn;
-use super::subscribed::Subscribed;
+use super::ordering::Ticket;
+use super::subscription::Subscription;
 use crate::handler::panics;
 use crate::internal::lock;
 use crate::store::messages::Ending;
@@ -19,9 +19,9 @@ use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Incoming};
 use crate::worker::attempt::blocking::Handler;
 use crate::worker::attempt::run_handler;
-use crate::worker::health::outage::shown;
+use crate::worker::health::outage::format_millis;
 
-impl Subscribed {
+impl Subscription {
     /// Starts to handle a message. Messages with the same key keep the order of the calls. `permit` is the
     /// message's share of the subscriber's limit.
     pub(super) fn start(self: &Arc<Self>, message: Incoming, permit: OwnedSemaphorePermit) -> JoinHandle<()> {
@@ -29,47 +29,49 @@ impl Subscribed {
         let key = self.order.as_ref().map(|order| order.of(&message)).transpose();
         let this = self.clone();
         // Enters the queue here, before the next message is read.
-        let turn = match key {
-            Ok(key) => Ok(key.map(|key| self.turns.enter(key))),
-            Err(wrong) => Err(undecodable(wrong)),
+        let ticket = match key {
+            Ok(key) => Ok(key.map(|key| self.key_queues.enter(key))),
+            Err(error) => Err(undecodable(error)),
         };
         self.worker.tracker.spawn(async move {
-            this.handle(message, turn).await;
+            this.handle(message, ticket).await;
             drop(permit);
         })
     }
 
-    async fn handle(self: &Arc<Self>, incoming: Incoming, turn: Result<Option<Turn>, Ending>) {
+    async fn handle(self: &Arc<Self>, incoming: Incoming, ticket: Result<Option<Ticket>, Ending>) {
         let token = CancellationToken::new();
         self.in_progress.begin(incoming.id.as_deref(), &token);
         let message = self.message(incoming, &token);
-        let (ending, turn) = match turn {
+
+        let (ending, ticket) = match ticket {
             Err(ending) => (ending, None),
-            Ok(turn) => {
-                let attempt = panics::caught(self.attempt(&message, &token, turn.as_ref())).await;
+            Ok(ticket) => {
+                let attempt = panics::catch(self.attempt(&message, &token, ticket.as_ref())).await;
                 // User code also runs outside of the handler, for example in a destructor.
-                (attempt.unwrap_or_else(|panicked| self.decide(&message, panicked)), turn)
+                (attempt.unwrap_or_else(|panicked| self.decide(&message, panicked)), ticket)
             }
         };
+
         // From here on, the message is expected to disappear from the pending list.
         self.in_progress.end(message.id());
         if !message.is_settled().await {
             acknowledge::settle(self, message.incoming(), ending).await;
         }
-        drop(turn);
+        drop(ticket);
     }
 
     fn message(self: &Arc<Self>, incoming: Incoming, token: &CancellationToken) -> Message {
         Message::new(incoming, *self.def(), self.worker.states.clone(), token.clone(), Some(self.clone()))
     }
 
-    async fn attempt(&self, message: &Message, token: &CancellationToken, turn: Option<&Turn>) -> Ending {
+    async fn attempt(&self, message: &Message, token: &CancellationToken, ticket: Option<&Ticket>) -> Ending {
         let slots = &self.worker.slots;
         let slot = async {
-            if let Some(turn) = turn {
-                turn.wait().await;
+            if let Some(ticket) = ticket {
+                ticket.wait().await;
             }
-            slots.take(self.def().blocking).await
+            slots.acquire(self.def().blocking).await
         };
         let Some(Some(slot)) = self.worker.stopping.run_until_cancelled(slot).await else { return Ending::Release };
         if token.is_cancelled() {
@@ -79,6 +81,7 @@ impl Subscribed {
         if let Some(ending) = over_max_attempts(message.attempt(), self.def()) {
             return ending;
         }
+
         let returned = CancellationToken::new();
         let call = MessageCall { message: message.clone(), thread: slots.threads.thread(Some(&returned)) };
         let span = tracing::error_span!(target: "dtq::attempt", "message", subscriber = self.def().name,
@@ -86,12 +89,18 @@ impl Subscribed {
         let handler = || (self.registration.handler)(call).instrument(span);
         let identity = Handler { function: self.def().name, id: &message.id().unwrap_or_default() };
         let ended = run_handler(&self.worker, identity, token, self.def().timeout, handler).await;
+
         let ending = match ended {
             Some(ended) => self.decide(message, ended),
             None => Ending::Release,
         };
         if !returned.is_cancelled() {
-            slots.keep(slot, returned, self.def().name.to_owned(), message.id().unwrap_or_default().to_owned());
+            slots.keep_while_hanging(
+                slot,
+                returned,
+                self.def().name.to_owned(),
+                message.id().unwrap_or_default().to_owned(),
+            );
         }
         ending
     }
@@ -101,7 +110,7 @@ impl Subscribed {
         let ending = decide(ended, message.attempt(), self.def(), fastrand::f64());
         if let Some(failure) = failure {
             let retry_in = match &ending {
-                Ending::Later { delay, .. } => Some(shown(*delay).to_string()),
+                Ending::Later { delay, .. } => Some(format_millis(*delay).to_string()),
                 _ => None,
             };
             tracing::warn!(subscriber = self.def().name, source = message.source(), id = message.id(), attempt = message.attempt(),
@@ -111,6 +120,6 @@ impl Subscribed {
     }
 }
 
-fn undecodable(wrong: String) -> Ending {
-    Ending::Dead { kind: ErrorKind::Undecodable, reason: wrong }
+fn undecodable(error: String) -> Ending {
+    Ending::Dead { kind: ErrorKind::Undecodable, reason: error }
 }

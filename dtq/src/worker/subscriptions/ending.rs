@@ -29,8 +29,8 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, def: &SubscriberDef, r
 /// Returns a dead letter if the message was delivered more often than `max_attempts`.
 pub(crate) fn over_max_attempts(attempt: u32, def: &SubscriberDef) -> Option<Ending> {
     let reason = || {
-        let most = def.max_attempts;
-        format!("delivered {attempt} times, the limit is {most} attempts: earlier workers died or lost the message")
+        let max = def.max_attempts;
+        format!("delivered {attempt} times, the limit is {max} attempts: earlier workers died or lost the message")
     };
     (attempt > def.max_attempts).then(|| Ending::Dead { kind: ErrorKind::WorkerLost, reason: reason() })
 }

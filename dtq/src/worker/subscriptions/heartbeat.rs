@@ -7,14 +7,14 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::subscribed::Subscribed;
+use super::subscription::Subscription;
 use crate::store::Result;
 use crate::store::messages::Inbox;
 use crate::worker::health::supervise::{on_own_thread, supervise};
 use crate::worker::state::WorkerState;
 
 /// The longest time between two heartbeats.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time between two cleanups.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,22 +25,26 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Starts the thread. The returned receiver resolves when the thread has ended.
 pub(crate) fn start(
     worker: Arc<WorkerState>,
-    subscribed: Vec<Arc<Subscribed>>,
+    subscriptions: Vec<Arc<Subscription>>,
 ) -> std::io::Result<oneshot::Receiver<()>> {
     on_own_thread("dtq-messages", || async move {
-        join_all(subscribed.iter().map(|one| supervise("renew messages", || run(&worker.leaving, one)))).await;
+        join_all(
+            subscriptions.iter().map(|subscription| supervise("renew messages", || run(&worker.leaving, subscription))),
+        )
+        .await;
     })
 }
 
-async fn run(leaving: &CancellationToken, subscribed: &Subscribed) {
-    let inbox = subscribed.inbox.dedicated();
+async fn run(leaving: &CancellationToken, subscription: &Subscription) {
+    let inbox = subscription.inbox.dedicated();
     // A third of `min_idle`, so two renewals may fail before another consumer reclaims a message.
-    let pause = subscribed.def().min_idle.map_or(LONGEST_PAUSE, |idle| (idle / 3).min(LONGEST_PAUSE));
-    let mut outage = subscribed.outage("renew messages");
+    let pause = subscription.def().min_idle.map_or(MAX_INTERVAL, |idle| (idle / 3).min(MAX_INTERVAL));
+    let mut outage = subscription.outage("renew messages");
     let mut tidied: Option<Instant> = None;
+
     loop {
         let due = tidied.is_none_or(|at| at.elapsed() >= CLEANUP_INTERVAL);
-        let pause = match round(subscribed, &*inbox, due).await {
+        let pause = match round(subscription, &*inbox, due).await {
             Ok(()) => {
                 outage.over();
                 if due {
@@ -54,16 +58,17 @@ async fn run(leaving: &CancellationToken, subscribed: &Subscribed) {
             break;
         }
     }
+
     // Optional: without it, other workers notice the missing heartbeats.
     if let Ok(Err(error)) = tokio::time::timeout(LEAVE_TIMEOUT, inbox.leave()).await {
         tracing::debug!(%error, "the consumer could not be removed from the server; other workers clean up");
     }
 }
 
-async fn round(subscribed: &Subscribed, inbox: &dyn Inbox, cleans_up: bool) -> Result<()> {
-    let subscriber = subscribed.def().name;
+async fn round(subscription: &Subscription, inbox: &dyn Inbox, cleans_up: bool) -> Result<()> {
+    let subscriber = subscription.def().name;
     for id in inbox.renew().await? {
-        if subscribed.in_progress.lost(&id) {
+        if subscription.in_progress.lost(&id) {
             tracing::warn!(
                 subscriber,
                 id,
@@ -74,7 +79,9 @@ async fn round(subscribed: &Subscribed, inbox: &dyn Inbox, cleans_up: bool) -> R
     if cleans_up {
         let tidied = inbox.tidy().await?;
         if tidied != Default::default() {
-            let (recovered, forgotten, trimmed) = (tidied.recovered, tidied.forgotten, tidied.trimmed);
+            let recovered = tidied.recovered;
+            let forgotten = tidied.forgotten;
+            let trimmed = tidied.trimmed;
             tracing::debug!(subscriber, recovered, forgotten, trimmed, "cleaned up after lost consumers");
         }
     }

@@ -8,7 +8,7 @@ mod heartbeat;
 mod in_progress;
 mod ordering;
 mod read;
-mod subscribed;
+mod subscription;
 mod suspects;
 
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use self::read::Reader;
-use self::subscribed::Subscribed;
+use self::subscription::Subscription;
 use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::store::messages::Broker;
@@ -33,7 +33,7 @@ use crate::worker::health::supervise::supervise;
 use crate::worker::state::WorkerState;
 
 /// The upper limit for a blocking read. It delays a shutdown, and the delivery of delayed copies.
-const LONGEST_BLOCK: Duration = Duration::from_secs(1);
+const MAX_BLOCK: Duration = Duration::from_secs(1);
 
 /// The checked subscribers of a worker that has not started yet.
 #[derive(Debug)]
@@ -76,23 +76,23 @@ impl Subscriptions {
         // Outages of another server are logged separately.
         let same_server = worker.config.subscribe_url.is_none();
         let shared_outage = if same_server { worker.shared_outage.clone() } else { Arc::default() };
-        let mut subscribed = Vec::new();
-        for (n, one) in self.subscribers.iter().enumerate() {
+        let mut subscriptions = Vec::new();
+        for (n, registration) in self.subscribers.iter().enumerate() {
             // Subscribers of the same group need different consumer names, so that they do not share pending
             // messages.
-            let inbox = broker.open(&one.def, &WorkerId::named(format!("{}.{n}", worker.id)));
-            let one = Arc::new(Subscribed::new(*one, inbox, worker.clone(), shared_outage.clone()));
-            log_start(&one, broker.address());
-            let reader = Reader::new(one.clone(), monitor.for_another_loop());
-            let over = one.reading_over.clone();
+            let inbox = broker.open(&registration.def, &WorkerId::named(format!("{}.{n}", worker.id)));
+            let subscription = Arc::new(Subscription::new(*registration, inbox, worker.clone(), shared_outage.clone()));
+            log_start(&subscription, broker.address());
+            let reader = Reader::new(subscription.clone(), monitor.for_another_loop());
+            let over = subscription.reader_stopped.clone();
             worker.tracker.spawn(async move {
                 supervise("read messages", || reader.run()).await;
                 over.cancel();
             });
-            subscribed.push(one);
+            subscriptions.push(subscription);
         }
-        let heartbeat_ended = heartbeat::start(worker.clone(), subscribed.clone())?;
-        Ok(Running { subscribed, heartbeat_ended: Some(heartbeat_ended) })
+        let heartbeat_ended = heartbeat::start(worker.clone(), subscriptions.clone())?;
+        Ok(Running { subscriptions, heartbeat_ended: Some(heartbeat_ended) })
     }
 }
 
@@ -112,7 +112,7 @@ fn broker(def: &SubscriberDef, client: &Client, config: &WorkerConfig) -> Result
 /// The running subscribers of a worker.
 #[derive(Debug, Default)]
 pub(crate) struct Running {
-    subscribed: Vec<Arc<Subscribed>>,
+    subscriptions: Vec<Arc<Subscription>>,
     heartbeat_ended: Option<oneshot::Receiver<()>>,
 }
 
@@ -127,13 +127,13 @@ impl Running {
 
     /// Returns the counters of each subscriber, which keep changing.
     pub(crate) fn counters(&self) -> Vec<Arc<Mutex<SubscriberStats>>> {
-        self.subscribed.iter().map(|one| one.stats.clone()).collect()
+        self.subscriptions.iter().map(|subscription| subscription.stats.clone()).collect()
     }
 }
 
 /// Logs the start of a subscriber, and how it can lose messages.
-fn log_start(one: &Subscribed, server: &str) {
-    let SubscriberDef { name, form, source, dead_letter, min_idle, .. } = *one.def();
+fn log_start(subscription: &Subscription, server: &str) {
+    let SubscriberDef { name, form, source, dead_letter, min_idle, .. } = *subscription.def();
     let dead_letter = dead_letter.unwrap_or("none: failed messages are dropped");
     tracing::info!(subscriber = name, %form, source, server, dead_letter, "subscribed");
     if form == SubscriptionForm::Stream && min_idle.is_none() {
@@ -141,7 +141,7 @@ fn log_start(one: &Subscribed, server: &str) {
     }
     if !form.acknowledges() {
         tracing::info!(subscriber = name, source, "the server removes messages when they are read: a crash loses them");
-    } else if one.def().retries_in_process() {
+    } else if subscription.def().retries_in_process() {
         tracing::warn!(subscriber = name, source, "delayed retries wait in this process: a crash loses them");
     }
 }

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::acknowledge;
-use super::subscribed::Subscribed;
+use super::subscription::Subscription;
 use crate::types::Incoming;
 
 /// How long a running suspect stops the reads of its subscriber.
@@ -20,7 +20,7 @@ const PROBATION: Duration = Duration::from_secs(60);
 /// The time until the next read if the worker may not start a suspect now.
 const PAUSE: Duration = Duration::from_secs(1);
 
-impl Subscribed {
+impl Subscription {
     /// Starts the messages of one read, and at most one suspect among them. Returns when the subscriber may read again,
     /// with true if there was a suspect.
     pub(super) async fn start_isolated(

@@ -305,7 +305,7 @@ pub(crate) fn take_ready(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> O
         claimed.needs_threads = limits.skip_functions(claimed);
     }
     let next_start = limits.next_start();
-    claimed.note_start(next_start);
+    claimed.record_start(next_start);
     if next_start.is_some() {
         // Waiting calls learn of the time.
         step.queue.wakes.all();

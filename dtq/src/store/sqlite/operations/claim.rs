@@ -54,7 +54,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
         // again before the rate permits the next start.
         let rate = step.queue.rate.filter(|_| claimed.more || has_suspects);
         let next = rate.map(|rate| rate.next_start(step.queue.used_until, step.now));
-        claimed.note_start(next.filter(|next| *next > step.now));
+        claimed.record_start(next.filter(|next| *next > step.now));
         claimed.more = more;
     }
     if claim.max == 0 && claimed.more {

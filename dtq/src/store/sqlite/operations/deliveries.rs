@@ -56,7 +56,7 @@ impl<'a> Deliveries<'a> {
     }
 
     /// Records when a task that waits for a rate or is held may start.
-    pub(crate) fn note_start(&mut self, time: Option<Timestamp>) {
+    pub(crate) fn record_start(&mut self, time: Option<Timestamp>) {
         self.next_start = self.next_start.into_iter().chain(time).min();
     }
 

@@ -86,7 +86,7 @@ fn first_permitted(
         }
         match limits.start_time_out_of_turn(step.conn, &body)? {
             Some(time) if time <= step.now => return Ok(Some((Head::read(row)?, body))),
-            later => claimed.note_start(later),
+            later => claimed.record_start(later),
         }
     }
     Ok(None)

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use tokio_util::sync::CancellationToken;
 
 use super::in_progress::InProgress;
-use super::ordering::Turns;
+use super::ordering::KeyQueues;
 use crate::store::messages::Inbox;
 use crate::subscriber::{OrderKey, SubscriberRegistration};
 use crate::types::SubscriberDef;
@@ -14,27 +14,27 @@ use crate::worker::health::subscriber_stats::SubscriberStats;
 use crate::worker::state::WorkerState;
 
 /// A running subscriber.
-pub(super) struct Subscribed {
+pub(super) struct Subscription {
     pub(super) registration: SubscriberRegistration,
     pub(super) inbox: Arc<dyn Inbox>,
     pub(super) worker: Arc<WorkerState>,
     shared_outage: Arc<SharedOutage>,
     pub(super) order: Option<OrderKey>,
-    pub(super) turns: Arc<Turns>,
+    pub(super) key_queues: Arc<KeyQueues>,
     pub(super) in_progress: InProgress,
     pub(super) stats: Arc<Mutex<SubscriberStats>>,
     /// Fires when the reader has stopped. A message that is released earlier would be read by this worker
     /// again.
-    pub(super) reading_over: CancellationToken,
+    pub(super) reader_stopped: CancellationToken,
 }
 
-impl std::fmt::Debug for Subscribed {
+impl std::fmt::Debug for Subscription {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Subscribed").field("def", self.def()).finish_non_exhaustive()
     }
 }
 
-impl Subscribed {
+impl Subscription {
     pub(super) fn new(
         registration: SubscriberRegistration,
         inbox: Arc<dyn Inbox>,
@@ -49,13 +49,13 @@ impl Subscribed {
             worker,
             shared_outage,
             order,
-            turns: Arc::default(),
+            key_queues: Arc::default(),
             in_progress: InProgress::default(),
             stats: Arc::new(Mutex::new(SubscriberStats {
                 subscriber: registration.def.name,
                 ..SubscriberStats::default()
             })),
-            reading_over: CancellationToken::new(),
+            reader_stopped: CancellationToken::new(),
         }
     }
 
