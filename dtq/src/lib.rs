@@ -93,7 +93,7 @@ pub use subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,
 };
 pub use task::definition::{BatchOptions, Task, TaskDef};
-pub use task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, TaskOutput};
+pub use task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, Storable, TaskOutput};
 #[cfg(feature = "sqlite")]
 pub use testing::TestApp;
 pub use types::task_error::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
@@ -147,11 +147,11 @@ pub use workflow::{Flow, FlowFuture, StepError, StepSummary};
 /// | `permanent_if` | the path of a `fn(&E) -> bool` | none | returns true for errors that must not be retried |
 /// | `retention` | a duration | `"1h"` | how long the record and the result of a finished task are kept; `"0s"` keeps nothing |
 /// | `ttl` | a duration, not zero | none | the task expires when it has not started by then |
-/// | `dead_letter` | `true`, `false` | `true` | whether a task that failed for good is kept as a dead letter |
+/// | `dead_letter` | `true`, `false` | `true` | whether a task that failed permanently is kept as a dead letter |
 /// | `concurrency` | 1 or more | none | the concurrency limit across all workers |
 /// | `rate` | such as `"100/m"` | none | how often it may start, across all workers; per `s`, `m`, `h` or `d` |
-/// | `burst` | 1 or more | a tenth of a second's starts | how many may start at once after a quiet time |
-/// | `group` | a template over the arguments, such as `"{tenant}"` | none | the group: groups of the task take turns |
+/// | `burst` | 1 or more | a tenth of a second's starts | the burst size |
+/// | `group` | a template over the arguments, such as `"{tenant}"` | none | the group: the groups of a task are served round-robin |
 /// | `group_concurrency` | 1 or more | none | the concurrency limit of each group |
 /// | `group_rate` | such as `"5/s"` | none | how often tasks of one group may start |
 /// | `batch` | `(size = 100, wait = "1s")`, or a size | none | the function takes many tasks at once: the argument marked `#[each]` is a `Vec` |

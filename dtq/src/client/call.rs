@@ -174,7 +174,7 @@ macro_rules! option_methods {
             self
         }
 
-        /// Sets whether the task is kept as a dead letter when it fails for good.
+        /// Sets whether the task is kept as a dead letter when it fails permanently.
         pub fn dead_letter(mut self, keep: bool) -> Self {
             self.options.policy.dead_letter = keep;
             self

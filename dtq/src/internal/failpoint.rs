@@ -1,5 +1,5 @@
 //! Fail points: named places in the code where a test can stop this process, inspect its store, and kill it. Without
-//! the feature `failpoints` they do nothing.
+//! the `failpoints` feature they do nothing.
 //!
 //! `DTQ_FAIL_POINT=<point>[:<n>][=lose]` activates one point for the n-th time that it is reached; the default is the
 //! first time. The thread that reaches it writes `dtq: fail point <point>` to standard error and then blocks forever.
@@ -55,7 +55,7 @@ pub(crate) fn reach(operation: &str, moment: &str) -> bool {
         return false;
     }
     let Some(armed) = ARMED.as_ref().filter(|armed| armed.is(operation, moment)) else { return false };
-    // Standard error may be closed. The fail point acts all the same.
+    // Standard error may be closed. The fail point acts anyway.
     let _ = writeln!(std::io::stderr(), "dtq: fail point {}", armed.name);
     if armed.loses {
         return true;

@@ -1,4 +1,4 @@
-//! Replaces `traces.rs` if the feature `otel` is disabled.
+//! Replaces `traces.rs` if the `otel` feature is disabled.
 
 use tracing::Span;
 

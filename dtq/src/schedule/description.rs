@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::cron::Cron;
 
-/// The most times of day to list individually. More are described by their hours and minutes.
+/// The maximum number of times of day to list individually. More are described by their hours and minutes.
 const MAX_LISTED: usize = 6;
 
 const DAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];

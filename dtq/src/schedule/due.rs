@@ -16,7 +16,7 @@ pub(crate) struct Due {
     pub(crate) next: Option<Timestamp>,
 }
 
-/// The most runs to count, which limits the cost after a long outage.
+/// The maximum number of runs to count, which limits the cost after a long outage.
 const MAX_COUNT: usize = 10_000;
 
 /// A cron schedule repeats no run if the clock is set back by at most this much.

@@ -6,7 +6,7 @@
 use super::cron::Cron;
 use super::zone::Zone;
 
-/// The most offset changes to search. Most zones have two a year, and a match is at most 40 years away.
+/// The maximum number of offset changes to search. Most zones have two a year, and a match is at most 40 years away.
 const MAX_OFFSET_CHANGES: usize = 1_000;
 
 /// Returns the first match after `after`. Both are seconds since the start of 1970 (UTC).

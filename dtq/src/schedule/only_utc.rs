@@ -1,4 +1,4 @@
-//! Replaces `zone.rs` if the feature `time-zones` is disabled.
+//! Replaces `zone.rs` if the `time-zones` feature is disabled.
 
 use super::OffsetChange;
 

@@ -16,6 +16,7 @@ pub trait Subscriber: 'static {
     const DEF: SubscriberDef;
 
     /// The types of the handler's `#[state]` parameters.
+    #[doc(hidden)]
     const STATE: &'static [StateType] = &[];
 
     /// Handles one message. The future of a plain function ([`SubscriberDef::blocking`]) must be ready at the first

@@ -28,6 +28,7 @@ pub trait Task: Sized + 'static {
     const DEF: TaskDef;
 
     /// The types of shared state that the handler takes.
+    #[doc(hidden)]
     const STATE: &'static [StateType] = &[];
 
     /// Returns the idempotency key of this call, built from its arguments by the option `idempotency_key`.
@@ -49,16 +50,19 @@ pub trait Task: Sized + 'static {
     ///
     /// # Errors
     /// Returns the error of an argument's `Serialize`, or an error when JSON cannot represent a value.
+    #[doc(hidden)]
     fn write(&self, to: &mut Fields) -> Result<(), serde_json::Error>;
 
     /// Reads the arguments from the fields of a payload.
     ///
     /// # Errors
     /// Returns an error when an argument is missing, given twice, or of another type.
+    #[doc(hidden)]
     fn read(from: &mut Payload<'_>) -> Result<Self, serde_json::Error>;
 
     /// Runs one attempt of each of these calls, for a task with the option `batch`. They differ only in the argument that is
     /// collected. The context is that of the first.
+    #[doc(hidden)]
     fn batch(ctx: Context, calls: Vec<Self>) -> impl Future<Output = AttemptOutcome> + Send {
         drop((ctx, calls));
         std::future::ready(not_ready())
@@ -137,13 +141,13 @@ pub struct TaskDef {
     pub retention: Duration,
     /// The time to live: the maximum time until the first attempt starts.
     pub ttl: Option<Duration>,
-    /// Whether a task that failed for good is kept as a dead letter.
+    /// Whether a task that failed permanently is kept as a dead letter.
     pub dead_letter: bool,
     /// The concurrency limit in its queue, across all workers.
     pub concurrency: Option<u32>,
     /// How often it may start in its queue, across all workers.
     pub rate: Option<Rate>,
-    /// How many may start at once after a quiet time, see [`Rate::burst`].
+    /// The burst size, see [`Rate::burst`].
     pub burst: Option<u32>,
     /// The template of the group.
     pub group: Option<&'static str>,

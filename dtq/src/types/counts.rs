@@ -68,7 +68,7 @@ pub struct AttemptCounts {
     pub succeeded: u64,
     /// Attempts that failed, and whose task runs again.
     pub retried: u64,
-    /// Attempts whose task failed for good.
+    /// Attempts whose task failed permanently.
     pub failed: u64,
     /// Attempts whose task was cancelled, suspended or snoozed, or whose call a service refused.
     pub other: u64,

@@ -21,9 +21,9 @@ pub enum EventKind {
     RetryScheduled,
     /// The scheduled retry became ready.
     Retried,
-    /// Failed for good and kept as a dead letter.
+    /// Failed permanently and kept as a dead letter.
     DeadLettered,
-    /// Failed for good.
+    /// Failed permanently.
     Failed,
     /// Cancelled, or dropped by its handler.
     Cancelled,

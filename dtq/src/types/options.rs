@@ -20,7 +20,7 @@ pub struct Policy {
     pub timeout: Option<Duration>,
     /// How long the record and the result of a finished task are kept. With zero nothing is kept.
     pub retention: Duration,
-    /// Whether a task that failed for good is kept as a dead letter.
+    /// Whether a task that failed permanently is kept as a dead letter.
     pub dead_letter: bool,
     /// The time to live: the task expires when it has not started this long after it was enqueued.
     pub ttl: Option<Duration>,
@@ -81,12 +81,12 @@ pub struct NewTask {
     pub idempotency: Option<Idempotency>,
     /// The unique key.
     pub unique: Option<Unique>,
-    /// The group with which the task takes turns, if its name has groups.
+    /// The group, if tasks with this name have groups. Groups are served round-robin.
     pub group: Option<String>,
     /// The step of a workflow that the task performs.
     #[doc(hidden)]
     pub step: Option<WorkflowStep>,
-    /// The span of the caller, as in W3C Trace Context. With the feature `otel`, the default is the current span.
+    /// The span of the caller, as in W3C Trace Context. With the `otel` feature, the default is the current span.
     pub traceparent: Option<String>,
 }
 

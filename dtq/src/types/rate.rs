@@ -8,7 +8,7 @@ use super::timestamp::Timestamp;
 
 /// How often tasks may start, across all workers: a number of starts in a second, minute, hour or day.
 ///
-/// The starts are spread evenly: with `100/s`, one every 10 ms. After a quiet time, a few may follow each other at once, see
+/// The starts are spread evenly: with `100/s`, one every 10 ms. After an idle period, a few may follow each other at once, see
 /// [`Rate::burst`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Rate {
@@ -21,7 +21,7 @@ pub struct Rate {
 const PERIODS: [(&str, u32); 4] = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
 
 impl Rate {
-    /// Allows this many starts in a period of so many seconds. Zero starts count as one.
+    /// Allows this many starts in a period of `seconds`. Zero starts count as one.
     pub const fn new(starts: u32, seconds: u32) -> Self {
         let starts = if starts == 0 { 1 } else { starts };
         let seconds = if seconds == 0 { 1 } else { seconds };
@@ -49,7 +49,7 @@ impl Rate {
         Self::new(starts, 86_400)
     }
 
-    /// Sets how many tasks may start at once after a quiet time. By default, the starts of a tenth of a second, at least one.
+    /// Sets the burst size: how many tasks may start at once after an idle period. The default is the starts of a tenth of a second, at least one.
     /// In any period, at most `starts + burst - 1` tasks start.
     #[must_use]
     pub const fn burst(mut self, tasks: u32) -> Self {

@@ -191,7 +191,7 @@ pub struct Record {
     pub enqueued_at: Timestamp,
     /// When a delayed, retrying or waiting task becomes ready, or when it expires, if that is earlier.
     pub due_at: Option<Timestamp>,
-    /// The steps and signals that a suspended [workflow](crate::Flow) waits for, for people. Empty if it only waits for a time.
+    /// The steps and signals that a suspended [workflow](crate::Flow) waits for, as display text. Empty if it only waits for a time.
     pub waits_for: Option<String>,
     /// When it finished.
     pub finished_at: Option<Timestamp>,
@@ -256,7 +256,7 @@ pub struct QueueStats {
     pub dead_letters: u64,
     /// Tasks that succeeded.
     pub succeeded: u64,
-    /// Tasks that failed for good and were not kept as dead letters.
+    /// Tasks that failed permanently and were not kept as dead letters.
     pub failed: u64,
     /// Tasks that became dead letters.
     pub dead_lettered: u64,

@@ -118,7 +118,7 @@ impl MissedRunPolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OverlapPolicy {
-    /// A new task is enqueued all the same.
+    /// A new task is enqueued anyway.
     #[default]
     Allow,
     /// The run is skipped.

@@ -123,7 +123,7 @@ pub struct SubscriberDef {
     /// A key template. Messages with the same key are handled one after the other, in the order in which they
     /// were read.
     pub ordered_by: Option<&'static str>,
-    /// The most messages of this subscriber that one worker handles at the same time; the worker's
+    /// The maximum number of messages of this subscriber that one worker handles at the same time; the worker's
     /// concurrency by default.
     pub concurrency: Option<u32>,
     /// True if the handler's return type can request an action that needs an acknowledgement.

@@ -18,9 +18,9 @@ pub struct WorkerConfig {
     pub queues: Vec<(QueueName, u32)>,
     /// How the worker chooses between its queues.
     pub order: QueueOrder,
-    /// The most tasks that run at the same time; 64 by default.
+    /// The maximum number of tasks that run at the same time; 64 by default.
     pub concurrency: usize,
-    /// The most plain functions that run at the same time; the number of CPU cores by default. Raise it for functions
+    /// The maximum number of plain functions that run at the same time; the number of CPU cores by default. Raise it for functions
     /// that mostly wait, such as for a database.
     pub threads: usize,
     /// The duration of a lease; 30 s by default. The worker renews it after a third of this time.

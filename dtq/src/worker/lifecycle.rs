@@ -30,7 +30,7 @@ use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::types::WorkerId;
 
-/// The most task names in the first log line of a worker.
+/// The maximum number of task names in the first log line of a worker.
 const MAX_LOGGED_NAMES: usize = 100;
 
 /// A worker whose tasks, state and settings were checked. Call [`Worker::start`].

@@ -96,7 +96,7 @@ impl ManualWorker {
     }
 }
 
-/// The most rounds in one call of `run_due_schedules`. The next call starts the remaining runs.
+/// The maximum number of rounds in one call of `run_due_schedules`. The next call starts the remaining runs.
 const MAX_ROUNDS: usize = 100;
 
 /// Declares schedules and starts their due runs. Returns the time until the next task or run in their queues

@@ -33,8 +33,8 @@ pub use waits::FlowFuture;
 /// A task whose function takes `flow: &Flow` is a workflow: it calls other tasks, its steps, and awaits them like functions.
 /// It survives crashes, deployments and weeks of waiting.
 ///
-/// A workflow awaits only what `flow` returns, and takes times and random values from `flow` or from a step. All other work
-/// belongs into a step.
+/// Workflows must be deterministic, because the worker replays them. Await only what `flow` returns, and take times and random
+/// values from `flow` or from a step. Put side effects in a step.
 ///
 /// ```
 /// use dtq::prelude::*;

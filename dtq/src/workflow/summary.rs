@@ -21,7 +21,7 @@ pub struct StepSummary {
     pub error: Option<StepError>,
 }
 
-/// Why a step of a workflow has no result: it failed for good, expired, or was cancelled.
+/// Why a step of a workflow has no result: it failed permanently, expired, or was cancelled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[non_exhaustive]
 #[error("step `{task}` {status}{}{message}", if message.is_empty() { "" } else { ": " })]

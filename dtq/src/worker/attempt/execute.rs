@@ -68,7 +68,7 @@ impl Executor {
         self.worker.tracker.spawn(Box::pin(async move {
             let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
             // After a panic outside of the handler, such as in a backoff function or in a destructor, the task's own
-            // backoff is not used. Without a verdict the worker would renew the lease for ever.
+            // backoff is not used. Without a verdict the worker would renew the lease forever.
             let verdict = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
             // The receiver outlives the executor. If it did not, the lease would expire and the task would
             // run again.

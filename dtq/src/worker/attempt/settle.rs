@@ -24,7 +24,7 @@ pub(crate) struct Finished {
     pub(crate) unsettled: Option<UnsettledPermit>,
 }
 
-/// The most concurrent store calls for one queue. Only full batches are sent concurrently.
+/// The maximum number of concurrent store calls for one queue. Only full batches are sent concurrently.
 const MAX_CALLS: usize = 4;
 
 /// On a cluster, the finished attempts of a queue free their capacity after this time without progress. Otherwise the outage

@@ -35,7 +35,7 @@ pub(crate) struct ClaimLoop {
     idle: AtomicBool,
 }
 
-/// The most concurrent claim rounds while the queues are long.
+/// The maximum number of concurrent claim rounds while the queues are long.
 const MAX_ROUNDS: usize = 4;
 
 /// How long a stopping worker tries to notify another one.

@@ -25,7 +25,7 @@ pub(crate) async fn start(store: &dyn Store, due: &DueSchedule, failed: &FailedR
 
 async fn try_start(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
     let id = &due.schedule.spec.id;
-    // This worker may be older than the worker that declared the schedule, or lack the feature `time-zones`.
+    // This worker may be older than the worker that declared the schedule, or lack the `time-zones` feature.
     let run = compute(due).map_err(|error| error.to_string())?;
     failpoint::reach("run_schedule", "before");
     let missed = run.missed;

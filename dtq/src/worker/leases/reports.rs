@@ -34,7 +34,7 @@ impl Drop for Sent {
     }
 }
 
-/// Sends reports for ever.
+/// Sends reports forever.
 pub(crate) async fn run(worker: &WorkerState, store: &dyn Store) {
     let (sender, mut attempts) = mpsc::unbounded_channel();
     let collect = async {

@@ -16,7 +16,7 @@ const CHECKS_PER_TIMEOUT: u32 = 24;
 /// The shortest and the longest time for which claims skip an unknown name.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3600));
 
-/// The most names that claims skip. Tasks with further names are snoozed instead.
+/// The maximum number of names that claims skip. Tasks with further names are snoozed instead.
 const MAX_NAMES: usize = 1000;
 
 /// The delay of such a snooze.
