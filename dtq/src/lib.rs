@@ -87,7 +87,9 @@ pub use schedule::{Recurrence, RecurrenceError};
 pub use store::connect::{Credentials, CredentialsProvider, RedisOptions};
 #[cfg(feature = "sqlite")]
 pub use store::connect::{SqliteOptions, Synchronous};
-pub use store::{ActionOutcome, CancelOutcome, DeadLetterPage, EventQuery, Pruned, StoreError, TaskPage, Warning};
+pub use store::{
+    ActionOutcome, CancelOutcome, DeadLetterPage, EventQuery, PruneReport, StoreError, StoreWarning, TaskPage,
+};
 #[cfg(feature = "subscribers")]
 pub use subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use dtq::clock::{Clock, ManualClock};
-use dtq::store::{Claim, Heartbeat, Measurement, Settlement, Verdict, sampling};
+use dtq::store::{Claim, Heartbeat, Measurement, Settlement, Transition, sampling};
 use dtq::types::limits::LimitChanges;
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::worker::{WorkerId, WorkerInfo};
@@ -28,8 +28,7 @@ const HOURS: Duration = Duration::from_secs(2 * 3600);
 
 pub(crate) async fn simulate(file: &Path) -> anyhow::Result<()> {
     let clock = ManualClock::starting_at((SystemTime::now() - Duration::from_secs(MINUTES * 60)).into());
-    let options =
-        SqliteOptions { clock: Clock::Manual(clock.clone()), synchronous: Synchronous::Normal, ..Default::default() };
+    let options = SqliteOptions::default().clock(Clock::Manual(clock.clone())).synchronous(Synchronous::Normal);
     let client = Client::sqlite(file, options)?.acting_as("on-call");
     client.queue("gateway").set_limits(LimitChanges::new().concurrency(12), "limit of the provider").await?;
     client.queue("mails").pause("provider is down").await?;
@@ -58,7 +57,7 @@ pub(crate) async fn remove_workers(client: &Client, real: usize) -> anyhow::Resu
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     for version in [STABLE, BROKEN] {
-        client.store().farewell(&WorkerId::named(version)).await?;
+        client.store().deregister_worker(&WorkerId::named(version)).await?;
     }
     Ok(())
 }
@@ -77,7 +76,7 @@ async fn start_version(client: &Client, version: &str) -> anyhow::Result<()> {
         started_at: Default::default(),
         seen_at: Default::default(),
     };
-    client.store().heartbeat(Heartbeat { worker, ttl: HOURS, holding: Vec::new() }).await?;
+    client.store().heartbeat(Heartbeat::new(worker, HOURS, Vec::new())).await?;
     Ok(())
 }
 
@@ -125,13 +124,13 @@ async fn end_attempts(client: &Client, running: Vec<Delivery>, version: &str) ->
         counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
         counts.durations.record(if failure.is_some() { CONNECT_TIMEOUT } else { Duration::from_millis(300) });
         let is_last = delivery.lease.attempt == delivery.policy.max_attempts;
-        let (count, verdict) = match failure {
-            None => (&mut counts.succeeded, Verdict::Succeeded { result: None }),
-            Some(failure) if is_last => (&mut counts.failed, Verdict::Failed { failure }),
-            Some(failure) => (&mut counts.retried, Verdict::Retry { delay: Duration::from_secs(2), failure }),
+        let (count, transition) = match failure {
+            None => (&mut counts.succeeded, Transition::Succeeded { result: None }),
+            Some(failure) if is_last => (&mut counts.failed, Transition::Failed { failure }),
+            Some(failure) => (&mut counts.retried, Transition::Retry { delay: Duration::from_secs(2), failure }),
         };
         *count += 1;
-        settlements.push(Settlement { delivery, verdict });
+        settlements.push(Settlement { delivery, transition });
     }
     client.store().settle(settlements).await?;
     Ok(client.store().add_to_series(&"gateway".parse()?, Measurement::Counts(by_task)).await?)

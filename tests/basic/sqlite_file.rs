@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
-use dtq::store::{BATCH, Settlement, Store, StoreError, Verdict};
+use dtq::store::{BATCH, Settlement, Store, StoreError, TaskStore, Transition};
 use dtq::types::Status;
 use dtq_tests::{RETENTION, Reply, World, assert_sound, eventually, promptly, task, temp_dir, want};
 use rusqlite::Connection;
@@ -45,7 +45,7 @@ async fn a_lease_outlives_the_process_that_granted_it() {
     let w = World::sqlite().await;
     let held = w.running(task("a")).await;
     let w = w.reopened().await;
-    assert_eq!(w.renew(&[&held.lease]).await, [dtq::store::Renewed::Held]);
+    assert_eq!(w.renew(&[&held.lease]).await, [dtq::store::RenewOutcome::Renewed]);
     w.succeed(&held).await;
 }
 
@@ -146,7 +146,7 @@ async fn a_damaged_file_is_an_error_and_not_a_panic() {
 #[tokio::test]
 async fn another_programs_write_lock_is_a_transient_refusal() {
     let w = World::sqlite().await;
-    let options = SqliteOptions { busy_timeout: Duration::from_millis(50), ..SqliteOptions::default() };
+    let options = SqliteOptions::default().busy_timeout(Duration::from_millis(50));
     let store = SqliteStore::open(w.file(), options).unwrap();
     let other = Connection::open(w.file()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
@@ -212,7 +212,7 @@ async fn raw_rows_finished_tasks_are_removed_once_their_retention_is_over() {
 #[tokio::test]
 async fn raw_rows_the_event_log_is_bounded() {
     let w = World::sqlite().await;
-    let options = SqliteOptions { event_log: 100, ..SqliteOptions::default() };
+    let options = SqliteOptions::default().event_log_size(100);
     let store = SqliteStore::open(w.file(), options).unwrap();
     for _ in 0..400 {
         store.enqueue(vec![task("a").build()]).await.unwrap();
@@ -237,8 +237,8 @@ async fn the_file_is_sound_after_a_busy_life() {
         promptly("a worker ends", worker).await.unwrap();
     }
     let conn = Connection::open(w.file()).unwrap();
-    let verdict: String = conn.query_row("PRAGMA integrity_check", (), |row| row.get(0)).unwrap();
-    assert_eq!(verdict, "ok");
+    let transition: String = conn.query_row("PRAGMA integrity_check", (), |row| row.get(0)).unwrap();
+    assert_eq!(transition, "ok");
 }
 
 #[tokio::test]
@@ -271,7 +271,7 @@ fn rows(w: &World, table: &str) -> i64 {
 /// Lets so many tasks with a payload of 20 kB succeed.
 async fn finish_large_tasks(w: &World, count: usize) {
     w.enqueue_new(vec![task("a").payload(format!("{:?}", "x".repeat(20_000))).build(); count]).await;
-    let settle = |delivery| Settlement { delivery, verdict: Verdict::Succeeded { result: None } };
+    let settle = |delivery| Settlement { delivery, transition: Transition::Succeeded { result: None } };
     w.store().settle(w.drain(want(BATCH)).await.into_iter().map(settle).collect()).await.unwrap();
 }
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
-use dtq::store::{Settlement, Store, StoreError, Verdict};
+use dtq::store::{Settlement, StoreError, TaskStore, TelemetryStore, Transition};
 use dtq::types::Status;
 use dtq_tests::{Reply, assert_sound, queue, task, temp_dir, want};
 
@@ -93,7 +93,7 @@ async fn works_to_the_end(store: &SqliteStore, tasks: usize) {
     assert!(left.iter().any(|delivery| delivery.lease.task_id == *fresh.id()), "{} of {tasks}", left.len());
     for delivery in left {
         let id = delivery.lease.task_id.clone();
-        let settlement = Settlement { delivery, verdict: Verdict::Succeeded { result: None } };
+        let settlement = Settlement { delivery, transition: Transition::Succeeded { result: None } };
         store.settle(vec![settlement]).await.unwrap();
         assert_eq!(store.get(&id).await.unwrap().unwrap().status, Status::Succeeded);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Signal, Suspension, Verdict};
+use dtq::store::{Signal, Suspension, Transition};
 use dtq::types::{Delivery, Status, TaskId};
 
 use crate::{TaskBuilder, World, task};
@@ -71,7 +71,7 @@ impl World {
         let signal = Signal { id: workflow.to_string(), workflow, message: r#""timer""#.into() };
         assert!(self.store().signal(signal).await.expect("signal"));
         let suspension = Suspension { until: Some(self.now().plus(time)), seen: 1, known: 0, waits_for: String::new() };
-        self.settle_to(delivery, Verdict::Suspend(suspension), Status::Waiting).await;
+        self.settle_to(delivery, Transition::Suspend(suspension), Status::Waiting).await;
     }
 
     async fn enqueued(&self, task: TaskBuilder) -> Brought {

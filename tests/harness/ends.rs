@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Report, Verdict};
+use dtq::store::{Report, Transition};
 use dtq::types::{Delivery, Fraction, Policy, Status};
 
 use crate::{LEASE, World, task, want};
@@ -40,7 +40,7 @@ impl World {
             Status::Succeeded => self.succeed(held).await,
             Status::Cancelled => {
                 self.cancel(&held.lease.task_id).await;
-                self.settle_to(held, Verdict::Release, Status::Cancelled).await;
+                self.settle_to(held, Transition::Release, Status::Cancelled).await;
             }
             Status::Expired => {
                 self.snooze(held, LEASE * 2).await;

@@ -1,6 +1,6 @@
 //! Helpers for the store's replies to enqueued tasks.
 
-use dtq::store::{Enqueued, Refusal};
+use dtq::store::{EnqueueOutcome, Refusal};
 use dtq::types::TaskId;
 
 /// Helpers for a reply.
@@ -19,7 +19,7 @@ pub trait Reply {
     fn with_other_arguments(self) -> Self;
 }
 
-impl Reply for Enqueued {
+impl Reply for EnqueueOutcome {
     fn is_new(&self) -> bool {
         matches!(self, Self::New(_))
     }
@@ -45,11 +45,11 @@ impl Reply for Enqueued {
 }
 
 /// The reply to a task whose key this task already has, with the same arguments.
-pub fn existing(id: &TaskId) -> Enqueued {
-    Enqueued::Existing { id: id.clone(), other_arguments: false }
+pub fn existing(id: &TaskId) -> EnqueueOutcome {
+    EnqueueOutcome::Existing { id: id.clone(), other_arguments: false }
 }
 
 /// The rejection of a task whose idempotency key this unfinished task has, with the same arguments.
-pub fn in_progress(id: &TaskId) -> Enqueued {
-    Enqueued::Refused(Refusal::InProgress { id: id.clone(), other_arguments: false })
+pub fn in_progress(id: &TaskId) -> EnqueueOutcome {
+    EnqueueOutcome::Refused(Refusal::InProgress { id: id.clone(), other_arguments: false })
 }

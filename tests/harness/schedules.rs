@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{
-    Declaration, DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun,
+    DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest,
+    ScheduleRun,
 };
 use dtq::types::schedule::{Schedule, ScheduleId, ScheduleSpec, Timing};
 use dtq::types::{By, NewTask, TaskId, Timestamp};
@@ -63,7 +64,7 @@ impl World {
 
     /// Declares schedules as a worker does. Returns its stamp and the first outcome.
     pub async fn declare(&self, specs: &[ScheduleSpec], stamp: Option<Timestamp>) -> (Timestamp, DeclareOutcome) {
-        let declaration = Declaration { specs: specs.to_vec(), stamp };
+        let declaration = ScheduleDeclaration { specs: specs.to_vec(), stamp };
         let declared = self.store().declare_schedules(declaration).await.expect("declare_schedules");
         assert_eq!(declared.outcomes.len(), specs.len());
         (declared.stamp, declared.outcomes[0])

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::{
-    ActionOutcome, ActionRequest, CancelOutcome, CancelRequest, Claim, Claimed, DeadLetterQuery, Enqueued, EventQuery,
-    Heartbeat, Renewal, Renewed, RequeueFrom, Settled, Settlement, Target, TaskAction, TaskQuery, Verdict,
+    ActionOutcome, ActionRequest, CancelOutcome, CancelRequest, Claim, ClaimReply, DeadLetterQuery, EnqueueOutcome,
+    EventQuery, Heartbeat, RenewOutcome, Renewal, RequeueFrom, SettleOutcome, Settlement, Target, TaskAction,
+    TaskQuery, Transition,
 };
 use dtq::types::event::{Event, EventCursor, EventKind};
 use dtq::types::worker::WorkerInfo;
@@ -35,18 +36,18 @@ impl World {
     }
 
     /// Enqueues a task whose key may have a task already, or whose queue may be full.
-    pub async fn enqueue_again(&self, task: TaskBuilder) -> Enqueued {
+    pub async fn enqueue_again(&self, task: TaskBuilder) -> EnqueueOutcome {
         self.enqueue_all(vec![task.build()]).await.remove(0)
     }
 
     /// Sends a heartbeat.
     pub async fn beat(&self, worker: WorkerInfo, ttl: Duration) {
         let holding = worker.queues.clone();
-        self.store().heartbeat(Heartbeat { worker, ttl, holding }).await.expect("heartbeat");
+        self.store().heartbeat(Heartbeat::new(worker, ttl, holding)).await.expect("heartbeat");
     }
 
     /// Enqueues a batch.
-    pub async fn enqueue_all(&self, tasks: Vec<NewTask>) -> Vec<Enqueued> {
+    pub async fn enqueue_all(&self, tasks: Vec<NewTask>) -> Vec<EnqueueOutcome> {
         let (sent, replies) = (tasks.len(), self.store().enqueue(tasks).await.expect("enqueue"));
         assert_eq!(replies.len(), sent, "{replies:?}");
         replies
@@ -54,7 +55,7 @@ impl World {
 
     /// Enqueues a batch of tasks, which must all be new.
     pub async fn enqueue_new(&self, tasks: Vec<NewTask>) -> Vec<TaskId> {
-        let new = |reply| if let Enqueued::New(id) = reply { id } else { panic!("no new task: {reply:?}") };
+        let new = |reply| if let EnqueueOutcome::New(id) = reply { id } else { panic!("no new task: {reply:?}") };
         self.enqueue_all(tasks).await.into_iter().map(new).collect()
     }
 
@@ -69,7 +70,7 @@ impl World {
     }
 
     /// Claims tasks.
-    pub async fn claim_with(&self, claim: Claim) -> Claimed {
+    pub async fn claim_with(&self, claim: Claim) -> ClaimReply {
         let max = claim.max;
         let claimed = self.store().claim(claim).await.expect("claim");
         assert!(claimed.deliveries.len() <= max, "{} delivered, {max} wanted", claimed.deliveries.len());
@@ -116,14 +117,14 @@ impl World {
     }
 
     /// Settles one delivery.
-    pub async fn settle(&self, delivery: &Delivery, verdict: Verdict) -> Settled {
-        let settlements = vec![Settlement { delivery: delivery.clone(), verdict }];
+    pub async fn settle(&self, delivery: &Delivery, transition: Transition) -> SettleOutcome {
+        let settlements = vec![Settlement { delivery: delivery.clone(), transition }];
         self.store().settle(settlements).await.expect("settle").remove(0)
     }
 
     /// Settles one delivery whose lease must be valid.
-    pub async fn settle_to(&self, delivery: &Delivery, verdict: Verdict, status: Status) {
-        assert_eq!(self.settle(delivery, verdict).await, Settled::Applied(status));
+    pub async fn settle_to(&self, delivery: &Delivery, transition: Transition, status: Status) {
+        assert_eq!(self.settle(delivery, transition).await, SettleOutcome::Applied(status));
     }
 
     /// Settles it as succeeded, with the result `"done"`.
@@ -134,36 +135,36 @@ impl World {
     /// Settles it as failed for good.
     pub async fn fail(&self, delivery: &Delivery) {
         let status = if delivery.policy.dead_letter { Status::DeadLettered } else { Status::Failed };
-        self.settle_to(delivery, Verdict::Failed { failure: failure("no way") }, status).await;
+        self.settle_to(delivery, Transition::Failed { failure: failure("no way") }, status).await;
     }
 
     /// Schedules another attempt.
     pub async fn retry(&self, delivery: &Delivery, delay: Duration) {
-        self.settle_to(delivery, Verdict::Retry { delay, failure: failure("not yet") }, Status::Retrying).await;
+        self.settle_to(delivery, Transition::Retry { delay, failure: failure("not yet") }, Status::Retrying).await;
     }
 
     /// Snoozes it.
     pub async fn snooze(&self, delivery: &Delivery, delay: Duration) {
-        self.settle_to(delivery, Verdict::Snooze { delay }, Status::Delayed).await;
+        self.settle_to(delivery, Transition::Snooze { delay }, Status::Delayed).await;
     }
 
     /// Releases it.
     pub async fn release(&self, delivery: &Delivery) {
-        self.settle_to(delivery, Verdict::Release, Status::Queued).await;
+        self.settle_to(delivery, Transition::Release, Status::Queued).await;
     }
 
     /// Settles it as dropped by its handler.
     pub async fn drop_task(&self, delivery: &Delivery) {
-        self.settle_to(delivery, Verdict::Cancelled { reason: "not needed".into() }, Status::Cancelled).await;
+        self.settle_to(delivery, Transition::Cancelled { reason: "not needed".into() }, Status::Cancelled).await;
     }
 
     /// Renews leases of worker `w1`.
-    pub async fn renew(&self, leases: &[&Lease]) -> Vec<Renewed> {
+    pub async fn renew(&self, leases: &[&Lease]) -> Vec<RenewOutcome> {
         self.renew_as("w1", leases).await
     }
 
     /// Renews leases of a worker.
-    pub async fn renew_as(&self, name: &str, leases: &[&Lease]) -> Vec<Renewed> {
+    pub async fn renew_as(&self, name: &str, leases: &[&Lease]) -> Vec<RenewOutcome> {
         let leases = leases.iter().map(|&lease| lease.clone()).collect();
         self.store().renew(Renewal { worker: worker(name), leases, lease: LEASE }).await.expect("renew")
     }
@@ -254,7 +255,7 @@ impl World {
         let mut all = Vec::new();
         let mut after = EventCursor::start();
         for _ in 0..1000 {
-            let query = EventQuery { queues: queues.to_vec(), after, limit: 500, wait: Duration::ZERO };
+            let query = EventQuery::new(queues.to_vec(), after).limit(500);
             let page = self.store().events(query).await.expect("events");
             if page.events.is_empty() {
                 return all;
@@ -306,7 +307,7 @@ impl World {
     }
 }
 
-/// The verdict of a handler that returned `"done"`.
-fn done() -> Verdict {
-    Verdict::Succeeded { result: Some(Bytes::from_static(b"\"done\"")) }
+/// The transition of a handler that returned `"done"`.
+fn done() -> Transition {
+    Transition::Succeeded { result: Some(Bytes::from_static(b"\"done\"")) }
 }

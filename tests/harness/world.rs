@@ -190,15 +190,11 @@ impl Home {
     async fn open(&self) -> Arc<dyn Store> {
         match self {
             Self::Sqlite { dir, clock } => {
-                let options = SqliteOptions { clock: Clock::Manual(clock.clone()), ..SqliteOptions::default() };
+                let options = SqliteOptions::default().clock(Clock::Manual(clock.clone()));
                 Arc::new(SqliteStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
             }
             Self::Redis(servers) => {
-                let options = RedisOptions {
-                    response_timeout: STORE_TIMEOUT,
-                    connect_timeout: STORE_TIMEOUT,
-                    ..RedisOptions::default()
-                };
+                let options = RedisOptions::default().response_timeout(STORE_TIMEOUT).connect_timeout(STORE_TIMEOUT);
                 Arc::new(RedisStore::connect(&servers.worker_url(), options).expect("connect"))
             }
         }

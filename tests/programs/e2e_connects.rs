@@ -9,7 +9,7 @@ async fn double(n: u64) -> u64 {
 
 fn connect(url: &str) -> Result<Client, StoreError> {
     let provider = CredentialsProvider::new(|| async { Ok(Credentials::new("w", std::env::var("TOKEN")?)) });
-    Client::redis(url, RedisOptions { credentials: Some(provider), ..RedisOptions::default() })
+    Client::redis(url, RedisOptions::default().credentials(provider))
 }
 
 #[dtq::main(connect = connect)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
-use dtq::store::{Claim, Settlement, Store, Verdict};
+use dtq::store::{Claim, Settlement, Store, Transition};
 use dtq_tests::{Reply, task, want};
 
 #[tokio::main(flavor = "current_thread")]
@@ -50,8 +50,8 @@ async fn work(store: &dyn Store) {
         }
         for delivery in claimed.deliveries {
             let id = delivery.lease.task_id.clone();
-            let verdict = Verdict::Succeeded { result: Some("1".into()) };
-            store.settle(vec![Settlement { delivery, verdict }]).await.unwrap();
+            let transition = Transition::Succeeded { result: Some("1".into()) };
+            store.settle(vec![Settlement { delivery, transition }]).await.unwrap();
             report(&id);
         }
     }

@@ -9,7 +9,7 @@ use crate::admin::diagnostics::unknown_tasks;
 use crate::admin::diagnostics::unknown_tasks::UnknownTasks;
 use crate::admin::unavailable::{FLEET, Unavailable};
 use crate::client::{Client, ScheduleInfo};
-use crate::store::{Description, StoreError};
+use crate::store::{StoreError, StoreInfo};
 use crate::types::{
     ProgramVersion, QueueLimits, QueueName, QueueStats, SeriesPoint, SeriesSpan, Timestamp, WorkerInfo,
 };
@@ -28,7 +28,7 @@ pub(crate) enum Effort {
 
 /// All queues and workers of a store.
 pub(crate) struct Overview {
-    pub(crate) store: Description,
+    pub(crate) store: StoreInfo,
     /// The address of the store, without its password.
     pub(crate) address: String,
     /// How long the store took to describe itself.

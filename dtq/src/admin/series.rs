@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::client::Queue;
-use crate::store::{SeriesOf, SeriesQuery, StoreError, StoredPoints};
+use crate::store::{SeriesQuery, SeriesSelector, StoreError, StoredPoints};
 use crate::types::{AttemptCounts, SeriesPoint, SeriesSpan, check_task_name};
 
 impl Queue {
     /// Returns the attempts and the size of the queue over time: [`SeriesSpan::points`] points, oldest first. Each starts at a
     /// multiple of [`SeriesSpan::step`]. The last point is the current one, which is incomplete.
     pub async fn series(&self, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {
-        self.points(SeriesOf::Queue, span, span.points()).await
+        self.points(SeriesSelector::Queue, span, span.points()).await
     }
 
     /// Returns the attempts of one task name, like [`Queue::series`] but without samples. The steps are 5 min for spans
@@ -19,13 +19,17 @@ impl Queue {
     pub async fn task_series(&self, task: &str, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {
         check_task_name(task)?;
         let steps = span.length().as_secs() / span.of_tasks().step().as_secs();
-        self.points(SeriesOf::Task(task.to_owned()), span.of_tasks(), steps as usize).await
+        self.points(SeriesSelector::Task(task.to_owned()), span.of_tasks(), steps as usize).await
     }
 
     /// Returns a time between 10 and 15 min, and the attempts in that time until now, by task name.
     pub async fn task_counts(&self) -> Result<(Duration, BTreeMap<String, AttemptCounts>), StoreError> {
-        let query =
-            SeriesQuery { queue: self.name()?.clone(), of: SeriesOf::EachTask, span: SeriesSpan::EightHours, steps: 3 };
+        let query = SeriesQuery {
+            queue: self.name()?.clone(),
+            of: SeriesSelector::EachTask,
+            span: SeriesSpan::EightHours,
+            steps: 3,
+        };
         let StoredPoints { points, now } = self.client.store().series(query.clone()).await?;
         let mut tasks = BTreeMap::<_, AttemptCounts>::new();
         points.into_iter().for_each(|(task, point)| tasks.entry(task).or_default().add(&point.counts));
@@ -33,7 +37,7 @@ impl Queue {
     }
 
     /// Returns the latest steps of one series, also those without data.
-    async fn points(&self, of: SeriesOf, span: SeriesSpan, steps: usize) -> Result<Vec<SeriesPoint>, StoreError> {
+    async fn points(&self, of: SeriesSelector, span: SeriesSpan, steps: usize) -> Result<Vec<SeriesPoint>, StoreError> {
         let query = SeriesQuery { queue: self.name()?.clone(), of, span, steps };
         let StoredPoints { points, now } = self.client.store().series(query).await?;
         let mut stored: BTreeMap<_, _> = points.into_iter().map(|(_, point)| (point.at, point)).collect();

@@ -23,7 +23,7 @@ pub(super) struct Session {
 impl Session {
     /// Returns the time of the store's clock, to which relative times such as `3m ago` refer.
     pub(super) async fn now(&self) -> Done<Timestamp> {
-        Ok(self.client.store().describe().await?.now)
+        Ok(self.client.store().now().await?)
     }
 
     /// Returns the given queues, or all queues when none are given. A queue that does not exist is an error.

@@ -8,7 +8,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 
 use crate::internal::lock;
-use crate::store::{BATCH, Enqueued, Result, Store, StoreError};
+use crate::store::{BATCH, EnqueueOutcome, Result, Store, StoreError};
 use crate::types::{NewTask, QueueName};
 
 /// Collects the enqueue calls of a client into batches.
@@ -25,7 +25,7 @@ type BatchKey = (Id, QueueName);
 /// An enqueue call that waits for the next batch.
 struct WaitingCall {
     task: NewTask,
-    reply: oneshot::Sender<Result<Enqueued>>,
+    reply: oneshot::Sender<Result<EnqueueOutcome>>,
 }
 
 impl Batcher {
@@ -36,7 +36,7 @@ impl Batcher {
     /// Enqueues tasks. A call of several tasks is sent alone, so that the store keeps them together. A call of one task is
     /// sent at once when no other one is in flight. Otherwise it waits and joins the next batch. A call that is dropped
     /// while it waits is not sent.
-    pub(super) async fn enqueue(self: &Arc<Self>, mut tasks: Vec<NewTask>) -> Result<Vec<Enqueued>> {
+    pub(super) async fn enqueue(self: &Arc<Self>, mut tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
         if tasks.len() != 1 {
             return self.store.enqueue(tasks).await;
         }
@@ -55,7 +55,7 @@ impl Batcher {
     }
 
     /// Moves the task to the next batch. Returns `None` when no call is in flight: the caller then sends the task itself.
-    fn join(&self, key: BatchKey, task: &mut Vec<NewTask>) -> Option<oneshot::Receiver<Result<Enqueued>>> {
+    fn join(&self, key: BatchKey, task: &mut Vec<NewTask>) -> Option<oneshot::Receiver<Result<EnqueueOutcome>>> {
         match lock(&self.waiting).entry(key) {
             Entry::Vacant(entry) => {
                 entry.insert(Vec::new());

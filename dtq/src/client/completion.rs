@@ -133,7 +133,7 @@ async fn read(shared: &WatcherState) {
         // The first read of a queue only finds the end of its event log.
         let begins = queues != covered;
         let wait = if begins { Duration::ZERO } else { READ_WAIT };
-        let query = EventQuery { queues: queues.clone(), after: after.clone(), limit: 1000, wait };
+        let query = EventQuery::new(queues.clone(), after.clone()).wait(wait);
         let page = tokio::select! {
             page = shared.store.events(query) => page,
             () = shared.queue_added.notified() => continue,

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use crate::internal::labels::Labels;
 use crate::internal::lock;
-use crate::store::Enqueued;
+use crate::store::EnqueueOutcome;
 use crate::types::NewTask;
 
 static COUNTS: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
@@ -39,9 +39,9 @@ impl Counters {
     }
 
     /// Counts the tasks that the store has created.
-    pub(super) fn count(self, replies: &[Enqueued]) {
+    pub(super) fn count(self, replies: &[EnqueueOutcome]) {
         for (counter, reply) in self.first.iter().chain(&self.others).zip(replies) {
-            counter.fetch_add(matches!(reply, Enqueued::New(_)).into(), Ordering::Relaxed);
+            counter.fetch_add(matches!(reply, EnqueueOutcome::New(_)).into(), Ordering::Relaxed);
         }
     }
 }

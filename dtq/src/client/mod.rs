@@ -42,7 +42,9 @@ use crate::internal::{failpoint, traces};
 use crate::store::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
 use crate::store::connect::SqliteOptions;
-use crate::store::{CancelOutcome, CancelRequest, Enqueued, EventQuery, Store, StoreError, Warning, connect};
+use crate::store::{
+    CancelOutcome, CancelRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning, connect,
+};
 use crate::types::{By, EventPage, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
 
 use batching::Batcher;
@@ -66,7 +68,7 @@ struct Inner {
 }
 
 /// Callback invoked for each enqueued task with the store's reply.
-pub(crate) type Recorder = Arc<dyn Fn(NewTask, &Enqueued) + Send + Sync>;
+pub(crate) type Recorder = Arc<dyn Fn(NewTask, &EnqueueOutcome) + Send + Sync>;
 
 impl Client {
     /// Opens the store at a URL: `sqlite:FILE`, `sqlite::memory:`, `redis://HOST:PORT/DB` or `unix:PATH`. The client
@@ -175,7 +177,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns an error when the store cannot be reached or cannot be used.
-    pub async fn check(&self) -> Result<Vec<Warning>, StoreError> {
+    pub async fn check(&self) -> Result<Vec<StoreWarning>, StoreError> {
         self.inner.store.probe().await
     }
 

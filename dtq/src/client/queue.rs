@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Client, ScheduleInfo};
-use crate::store::{AuditQuery, LimitsRequest, PauseRequest, PruneRequest, Pruned, StoreError};
+use crate::store::{AuditQuery, LimitsRequest, PauseRequest, PruneReport, PruneRequest, StoreError};
 use crate::types::{
     AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, Timestamp, check_task_name,
 };
@@ -91,7 +91,7 @@ impl Queue {
     ///
     /// # Errors
     /// Returns an error when the store fails. What was deleted until then stays deleted.
-    pub async fn prune(&self, keep: u64, reason: impl Into<String>) -> Result<Pruned, StoreError> {
+    pub async fn prune(&self, keep: u64, reason: impl Into<String>) -> Result<PruneReport, StoreError> {
         let request = PruneRequest {
             queue: self.name()?.clone(),
             keep,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::errors::EnqueueError;
 use super::{Client, Handle};
-use crate::store::{Enqueued, Full, Refusal};
+use crate::store::{EnqueueOutcome, QueueFull, Refusal};
 use crate::types::{NewTask, TaskId};
 
 /// The names and keys of the tasks of one call, for error messages.
@@ -33,20 +33,20 @@ impl Names {
 /// Returns a handle or an error for each reply, in order.
 pub(super) fn into_results(
     client: &Client,
-    replies: Vec<Enqueued>,
+    replies: Vec<EnqueueOutcome>,
     names: Option<&Names>,
 ) -> Vec<Result<Handle<serde_json::Value>, EnqueueError>> {
-    let refused = replies.iter().any(|reply| matches!(reply, Enqueued::Refused(_)));
+    let refused = replies.iter().any(|reply| matches!(reply, EnqueueOutcome::Refused(_)));
     let stored: Arc<[TaskId]> = if refused { replies.iter().filter_map(stored).collect() } else { Arc::default() };
     let known: HashSet<&TaskId> = stored.iter().collect();
     let results = replies.into_iter().enumerate().map(|(index, reply)| match reply {
-        Enqueued::New(id) => Ok(Handle::new(client.clone(), id, true)),
-        Enqueued::Existing { id, other_arguments } => Ok(Handle::existing(client.clone(), id, other_arguments)),
+        EnqueueOutcome::New(id) => Ok(Handle::new(client.clone(), id, true)),
+        EnqueueOutcome::Existing { id, other_arguments } => Ok(Handle::existing(client.clone(), id, other_arguments)),
         // Two tasks of one call with the same idempotency key are one task, not an error.
-        Enqueued::Refused(Refusal::InProgress { id, other_arguments }) if known.contains(&id) => {
+        EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }) if known.contains(&id) => {
             Ok(Handle::existing(client.clone(), id, other_arguments))
         }
-        Enqueued::Refused(refusal) => {
+        EnqueueOutcome::Refused(refusal) => {
             let named = names.and_then(|names| names.0.get(index)).cloned().unwrap_or_default();
             Err(error(refusal, named, &stored))
         }
@@ -54,10 +54,10 @@ pub(super) fn into_results(
     results.collect()
 }
 
-fn stored(reply: &Enqueued) -> Option<TaskId> {
+fn stored(reply: &EnqueueOutcome) -> Option<TaskId> {
     match reply {
-        Enqueued::New(id) | Enqueued::Existing { id, .. } => Some(id.clone()),
-        Enqueued::Refused(_) => None,
+        EnqueueOutcome::New(id) | EnqueueOutcome::Existing { id, .. } => Some(id.clone()),
+        EnqueueOutcome::Refused(_) => None,
     }
 }
 
@@ -66,7 +66,7 @@ fn error(refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError
     match refusal {
         Refusal::InProgress { id, .. } => EnqueueError::InProgress { task, key: idempotency_key, id },
         Refusal::Unique(holder) => EnqueueError::Unique { task, key: unique_key, holder },
-        Refusal::Full(Full { queue, depth, limit }) => {
+        Refusal::Full(QueueFull { queue, depth, limit }) => {
             EnqueueError::QueueFull { queue, depth, limit, accepted: stored.clone() }
         }
     }

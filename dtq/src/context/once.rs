@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::internal::{backoff, codec, lock};
-use crate::store::{OnceEnd, OnceRequest, OnceState, Result as StoreResult, Store};
+use crate::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store};
 use crate::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use crate::types::{Lease, MAX_KEY_LEN};
 
@@ -85,12 +85,12 @@ impl OnceResults {
 
         let own = lock(&self.keys).entry(key.clone()).or_default().clone();
         let mut own = own.lock().await;
-        let request = OnceRequest { lease: lease.clone(), key, run: fastrand::u64(..) };
+        let request = BeginOnceRequest { lease: lease.clone(), key, run: fastrand::u64(..) };
         let found = match &self.store {
             Some(store) => begin(&**store, &request).await?,
             None => own.clone(),
         };
-        let OnceRequest { lease, key, run } = request;
+        let BeginOnceRequest { lease, key, run } = request;
         if let Some(result) = found {
             return T::from_stored(&result)
                 .map_err(|error| permanent(format!("the stored result of {key:?} has another type: {error}")));
@@ -108,7 +108,7 @@ impl OnceResults {
             *own = done.map(|(result, _)| result);
             return returned;
         };
-        let end = OnceEnd { lease, key, run, done };
+        let end = EndOnceRequest { lease, key, run, done };
         let ended = until_answered(|| store.end_once(end.clone())).await;
         // The error of the work is returned even if the lease is lost.
         if returned.is_ok() && !ended.map_err(TaskError::new)? { Err(lost(&end.key)) } else { returned }
@@ -116,7 +116,7 @@ impl OnceResults {
 }
 
 /// Returns the stored result, or `None` if this attempt must run the work.
-async fn begin(store: &dyn Store, request: &OnceRequest) -> Result<Option<Bytes>, ClassifiedError> {
+async fn begin(store: &dyn Store, request: &BeginOnceRequest) -> Result<Option<Bytes>, ClassifiedError> {
     let mut tries = 0;
     loop {
         match until_answered(|| store.begin_once(request.clone())).await.map_err(TaskError::new)? {

@@ -58,7 +58,7 @@ pub enum TaskAction {
     Discard,
     /// Deletes dead letters and their records.
     Purge,
-    /// Cancels unfinished tasks, as [`super::Store::cancel`] does.
+    /// Cancels unfinished tasks, as [`super::AdminStore::cancel`] does.
     Cancel {
         /// Cancels only tasks with one of these statuses; empty for all unfinished tasks.
         statuses: Vec<Status>,

@@ -39,7 +39,7 @@ fn kind(error: &StoreError) -> &'static str {
         StoreError::Unusable { .. } => "unusable",
         StoreError::Rejected { .. } | StoreError::Name(_) => "rejected",
         StoreError::Corrupt { .. } => "corrupt",
-        StoreError::Partly(error) => kind(error),
+        StoreError::PartiallyApplied(error) => kind(error),
     }
 }
 

@@ -84,7 +84,7 @@ pub(crate) fn sqlite(file: &Path, options: SqliteOptions) -> Result<Arc<dyn Stor
 /// Opens a store in this process's memory that uses the given clock.
 #[cfg(feature = "sqlite")]
 pub(crate) fn in_memory(clock: crate::internal::clock::Clock) -> Result<Arc<dyn Store>, StoreError> {
-    sqlite(":memory:".as_ref(), SqliteOptions { clock, ..SqliteOptions::default() })
+    sqlite(":memory:".as_ref(), SqliteOptions::default().clock(clock))
 }
 
 /// Creates a store on the server at a URL.

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use crate::types::NameError;
 
+/// The result of a store call.
+pub type Result<T, E = StoreError> = std::result::Result<T, E>;
+
 /// An error of a store call. [`StoreError::is_transient`] returns whether a retry can help.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
@@ -75,28 +78,28 @@ pub enum StoreError {
     },
     /// The call failed after a part of it, or an earlier copy of it, may have been applied.
     #[error(transparent)]
-    Partly(Box<Self>),
+    PartiallyApplied(Box<Self>),
 }
 
 impl StoreError {
     /// Returns true if the same call may succeed later.
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Partly(error) => error.is_transient(),
+            Self::PartiallyApplied(error) => error.is_transient(),
             _ => matches!(self, Self::Unreachable { .. } | Self::Timeout { .. } | Self::Refused { .. }),
         }
     }
 
     /// Returns true if the store may have applied the call or a part of it.
     pub const fn may_be_applied(&self) -> bool {
-        matches!(self, Self::Unreachable { sent: true, .. } | Self::Timeout { .. } | Self::Partly(_))
+        matches!(self, Self::Unreachable { sent: true, .. } | Self::Timeout { .. } | Self::PartiallyApplied(_))
     }
 
     /// Returns true if the call or the stored data is at fault. Other calls may succeed, but repeating this one does
     /// not help.
     pub fn is_call_specific(&self) -> bool {
         match self {
-            Self::Partly(error) => error.is_call_specific(),
+            Self::PartiallyApplied(error) => error.is_call_specific(),
             _ => matches!(self, Self::Name(_) | Self::Rejected { .. } | Self::Corrupt { .. }),
         }
     }

@@ -31,7 +31,7 @@ pub trait Broker: fmt::Debug + Send + Sync + 'static {
     async fn probe(&self) -> Result<()>;
 
     /// Returns access to the messages of one subscriber. Each subscriber of a worker has its own id. Sends no command.
-    fn open(&self, def: &SubscriberDef, worker: &WorkerId) -> Arc<dyn Inbox>;
+    fn open(&self, def: &SubscriberDef, worker: &WorkerId) -> Arc<dyn Consumer>;
 
     /// Publishes messages in one round trip. Replies are in the order of `messages`.
     ///
@@ -40,12 +40,12 @@ pub trait Broker: fmt::Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// The first error. Without `atomic`, some of the messages may have been published.
-    async fn publish(&self, messages: Vec<Outgoing>, atomic: bool) -> Result<Vec<Published>>;
+    async fn publish(&self, messages: Vec<OutgoingMessage>, atomic: bool) -> Result<Vec<PublishReceipt>>;
 }
 
 /// Reads and settles the messages of one subscriber.
 #[async_trait]
-pub trait Inbox: Send + Sync + 'static {
+pub trait Consumer: Send + Sync + 'static {
     /// Creates the source, such as a consumer group, if it is missing.
     ///
     /// # Errors
@@ -65,13 +65,13 @@ pub trait Inbox: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server fails. The call may then be repeated.
-    async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling>;
+    async fn settle(&self, message: &Incoming, ending: &Disposition) -> Result<AckOutcome>;
 
     /// Sends a copy of the message back to its source. `counted` states whether the attempt counts.
     ///
     /// # Errors
     /// When the server fails. The call may then be repeated.
-    async fn put_back(&self, message: &Incoming, counted: bool) -> Result<()>;
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()>;
 
     /// Renews the ownership of all messages that this subscriber has read and not settled. Returns the ids of messages
     /// that another consumer has claimed.
@@ -85,21 +85,21 @@ pub trait Inbox: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server fails.
-    async fn tidy(&self) -> Result<Tidied>;
+    async fn clean_up(&self) -> Result<CleanupReport>;
 
     /// Removes this consumer if it owns no messages.
     ///
     /// # Errors
     /// When the server fails. Other consumers then remove this one after a while.
-    async fn leave(&self) -> Result<()>;
+    async fn deregister(&self) -> Result<()>;
 
     /// Returns the same messages over connections that run on the calling runtime.
-    fn dedicated(&self) -> Arc<dyn Inbox>;
+    fn dedicated(&self) -> Arc<dyn Consumer>;
 }
 
 /// How a message is settled.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ending {
+pub enum Disposition {
     /// The message was processed and is acknowledged.
     Ack,
     /// The message is retried immediately.
@@ -126,16 +126,16 @@ pub enum Ending {
 
 /// The reply to a settlement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Settling {
+pub enum AckOutcome {
     /// The settlement was applied.
     Done,
     /// Another consumer owns the message; nothing changed.
     Lost,
 }
 
-/// The result of [`Inbox::tidy`].
+/// The result of [`Consumer::clean_up`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Tidied {
+pub struct CleanupReport {
     /// Messages recovered from workers that are gone.
     pub recovered: usize,
     /// Workers removed.
@@ -146,7 +146,7 @@ pub struct Tidied {
 
 /// A message to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outgoing {
+pub struct OutgoingMessage {
     /// The destination.
     pub to: Destination,
     /// Headers, with names without a prefix.
@@ -195,7 +195,7 @@ pub enum Destination {
 
 /// The server's reply to one message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Published {
+pub enum PublishReceipt {
     /// The id of the stream entry.
     Entry(String),
     /// The length of the list after the push.

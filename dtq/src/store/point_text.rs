@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use super::series::Measurement;
+use super::telemetry::Measurement;
 use crate::types::{AttemptCounts, Histogram, QueueSample, SeriesPoint, SeriesSpan, Timestamp};
 
 /// The number of leading numbers that belong to the sample.

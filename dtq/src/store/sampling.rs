@@ -14,7 +14,7 @@ use crate::types::{QueueName, QueueSample, Timestamp};
 pub async fn sample_queues(store: &dyn Store) -> Result<()> {
     /// The number of concurrent calls. It is small, so that heartbeats on the same connection do not wait.
     const AT_ONCE: usize = 16;
-    let Some(now) = store.take_sampling_turn().await? else { return Ok(()) };
+    let Some(now) = store.try_lock_sampling().await? else { return Ok(()) };
     let mut results = Vec::new();
     for queues in store.queues().await?.chunks(AT_ONCE) {
         results.extend(join_all(queues.iter().map(|queue| sample(store, queue, now))).await);

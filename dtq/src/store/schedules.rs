@@ -1,31 +1,57 @@
-//! Requests and replies of the store operations on schedules.
+//! Recurring tasks.
 
 use std::time::Duration;
 
-use crate::types::{AuditAction, By, NewTask, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp};
+use async_trait::async_trait;
+
+use super::errors::Result;
+use crate::types::{AuditAction, By, NewTask, QueueName, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp};
 
 /// The maximum number of schedules in one queue.
-pub const MOST_SCHEDULES: usize = 1_000;
+pub const MAX_SCHEDULES: usize = 1_000;
 /// How long a schedule in code stays active after the last worker that declared it.
-pub const DECLARED_FOR: Duration = Duration::from_secs(60);
+pub const DECLARATION_TTL: Duration = Duration::from_secs(60);
 /// How long a suspended schedule in code is kept after that, with its pause and its next run.
-pub const UNDECLARED_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const UNDECLARED_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How long a due schedule is hidden from other claims after one worker received it. This only avoids duplicate work:
-/// [`super::Store::run_schedule`] makes sure that each run applies once.
-pub const DUE_SCHEDULE_HIDDEN: Duration = Duration::from_secs(2);
+/// [`super::ScheduleStore::run_schedule`] makes sure that each run applies once.
+pub const SCHEDULE_VISIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The operations that declare, change and run schedules.
+#[async_trait]
+pub trait ScheduleStore: Send + Sync {
+    /// Declares the schedules in a worker's code for one queue. Missing schedules are created. A different stored
+    /// schedule is replaced if this worker's stamp is later, or if no worker declares the stored one any more. A paused
+    /// schedule stays paused.
+    async fn declare_schedules(&self, declaration: ScheduleDeclaration) -> Result<DeclareReply>;
+
+    /// Creates, changes, pauses, resumes or removes a schedule. A schedule declared in code can only be paused and
+    /// resumed. The audit log records each call that changed something.
+    async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome>;
+
+    /// Enqueues the tasks of a schedule's due runs and stores its next run, in one transition. Events: `Queued`.
+    ///
+    /// Applies only if the schedule has not changed since the next run was computed, and its queue is not paused. So
+    /// each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task is
+    /// enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
+    async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome>;
+
+    /// Returns a queue's schedules, sorted by name.
+    async fn schedules(&self, queue: &QueueName) -> Result<Schedules>;
+}
 
 /// The schedules in a worker's code for one queue.
 #[derive(Debug, Clone)]
-pub struct Declaration {
-    /// The schedules; at most [`MOST_SCHEDULES`].
+pub struct ScheduleDeclaration {
+    /// The schedules; at most [`MAX_SCHEDULES`].
     pub specs: Vec<ScheduleSpec>,
-    /// [`Declared::stamp`] of this worker's first declaration; `None` in the first one.
+    /// [`DeclareReply::stamp`] of this worker's first declaration; `None` in the first one.
     pub stamp: Option<Timestamp>,
 }
 
-/// The reply to a [`Declaration`].
+/// The reply to a [`ScheduleDeclaration`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Declared {
+pub struct DeclareReply {
     /// The stamp of the worker, which orders its declarations among those of other workers.
     pub stamp: Timestamp,
     /// The result for each schedule, in the order given.
@@ -36,12 +62,12 @@ pub struct Declared {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeclareOutcome {
     /// The schedule is stored as declared.
-    Standing,
+    Stored,
     /// Rejected: a worker that started later declares another schedule with this name.
     Outdated,
     /// Rejected: a client created a schedule with this name.
     Taken,
-    /// Rejected: the queue already has [`MOST_SCHEDULES`].
+    /// Rejected: the queue already has [`MAX_SCHEDULES`].
     Full,
 }
 
@@ -95,7 +121,7 @@ pub enum ScheduleOutcome {
     Exists,
     /// The schedule is declared in the code of a worker and must be changed there.
     InCode,
-    /// The queue already has [`MOST_SCHEDULES`].
+    /// The queue already has [`MAX_SCHEDULES`].
     Full,
 }
 

@@ -1,18 +1,41 @@
-//! Requests and replies for workflows.
+//! The history, steps and signals of workflows.
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::errors::Result;
 use crate::internal::codec;
 use crate::types::{Lease, NewTask, TaskId, Timestamp};
+
+/// The operations that a workflow needs in addition to those of a task.
+#[async_trait]
+pub trait WorkflowStore: Send + Sync {
+    /// Returns the history of a workflow. It is empty if the workflow has not started, or if its record is deleted.
+    async fn history(&self, workflow: &TaskId) -> Result<History>;
+
+    /// Stores what an attempt of a workflow has done, and enqueues its steps, in one transition. A depth limit does not
+    /// apply to them. Returns false if the lease is not current, or if a failover has lost known entries; then nothing changes.
+    ///
+    /// If another task has a key of a step, the step ends as that task did, or as `failed` if that task has not ended. The end
+    /// of a step, whatever the cause, is a message to the workflow. It resumes the workflow if no other task of the call is
+    /// unfinished.
+    async fn advance(&self, advance: AdvanceRequest) -> Result<bool>;
+
+    /// Returns the unfinished steps of a workflow: the number of the call, and the task.
+    async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>>;
+
+    /// Sends a signal to a workflow, and resumes it. Returns false if the workflow is finished or unknown.
+    async fn signal(&self, signal: Signal) -> Result<bool>;
+}
 
 /// What a store keeps about a workflow until its record is deleted.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// The reason, if the cancellation of the workflow was requested.
     pub cancel: Option<String>,
-    /// The entries of all [`Advance::entries`], in order.
+    /// The entries of all [`AdvanceRequest::entries`], in order.
     pub entries: Vec<Bytes>,
     /// The messages to the workflow, in order, with the times at which they were stored.
     pub messages: Vec<(Timestamp, Message)>,
@@ -50,7 +73,7 @@ impl Message {
 
 /// A request to store what an attempt of a workflow has done.
 #[derive(Debug, Clone)]
-pub struct Advance {
+pub struct AdvanceRequest {
     /// The lease of the attempt.
     pub lease: Lease,
     /// The number of entries that the history has already, so that a repeated request is recognised.

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::context::shared_state::States;
 use crate::handler::threads::Thread;
 use crate::store::StoreError;
-use crate::store::messages::{Ending, Settling};
+use crate::store::messages::{AckOutcome, Disposition};
 use crate::types::{Incoming, SubscriberDef, SubscriptionForm};
 
 /// A delivered message. Cheap to clone.
@@ -34,7 +34,7 @@ struct Inner {
 /// Settles a message for its handler.
 #[async_trait]
 pub(crate) trait Settle: Send + Sync + 'static {
-    async fn settle(&self, message: &Incoming, ending: Ending) -> Result<Settling, StoreError>;
+    async fn settle(&self, message: &Incoming, ending: Disposition) -> Result<AckOutcome, StoreError>;
 }
 
 /// A message, and the thread for a plain handler.
@@ -166,7 +166,7 @@ impl Message {
     /// # Errors
     /// See [`AckError`]; [`AckError::Unsupported`] for a list or a channel.
     pub async fn ack(&self) -> Result<(), AckError> {
-        self.settle(Ending::Ack).await
+        self.settle(Disposition::Ack).await
     }
 
     /// Requests another attempt now. The handler's return value then has no effect.
@@ -174,7 +174,7 @@ impl Message {
     /// # Errors
     /// See [`AckError`]; [`AckError::Unsupported`] for a list or a channel.
     pub async fn retry(&self) -> Result<(), AckError> {
-        self.settle(Ending::Retry).await
+        self.settle(Disposition::Retry).await
     }
 
     /// Drops the message without a dead letter. The handler's return value then has no effect.
@@ -182,10 +182,10 @@ impl Message {
     /// # Errors
     /// See [`AckError`]; [`AckError::Unsupported`] for a list or a channel.
     pub async fn discard(&self) -> Result<(), AckError> {
-        self.settle(Ending::Drop).await
+        self.settle(Disposition::Drop).await
     }
 
-    async fn settle(&self, ending: Ending) -> Result<(), AckError> {
+    async fn settle(&self, ending: Disposition) -> Result<(), AckError> {
         let Inner { incoming, def, settler, settled, .. } = &*self.inner;
         if !def.form.acknowledges() {
             return Err(AckError::Unsupported { form: def.form });
@@ -198,12 +198,12 @@ impl Message {
 
         let settling = match settler {
             Some(settler) => settler.settle(incoming, ending).await?,
-            None => Settling::Done,
+            None => AckOutcome::Done,
         };
         *settled = true;
         match settling {
-            Settling::Done => Ok(()),
-            Settling::Lost => Err(AckError::Lost),
+            AckOutcome::Done => Ok(()),
+            AckOutcome::Lost => Err(AckError::Lost),
         }
     }
 

@@ -8,10 +8,10 @@
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let publisher = Publisher::connect("redis://127.0.0.1:6379")?;
-//! let order = Outgoing::json(Destination::stream("orders"), &Order { id: 17, cents: 500 })?.header("trace", "7f3a");
+//! let order = OutgoingMessage::json(Destination::stream("orders"), &Order { id: 17, cents: 500 })?.header("trace", "7f3a");
 //! publisher.publish(order.clone()).await?;
 //! // A transaction: both messages are sent, or neither.
-//! publisher.transaction([order, Outgoing::text(Destination::list("jobs"), "print 17")]).await?;
+//! publisher.transaction([order, OutgoingMessage::text(Destination::list("jobs"), "print 17")]).await?;
 //! # Ok(()) }
 //! ```
 
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 
-pub use crate::store::messages::{Body, Destination, Outgoing, Published};
+pub use crate::store::messages::{Body, Destination, OutgoingMessage, PublishReceipt};
 
 use crate::client::Client;
 use crate::store::connect;
@@ -50,13 +50,13 @@ impl Publisher {
 
     /// Publishes one message.
     ///
-    /// If a channel has no subscriber, the message is lost. The result is [`Published::Receivers`] of 0, and
+    /// If a channel has no subscriber, the message is lost. The result is [`PublishReceipt::Receivers`] of 0, and
     /// a warning is logged.
     ///
     /// # Errors
     /// Returns an error if the server fails or rejects the message. After a connection error, the message may
     /// still have been sent.
-    pub async fn publish(&self, message: Outgoing) -> Result<Published, StoreError> {
+    pub async fn publish(&self, message: OutgoingMessage) -> Result<PublishReceipt, StoreError> {
         let mut answers = self.send(vec![message], false).await?;
         answers.pop().ok_or_else(|| self.unanswered())
     }
@@ -68,8 +68,8 @@ impl Publisher {
     /// sent.
     pub fn publish_all(
         &self,
-        messages: impl IntoIterator<Item = Outgoing>,
-    ) -> impl Future<Output = Result<Vec<Published>, StoreError>> + Send {
+        messages: impl IntoIterator<Item = OutgoingMessage>,
+    ) -> impl Future<Output = Result<Vec<PublishReceipt>, StoreError>> + Send {
         // Collected first, because a future that holds the iterator may not be `Send`.
         let mut left = Vec::from_iter(messages).into_iter();
         async move {
@@ -89,16 +89,16 @@ impl Publisher {
     /// the reply was lost.
     pub fn transaction(
         &self,
-        messages: impl IntoIterator<Item = Outgoing>,
-    ) -> impl Future<Output = Result<Vec<Published>, StoreError>> + Send {
+        messages: impl IntoIterator<Item = OutgoingMessage>,
+    ) -> impl Future<Output = Result<Vec<PublishReceipt>, StoreError>> + Send {
         self.send(messages.into_iter().collect(), true)
     }
 
-    async fn send(&self, messages: Vec<Outgoing>, atomic: bool) -> Result<Vec<Published>, StoreError> {
+    async fn send(&self, messages: Vec<OutgoingMessage>, atomic: bool) -> Result<Vec<PublishReceipt>, StoreError> {
         let channels: Vec<_> = messages.iter().map(|message| channel(&message.to)).collect();
         let answers = self.broker.publish(messages, atomic).await?;
         for (channel, answer) in channels.into_iter().zip(&answers) {
-            if let (Some(channel), Published::Receivers(0)) = (channel, answer) {
+            if let (Some(channel), PublishReceipt::Receivers(0)) = (channel, answer) {
                 tracing::warn!(channel, "published message lost: the channel has no subscriber");
             }
         }
@@ -119,7 +119,7 @@ fn channel(to: &Destination) -> Option<String> {
     }
 }
 
-impl Outgoing {
+impl OutgoingMessage {
     /// Creates a message with this payload.
     pub fn bytes(to: Destination, payload: impl Into<Bytes>) -> Self {
         Self { to, headers: Vec::new(), body: Body::Payload(payload.into()) }

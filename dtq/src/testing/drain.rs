@@ -10,7 +10,7 @@ use super::{TestApp, format_duration};
 use crate::context::shared_state::States;
 use crate::internal::lock;
 use crate::registry::{Registry, RegistryError};
-use crate::store::{Claimed, EventQuery};
+use crate::store::{ClaimReply, EventQuery};
 use crate::types::{Delivery, EventCursor, EventKind, Lease, TaskId};
 use crate::worker::{ManualWorker, WorkerConfig};
 
@@ -159,8 +159,8 @@ impl TestApp {
     }
 
     /// Claims the ready tasks of all queues.
-    async fn claimed(&self, worker: &ManualWorker, caller: Caller) -> Claimed {
-        let mut all = Claimed::default();
+    async fn claimed(&self, worker: &ManualWorker, caller: Caller) -> ClaimReply {
+        let mut all = ClaimReply::default();
         for queue in ok(self.client.queues().await, caller) {
             let claimed = ok(worker.claim(&queue).await, caller);
             all.more |= claimed.more;
@@ -188,7 +188,7 @@ impl TestApp {
         let queues = ok(self.client.queues().await, caller);
         let mut ends = Vec::new();
         loop {
-            let query = EventQuery { queues: queues.clone(), after: after.clone(), limit: 1_000, wait: Duration::ZERO };
+            let query = EventQuery::new(queues.clone(), after.clone());
             let page = ok(self.client.events(query).await, caller);
             after = page.next;
             if page.events.is_empty() {

@@ -50,8 +50,8 @@ struct RecordedCall {
 
 impl CallLog {
     /// Adds a task that a client enqueued, if the store created one.
-    pub(super) fn record(&mut self, task: NewTask, reply: &store::Enqueued) {
-        let store::Enqueued::New(id) = reply else { return };
+    pub(super) fn record(&mut self, task: NewTask, reply: &store::EnqueueOutcome) {
+        let store::EnqueueOutcome::New(id) = reply else { return };
         let NewTask { task, payload, priority, delay, .. } = task;
         let recorded = RecordedCall { id: id.clone(), task, payload, priority, delay };
         // The task may have started before the client received the store's reply.
@@ -254,7 +254,7 @@ mod tests {
         };
         let mut call_log = CallLog::default();
         call_log.record_delivery(&delivery);
-        call_log.record(task, &store::Enqueued::New(id));
+        call_log.record(task, &store::EnqueueOutcome::New(id));
         assert_eq!(
             call_log.0.iter().map(|recorded| recorded.delay).collect::<Vec<_>>(),
             [Delay::After(Duration::from_secs(1))]

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::format_duration;
 use crate::internal::codec;
-use crate::store::{Settled, Settlement, Verdict};
+use crate::store::{SettleOutcome, Settlement, Transition};
 use crate::task::definition::Task;
 use crate::types::{ErrorKind, EventKind, Failure, Record, Status, TaskId};
 
@@ -38,21 +38,21 @@ pub struct AttemptReport {
 }
 
 impl AttemptReport {
-    pub(super) fn of(settlement: Settlement, reply: Settled) -> Self {
-        let Settlement { delivery, verdict } = settlement;
+    pub(super) fn of(settlement: Settlement, reply: SettleOutcome) -> Self {
+        let Settlement { delivery, transition } = settlement;
         let status = match reply {
-            Settled::Applied(status) => status,
-            Settled::Stale => Status::Running,
+            SettleOutcome::Applied(status) => status,
+            SettleOutcome::Stale => Status::Running,
         };
-        let (failure, due_in, result) = match verdict {
-            Verdict::Succeeded { result } => (None, None, result),
-            Verdict::Retry { delay, failure } | Verdict::RateLimited { delay, failure } => {
+        let (failure, due_in, result) = match transition {
+            Transition::Succeeded { result } => (None, None, result),
+            Transition::Retry { delay, failure } | Transition::RateLimited { delay, failure } => {
                 (Some(failure), Some(delay), None)
             }
-            Verdict::Snooze { delay } => (None, Some(delay), None),
-            Verdict::Failed { failure } => (Some(failure), None, None),
-            Verdict::Cancelled { reason } => (Some(Failure::new(ErrorKind::Cancelled, reason)), None, None),
-            Verdict::Release | Verdict::Suspend(_) => (None, None, None),
+            Transition::Snooze { delay } => (None, Some(delay), None),
+            Transition::Failed { failure } => (Some(failure), None, None),
+            Transition::Cancelled { reason } => (Some(Failure::new(ErrorKind::Cancelled, reason)), None, None),
+            Transition::Release | Transition::Suspend(_) => (None, None, None),
         };
         Self {
             id: delivery.lease.task_id,

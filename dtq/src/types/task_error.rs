@@ -5,8 +5,7 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
 
-/// A boxed error.
-pub type BoxError = Box<dyn StdError + Send + Sync>;
+pub use crate::internal::BoxError;
 
 /// The longest time for which one answer can stop the starts of a task. A service may send a wrong time.
 const MAX_RATE_LIMITED: Duration = Duration::from_secs(24 * 3600);

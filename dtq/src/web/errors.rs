@@ -193,7 +193,7 @@ impl From<StoreError> for HttpError {
                     "the store refuses for now: it may be full, locked or read-only; `doctor` has the reason",
                 )
             }
-            StoreError::Partly(error) if matches!(*error, StoreError::Refused { .. }) => {
+            StoreError::PartiallyApplied(error) if matches!(*error, StoreError::Refused { .. }) => {
                 tracing::warn!(%error, "a request failed, and may have been applied");
                 Self::unavailable(
                     "the store may have applied the request, but did not confirm it; the log of this server has the reason",

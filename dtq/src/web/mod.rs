@@ -178,7 +178,7 @@ impl Site {
 
     /// Returns the instant at which a bulk action matches its filter: the requested one, or the time of the store.
     async fn as_of(&self, requested: Option<Timestamp>) -> Result<Timestamp, HttpError> {
-        let now = self.client.store().describe().await?.now;
+        let now = self.client.store().now().await?;
         // With a later instant, a task that fails again would be requeued again.
         if requested.is_some_and(|as_of| as_of > now) {
             return Err(HttpError::invalid(format!("as_of: it is after {now}, the time of the store")).at("as_of"));

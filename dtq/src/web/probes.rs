@@ -25,7 +25,7 @@ pub(super) async fn ready(State(site): Shared) -> (StatusCode, &'static str) {
     let is_ready = match &site.ready {
         Ready::Worker(worker) => worker.get().is_some_and(|worker| worker.readiness.is_ready()),
         Ready::Store => {
-            let answer = tokio::time::timeout(PROBE_TIMEOUT, site.client.store().describe()).await;
+            let answer = tokio::time::timeout(PROBE_TIMEOUT, site.client.store().now()).await;
             answer.is_ok_and(|answer| answer.is_ok())
         }
     };

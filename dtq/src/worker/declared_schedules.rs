@@ -5,13 +5,13 @@ use std::collections::HashSet;
 
 use futures_util::future::join_all;
 
-use crate::store::{Declaration, DeclareOutcome, Result, Store};
+use crate::store::{DeclareOutcome, Result, ScheduleDeclaration, Store};
 use crate::types::{QueueName, ScheduleId, ScheduleSpec};
 
 /// The schedules that a worker declares.
 #[derive(Debug)]
 pub(crate) struct DeclaredSchedules {
-    queues: Vec<Declaration>,
+    queues: Vec<ScheduleDeclaration>,
     /// Schedules whose rejection was logged.
     rejected: HashSet<ScheduleId>,
 }
@@ -21,7 +21,7 @@ impl DeclaredSchedules {
     /// queues.
     pub(crate) fn new(specs: &[ScheduleSpec], queues: &[QueueName]) -> Self {
         let of_queue = |queue| specs.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
-        let queues = queues.iter().map(|queue| Declaration { specs: of_queue(queue), stamp: None });
+        let queues = queues.iter().map(|queue| ScheduleDeclaration { specs: of_queue(queue), stamp: None });
         Self { queues: queues.filter(|queue| !queue.specs.is_empty()).collect(), rejected: HashSet::new() }
     }
 
@@ -50,7 +50,7 @@ impl DeclaredSchedules {
 
 fn log_rejection(id: &ScheduleId, outcome: DeclareOutcome, rejected: &mut HashSet<ScheduleId>) {
     let why = match outcome {
-        DeclareOutcome::Standing => {
+        DeclareOutcome::Stored => {
             rejected.remove(id);
             return;
         }

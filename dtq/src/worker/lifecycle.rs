@@ -94,7 +94,7 @@ impl Worker {
         self.subscriptions.probe().await?;
         match self.client.check().await {
             Ok(warnings) => {
-                warnings.iter().for_each(|warning| tracing::warn!("{}", warning.0));
+                warnings.iter().for_each(|warning| tracing::warn!("{}", warning.message));
                 Ok(())
             }
             Err(error) if error.is_transient() => {

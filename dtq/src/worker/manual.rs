@@ -19,7 +19,7 @@ use super::state::capacity::Capacity;
 use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::registry::Registry;
-use crate::store::{BATCH, Claim, Claimed, Result, Settled, Settlement, Store};
+use crate::store::{BATCH, Claim, ClaimReply, Result, SettleOutcome, Settlement, Store};
 use crate::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
 
 /// A worker that the caller drives step by step.
@@ -50,12 +50,12 @@ impl ManualWorker {
     }
 
     /// Claims ready tasks of one queue, up to the free capacity. Starts none of them.
-    pub(crate) async fn claim(&self, queue: &QueueName) -> Result<Claimed> {
+    pub(crate) async fn claim(&self, queue: &QueueName) -> Result<ClaimReply> {
         let worker = self.worker();
         let max = self.capacity.free().min(BATCH);
         if max == 0 {
             // There may be more tasks than the worker has slots for.
-            return Ok(Claimed { more: true, ..Claimed::default() });
+            return Ok(ClaimReply { more: true, ..ClaimReply::default() });
         }
         let claim = Claim {
             // Each claim looks for lost tasks, because a test does not wait for the next one.
@@ -77,7 +77,7 @@ impl ManualWorker {
     }
 
     /// Waits up to `longest` for a finished attempt, and settles all that have finished.
-    pub(crate) async fn settle(&mut self, longest: Duration) -> Result<Vec<(Settlement, Settled)>> {
+    pub(crate) async fn settle(&mut self, longest: Duration) -> Result<Vec<(Settlement, SettleOutcome)>> {
         let mut batch = Vec::new();
         // Only the wait may time out. Received attempts must be settled.
         let _ = tokio::time::timeout(longest, self.finished.recv_many(&mut batch, BATCH)).await;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::internal::lock;
-use crate::store::{PruneRequest, RECORD_OVERHEAD, Result, Settlement, Store, Verdict};
+use crate::store::{PruneRequest, RECORD_OVERHEAD, Result, Settlement, Store, Transition};
 use crate::types::QueueName;
 
 /// How many bytes of records a worker adds to a queue before it prunes it, unless the limit is small.
@@ -41,8 +41,8 @@ impl Pruner {
 
     /// Counts the records that settlements of one queue have added.
     pub(crate) fn count(&self, settlements: &[Settlement]) {
-        let size = |Settlement { delivery, verdict }: &Settlement| match verdict {
-            Verdict::Succeeded { result } if !delivery.policy.retention.is_zero() => {
+        let size = |Settlement { delivery, transition }: &Settlement| match transition {
+            Transition::Succeeded { result } if !delivery.policy.retention.is_zero() => {
                 (delivery.payload.len() + result.as_ref().map_or(0, Bytes::len)) as u64 + RECORD_OVERHEAD
             }
             _ => 0,
@@ -90,6 +90,6 @@ impl Pruner {
         if pruned.tasks > 0 {
             tracing::debug!(%queue, tasks = pruned.tasks, keep, "records pruned before the end of their retention");
         }
-        Ok(pruned.kept <= keep)
+        Ok(pruned.kept_bytes <= keep)
     }
 }

@@ -16,7 +16,7 @@ use crate::client::CallGuard;
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::internal::{codec, lock, traces};
-use crate::store::{ActionRequest, Advance, Store, StoreError, Suspension, TaskAction};
+use crate::store::{ActionRequest, AdvanceRequest, Store, StoreError, Suspension, TaskAction};
 use crate::task::definition::Task;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::{By, ErrorKind, Failure, QueueName, TaskId};
@@ -84,7 +84,7 @@ async fn attempt(call: ExecutionCall, function: Function) -> Result<AttemptOutco
         traces::set_traceparent(&mut steps);
         let entries: Vec<_> = entries.iter().map(codec::encode).collect::<Result<_, _>>().map_err(retry)?;
         let count = entries.len();
-        advance(&*store, Advance { lease: ctx.lease().clone(), known, entries, steps }).await?;
+        advance(&*store, AdvanceRequest { lease: ctx.lease().clone(), known, entries, steps }).await?;
         known += count;
     }
     lines.into_iter().for_each(|line| ctx.log(line));
@@ -105,7 +105,7 @@ async fn is_poison(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreEr
     Ok(crashes.count() >= MAX_CRASHES as usize)
 }
 
-async fn advance(store: &dyn Store, advance: Advance) -> Result<(), AttemptOutcome> {
+async fn advance(store: &dyn Store, advance: AdvanceRequest) -> Result<(), AttemptOutcome> {
     match store.advance(advance).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(retry("the attempt lost its lease, or the store lost its last writes")),

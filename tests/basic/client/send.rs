@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::publish::{Destination, Outgoing, Publisher};
+use dtq::publish::{Destination, OutgoingMessage, Publisher};
 use dtq::types::limits::LimitChanges;
 use dtq::types::metrics::SeriesSpan;
 use dtq::types::schedule::ScheduleId;
@@ -73,11 +73,11 @@ fn handlers(ctx: &Context, flow: &Flow, message: &Message, next: Next) {
     assert_send!(message.cancelled(), message.ack(), message.retry(), message.discard(), next.run());
 }
 
-fn publishers(publisher: &Publisher, message: Outgoing, texts: &[String]) {
+fn publishers(publisher: &Publisher, message: OutgoingMessage, texts: &[String]) {
     assert_send!(
         publisher.publish(message),
-        publisher.publish_all(texts.iter().map(|text| Outgoing::text(Destination::list("a"), text))),
-        publisher.transaction(texts.iter().map(|text| Outgoing::text(Destination::list("a"), text))),
+        publisher.publish_all(texts.iter().map(|text| OutgoingMessage::text(Destination::list("a"), text))),
+        publisher.transaction(texts.iter().map(|text| OutgoingMessage::text(Destination::list("a"), text))),
     );
 }
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::{
-    BATCH, CancelOutcome, OnceEnd, OnceRequest, OnceState, Renewed, Settled, Settlement, TaskAction, Verdict,
+    BATCH, BeginOnceRequest, CancelOutcome, EndOnceRequest, OnceState, RenewOutcome, SettleOutcome, Settlement,
+    TaskAction, Transition,
 };
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, OnConflict, Record, Status, TaskId, Unique, Until};
@@ -46,10 +47,10 @@ async fn running(w: &World, like: impl Fn() -> TaskBuilder) -> Vec<Delivery> {
 pub(super) async fn succeed_all(w: &World, held: &[Delivery]) {
     let settlements = held.iter().enumerate().map(|(n, delivery)| Settlement {
         delivery: delivery.clone(),
-        verdict: Verdict::Succeeded { result: (n % 2 == 0).then(|| Bytes::from_static(b"1")) },
+        transition: Transition::Succeeded { result: (n % 2 == 0).then(|| Bytes::from_static(b"1")) },
     });
     let answers = w.store().settle(settlements.collect()).await.expect("settle");
-    assert_eq!(answers, vec![Settled::Applied(Status::Succeeded); held.len()]);
+    assert_eq!(answers, vec![SettleOutcome::Applied(Status::Succeeded); held.len()]);
 }
 
 /// Asserts that exactly these tasks are ready, and settles them as succeeded.
@@ -62,7 +63,7 @@ pub(super) async fn assert_run_out(w: &World, expected: &[TaskId]) {
 
 async fn renew_all(w: &World, held: &[Delivery]) {
     let leases: Vec<_> = held.iter().map(|delivery| &delivery.lease).collect();
-    assert_eq!(w.renew(&leases).await, vec![Renewed::Held; held.len()]);
+    assert_eq!(w.renew(&leases).await, vec![RenewOutcome::Renewed; held.len()]);
 }
 
 async fn one_is_cancelled_while_it_waits(w: &World) {
@@ -83,31 +84,31 @@ async fn one_is_cancelled_while_it_waits(w: &World) {
     }
 }
 
-fn verdicts() -> [Verdict; 7] {
+fn transitions() -> [Transition; 7] {
     [
-        Verdict::Succeeded { result: Some("1".into()) },
-        Verdict::Succeeded { result: None },
-        Verdict::Retry { delay: MINUTE / 2, failure: failure("again") },
-        Verdict::Snooze { delay: MINUTE / 2 },
-        Verdict::Failed { failure: failure("no") },
-        Verdict::Cancelled { reason: "moot".into() },
-        Verdict::Release,
+        Transition::Succeeded { result: Some("1".into()) },
+        Transition::Succeeded { result: None },
+        Transition::Retry { delay: MINUTE / 2, failure: failure("again") },
+        Transition::Snooze { delay: MINUTE / 2 },
+        Transition::Failed { failure: failure("no") },
+        Transition::Cancelled { reason: "moot".into() },
+        Transition::Release,
     ]
 }
 
 /// Ends one of the tasks in this way, optionally after a cancellation request, and then the others.
-async fn one_ends(w: &World, like: &TaskBuilder, asked: bool, verdict: Verdict) {
+async fn one_ends(w: &World, like: &TaskBuilder, asked: bool, transition: Transition) {
     let held = running(w, || like.clone()).await;
     let (one, others) = (&held[AT], neighbours(&held));
     let before = records(w, &ids(&others)).await;
     if asked {
         assert_eq!(w.cancel(&one.lease.task_id).await, CancelOutcome::Requested);
     }
-    let obeys = asked && !matches!(verdict, Verdict::Succeeded { .. });
-    let status = if obeys { Status::Cancelled } else { verdict.status(one.policy.dead_letter) };
-    w.settle_to(one, verdict, status).await;
+    let obeys = asked && !matches!(transition, Transition::Succeeded { .. });
+    let status = if obeys { Status::Cancelled } else { transition.status(one.policy.dead_letter) };
+    w.settle_to(one, transition, status).await;
     assert_eq!(records(w, &ids(&others)).await, before);
-    assert_eq!(w.renew(&[&one.lease]).await, [Renewed::Lost]);
+    assert_eq!(w.renew(&[&one.lease]).await, [RenewOutcome::Lost]);
     if asked {
         renew_all(w, &others).await;
     }
@@ -127,8 +128,8 @@ async fn one_ends(w: &World, like: &TaskBuilder, asked: bool, verdict: Verdict) 
 async fn one_ends_in_each_way(w: &World) {
     for retention in RETENTIONS {
         for like in [task("a").retention(retention), task("a").retention(retention).no_dead_letter()] {
-            for verdict in verdicts() {
-                one_ends(w, &like, false, verdict).await;
+            for transition in transitions() {
+                one_ends(w, &like, false, transition).await;
             }
         }
     }
@@ -137,8 +138,8 @@ async fn one_ends_in_each_way(w: &World) {
 async fn one_is_cancelled_and_ends_in_each_way(w: &World) {
     for retention in RETENTIONS {
         for like in [task("a").retention(retention), task("a").retention(retention).no_dead_letter()] {
-            for verdict in verdicts() {
-                one_ends(w, &like, true, verdict).await;
+            for transition in transitions() {
+                one_ends(w, &like, true, transition).await;
             }
         }
     }
@@ -151,12 +152,12 @@ async fn one_is_renewed_and_reports_progress(w: &World) {
         renew_all(w, std::slice::from_ref(one)).await;
         w.report_everything(one).await;
         let (lease, key) = (one.lease.clone(), retention.as_secs().to_string());
-        let request = OnceRequest { lease: lease.clone(), key: key.clone(), run: 1 };
+        let request = BeginOnceRequest { lease: lease.clone(), key: key.clone(), run: 1 };
         assert_eq!(w.store().begin_once(request).await.unwrap(), OnceState::Begun);
         let done = Some(("1".into(), MINUTE));
-        assert!(w.store().end_once(OnceEnd { lease, key: key.clone(), run: 1, done }).await.unwrap());
+        assert!(w.store().end_once(EndOnceRequest { lease, key: key.clone(), run: 1, done }).await.unwrap());
         // Work that another task completed counts for all.
-        let request = OnceRequest { lease: held[0].lease.clone(), key, run: 2 };
+        let request = BeginOnceRequest { lease: held[0].lease.clone(), key, run: 2 };
         assert_eq!(w.store().begin_once(request).await.unwrap(), OnceState::Done("1".into()));
         assert_eq!(records(w, &neighbours(&ids(&held))).await, before);
         assert_eq!(w.record(&one.lease.task_id).await.checkpoint.as_deref(), Some(&b"[7]"[..]));
@@ -189,7 +190,7 @@ async fn one_that_failed_is_requeued(w: &World) {
         let before = records(w, &neighbours(&row)).await;
         w.requeue(&row[AT]).await;
         assert_eq!(records(w, &neighbours(&row)).await, before);
-        assert_eq!(w.settle(&held[AT], Verdict::Release).await, Settled::Stale);
+        assert_eq!(w.settle(&held[AT], Transition::Release).await, SettleOutcome::Stale);
         succeed_all(w, &held[..AT]).await;
         // It is the last one now.
         assert_run_out(w, &[&row[AT + 1..], &row[AT..=AT]].concat()).await;
@@ -241,10 +242,10 @@ async fn a_worker_is_lost(w: &World, attempts: u32) {
     let settlements = held
         .iter()
         .chain(&taken)
-        .map(|delivery| Settlement { delivery: delivery.clone(), verdict: Verdict::Succeeded { result: None } });
+        .map(|delivery| Settlement { delivery: delivery.clone(), transition: Transition::Succeeded { result: None } });
     let answers = w.store().settle(settlements.collect()).await.unwrap();
-    assert_eq!(answers[..AT], [Settled::Stale; AT]);
-    assert_eq!(answers[AT..], vec![Settled::Applied(Status::Succeeded); taken.len()]);
+    assert_eq!(answers[..AT], [SettleOutcome::Stale; AT]);
+    assert_eq!(answers[AT..], vec![SettleOutcome::Applied(Status::Succeeded); taken.len()]);
     let lost = if attempts > 1 { Status::Succeeded } else { Status::DeadLettered };
     for id in &row[..AT] {
         assert_eq!(w.status(id).await, lost);

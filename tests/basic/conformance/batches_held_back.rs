@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, Enqueued, Refusal, Verdict};
+use dtq::store::{CancelOutcome, EnqueueOutcome, Refusal, Transition};
 use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
 use dtq_tests::{Reply, World, on_both_stores, task};
@@ -19,7 +19,7 @@ async fn a_purge_takes_those_that_wait(w: &World) {
             if stops {
                 w.tasks().cancel("not needed").await.expect("cancel");
                 for delivery in &held {
-                    w.settle_to(delivery, Verdict::Release, Status::Cancelled).await;
+                    w.settle_to(delivery, Transition::Release, Status::Cancelled).await;
                 }
             } else {
                 assert_eq!(records(w, &row[..AT]).await, before);
@@ -57,10 +57,10 @@ async fn under_a_limit(w: &World, retention: Duration, limit: LimitChanges, befo
         if held.is_empty() {
             break;
         }
-        let verdicts = [Verdict::Succeeded { result: None }, Verdict::Cancelled { reason: "moot".into() }];
-        let verdict = verdicts[started % 2].clone();
-        let status = verdict.status(true);
-        w.settle_to(&held.remove(0), verdict, status).await;
+        let transitions = [Transition::Succeeded { result: None }, Transition::Cancelled { reason: "moot".into() }];
+        let transition = transitions[started % 2].clone();
+        let status = transition.status(true);
+        w.settle_to(&held.remove(0), transition, status).await;
     }
     assert_eq!((started, w.stats().await.unfinished()), (ROW, 0));
 }
@@ -101,7 +101,7 @@ async fn a_full_queue_accepts_as_many_as_fit(w: &World) {
             let row = vec![task("a").retention(retention).build(); ROW];
             let (taken, refused) = (w.enqueue_all(row).await, 5);
             assert!(taken[..refused].iter().all(Reply::is_new), "{taken:?}");
-            let is_full = |reply: &_| matches!(reply, Enqueued::Refused(Refusal::Full(full)) if full.limit == 5);
+            let is_full = |reply: &_| matches!(reply, EnqueueOutcome::Refused(Refusal::Full(full)) if full.limit == 5);
             assert!(taken[refused..].iter().all(is_full), "{taken:?}");
             // Running tasks do not count.
             let held = w.claim(ROW).await;

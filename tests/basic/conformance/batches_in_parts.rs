@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, Claim, Settled, Settlement, TaskQuery, Verdict};
+use dtq::store::{BATCH, Claim, SettleOutcome, Settlement, TaskQuery, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delay, Delivery, ListOrder, NewTask, Priority, Status, TaskFilter};
 use dtq_tests::{DEFAULT, RETENTION, World, failure, on_both_stores, queue, task, want, worker};
@@ -13,12 +13,12 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Two full batches and the beginning of a third one.
 const MANY: usize = 2 * BATCH + 44;
 
-async fn settle(w: &World, settlements: impl IntoIterator<Item = (Delivery, Verdict)>) -> Vec<Settled> {
-    let settlements = settlements.into_iter().map(|(delivery, verdict)| Settlement { delivery, verdict });
+async fn settle(w: &World, settlements: impl IntoIterator<Item = (Delivery, Transition)>) -> Vec<SettleOutcome> {
+    let settlements = settlements.into_iter().map(|(delivery, transition)| Settlement { delivery, transition });
     w.store().settle(settlements.collect()).await.expect("settle")
 }
 
-const DONE: Verdict = Verdict::Succeeded { result: None };
+const DONE: Transition = Transition::Succeeded { result: None };
 
 async fn claims_of_any_size_take_them_in_order(w: &World) {
     for max in [1, 3, BATCH - 1, BATCH] {
@@ -67,24 +67,25 @@ async fn workers_take_parts_and_end_them_in_any_order(w: &World) {
     assert_eq!(w.stats().await.succeeded, 2 * MANY as u64);
 }
 
-async fn all_verdicts_mix_in_one_batch(w: &World) {
+async fn all_transitions_mix_in_one_batch(w: &World) {
     for retention in RETENTIONS {
         w.enqueue_many(BATCH, || task("a").retention(retention)).await;
         let held = w.claim(BATCH).await;
-        let verdicts = [
+        let transitions = [
             DONE,
-            Verdict::Retry { delay: MINUTE, failure: failure("again") },
-            Verdict::Succeeded { result: Some("1".into()) },
-            Verdict::Snooze { delay: MINUTE },
-            Verdict::Failed { failure: failure("no") },
-            Verdict::Cancelled { reason: "moot".into() },
-            Verdict::Release,
+            Transition::Retry { delay: MINUTE, failure: failure("again") },
+            Transition::Succeeded { result: Some("1".into()) },
+            Transition::Snooze { delay: MINUTE },
+            Transition::Failed { failure: failure("no") },
+            Transition::Cancelled { reason: "moot".into() },
+            Transition::Release,
         ];
-        let mixed: Vec<_> = held.into_iter().zip(verdicts.into_iter().cycle()).collect();
-        let expected: Vec<_> = mixed.iter().map(|(_, verdict)| Settled::Applied(verdict.status(true))).collect();
+        let mixed: Vec<_> = held.into_iter().zip(transitions.into_iter().cycle()).collect();
+        let expected: Vec<_> =
+            mixed.iter().map(|(_, transition)| SettleOutcome::Applied(transition.status(true))).collect();
         assert_eq!(settle(w, mixed.clone()).await, expected);
         for ((delivery, _), settled) in mixed.iter().zip(expected) {
-            let Settled::Applied(status) = settled else { panic!("{settled:?}") };
+            let SettleOutcome::Applied(status) = settled else { panic!("{settled:?}") };
             let kept = w.get(&delivery.lease.task_id).await.map(|record| record.status);
             let is_gone = retention.is_zero() && matches!(status, Status::Succeeded | Status::Cancelled);
             assert_eq!(kept, (!is_gone).then_some(status));
@@ -108,7 +109,8 @@ async fn a_stale_one_is_refused_and_the_others_are_applied(w: &World) {
         let stale = [1, 3, 5];
         let answers = settle(w, forged.iter().cloned().map(|delivery| (delivery, DONE))).await;
         for (n, answer) in answers.into_iter().enumerate() {
-            let expected = if stale.contains(&n) { Settled::Stale } else { Settled::Applied(Status::Succeeded) };
+            let expected =
+                if stale.contains(&n) { SettleOutcome::Stale } else { SettleOutcome::Applied(Status::Succeeded) };
             assert_eq!(answer, expected, "{n}");
         }
         assert_eq!(w.stats().await.running, 2);
@@ -118,22 +120,22 @@ async fn a_stale_one_is_refused_and_the_others_are_applied(w: &World) {
 }
 
 async fn settlements_sent_twice_count_once(w: &World) {
-    for (verdict, retention) in
-        [(DONE, RETENTION), (Verdict::Succeeded { result: Some("1".into()) }, RETENTION), (DONE, Duration::ZERO)]
+    for (transition, retention) in
+        [(DONE, RETENTION), (Transition::Succeeded { result: Some("1".into()) }, RETENTION), (DONE, Duration::ZERO)]
     {
         let before = w.stats().await.succeeded;
         let queued = w.enqueue_many(ROW, || task("a").retention(retention)).await;
         let held = w.claim(ROW).await;
-        let part: Vec<_> = held[2..5].iter().cloned().map(|delivery| (delivery, verdict.clone())).collect();
+        let part: Vec<_> = held[2..5].iter().cloned().map(|delivery| (delivery, transition.clone())).collect();
         let first = settle(w, part.clone()).await;
-        assert_eq!(first, [Settled::Applied(Status::Succeeded); 3]);
+        assert_eq!(first, [SettleOutcome::Applied(Status::Succeeded); 3]);
         let (seen, stats) = (records(w, &queued).await, w.stats().await);
         // Without a record, the store does not know how the task ended.
-        let known = if retention.is_zero() { Settled::Stale } else { first[0] };
+        let known = if retention.is_zero() { SettleOutcome::Stale } else { first[0] };
         assert_eq!(settle(w, part).await, [known; 3]);
         assert_eq!((records(w, &queued).await, w.stats().await), (seen, stats));
-        let whole = settle(w, held.iter().cloned().map(|delivery| (delivery, verdict.clone()))).await;
-        let applied = Settled::Applied(Status::Succeeded);
+        let whole = settle(w, held.iter().cloned().map(|delivery| (delivery, transition.clone()))).await;
+        let applied = SettleOutcome::Applied(Status::Succeeded);
         assert_eq!(whole, [applied, applied, known, known, known, applied, applied]);
         let stats = w.stats().await;
         assert_eq!((stats.succeeded - before, stats.unfinished()), (ROW as u64, 0));
@@ -161,7 +163,7 @@ async fn leases_of_an_earlier_row_are_worth_nothing(w: &World) {
         w.enqueue_many(ROW, || task("a").retention(Duration::ZERO)).await;
         let held = w.claim(4).await;
         let late = settle(w, old.iter().cloned().map(|delivery| (delivery, DONE))).await;
-        assert_eq!(late, vec![Settled::Stale; old.len()]);
+        assert_eq!(late, vec![SettleOutcome::Stale; old.len()]);
         let stats = w.stats().await;
         assert_eq!((stats.queued, stats.running), (3, 4));
         let all = [held, w.claim(ROW).await].concat();
@@ -231,7 +233,7 @@ async fn halfway_everything_changes(w: &World) {
 on_both_stores! {
     claims_of_any_size_take_them_in_order,
     workers_take_parts_and_end_them_in_any_order,
-    all_verdicts_mix_in_one_batch,
+    all_transitions_mix_in_one_batch,
     a_stale_one_is_refused_and_the_others_are_applied,
     settlements_sent_twice_count_once,
     tasks_of_a_lost_reply_are_redelivered,

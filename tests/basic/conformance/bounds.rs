@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, Claim, Renewed, Settled, Settlement, Verdict};
+use dtq::store::{BATCH, Claim, RenewOutcome, SettleOutcome, Settlement, Transition};
 use dtq::types::{Status, TaskId};
 use dtq_tests::{LEASE, World, failure, on_both_stores, task, want};
 
@@ -19,12 +19,12 @@ async fn three_hundred_attempts_are_settled_in_one_call(w: &World) {
     w.enqueue_many(300, || task("a")).await;
     let deliveries = w.drain(want(BATCH)).await;
     w.release(&deliveries[200]).await;
-    let done = Verdict::Succeeded { result: None };
+    let done = Transition::Succeeded { result: None };
     let settlements: Vec<_> =
-        deliveries.into_iter().map(|delivery| Settlement { delivery, verdict: done.clone() }).collect();
+        deliveries.into_iter().map(|delivery| Settlement { delivery, transition: done.clone() }).collect();
     let answers = w.store().settle(settlements).await.unwrap();
     assert_eq!(answers.len(), 300);
-    let stale: Vec<_> = (0..300).filter(|&n| answers[n] == Settled::Stale).collect();
+    let stale: Vec<_> = (0..300).filter(|&n| answers[n] == SettleOutcome::Stale).collect();
     assert_eq!(stale, [200]);
     assert_eq!((w.stats().await.succeeded, w.stats().await.queued), (299, 1));
 }
@@ -36,7 +36,7 @@ async fn three_hundred_leases_are_renewed_in_one_call(w: &World) {
     w.advance(LEASE - Duration::from_secs(1));
     let answers = w.renew(&deliveries.iter().map(|delivery| &delivery.lease).collect::<Vec<_>>()).await;
     assert_eq!(answers.len(), 300);
-    assert!((0..300).all(|n| answers[n] == if n == 150 { Renewed::Lost } else { Renewed::Held }));
+    assert!((0..300).all(|n| answers[n] == if n == 150 { RenewOutcome::Lost } else { RenewOutcome::Renewed }));
     w.advance(Duration::from_secs(2));
     assert!(w.sweep(BATCH).await.is_empty());
 }
@@ -97,13 +97,13 @@ async fn a_call_over_many_queues_is_answered_whole(w: &World) {
 async fn ended_without_retention(w: &World) -> Vec<TaskId> {
     let short = || task("a").retention(Duration::ZERO);
     let mut ids = Vec::new();
-    for verdict in [
-        Verdict::Succeeded { result: Some("1".into()) },
-        Verdict::Failed { failure: failure("x") },
-        Verdict::Cancelled { reason: "x".into() },
+    for transition in [
+        Transition::Succeeded { result: Some("1".into()) },
+        Transition::Failed { failure: failure("x") },
+        Transition::Cancelled { reason: "x".into() },
     ] {
         let delivery = w.running(short().no_dead_letter()).await;
-        w.settle(&delivery, verdict).await;
+        w.settle(&delivery, transition).await;
         ids.push(delivery.lease.task_id);
     }
     let called_off = w.enqueue(short()).await;

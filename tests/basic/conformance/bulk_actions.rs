@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::admin::{BulkReport, RequeueError};
-use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Verdict};
+use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Transition};
 use dtq::types::{AuditAction, AuditEntry, ErrorKind, Failure, Status, TaskId};
 use dtq::{Client, ClientLimits};
 use dtq_tests::{DEFAULT, World, on_both_stores, queue, task, unknown_id, want};
@@ -25,7 +25,7 @@ async fn die(w: &World, count: usize, name: &str, words: &str) -> Vec<TaskId> {
         let settlements = held.into_iter().map(|delivery| {
             number += 1;
             let failure = Failure::new(ErrorKind::Error, format!("{words} {number}"));
-            Settlement { delivery, verdict: Verdict::Failed { failure } }
+            Settlement { delivery, transition: Transition::Failed { failure } }
         });
         let settlements = settlements.collect();
         w.store().settle(settlements).await.expect("settle");
@@ -106,8 +106,10 @@ async fn what_dies_again_meanwhile_is_left_for_the_next_time(w: &World) {
     let worker = tokio::spawn(async move {
         while !stopped.load(std::sync::atomic::Ordering::Relaxed) {
             let held = busy.claim(want(BATCH)).await.expect("claim").deliveries;
-            let fail =
-                |delivery| Settlement { delivery, verdict: Verdict::Failed { failure: dtq_tests::failure("again") } };
+            let fail = |delivery| Settlement {
+                delivery,
+                transition: Transition::Failed { failure: dtq_tests::failure("again") },
+            };
             busy.settle(held.into_iter().map(fail).collect()).await.expect("settle");
             tokio::task::yield_now().await;
         }
@@ -198,7 +200,7 @@ async fn groups_take_a_bounded_place(w: &World) {
             n += 1;
             // Letters, since numbers are alike.
             let name: String = n.to_string().bytes().map(|digit| char::from(digit - b'0' + b'g')).collect();
-            Settlement { delivery, verdict: Verdict::Failed { failure: dtq_tests::failure(&name) } }
+            Settlement { delivery, transition: Transition::Failed { failure: dtq_tests::failure(&name) } }
         };
         let settlements = held.into_iter().map(fail).collect();
         w.store().settle(settlements).await.expect("settle");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, Renewed, Settled, Verdict};
+use dtq::store::{CancelOutcome, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{By, ErrorKind, Status, TaskId};
 use dtq_tests::{World, failure, on_both_stores, task, unknown_id};
@@ -63,10 +63,10 @@ async fn a_handler_that_stops_ends_the_task_as_cancelled(w: &World) {
     w.cancel(&delivery.lease.task_id).await;
     w.advance(WORKED);
     let reason = match w.renew(&[&delivery.lease]).await.remove(0) {
-        Renewed::CancelRequested(reason) => reason,
+        RenewOutcome::CancelRequested(reason) => reason,
         other => panic!("{other:?}"),
     };
-    w.settle_to(&delivery, Verdict::Cancelled { reason }, Status::Cancelled).await;
+    w.settle_to(&delivery, Transition::Cancelled { reason }, Status::Cancelled).await;
     let record = w.record(&delivery.lease.task_id).await;
     assert_eq!(record.last_failure().unwrap().message, "withdrawn");
     let attempt = record.attempts.last().unwrap();
@@ -77,12 +77,12 @@ async fn a_handler_that_stops_ends_the_task_as_cancelled(w: &World) {
 
 async fn a_cancelled_attempt_has_its_start_time(w: &World) {
     let soon = Duration::from_secs(1);
-    for verdict in [
-        Verdict::Cancelled { reason: "withdrawn".into() },
-        Verdict::Failed { failure: failure("stopped") },
-        Verdict::Retry { delay: soon, failure: failure("stopped") },
-        Verdict::Snooze { delay: soon },
-        Verdict::Release,
+    for transition in [
+        Transition::Cancelled { reason: "withdrawn".into() },
+        Transition::Failed { failure: failure("stopped") },
+        Transition::Retry { delay: soon, failure: failure("stopped") },
+        Transition::Snooze { delay: soon },
+        Transition::Release,
     ] {
         for renewed in [false, true] {
             let held = w.running(task("a")).await;
@@ -92,9 +92,9 @@ async fn a_cancelled_attempt_has_its_start_time(w: &World) {
                 w.advance(MINUTE);
             }
             w.cancel(&held.lease.task_id).await;
-            w.settle_to(&held, verdict.clone(), Status::Cancelled).await;
+            w.settle_to(&held, transition.clone(), Status::Cancelled).await;
             let attempts = w.record(&held.lease.task_id).await.attempts;
-            assert_eq!(attempts.len(), 1, "{verdict:?}");
+            assert_eq!(attempts.len(), 1, "{transition:?}");
             w.assert_same_step(attempts[0].started_at, held.claimed_at);
             let ran = if renewed { MINUTE * 2 } else { MINUTE };
             w.assert_passed(attempts[0].ended_at.since(attempts[0].started_at), ran);
@@ -154,47 +154,47 @@ async fn is_still_cancelled(w: &World, id: &TaskId) -> bool {
     }
     w.advance(HOURS);
     let Some(next) = w.claim(1).await.pop() else { return w.status(id).await == Status::Cancelled };
-    matches!(w.renew(&[&next.lease]).await[0], Renewed::CancelRequested(_))
+    matches!(w.renew(&[&next.lease]).await[0], RenewOutcome::CancelRequested(_))
 }
 
 async fn a_request_survives_a_release(w: &World) {
     let delivery = w.running(task("a")).await;
     w.cancel(&delivery.lease.task_id).await;
-    assert!(matches!(w.settle(&delivery, Verdict::Release).await, Settled::Applied(_)));
+    assert!(matches!(w.settle(&delivery, Transition::Release).await, SettleOutcome::Applied(_)));
     assert!(is_still_cancelled(w, &delivery.lease.task_id).await);
 }
 
 async fn a_request_survives_a_retry(w: &World) {
     let delivery = w.running(task("a")).await;
     w.cancel(&delivery.lease.task_id).await;
-    let verdict = Verdict::Retry { delay: Duration::ZERO, failure: failure("x") };
-    assert!(matches!(w.settle(&delivery, verdict).await, Settled::Applied(_)));
+    let transition = Transition::Retry { delay: Duration::ZERO, failure: failure("x") };
+    assert!(matches!(w.settle(&delivery, transition).await, SettleOutcome::Applied(_)));
     assert!(is_still_cancelled(w, &delivery.lease.task_id).await);
 }
 
 async fn a_request_survives_a_snooze(w: &World) {
     let delivery = w.running(task("a")).await;
     w.cancel(&delivery.lease.task_id).await;
-    let verdict = Verdict::Snooze { delay: Duration::ZERO };
-    assert!(matches!(w.settle(&delivery, verdict).await, Settled::Applied(_)));
+    let transition = Transition::Snooze { delay: Duration::ZERO };
+    assert!(matches!(w.settle(&delivery, transition).await, SettleOutcome::Applied(_)));
     assert!(is_still_cancelled(w, &delivery.lease.task_id).await);
 }
 
 /// A task that does not succeed after its cancellation was requested is cancelled with the given reason.
 async fn a_task_with_a_requested_cancellation_that_fails_is_cancelled(w: &World) {
     for dead_letter in [true, false] {
-        let verdicts = [
-            Verdict::Failed { failure: failure("broke") },
-            Verdict::Cancelled { reason: "by the handler".into() },
-            Verdict::Retry { delay: Duration::ZERO, failure: failure("broke") },
+        let transitions = [
+            Transition::Failed { failure: failure("broke") },
+            Transition::Cancelled { reason: "by the handler".into() },
+            Transition::Retry { delay: Duration::ZERO, failure: failure("broke") },
         ];
-        for verdict in verdicts {
+        for transition in transitions {
             let task = if dead_letter { task("a") } else { task("a").no_dead_letter() };
             let delivery = w.running(task).await;
             w.cancel(&delivery.lease.task_id).await;
             // A copy of the settlement, whose first reply was lost, gets the same reply.
             for _ in 0..2 {
-                assert_eq!(w.settle(&delivery, verdict.clone()).await, Settled::Applied(Status::Cancelled));
+                assert_eq!(w.settle(&delivery, transition.clone()).await, SettleOutcome::Applied(Status::Cancelled));
             }
             let record = w.record(&delivery.lease.task_id).await;
             assert_eq!(
@@ -214,7 +214,7 @@ async fn the_first_reason_stands(w: &World) {
     let again =
         dtq::store::CancelRequest { id: delivery.lease.task_id.clone(), by: By::new("another client", "another") };
     assert_eq!(w.store().cancel(again).await.unwrap(), CancelOutcome::Requested);
-    assert_eq!(w.renew(&[&delivery.lease]).await, [Renewed::CancelRequested("withdrawn".into())]);
+    assert_eq!(w.renew(&[&delivery.lease]).await, [RenewOutcome::CancelRequested("withdrawn".into())]);
 }
 
 async fn a_cancelled_task_is_remembered_for_its_retention(w: &World) {

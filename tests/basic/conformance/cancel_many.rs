@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::admin::BulkReport;
-use dtq::store::{ActionOutcome, AuditQuery, BATCH, Renewed, TaskAction};
+use dtq::store::{ActionOutcome, AuditQuery, BATCH, RenewOutcome, TaskAction};
 use dtq::types::event::EventKind;
 use dtq::types::{AuditAction, Status, Timestamp};
 use dtq_tests::{DEFAULT, World, on_both_stores, queue, task};
@@ -66,7 +66,7 @@ async fn each_is_cancelled_as_by_its_id(w: &World) {
     let record = w.record(&waiting).await;
     assert_eq!(record.last_failure().expect("the reason").message, "moot\nnow");
     assert_eq!(w.events_of(&waiting).await, [EventKind::Queued, EventKind::Cancelled]);
-    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::CancelRequested("moot\nnow".into())]);
+    assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::CancelRequested("moot\nnow".into())]);
     assert!(w.claim(9).await.is_empty());
 }
 

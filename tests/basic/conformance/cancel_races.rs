@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, CancelRequest, Claim, Settled, Settlement, Store, Verdict};
+use dtq::store::{CancelOutcome, CancelRequest, Claim, SettleOutcome, Settlement, Store, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{By, Delivery, Status, TaskId};
 use dtq_tests::{LEASE, World, failure, on_both_stores, promptly, task, want, worker};
@@ -24,8 +24,8 @@ async fn cancel(store: Arc<dyn Store>, id: TaskId) -> CancelOutcome {
     store.cancel(CancelRequest { id, by: By::new("a test", "withdrawn") }).await.unwrap()
 }
 
-async fn settle(store: Arc<dyn Store>, delivery: Delivery, verdict: Verdict) -> Settled {
-    store.settle(vec![Settlement { delivery, verdict }]).await.unwrap().remove(0)
+async fn settle(store: Arc<dyn Store>, delivery: Delivery, verdict: Transition) -> SettleOutcome {
+    store.settle(vec![Settlement { delivery, transition: verdict }]).await.unwrap().remove(0)
 }
 
 /// Two stores, so that neither call waits for the other in this process.
@@ -37,9 +37,9 @@ async fn pair(w: &World) -> (Arc<dyn Store>, Arc<dyn Store>) {
 async fn beside(
     stores: &(Arc<dyn Store>, Arc<dyn Store>),
     w: &World,
-    verdict: &Verdict,
+    verdict: &Transition,
     cancel_first: bool,
-) -> (CancelOutcome, Settled, TaskId) {
+) -> (CancelOutcome, SettleOutcome, TaskId) {
     let delivery = w.running(task("a")).await;
     let id = delivery.lease.task_id.clone();
     let settles = tokio::spawn(settle(stores.0.clone(), delivery, verdict.clone()));
@@ -69,10 +69,10 @@ async fn assert_one_end(w: &World, id: &TaskId, status: Status) {
 async fn a_success_wins(w: &World) {
     let stores = pair(w).await;
     for round in 0..ROUNDS {
-        let verdict = Verdict::Succeeded { result: None };
+        let verdict = Transition::Succeeded { result: None };
         let (outcome, settled, id) = beside(&stores, w, &verdict, round % 2 == 0).await;
         assert!(matches!(outcome, CancelOutcome::Requested | CancelOutcome::AlreadyFinished(Status::Succeeded)));
-        assert_eq!(settled, Settled::Applied(Status::Succeeded));
+        assert_eq!(settled, SettleOutcome::Applied(Status::Succeeded));
         assert_one_end(w, &id, Status::Succeeded).await;
     }
 }
@@ -80,14 +80,14 @@ async fn a_success_wins(w: &World) {
 async fn a_failure_for_good_wins_only_when_it_came_first(w: &World) {
     let stores = pair(w).await;
     for round in 0..ROUNDS {
-        let verdict = Verdict::Failed { failure: failure("broke") };
+        let verdict = Transition::Failed { failure: failure("broke") };
         let (outcome, settled, id) = beside(&stores, w, &verdict, round % 2 == 0).await;
         let status = match outcome {
             CancelOutcome::Requested => Status::Cancelled,
             CancelOutcome::AlreadyFinished(Status::DeadLettered) => Status::DeadLettered,
             other => panic!("{other:?}"),
         };
-        assert_eq!(settled, Settled::Applied(status));
+        assert_eq!(settled, SettleOutcome::Applied(status));
         assert_one_end(w, &id, status).await;
     }
 }
@@ -95,18 +95,18 @@ async fn a_failure_for_good_wins_only_when_it_came_first(w: &World) {
 async fn a_cancellation_wins_over_a_retry(w: &World) {
     let stores = pair(w).await;
     let verdicts = [
-        (Verdict::Retry { delay: Duration::from_secs(3600), failure: failure("again") }, Status::Retrying),
-        (Verdict::Snooze { delay: Duration::from_secs(3600) }, Status::Delayed),
-        (Verdict::Release, Status::Queued),
+        (Transition::Retry { delay: Duration::from_secs(3600), failure: failure("again") }, Status::Retrying),
+        (Transition::Snooze { delay: Duration::from_secs(3600) }, Status::Delayed),
+        (Transition::Release, Status::Queued),
     ];
     for round in 0..ROUNDS {
         let (verdict, waits) = &verdicts[round % 3];
         let (outcome, settled, id) = beside(&stores, w, verdict, round % 2 == 0).await;
         match outcome {
             // Before the settlement, which then cancelled the task.
-            CancelOutcome::Requested => assert_eq!(settled, Settled::Applied(Status::Cancelled)),
+            CancelOutcome::Requested => assert_eq!(settled, SettleOutcome::Applied(Status::Cancelled)),
             // After it.
-            CancelOutcome::Cancelled => assert_eq!(settled, Settled::Applied(*waits)),
+            CancelOutcome::Cancelled => assert_eq!(settled, SettleOutcome::Applied(*waits)),
             other => panic!("{other:?}"),
         }
         assert_one_end(w, &id, Status::Cancelled).await;
@@ -131,9 +131,9 @@ async fn a_cancellation_during_a_reclaim_is_not_lost(w: &World) {
             (CancelOutcome::Requested, None) => {}
             // After: the new worker gets the request, and the old one cannot settle.
             (CancelOutcome::Requested, Some(next)) => {
-                assert_eq!(w.settle(&lost, Verdict::Succeeded { result: None }).await, Settled::Stale);
-                let verdict = Verdict::Retry { delay: Duration::ZERO, failure: failure("stops") };
-                assert_eq!(w.settle(next, verdict).await, Settled::Applied(Status::Cancelled));
+                assert_eq!(w.settle(&lost, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
+                let verdict = Transition::Retry { delay: Duration::ZERO, failure: failure("stops") };
+                assert_eq!(w.settle(next, verdict).await, SettleOutcome::Applied(Status::Cancelled));
             }
             (CancelOutcome::AlreadyFinished(_), _) => panic!("no worker finished it"),
             other => panic!("{other:?}"),
@@ -153,7 +153,7 @@ async fn a_cancellation_during_a_claim_prevents_it_or_reaches_the_worker(w: &Wor
         match (outcome, claimed.first()) {
             (CancelOutcome::Cancelled, None) => {}
             (CancelOutcome::Requested, Some(held)) => {
-                w.settle_to(held, Verdict::Release, Status::Cancelled).await;
+                w.settle_to(held, Transition::Release, Status::Cancelled).await;
             }
             other => panic!("{other:?}"),
         }

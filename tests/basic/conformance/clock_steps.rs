@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, Claim, DECLARED_FOR, DeclaredLimits, RunOutcome, Verdict};
+use dtq::store::{BATCH, Claim, DECLARATION_TTL, DeclaredLimits, RunOutcome, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{ErrorKind, Failure, OnConflict, Status, Unique};
 use dtq_tests::{LEASE, NIGHTLY, World, due_run, every, info, on_both_stores, task, want, worker};
@@ -136,7 +136,7 @@ async fn a_dead_worker_is_not_listed_for_as_long_as_the_step(w: &World) {
 async fn assert_hold_begins_again(w: &World) {
     let delivery = w.running(task("a").group("A")).await;
     let failure = Failure::new(ErrorKind::RateLimited, "429");
-    w.settle_to(&delivery, Verdict::RateLimited { delay: WAIT, failure }, Status::Queued).await;
+    w.settle_to(&delivery, Transition::RateLimited { delay: WAIT, failure }, Status::Queued).await;
     assert_eq!(started(w).await, 0);
     w.set_back(DAY);
     assert_start_after_the_wait(w, 1).await;
@@ -209,7 +209,7 @@ async fn a_schedule_that_no_worker_declares_any_more_ends(w: &World) {
     w.declare(std::slice::from_ref(&spec), None).await;
     w.set_back(DAY);
     w.due_schedule().await;
-    w.advance(DECLARED_FOR + MINUTE);
+    w.advance(DECLARATION_TTL + MINUTE);
     assert!(!w.schedule(&spec.id).await.unwrap().declared);
 }
 
@@ -226,9 +226,9 @@ async fn a_schedule_that_was_suspended_before_the_step_is_due_when_it_is_declare
 }
 
 async fn queues_are_still_sampled(w: &World) {
-    assert!(w.store().take_sampling_turn().await.unwrap().is_some());
+    assert!(w.store().try_lock_sampling().await.unwrap().is_some());
     w.set_back(DAY);
-    assert!(w.store().take_sampling_turn().await.unwrap().is_some());
+    assert!(w.store().try_lock_sampling().await.unwrap().is_some());
 }
 
 async fn bulk_actions_reach_the_tasks_from_before_the_step(w: &World) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{
-    CancellationQuery, DUE_SCHEDULE_HIDDEN, Enqueued, Full, Refusal, RunOutcome, ScheduleAction, ScheduleRun, Verdict,
+    CancellationQuery, EnqueueOutcome, QueueFull, Refusal, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction,
+    ScheduleRun, Transition,
 };
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
@@ -35,7 +36,10 @@ async fn a_full_queue_answers_a_known_key(w: &World) {
     assert_eq!(answers[1], in_progress(&waiting));
     assert_eq!(answers[2], existing(&holder));
     for answer in &answers[3..] {
-        assert!(matches!(answer, Enqueued::Refused(Refusal::Full(Full { depth: 2, limit: 2, .. }))), "{answer:?}");
+        assert!(
+            matches!(answer, EnqueueOutcome::Refused(Refusal::Full(QueueFull { depth: 2, limit: 2, .. }))),
+            "{answer:?}"
+        );
     }
     assert_eq!(w.stats().await.unfinished(), 2);
     assert_eq!(w.find_by_key("new").await, None, "what was refused holds no key");
@@ -52,7 +56,10 @@ async fn tasks_with_keys_and_without_share_the_room(w: &World) {
     let created: Vec<_> = answers.iter().map(Reply::is_new).collect();
     assert_eq!(created, [true, true, true, false, false]);
     for answer in &answers[3..] {
-        assert!(matches!(answer, Enqueued::Refused(Refusal::Full(Full { depth: 3, limit: 3, .. }))), "{answer:?}");
+        assert!(
+            matches!(answer, EnqueueOutcome::Refused(Refusal::Full(QueueFull { depth: 3, limit: 3, .. }))),
+            "{answer:?}"
+        );
     }
     for answer in &answers[..3] {
         assert_eq!(w.events_of(answer.id()).await, [EventKind::Queued]);
@@ -78,7 +85,7 @@ async fn a_paused_queue_starts_no_runs(w: &World) {
         ScheduleRun { requested_by: Some(By::new("ann", "at once")), next: now.next, ..due_run(&tick, 1, MINUTE) };
     w.ran(asked).await;
     assert!(w.claim(10).await.is_empty());
-    w.advance(DUE_SCHEDULE_HIDDEN);
+    w.advance(SCHEDULE_VISIBILITY_TIMEOUT);
     w.resume(DEFAULT).await;
     let claimed = w.claim_with(want(10)).await;
     assert_eq!((claimed.deliveries.len(), claimed.due_schedules.len()), (1, 1), "the run is late, and not lost");
@@ -135,9 +142,9 @@ async fn a_purge_frees_keys_and_stops_what_runs(w: &World) {
     let cancellations = CancellationQuery { queues: vec![queue(DEFAULT)], after: None, wait: Duration::ZERO };
     let reply = w.store().cancellations(cancellations).await.expect("cancellations");
     assert!(reply.tasks.contains(&running.lease.task_id), "its worker learns of it at once: {reply:?}");
-    let held = Enqueued::Refused(Refusal::Unique(running.lease.task_id.clone()));
+    let held = EnqueueOutcome::Refused(Refusal::Unique(running.lease.task_id.clone()));
     assert_eq!(w.enqueue_again(fresh()).await, held, "what runs holds its key");
-    w.settle_to(&running, Verdict::Release, Status::Cancelled).await;
+    w.settle_to(&running, Transition::Release, Status::Cancelled).await;
     w.enqueue(fresh()).await;
 }
 

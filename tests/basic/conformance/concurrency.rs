@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, CancelRequest, Claim, Settled, Settlement, Store, Verdict};
+use dtq::store::{CancelOutcome, CancelRequest, Claim, SettleOutcome, Settlement, Store, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{By, Delivery, Status, TaskId};
 use dtq_tests::{LEASE, Reply, World, failure, on_both_stores, promptly, task, want, worker};
@@ -44,8 +44,8 @@ fn assert_each_once(deliveries: &[Delivery], ids: &[TaskId]) {
     assert!(wrong.is_empty(), "not delivered exactly once: {wrong:?}");
 }
 
-async fn settle(store: Arc<dyn Store>, delivery: Delivery, verdict: Verdict) -> Settled {
-    store.settle(vec![Settlement { delivery, verdict }]).await.unwrap().remove(0)
+async fn settle(store: Arc<dyn Store>, delivery: Delivery, verdict: Transition) -> SettleOutcome {
+    store.settle(vec![Settlement { delivery, transition: verdict }]).await.unwrap().remove(0)
 }
 
 async fn two_claimers_never_share_a_task(w: &World) {
@@ -87,12 +87,12 @@ async fn a_settlement_and_a_reclaim_do_not_both_win(w: &World) {
     for _ in 0..ROUNDS {
         let held = w.running(task("a")).await;
         w.advance(LEASE + Duration::from_secs(1));
-        let settling = tokio::spawn(settle(w.store(), held.clone(), Verdict::Succeeded { result: None }));
+        let settling = tokio::spawn(settle(w.store(), held.clone(), Transition::Succeeded { result: None }));
         let taking = tokio::spawn(claim_all(second.clone(), "taker".into()));
         let (settled, taken) = promptly("the race", async { tokio::join!(settling, taking) }).await;
         match (settled.unwrap(), taken.unwrap().pop()) {
-            (Settled::Applied(Status::Succeeded), None) => {}
-            (Settled::Stale, Some(taken)) => w.succeed(&taken).await,
+            (SettleOutcome::Applied(Status::Succeeded), None) => {}
+            (SettleOutcome::Stale, Some(taken)) => w.succeed(&taken).await,
             other => panic!("{other:?}"),
         }
         assert_eq!(w.status(&held.lease.task_id).await, Status::Succeeded);
@@ -105,13 +105,15 @@ async fn two_verdicts_on_one_lease_do_not_both_win(w: &World) {
     let second = w.second_store().await;
     for _ in 0..ROUNDS {
         let held = w.running(task("a")).await;
-        let one = tokio::spawn(settle(w.store(), held.clone(), Verdict::Succeeded { result: None }));
-        let two = tokio::spawn(settle(second.clone(), held.clone(), Verdict::Failed { failure: failure("x") }));
+        let one = tokio::spawn(settle(w.store(), held.clone(), Transition::Succeeded { result: None }));
+        let two = tokio::spawn(settle(second.clone(), held.clone(), Transition::Failed { failure: failure("x") }));
         let (one, two) = promptly("the race", async { tokio::join!(one, two) }).await;
         let status = w.status(&held.lease.task_id).await;
         match (one.unwrap(), two.unwrap()) {
-            (Settled::Applied(Status::Succeeded), Settled::Stale) => assert_eq!(status, Status::Succeeded),
-            (Settled::Stale, Settled::Applied(Status::DeadLettered)) => assert_eq!(status, Status::DeadLettered),
+            (SettleOutcome::Applied(Status::Succeeded), SettleOutcome::Stale) => assert_eq!(status, Status::Succeeded),
+            (SettleOutcome::Stale, SettleOutcome::Applied(Status::DeadLettered)) => {
+                assert_eq!(status, Status::DeadLettered)
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -176,11 +178,11 @@ async fn producers_and_workers_at_once_run_everything_once(w: &World) {
             loop {
                 let claim = Claim { worker: worker(&format!("racer-{n}")), ..want(3) };
                 let deliveries = store.claim(claim).await.unwrap().deliveries;
-                let done = Verdict::Succeeded { result: None };
+                let done = Transition::Succeeded { result: None };
                 let settlements: Vec<_> =
-                    deliveries.into_iter().map(|delivery| Settlement { delivery, verdict: done.clone() }).collect();
+                    deliveries.into_iter().map(|delivery| Settlement { delivery, transition: done.clone() }).collect();
                 let answers = store.settle(settlements).await.unwrap();
-                assert!(answers.iter().all(|&settled| settled == Settled::Applied(Status::Succeeded)));
+                assert!(answers.iter().all(|&settled| settled == SettleOutcome::Applied(Status::Succeeded)));
                 if store.stats(&queue).await.unwrap().succeeded == 100 {
                     return;
                 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{DeadLetterQuery, Settled, Verdict};
+use dtq::store::{DeadLetterQuery, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Failure, Policy, Status};
 use dtq_tests::{World, on_both_stores, queue, task};
@@ -12,8 +12,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 async fn a_task_that_failed_for_good_is_a_dead_letter(w: &World) {
     let delivery = w.running(task("billing::charge")).await;
     let failure = Failure::new(ErrorKind::Permanent, "no such order");
-    let answer = w.settle(&delivery, Verdict::Failed { failure: failure.clone() }).await;
-    assert_eq!(answer, Settled::Applied(Status::DeadLettered));
+    let answer = w.settle(&delivery, Transition::Failed { failure: failure.clone() }).await;
+    assert_eq!(answer, SettleOutcome::Applied(Status::DeadLettered));
     let record = w.record(&delivery.lease.task_id).await;
     assert_eq!((record.status, record.last_failure()), (Status::DeadLettered, Some(&failure)));
     let letters = w.dead_letters().await;

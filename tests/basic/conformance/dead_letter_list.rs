@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{DeadLetterQuery, LOOKED_AT, Settlement, TaskAction, Verdict};
+use dtq::store::{DeadLetterQuery, LOOKED_AT, Settlement, TaskAction, Transition};
 use dtq::types::{DeadLetterFilter, ErrorKind, Failure, TaskId};
 use dtq_tests::{DEFAULT, World, failure, on_both_stores, queue, task};
 
@@ -10,15 +10,15 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 async fn dead(w: &World, name: &str, kind: ErrorKind, message: &str) -> TaskId {
     let held = w.running(task(name)).await;
-    let verdict = Verdict::Failed { failure: Failure::new(kind, message) };
-    w.settle_to(&held, verdict, dtq::types::Status::DeadLettered).await;
+    let transition = Transition::Failed { failure: Failure::new(kind, message) };
+    w.settle_to(&held, transition, dtq::types::Status::DeadLettered).await;
     held.lease.task_id
 }
 
 async fn many(w: &World, count: usize) -> Vec<TaskId> {
     let ids = w.enqueue_many(count, || task("many")).await;
     for _ in 0..count.div_ceil(dtq::store::BATCH) {
-        let fail = |delivery| Settlement { delivery, verdict: Verdict::Failed { failure: failure("x") } };
+        let fail = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure("x") } };
         let settlements = w.claim(dtq::store::BATCH).await.into_iter().map(fail).collect();
         w.store().settle(settlements).await.expect("settle");
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::Enqueued;
+use dtq::store::EnqueueOutcome;
 use dtq::types::{Status, Unique};
 use dtq_tests::{Reply, TaskBuilder, World, existing, on_both_stores, task, want};
 
@@ -55,7 +55,7 @@ async fn calls_during_an_attempt_create_one_task(w: &World) {
     w.enqueue(call(0)).await;
     w.advance(10 * MINUTE);
     let held = w.claim_one().await;
-    let answers: Vec<Enqueued> = w.enqueue_all((1..11).map(|n| call(n).build()).collect()).await;
+    let answers: Vec<EnqueueOutcome> = w.enqueue_all((1..11).map(|n| call(n).build()).collect()).await;
     let new = answers.iter().filter(|answer| answer.is_new()).count();
     assert_eq!((new, answers[0].id() == &held.lease.task_id), (1, false));
     w.succeed(&held).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{DECLARED_FOR, DeclareOutcome, RunOutcome, ScheduleAction, ScheduleOutcome, UNDECLARED_KEPT};
+use dtq::store::{DECLARATION_TTL, DeclareOutcome, RunOutcome, ScheduleAction, ScheduleOutcome, UNDECLARED_RETENTION};
 use dtq::types::schedule::{ScheduleId, ScheduleOrigin};
 use dtq_tests::{NIGHTLY, World, due_run, every, on_both_stores};
 
@@ -14,7 +14,7 @@ fn id() -> ScheduleId {
 
 async fn a_declared_schedule_is_made_once(w: &World) {
     let (_, outcome) = w.declare(&[every(60, NIGHTLY)], None).await;
-    assert_eq!(outcome, DeclareOutcome::Standing);
+    assert_eq!(outcome, DeclareOutcome::Stored);
     let tick = w.due_schedule().await;
     w.ran(due_run(&tick, 0, MINUTE)).await;
     let before = w.schedule(&id()).await.unwrap();
@@ -30,15 +30,15 @@ async fn the_worker_that_started_last_decides(w: &World) {
     let (old, _) = w.declare(&[every(60, NIGHTLY)], None).await;
     w.advance(Duration::from_secs(1));
     let (new, outcome) = w.declare(&[every(5, NIGHTLY)], None).await;
-    assert!(new > old && outcome == DeclareOutcome::Standing);
+    assert!(new > old && outcome == DeclareOutcome::Stored);
     assert_eq!(w.schedule(&id()).await.unwrap().spec, every(5, NIGHTLY));
     // Both continue to send heartbeats.
     assert_eq!(w.declare(&[every(60, NIGHTLY)], Some(old)).await.1, DeclareOutcome::Outdated);
-    assert_eq!(w.declare(&[every(5, NIGHTLY)], Some(new)).await.1, DeclareOutcome::Standing);
+    assert_eq!(w.declare(&[every(5, NIGHTLY)], Some(new)).await.1, DeclareOutcome::Stored);
     assert_eq!(w.schedule(&id()).await.unwrap().spec, every(5, NIGHTLY));
     // The new version is rolled back.
-    w.advance(DECLARED_FOR + Duration::from_secs(1));
-    assert_eq!(w.declare(&[every(60, NIGHTLY)], Some(old)).await.1, DeclareOutcome::Standing);
+    w.advance(DECLARATION_TTL + Duration::from_secs(1));
+    assert_eq!(w.declare(&[every(60, NIGHTLY)], Some(old)).await.1, DeclareOutcome::Stored);
     assert_eq!(w.schedule(&id()).await.unwrap().spec, every(60, NIGHTLY));
 }
 
@@ -65,7 +65,7 @@ async fn a_pause_outlasts_declarations_and_edits(w: &World) {
     w.advance(Duration::from_secs(1));
     w.declare(&[every(5, NIGHTLY)], None).await;
     // All workers were stopped for a long time and start again.
-    w.advance(DECLARED_FOR * 100);
+    w.advance(DECLARATION_TTL * 100);
     assert!(w.nothing_is_due().await);
     w.declare(&[every(5, NIGHTLY)], None).await;
     w.advance(MINUTE / 2);
@@ -77,11 +77,11 @@ async fn a_pause_outlasts_declarations_and_edits(w: &World) {
 
 async fn what_no_code_has_any_more_stops(w: &World) {
     w.declare(&[every(60, NIGHTLY)], None).await;
-    w.run_schedule(due_run(&w.due_schedule().await, 0, DECLARED_FOR * 2)).await;
-    w.advance(DECLARED_FOR * 2);
+    w.run_schedule(due_run(&w.due_schedule().await, 0, DECLARATION_TTL * 2)).await;
+    w.advance(DECLARATION_TTL * 2);
     assert!(w.nothing_is_due().await, "a worker of another program reads the queue and does not run it");
     assert!(!w.schedule(&id()).await.unwrap().declared);
-    w.advance(UNDECLARED_KEPT + MINUTE);
+    w.advance(UNDECLARED_RETENTION + MINUTE);
     assert!(w.nothing_is_due().await);
     assert_eq!(w.schedule(&id()).await, None, "in the end it is forgotten");
 }
@@ -90,7 +90,7 @@ async fn what_is_declared_again_makes_up_for_what_was_missed(w: &World) {
     w.declare(&[every(60, NIGHTLY)], None).await;
     w.run_schedule(due_run(&w.due_schedule().await, 0, MINUTE)).await;
     let next = w.schedule(&id()).await.unwrap().next;
-    w.advance(DECLARED_FOR * 60);
+    w.advance(DECLARATION_TTL * 60);
     // A worker of another program.
     assert!(w.nothing_is_due().await);
     w.declare(&[every(60, NIGHTLY)], None).await;
@@ -103,7 +103,7 @@ async fn what_is_declared_again_makes_up_for_what_was_missed(w: &World) {
 async fn a_run_of_a_schedule_that_has_stopped_does_not_start(w: &World) {
     w.declare(&[every(60, NIGHTLY)], None).await;
     let tick = w.due_schedule().await;
-    w.advance(DECLARED_FOR * 2);
+    w.advance(DECLARATION_TTL * 2);
     assert!(w.nothing_is_due().await);
     assert_eq!(w.run_schedule(due_run(&tick, 1, MINUTE)).await, RunOutcome::Stale);
 }
@@ -116,7 +116,7 @@ async fn what_stands_in_code_is_changed_there(w: &World) {
     let add = ScheduleAction::Add(every(60, NIGHTLY));
     assert_eq!(w.change_schedule(&id(), add.clone()).await, ScheduleOutcome::Exists);
     // When no worker declares it any more, its name is free.
-    w.advance(DECLARED_FOR * 2);
+    w.advance(DECLARATION_TTL * 2);
     w.schedule_action(&id(), add).await;
     assert_eq!(w.schedule(&id()).await.unwrap().origin, ScheduleOrigin::Client);
     w.due_schedule().await;
@@ -124,7 +124,7 @@ async fn what_stands_in_code_is_changed_there(w: &World) {
 
 async fn an_undeclared_one_can_be_removed(w: &World) {
     w.declare(&[every(60, NIGHTLY)], None).await;
-    w.advance(DECLARED_FOR * 2);
+    w.advance(DECLARATION_TTL * 2);
     w.schedule_action(&id(), ScheduleAction::Remove).await;
     assert_eq!(w.schedule(&id()).await, None);
 }

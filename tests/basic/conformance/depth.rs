@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Enqueued, Full, Refusal};
+use dtq::store::{EnqueueOutcome, QueueFull, Refusal};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
@@ -11,11 +11,11 @@ use tokio::task::JoinSet;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn full(answer: &Enqueued) -> Option<&Full> {
-    if let Enqueued::Refused(Refusal::Full(full)) = answer { Some(full) } else { None }
+fn full(answer: &EnqueueOutcome) -> Option<&QueueFull> {
+    if let EnqueueOutcome::Refused(Refusal::Full(full)) = answer { Some(full) } else { None }
 }
 
-async fn enqueue(w: &World, tasks: impl IntoIterator<Item = TaskBuilder>) -> Vec<Enqueued> {
+async fn enqueue(w: &World, tasks: impl IntoIterator<Item = TaskBuilder>) -> Vec<EnqueueOutcome> {
     w.enqueue_all(tasks.into_iter().map(TaskBuilder::build).collect()).await
 }
 

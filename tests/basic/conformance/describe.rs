@@ -16,6 +16,9 @@ async fn its_clock_is_the_one_that_it_decides_by(w: &World) {
     w.advance(Duration::from_secs(3600));
     let after = w.store().describe().await.unwrap().now;
     w.assert_passed(after.since(before), Duration::from_secs(3600));
+    let now = w.store().now().await.unwrap();
+    assert!(now >= after, "{now:?} is before {after:?}");
+    w.assert_passed(now.since(before), Duration::from_secs(3600));
 }
 
 on_both_stores! {

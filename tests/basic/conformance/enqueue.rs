@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use dtq::store::Enqueued;
+use dtq::store::EnqueueOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::{Policy, Priority, Status, Timestamp};
 use dtq_tests::{World, in_progress, on_both_stores, task, want};
@@ -79,7 +79,7 @@ async fn answers_stand_in_the_order_of_the_tasks_across_queues(w: &World) {
     replies.swap(17, 30);
     assert_eq!(replies.pop(), Some(in_progress(&known)));
     for (n, reply) in replies.into_iter().enumerate() {
-        let Enqueued::New(id) = reply else { panic!("{n}: {reply:?}") };
+        let EnqueueOutcome::New(id) = reply else { panic!("{n}: {reply:?}") };
         assert_eq!((id.queue().as_str(), w.record(&id).await.payload), (name(n), n.to_string().into()));
     }
 }

@@ -10,7 +10,7 @@ use dtq_tests::{LEASE, World, info, on_both_stores, promptly, queue, task, worke
 
 async fn page(w: &World, queues: &[&str], after: EventCursor, limit: usize) -> EventPage {
     let queues = queues.iter().map(|name| queue(name)).collect();
-    w.store().events(EventQuery { queues, after, limit, wait: Duration::ZERO }).await.unwrap()
+    w.store().events(EventQuery::new(queues, after).limit(limit)).await.unwrap()
 }
 
 fn kinds(events: &[Event]) -> Vec<EventKind> {
@@ -117,12 +117,7 @@ async fn a_cursor_survives_as_text_for_another_reader(w: &World) {
     w.enqueue(task("a")).await;
     let text = page(w, &["default"], EventCursor::start(), 10).await.next.as_str().to_owned();
     let id = w.enqueue(task("a")).await;
-    let query = EventQuery {
-        queues: vec![queue("default")],
-        after: EventCursor::from_text(text),
-        limit: 10,
-        wait: Duration::ZERO,
-    };
+    let query = EventQuery::new(vec![queue("default")], EventCursor::from_text(text)).limit(10);
     let events = w.second_store().await.events(query).await.unwrap().events;
     assert_eq!(events.len(), 1);
     assert_eq!(events[0].task.as_ref(), Some(&id));
@@ -152,7 +147,7 @@ async fn several_queues_can_be_read_on_together(w: &World) {
 
 async fn worker_events_come_whatever_the_queues(w: &World) {
     w.beat(WorkerInfo { queues: vec![queue("elsewhere")], ..info("w9") }, LEASE).await;
-    w.store().farewell(&worker("w9")).await.unwrap();
+    w.store().deregister_worker(&worker("w9")).await.unwrap();
     for queues in [&["default"][..], &[]] {
         let events = page(w, queues, EventCursor::start(), 10).await.events;
         assert_eq!(kinds(&events), [EventKind::WorkerStarted, EventKind::WorkerStopped]);
@@ -164,12 +159,7 @@ async fn worker_events_come_whatever_the_queues(w: &World) {
 
 async fn a_reader_waits_for_the_first_event(w: &World) {
     let store = w.store();
-    let query = EventQuery {
-        queues: vec![queue("default")],
-        after: EventCursor::start(),
-        limit: 10,
-        wait: Duration::from_secs(60),
-    };
+    let query = EventQuery::new(vec![queue("default")], EventCursor::start()).limit(10).wait(Duration::from_secs(60));
     let reading = tokio::spawn(async move { store.events(query).await.unwrap().events });
     let enqueue = async {
         tokio::task::yield_now().await;
@@ -181,7 +171,7 @@ async fn a_reader_waits_for_the_first_event(w: &World) {
 
 async fn a_reader_waits_no_longer_than_it_said(w: &World) {
     let wait = Duration::from_millis(50);
-    let query = EventQuery { queues: vec![queue("default")], after: EventCursor::start(), limit: 10, wait };
+    let query = EventQuery::new(vec![queue("default")], EventCursor::start()).limit(10).wait(wait);
     let started = Instant::now();
     let page = promptly("the reader gives up", w.store().events(query)).await.unwrap();
     assert_eq!(page.events, []);
@@ -191,7 +181,7 @@ async fn a_reader_waits_no_longer_than_it_said(w: &World) {
 async fn a_reader_with_something_to_read_does_not_wait(w: &World) {
     w.enqueue(task("a")).await;
     let wait = Duration::from_secs(60);
-    let query = EventQuery { queues: vec![queue("default")], after: EventCursor::start(), limit: 10, wait };
+    let query = EventQuery::new(vec![queue("default")], EventCursor::start()).limit(10).wait(wait);
     let page = promptly("the reader answers", w.store().events(query)).await.unwrap();
     assert_eq!(page.events.len(), 1);
 }

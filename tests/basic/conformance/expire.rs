@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::Verdict;
+use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq_tests::{LEASE, World, failure, on_both_stores, task, want};
@@ -59,7 +59,7 @@ async fn a_delayed_task_expires_when_its_time_ends_and_not_when_it_is_due(w: &Wo
 
 async fn a_retrying_task_expires_when_its_time_ends_and_not_when_it_is_due(w: &World) {
     let delivery = w.running(task("a").ttl(MINUTE)).await;
-    w.settle(&delivery, Verdict::Retry { delay: MINUTE * 2, failure: failure("x") }).await;
+    w.settle(&delivery, Transition::Retry { delay: MINUTE * 2, failure: failure("x") }).await;
     w.assert_left(w.claim_with(want(1)).await.next_due, MINUTE);
     w.advance(MINUTE);
     assert!(w.claim(10).await.is_empty());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, DeadLetterQuery, EventQuery, Renewal, Renewed, Verdict, Wait};
+use dtq::store::{Claim, DeadLetterQuery, EventQuery, RenewOutcome, Renewal, Transition, WaitRequest};
 use dtq::types::event::EventCursor;
 use dtq::types::worker::WorkerInfo;
 use dtq::types::{By, Status, Timestamp};
@@ -26,10 +26,11 @@ fn info(name: &str) -> WorkerInfo {
 
 async fn a_policy_without_ends_is_kept_and_obeyed(w: &World) {
     let endless = task("a").ttl(Duration::MAX).timeout(Duration::MAX).retention(Duration::MAX).max_attempts(u32::MAX);
-    for verdict in [Verdict::Succeeded { result: Some("1".into()) }, Verdict::Failed { failure: failure("x") }] {
+    for transition in [Transition::Succeeded { result: Some("1".into()) }, Transition::Failed { failure: failure("x") }]
+    {
         let delivery = w.running(endless.clone()).await;
-        let status = verdict.status(true);
-        w.settle_to(&delivery, verdict, status).await;
+        let status = transition.status(true);
+        w.settle_to(&delivery, transition, status).await;
         w.advance(Duration::from_secs(86_400));
         assert_eq!(w.status(&delivery.lease.task_id).await, status);
     }
@@ -54,7 +55,7 @@ async fn an_endless_lease_is_held_and_renewed(w: &World) {
     w.advance(Duration::from_secs(86_400));
     assert!(w.claim_with(claim).await.deliveries.is_empty());
     let renewal = Renewal { worker: worker("w1"), leases: vec![held.lease.clone()], lease: Duration::MAX };
-    assert_eq!(w.store().renew(renewal).await.unwrap(), [Renewed::Held]);
+    assert_eq!(w.store().renew(renewal).await.unwrap(), [RenewOutcome::Renewed]);
     w.succeed(&held).await;
     assert_eq!(w.status(&id).await, Status::Succeeded);
 }
@@ -69,12 +70,7 @@ async fn a_page_may_be_of_any_size(w: &World) {
     w.fail(&delivery).await;
     let letters = DeadLetterQuery::first(queue("default"), usize::MAX);
     assert_eq!(w.store().dead_letters(letters).await.unwrap().letters.len(), 1);
-    let events = EventQuery {
-        queues: vec![queue("default")],
-        after: EventCursor::start(),
-        limit: usize::MAX,
-        wait: Duration::ZERO,
-    };
+    let events = EventQuery::new(vec![queue("default")], EventCursor::start()).limit(usize::MAX);
     assert_eq!(w.store().events(events).await.unwrap().events.len(), 3);
 }
 
@@ -86,7 +82,7 @@ async fn a_page_of_none_is_empty(w: &World) {
 }
 
 async fn an_endless_wait_ends_with_a_task(w: &World) {
-    let wait = |timeout| Wait { queues: vec![queue("default")], timeout, unknown: Vec::new() };
+    let wait = |timeout| WaitRequest { queues: vec![queue("default")], timeout, unknown: Vec::new() };
     for timeout in [Duration::MAX, Duration::from_secs(u64::from(u32::MAX)), Duration::from_secs(1 << 55)] {
         let store = w.store();
         let waiter = tokio::spawn(async move { store.wait(wait(timeout)).await });
@@ -100,7 +96,7 @@ async fn an_endless_wait_ends_with_a_task(w: &World) {
 
 async fn a_wait_of_no_time_returns(w: &World) {
     for timeout in [Duration::ZERO, Duration::from_nanos(1), Duration::from_micros(999)] {
-        let wait = Wait { queues: vec![queue("default")], timeout, unknown: Vec::new() };
+        let wait = WaitRequest { queues: vec![queue("default")], timeout, unknown: Vec::new() };
         promptly("the wait ends", w.store().wait(wait)).await.unwrap();
     }
 }
@@ -109,15 +105,14 @@ async fn many_queues_can_be_watched_and_one_of_them_twice(w: &World) {
     let mut queues: Vec<_> = (0..50).map(|n| queue(&format!("q{n}"))).collect();
     queues.push(queue("q49"));
     w.enqueue(task("a").queue("q49")).await;
-    let wait = Wait { queues, timeout: Duration::from_secs(60), unknown: Vec::new() };
+    let wait = WaitRequest { queues, timeout: Duration::from_secs(60), unknown: Vec::new() };
     promptly("the wait ends", w.store().wait(wait)).await.unwrap();
     assert_eq!(w.stats_of("q49").await.queued, 1);
 }
 
 async fn an_endless_wait_for_events_ends_with_one(w: &World) {
     w.enqueue(task("a")).await;
-    let query =
-        EventQuery { queues: vec![queue("default")], after: EventCursor::start(), limit: 10, wait: Duration::MAX };
+    let query = EventQuery::new(vec![queue("default")], EventCursor::start()).limit(10).wait(Duration::MAX);
     let page = promptly("the wait ends", w.store().events(query)).await.unwrap();
     assert_eq!(page.events.len(), 1);
 }
@@ -131,12 +126,7 @@ async fn a_position_that_no_store_gave_is_no_panic(w: &World) {
         if let Err(error) = w.store().dead_letters(letters).await {
             assert!(!error.is_transient(), "dead letters after {text:?}: {error:?}");
         }
-        let events = EventQuery {
-            queues: vec![queue("default")],
-            after: EventCursor::from_text(text),
-            limit: 10,
-            wait: Duration::ZERO,
-        };
+        let events = EventQuery::new(vec![queue("default")], EventCursor::from_text(text)).limit(10);
         if let Err(error) = w.store().events(events).await {
             assert!(!error.is_transient(), "events after {text:?}: {error:?}");
         }
@@ -152,12 +142,12 @@ async fn odd_worker_names_work_like_any(w: &World) {
         w.enqueue(task("a")).await;
         let claim = Claim { worker: worker(name), ..want(1) };
         let held = w.claim_with(claim).await.deliveries.remove(0);
-        assert_eq!(w.renew_as(name, &[&held.lease]).await, [Renewed::Held], "{name:?}");
+        assert_eq!(w.renew_as(name, &[&held.lease]).await, [RenewOutcome::Renewed], "{name:?}");
         w.advance(dtq_tests::LEASE * 2);
         let taken = w.sweep(1).await.remove(0);
         assert_eq!(w.record(&held.lease.task_id).await.attempts.len(), 1, "{name:?}");
         w.succeed(&taken).await;
-        w.store().farewell(&worker(name)).await.unwrap();
+        w.store().deregister_worker(&worker(name)).await.unwrap();
     }
     assert_eq!(w.store().workers().await.unwrap(), []);
 }
@@ -179,9 +169,9 @@ async fn a_long_reason_and_a_long_result_are_kept_whole(w: &World) {
     let reason = "because ".repeat(500);
     let request = dtq::store::CancelRequest { id: held.lease.task_id.clone(), by: By::new("tests", reason.clone()) };
     w.store().cancel(request).await.unwrap();
-    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::CancelRequested(reason)]);
+    assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::CancelRequested(reason)]);
     let result = bytes::Bytes::from(vec![b'1'; 3_000_000]);
-    w.settle_to(&held, Verdict::Succeeded { result: Some(result.clone()) }, Status::Succeeded).await;
+    w.settle_to(&held, Transition::Succeeded { result: Some(result.clone()) }, Status::Succeeded).await;
     assert_eq!(w.record(&held.lease.task_id).await.result, Some(result));
 }
 

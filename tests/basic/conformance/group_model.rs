@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, DeclaredLimits, Verdict};
+use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
 use dtq_tests::{World, on_both_stores, task, want};
@@ -147,7 +147,8 @@ async fn compare(w: &World, seed: u64, limits: Limits) {
                 match rng.u8(..8) {
                     0 => {
                         let (ticks, failure) = (rng.u32(1..4), Failure::new(ErrorKind::RateLimited, "429"));
-                        w.settle_to(&one, Verdict::RateLimited { delay: TICK * ticks, failure }, Status::Queued).await;
+                        w.settle_to(&one, Transition::RateLimited { delay: TICK * ticks, failure }, Status::Queued)
+                            .await;
                         model.refuse(n, one.lease.task_id.clone(), ticks);
                     }
                     1 => w.fail(&one).await,

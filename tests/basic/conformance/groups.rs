@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use dtq::store::{Claim, DeclaredLimits, Verdict};
+use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
@@ -208,7 +208,7 @@ async fn a_new_version_without_groups_starts_the_tasks_that_wait(w: &World) {
 
 async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
     let failure = Failure::new(ErrorKind::RateLimited, "429");
-    w.settle_to(delivery, Verdict::RateLimited { delay, failure }, Status::Queued).await;
+    w.settle_to(delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
 }
 
 async fn a_refused_call(w: &World, rate: Option<Rate>) {
@@ -448,7 +448,7 @@ async fn a_group_continues_after_its_consumer_group_was_deleted(w: &World) {
     w.server().command::<i64>(&["XGROUP", "DESTROY", "dtq:{default}:p5", "workers"]);
     for _ in 0..5 {
         for delivery in start(w, 10).await {
-            w.settle(&delivery, Verdict::Succeeded { result: None }).await;
+            w.settle(&delivery, Transition::Succeeded { result: None }).await;
         }
     }
     assert_eq!(w.stats().await.unfinished(), 0);

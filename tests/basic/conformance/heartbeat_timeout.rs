@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, Claim, Heartbeat, Settled, Verdict};
+use dtq::store::{BATCH, Claim, Heartbeat, SettleOutcome, Transition};
 use dtq::types::worker::WorkerInfo;
 use dtq::types::{Delivery, ErrorKind, Status};
 use dtq_tests::{DEFAULT, World, info, on_both_stores, queue, task, want, worker};
@@ -43,7 +43,7 @@ async fn tasks_of_a_dead_worker_are_reclaimed_long_before_their_leases_end(w: &W
     pass(w, SILENCE + SECOND, &["w2"]).await;
     let taken = look(w, "w2").await.remove(0);
     assert_eq!((&taken.lease.task_id, taken.lease.attempt, taken.reclaimed), (&lost.lease.task_id, 2, true));
-    assert_eq!(w.settle(&lost, Verdict::Succeeded { result: None }).await, Settled::Stale);
+    assert_eq!(w.settle(&lost, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
     w.succeed(&taken).await;
 }
 
@@ -116,7 +116,7 @@ async fn a_claim_reclaims_nothing_after_the_time_until_which_it_may(w: &World) {
     w.enqueue(task("a")).await;
     w.claim_with(Claim { lease: SECOND, ..want(1) }).await;
     held_by(w, "w2").await;
-    let now = w.store().heartbeat(Heartbeat { worker: info("w3"), ttl: SILENCE, holding: Vec::new() }).await;
+    let now = w.store().heartbeat(Heartbeat::new(info("w3"), SILENCE, Vec::new())).await;
     let until = now.expect("heartbeat").plus(SILENCE);
     w.advance(SILENCE + SECOND);
     let claim = |reclaim_until| Claim { max: 10, reclaim_until, ..wish("w3") };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, CancelRequest, Renewed, Settled, Verdict};
+use dtq::store::{CancelOutcome, CancelRequest, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{By, Status};
 use dtq_tests::{LEASE, World, failure, info, on_both_stores, task, worker};
@@ -10,83 +10,83 @@ use dtq_tests::{LEASE, World, failure, info, on_both_stores, task, worker};
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Settles twice, and expects the same reply and no second change, event or failure.
-async fn twice(w: &World, verdict: Verdict) {
+async fn twice(w: &World, transition: Transition) {
     let delivery = w.running(task("a")).await;
     let id = &delivery.lease.task_id;
-    let first = w.settle(&delivery, verdict.clone()).await;
-    assert_eq!(first, Settled::Applied(verdict.status(true)));
+    let first = w.settle(&delivery, transition.clone()).await;
+    assert_eq!(first, SettleOutcome::Applied(transition.status(true)));
     let before = (w.snapshot(id).await, w.events_of(id).await);
-    assert_eq!(w.settle(&delivery, verdict).await, first);
+    assert_eq!(w.settle(&delivery, transition).await, first);
     assert_eq!((w.snapshot(id).await, w.events_of(id).await), before);
 }
 
 async fn a_success_can_be_settled_twice(w: &World) {
-    twice(w, Verdict::Succeeded { result: Some("1".into()) }).await;
-    twice(w, Verdict::Succeeded { result: None }).await;
+    twice(w, Transition::Succeeded { result: Some("1".into()) }).await;
+    twice(w, Transition::Succeeded { result: None }).await;
 }
 
 async fn a_retry_can_be_settled_twice(w: &World) {
-    twice(w, Verdict::Retry { delay: MINUTE, failure: failure("x") }).await;
+    twice(w, Transition::Retry { delay: MINUTE, failure: failure("x") }).await;
 }
 
 async fn a_snooze_can_be_settled_twice(w: &World) {
-    twice(w, Verdict::Snooze { delay: MINUTE }).await;
+    twice(w, Transition::Snooze { delay: MINUTE }).await;
 }
 
 async fn a_refused_call_can_be_settled_twice(w: &World) {
-    twice(w, Verdict::RateLimited { delay: MINUTE, failure: failure("x") }).await;
+    twice(w, Transition::RateLimited { delay: MINUTE, failure: failure("x") }).await;
 }
 
 async fn a_failure_can_be_settled_twice(w: &World) {
-    twice(w, Verdict::Failed { failure: failure("x") }).await;
+    twice(w, Transition::Failed { failure: failure("x") }).await;
     assert_eq!(w.dead_letters().await.len(), 1);
 }
 
 async fn a_drop_can_be_settled_twice(w: &World) {
-    twice(w, Verdict::Cancelled { reason: "moot".into() }).await;
+    twice(w, Transition::Cancelled { reason: "moot".into() }).await;
 }
 
 async fn a_release_can_be_settled_twice(w: &World) {
-    twice(w, Verdict::Release).await;
+    twice(w, Transition::Release).await;
     assert_eq!(w.claim(10).await.len(), 1, "one release, one task");
 }
 
 /// Settles, lets the task be claimed again, and sends the first settlement once more.
-async fn late_copy(w: &World, verdict: Verdict) {
+async fn late_copy(w: &World, transition: Transition) {
     let first = w.running(task("a")).await;
     let id = &first.lease.task_id;
-    w.settle(&first, verdict.clone()).await;
+    w.settle(&first, transition.clone()).await;
     w.advance(MINUTE);
     let second = w.claim_one().await;
     let before = w.snapshot(id).await;
     // The store may or may not recognise the first settlement by now. It must not apply it again.
-    w.settle(&first, verdict).await;
+    w.settle(&first, transition).await;
     assert_eq!(w.snapshot(id).await, before);
-    assert_eq!(w.renew(&[&second.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew(&[&second.lease]).await, [RenewOutcome::Renewed]);
     assert!(w.claim(10).await.is_empty(), "the copy made a second one");
     w.succeed(&second).await;
 }
 
 async fn a_late_copy_of_a_retry_does_not_disturb_the_next_attempt(w: &World) {
-    late_copy(w, Verdict::Retry { delay: MINUTE, failure: failure("x") }).await;
+    late_copy(w, Transition::Retry { delay: MINUTE, failure: failure("x") }).await;
 }
 
 async fn a_late_copy_of_a_snooze_does_not_disturb_the_next_grant(w: &World) {
-    late_copy(w, Verdict::Snooze { delay: MINUTE }).await;
+    late_copy(w, Transition::Snooze { delay: MINUTE }).await;
 }
 
 async fn a_late_copy_of_a_release_does_not_disturb_the_next_grant(w: &World) {
-    late_copy(w, Verdict::Release).await;
+    late_copy(w, Transition::Release).await;
 }
 
 async fn a_late_copy_of_a_retry_does_not_disturb_the_queued_task(w: &World) {
     let first = w.running(task("a")).await;
-    let verdict = Verdict::Retry { delay: MINUTE, failure: failure("x") };
-    w.settle(&first, verdict.clone()).await;
+    let transition = Transition::Retry { delay: MINUTE, failure: failure("x") };
+    w.settle(&first, transition.clone()).await;
     w.advance(MINUTE);
     // Promoted, but not delivered.
     w.claim(0).await;
-    w.settle(&first, verdict).await;
+    w.settle(&first, transition).await;
     let second = w.claim_one().await;
     assert_eq!(second.lease.attempt, 2);
     assert!(w.claim(10).await.is_empty());
@@ -95,10 +95,10 @@ async fn a_late_copy_of_a_retry_does_not_disturb_the_queued_task(w: &World) {
 
 async fn a_copy_of_a_success_without_retention_brings_nothing_back(w: &World) {
     let delivery = w.running(task("a").retention(Duration::ZERO)).await;
-    let verdict = Verdict::Succeeded { result: Some("1".into()) };
-    w.settle(&delivery, verdict.clone()).await;
+    let transition = Transition::Succeeded { result: Some("1".into()) };
+    w.settle(&delivery, transition.clone()).await;
     let before = w.snapshot(&delivery.lease.task_id).await;
-    w.settle(&delivery, verdict).await;
+    w.settle(&delivery, transition).await;
     assert_eq!(w.snapshot(&delivery.lease.task_id).await, before);
     assert_eq!(before.record, None);
     assert_eq!(before.stats.succeeded, 1);
@@ -140,9 +140,9 @@ async fn a_running_task_can_be_asked_twice(w: &World) {
 async fn a_renewal_can_be_sent_twice(w: &World) {
     let held = w.running(task("a")).await;
     for _ in 0..2 {
-        assert_eq!(w.renew(&[&held.lease]).await, [Renewed::Held]);
+        assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::Renewed]);
     }
-    assert_eq!(w.renew(&[&held.lease, &held.lease]).await, [Renewed::Held, Renewed::Held]);
+    assert_eq!(w.renew(&[&held.lease, &held.lease]).await, [RenewOutcome::Renewed, RenewOutcome::Renewed]);
 }
 
 async fn a_stale_settlement_sent_twice_changes_nothing_twice(w: &World) {
@@ -151,7 +151,7 @@ async fn a_stale_settlement_sent_twice_changes_nothing_twice(w: &World) {
     let taken = w.sweep(1).await.remove(0);
     let before = w.snapshot(&lost.lease.task_id).await;
     for _ in 0..2 {
-        assert_eq!(w.settle(&lost, Verdict::Release).await, Settled::Stale);
+        assert_eq!(w.settle(&lost, Transition::Release).await, SettleOutcome::Stale);
         assert_eq!(w.snapshot(&lost.lease.task_id).await, before);
     }
     w.succeed(&taken).await;
@@ -163,7 +163,7 @@ async fn heartbeat_and_farewell_can_be_sent_twice(w: &World) {
     }
     assert_eq!(w.store().workers().await.unwrap().len(), 1);
     for _ in 0..2 {
-        w.store().farewell(&worker("w1")).await.unwrap();
+        w.store().deregister_worker(&worker("w1")).await.unwrap();
     }
     let kinds: Vec<_> = w.events(&[]).await.into_iter().map(|event| event.kind).collect();
     assert_eq!(kinds, [EventKind::WorkerStarted, EventKind::WorkerStopped]);

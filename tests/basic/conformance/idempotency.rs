@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::Enqueued;
+use dtq::store::EnqueueOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::{Idempotency, Status, TaskId};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, in_progress, on_both_stores, queue, task, want};
@@ -18,7 +18,7 @@ fn keyed() -> TaskBuilder {
 }
 
 /// Asserts that another call with the key and other arguments creates no task, changes nothing and gets this reply.
-async fn assert_reply(w: &World, id: &TaskId, expected: Enqueued) {
+async fn assert_reply(w: &World, id: &TaskId, expected: EnqueueOutcome) {
     let (before, events) = (w.snapshot(id).await, w.events(std::slice::from_ref(id.queue())).await);
     let again = w.enqueue_again(keyed().payload("other").priority(9)).await;
     assert_eq!(again, expected, "{:?}", before.record.map(|record| record.status));
@@ -115,7 +115,7 @@ async fn a_task_that_is_lost_or_obeys_a_cancellation_ends_its_key(w: &World) {
     w.advance(Idempotency::DEFAULT_KEEP + SECOND);
     let held = w.running(keyed()).await;
     w.cancel(&held.lease.task_id).await;
-    w.settle_to(&held, dtq::store::Verdict::Release, Status::Cancelled).await;
+    w.settle_to(&held, dtq::store::Transition::Release, Status::Cancelled).await;
     assert_answered(w, &held.lease.task_id).await;
 }
 
@@ -148,7 +148,7 @@ async fn each_key_is_remembered_for_its_own_time(w: &World) {
     assert!(w.enqueue_again(keyed()).await.is_new());
     // The record of the first task still has the key, but its end must not affect the second task.
     assert_eq!(w.record(&held.lease.task_id).await.idempotency_key.as_deref(), Some("k"));
-    assert_eq!(w.settle(&held, dtq::store::Verdict::Release).await, dtq::store::Settled::Stale);
+    assert_eq!(w.settle(&held, dtq::store::Transition::Release).await, dtq::store::SettleOutcome::Stale);
     assert_ne!(w.find_by_key("k").await, Some(held.lease.task_id));
 }
 
@@ -157,7 +157,7 @@ async fn twins_within_a_batch_are_one_task(w: &World) {
     let answers = w.enqueue_all(tasks).await;
     let made: Vec<_> = answers[..3].iter().map(Reply::id).collect();
     for (n, answer) in answers.iter().enumerate() {
-        let expected = if n < 3 { Enqueued::New(made[n].clone()) } else { in_progress(made[n % 3]) };
+        let expected = if n < 3 { EnqueueOutcome::New(made[n].clone()) } else { in_progress(made[n % 3]) };
         assert_eq!(*answer, expected, "{n}");
     }
     assert_eq!(w.drain(want(10)).await.len(), 3);

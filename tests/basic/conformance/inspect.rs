@@ -113,7 +113,7 @@ async fn a_dedicated_handle_works_while_the_main_runtime_is_blocked(w: &World) {
     drop(blocked);
     let renewed = answered.recv_timeout(Duration::from_secs(20));
     drop(release);
-    assert_eq!(renewed.expect("the dedicated handle was starved"), [dtq::store::Renewed::Held]);
+    assert_eq!(renewed.expect("the dedicated handle was starved"), [dtq::store::RenewOutcome::Renewed]);
     thread.join().unwrap();
 }
 

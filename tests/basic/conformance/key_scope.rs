@@ -1,6 +1,6 @@
 //! Keys belong to a task name, and stay valid while the task is renamed.
 
-use dtq::store::Enqueued;
+use dtq::store::EnqueueOutcome;
 use dtq_tests::{DEFAULT, Reply, TaskBuilder, World, existing, in_progress, on_both_stores, queue, task};
 
 fn old() -> TaskBuilder {
@@ -37,7 +37,7 @@ async fn both_versions_of_a_renamed_task_share_unique_keys(w: &World) {
         assert_eq!(w.enqueue_again(second.clone().unique("k")).await, existing(&running.lease.task_id));
         w.succeed(&running).await;
 
-        let next: Enqueued = w.enqueue_again(second.unique("k")).await;
+        let next: EnqueueOutcome = w.enqueue_again(second.unique("k")).await;
         assert!(next.is_new());
         w.cancel(next.id()).await;
     }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::{Claim, Enqueued, Store};
+use dtq::store::{Claim, EnqueueOutcome, Store};
 use dtq::types::event::EventKind;
 use dtq::types::{OnConflict, Status, TaskId, Unique};
 use dtq_tests::{
@@ -26,7 +26,7 @@ async fn connections(w: &World) -> Vec<Arc<dyn Store>> {
 }
 
 /// The replies to calls made at the same time.
-async fn submitted(stores: &[Arc<dyn Store>], task: impl Fn() -> TaskBuilder) -> Vec<Enqueued> {
+async fn submitted(stores: &[Arc<dyn Store>], task: impl Fn() -> TaskBuilder) -> Vec<EnqueueOutcome> {
     let mut all = JoinSet::new();
     for store in stores {
         for _ in 0..EACH {
@@ -38,7 +38,7 @@ async fn submitted(stores: &[Arc<dyn Store>], task: impl Fn() -> TaskBuilder) ->
 }
 
 /// Asserts that one of the calls created a task, and that all others refer to it.
-fn assert_one(round: usize, answers: &[Enqueued], other: impl Fn(&TaskId) -> Enqueued) {
+fn assert_one(round: usize, answers: &[EnqueueOutcome], other: impl Fn(&TaskId) -> EnqueueOutcome) {
     assert_eq!(answers.len(), CONNECTIONS * EACH);
     let (made, others): (Vec<_>, Vec<_>) = answers.iter().partition(|answer| answer.is_new());
     assert_eq!(made.len(), 1, "round {round}");
@@ -97,7 +97,9 @@ async fn a_key_is_submitted_while_its_task_ends(w: &World) {
         // Before the end the call is skipped, and after it the call creates a task.
         let next = w.drain(want(10)).await;
         match answer {
-            Enqueued::New(id) => assert!(next.len() == 1 && next[0].lease.task_id == id, "round {round}: {next:?}"),
+            EnqueueOutcome::New(id) => {
+                assert!(next.len() == 1 && next[0].lease.task_id == id, "round {round}: {next:?}")
+            }
             other => assert!(other == existing(&held.lease.task_id) && next.is_empty(), "round {round}: {next:?}"),
         }
         for held in next {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, Renewed, Settled, Verdict};
+use dtq::store::{Claim, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status};
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
@@ -68,23 +68,23 @@ async fn reclaiming_is_not_a_retry(w: &World) {
 }
 
 async fn old_worker_can_settle_nothing(w: &World) {
-    let verdicts = [
-        Verdict::Succeeded { result: Some("\"late\"".into()) },
-        Verdict::Retry { delay: SECOND, failure: dtq_tests::failure("late") },
-        Verdict::Snooze { delay: SECOND },
-        Verdict::Failed { failure: dtq_tests::failure("late") },
-        Verdict::Cancelled { reason: "late".into() },
-        Verdict::Release,
+    let transitions = [
+        Transition::Succeeded { result: Some("\"late\"".into()) },
+        Transition::Retry { delay: SECOND, failure: dtq_tests::failure("late") },
+        Transition::Snooze { delay: SECOND },
+        Transition::Failed { failure: dtq_tests::failure("late") },
+        Transition::Cancelled { reason: "late".into() },
+        Transition::Release,
     ];
-    for verdict in verdicts {
+    for transition in transitions {
         let lost = w.running(task("a")).await;
         let id = lost.lease.task_id.clone();
         w.advance(LEASE + SECOND);
         let taken = w.sweep(1).await.remove(0);
         let before = w.snapshot(&id).await;
-        assert_eq!(w.settle(&lost, verdict.clone()).await, Settled::Stale, "{verdict:?}");
-        assert_eq!(w.snapshot(&id).await, before, "{verdict:?}");
-        assert_eq!(w.events_of(&id).await.last(), Some(&EventKind::DuplicateAbsorbed), "{verdict:?}");
+        assert_eq!(w.settle(&lost, transition.clone()).await, SettleOutcome::Stale, "{transition:?}");
+        assert_eq!(w.snapshot(&id).await, before, "{transition:?}");
+        assert_eq!(w.events_of(&id).await.last(), Some(&EventKind::DuplicateAbsorbed), "{transition:?}");
         w.succeed(&taken).await;
         assert_eq!(w.record(&id).await.result.as_deref(), Some(&b"\"done\""[..]));
     }
@@ -94,8 +94,8 @@ async fn old_worker_cannot_renew(w: &World) {
     let lost = w.running(task("a")).await;
     w.advance(LEASE + SECOND);
     let taken = w.sweep(1).await.remove(0);
-    assert_eq!(w.renew(&[&lost.lease]).await, [Renewed::Lost]);
-    assert_eq!(w.renew_as("w2", &[&taken.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew(&[&lost.lease]).await, [RenewOutcome::Lost]);
+    assert_eq!(w.renew_as("w2", &[&taken.lease]).await, [RenewOutcome::Renewed]);
 }
 
 async fn late_renewal_of_the_old_worker_does_not_prolong_the_new_lease(w: &World) {
@@ -119,7 +119,7 @@ async fn run_out_lease_that_was_not_reclaimed_can_still_be_settled(w: &World) {
 async fn run_out_lease_that_was_not_reclaimed_can_still_be_renewed(w: &World) {
     let slow = w.running(task("a")).await;
     w.advance(LEASE * 3);
-    assert_eq!(w.renew(&[&slow.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew(&[&slow.lease]).await, [RenewOutcome::Renewed]);
     assert!(w.sweep(1).await.is_empty());
     w.succeed(&slow).await;
 }
@@ -140,10 +140,10 @@ async fn last_attempt_lost_becomes_a_dead_letter(w: &World) {
 }
 
 async fn the_old_worker_cannot_end_a_lost_task(w: &World) {
-    for (verdict, cancel) in [
-        (Verdict::Failed { failure: dtq_tests::failure("late") }, false),
-        (Verdict::Cancelled { reason: "late".into() }, true),
-        (Verdict::Release, true),
+    for (transition, cancel) in [
+        (Transition::Failed { failure: dtq_tests::failure("late") }, false),
+        (Transition::Cancelled { reason: "late".into() }, true),
+        (Transition::Release, true),
     ] {
         let lost = w.running(task("a").max_attempts(1)).await;
         let id = &lost.lease.task_id;
@@ -153,9 +153,9 @@ async fn the_old_worker_cannot_end_a_lost_task(w: &World) {
         w.advance(LEASE + SECOND);
         assert!(w.sweep(1).await.is_empty());
         let before = w.snapshot(id).await;
-        assert_eq!(w.settle(&lost, verdict.clone()).await, Settled::Stale, "{verdict:?}");
-        assert_eq!(w.snapshot(id).await, before, "{verdict:?}");
-        assert_eq!(w.events_of(id).await.last(), Some(&EventKind::DuplicateAbsorbed), "{verdict:?}");
+        assert_eq!(w.settle(&lost, transition.clone()).await, SettleOutcome::Stale, "{transition:?}");
+        assert_eq!(w.snapshot(id).await, before, "{transition:?}");
+        assert_eq!(w.events_of(id).await.last(), Some(&EventKind::DuplicateAbsorbed), "{transition:?}");
     }
 }
 
@@ -169,7 +169,7 @@ async fn a_worker_that_was_idle_for_long_keeps_what_it_reclaims(w: &World) {
     let taken = w.sweep(1).await.remove(0);
     assert_eq!((&taken.lease.task_id, taken.reclaimed), (&lost.lease.task_id, true));
     assert_eq!(w.status(&taken.lease.task_id).await, Status::Running);
-    assert_eq!(w.renew_as("w2", &[&taken.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew_as("w2", &[&taken.lease]).await, [RenewOutcome::Renewed]);
     // If it dies, the task is reclaimed again.
     w.advance(LEASE + SECOND);
     assert_eq!(w.sweep(1).await[0].lease.attempt, 3);
@@ -277,7 +277,7 @@ async fn a_task_in_progress_is_remembered_for_ever(w: &World) {
     let held = w.running(task("a").retention(SECOND)).await;
     for _ in 0..10 {
         w.advance(Duration::from_secs(40 * 86_400));
-        assert_eq!(w.renew(&[&held.lease]).await, [Renewed::Held]);
+        assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::Renewed]);
     }
     assert_eq!(w.record(&held.lease.task_id).await.payload, held.payload);
     w.succeed(&held).await;

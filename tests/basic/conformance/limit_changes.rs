@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{DeclaredLimits, Verdict};
+use dtq::store::{DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{ErrorKind, Failure, Status};
 use dtq_tests::{World, on_both_stores, task, want};
@@ -133,7 +133,7 @@ async fn a_hold_outlasts_the_removal_of_a_rate(w: &World) {
         let delivery = w.running(task("a").group("A")).await;
         let failure = Failure::new(ErrorKind::RateLimited, "429");
         let delay = Duration::from_secs(600);
-        w.settle_to(&delivery, Verdict::RateLimited { delay, failure }, Status::Queued).await;
+        w.settle_to(&delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
         assert_eq!(started(w).await, 0);
 
         scope.set(w, None, None).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use dtq::store::{AuditQuery, Claim, Settlement, Store, Verdict};
+use dtq::store::{AuditQuery, Claim, Settlement, Store, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{AuditAction, Delivery, Status};
 use dtq_tests::{DEFAULT, LEASE, World, failure, on_both_stores, promptly, queue, task, want, worker};
@@ -47,14 +47,14 @@ async fn work(store: Arc<dyn Store>, gauge: Arc<Gauge>, n: u64) {
         for delivery in store.claim(claim).await.unwrap().deliveries {
             gauge.started(&delivery);
             tokio::task::yield_now().await;
-            let verdict = match rng.u8(..8) {
-                0 => Verdict::Release,
-                1 => Verdict::Snooze { delay: Duration::ZERO },
-                2 => Verdict::Retry { delay: Duration::ZERO, failure: failure("x") },
-                _ => Verdict::Succeeded { result: None },
+            let transition = match rng.u8(..8) {
+                0 => Transition::Release,
+                1 => Transition::Snooze { delay: Duration::ZERO },
+                2 => Transition::Retry { delay: Duration::ZERO, failure: failure("x") },
+                _ => Transition::Succeeded { result: None },
             };
             gauge.ends(&delivery);
-            store.settle(vec![Settlement { delivery, verdict }]).await.unwrap();
+            store.settle(vec![Settlement { delivery, transition }]).await.unwrap();
         }
     }
 }
@@ -114,7 +114,7 @@ impl Life<'_> {
             }
             15 if !self.past.is_empty() => {
                 let delivery = self.past[self.rng.usize(..self.past.len())].clone();
-                w.settle(&delivery, Verdict::Release).await;
+                w.settle(&delivery, Transition::Release).await;
             }
             16 => {
                 w.advance(LEASE + Duration::from_secs(1));
@@ -159,16 +159,16 @@ impl Life<'_> {
     }
 
     async fn end(&mut self, delivery: Delivery) {
-        let verdict = match self.rng.u8(..6) {
-            0 => Verdict::Release,
-            1 => Verdict::Snooze { delay: Duration::from_secs(30) },
-            2 => Verdict::Retry { delay: Duration::from_secs(30), failure: failure("x") },
-            3 => Verdict::Failed { failure: failure("x") },
-            _ => Verdict::Succeeded { result: None },
+        let transition = match self.rng.u8(..6) {
+            0 => Transition::Release,
+            1 => Transition::Snooze { delay: Duration::from_secs(30) },
+            2 => Transition::Retry { delay: Duration::from_secs(30), failure: failure("x") },
+            3 => Transition::Failed { failure: failure("x") },
+            _ => Transition::Succeeded { result: None },
         };
-        self.w.settle(&delivery, verdict.clone()).await;
+        self.w.settle(&delivery, transition.clone()).await;
         if self.rng.bool() {
-            self.w.settle(&delivery, verdict).await;
+            self.w.settle(&delivery, transition).await;
         }
         self.past.push(delivery);
     }
@@ -206,7 +206,7 @@ async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
             break;
         }
         for delivery in &claimed.deliveries {
-            w.settle(delivery, Verdict::Succeeded { result: None }).await;
+            w.settle(delivery, Transition::Succeeded { result: None }).await;
         }
         w.advance(Duration::from_secs(60));
     }

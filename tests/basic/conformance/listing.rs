@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtq::store::{Claim, LOOKED_AT, TaskQuery, Verdict};
+use dtq::store::{Claim, LOOKED_AT, TaskQuery, Transition};
 use dtq::types::{ListOrder, Status, TaskFilter, TaskId, TaskSummary};
 use dtq_tests::{DEFAULT, World, failure, on_both_stores, queue, task, want};
 
@@ -311,7 +311,7 @@ async fn a_requeued_task_is_ready_since_the_requeue(w: &World) {
 
 async fn text_is_found_in_the_start_of_the_payload_and_in_the_error(w: &World) {
     let failed = w.running(task("a").payload(&b"\xff\n"[..])).await;
-    w.settle(&failed, Verdict::Retry { delay: HOUR, failure: failure("no order 17") }).await;
+    w.settle(&failed, Transition::Retry { delay: HOUR, failure: failure("no order 17") }).await;
     let large = w.enqueue(task("a").payload(format!("order 17\n{} the end", "é".repeat(1 << 19)))).await;
     w.enqueue(task("a")).await;
     let found = async |text| w.tasks().waiting().containing(text).list(9).await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, DeclaredLimits, Verdict};
+use dtq::store::{BATCH, DeclaredLimits, Transition};
 use dtq::types::Delivery;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq_tests::{DEFAULT, LEASE, World, failure, on_both_stores, task};
@@ -14,7 +14,7 @@ async fn may_start(w: &World, deliveries: &[&Delivery]) -> Vec<bool> {
 }
 
 async fn refuse(w: &World, delivery: &Delivery) {
-    w.settle(delivery, Verdict::RateLimited { delay: MINUTE, failure: failure("too many calls") }).await;
+    w.settle(delivery, Transition::RateLimited { delay: MINUTE, failure: failure("too many calls") }).await;
 }
 
 async fn a_task_may_not_start_if_it_is_cancelled_expired_or_settled(w: &World) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{OnceEnd, OnceRequest, OnceState};
+use dtq::store::{BeginOnceRequest, EndOnceRequest, OnceState};
 use dtq::types::{Delivery, Lease};
 use dtq_tests::{LEASE, World, on_both_stores, task};
 
@@ -12,13 +12,13 @@ const HOUR: Duration = Duration::from_secs(3600);
 const RUN: u64 = u64::MAX;
 
 async fn begin(w: &World, held: &Delivery, key: &str) -> OnceState {
-    let request = OnceRequest { lease: held.lease.clone(), key: key.to_owned(), run: RUN };
+    let request = BeginOnceRequest { lease: held.lease.clone(), key: key.to_owned(), run: RUN };
     w.store().begin_once(request).await.unwrap()
 }
 
 async fn end(w: &World, held: &Delivery, key: &str, done: Option<(&str, Duration)>) -> bool {
     let done = done.map(|(result, ttl)| (Bytes::copy_from_slice(result.as_bytes()), ttl));
-    w.store().end_once(OnceEnd { lease: held.lease.clone(), key: key.to_owned(), run: RUN, done }).await.unwrap()
+    w.store().end_once(EndOnceRequest { lease: held.lease.clone(), key: key.to_owned(), run: RUN, done }).await.unwrap()
 }
 
 fn done(result: &str) -> OnceState {
@@ -81,10 +81,10 @@ async fn the_same_attempt_may_ask_again(w: &World) {
 async fn a_dropped_call_cannot_end_a_later_call_of_the_same_attempt(w: &World) {
     let held = w.running(task("a")).await;
     let lease = held.lease.clone();
-    let request = |run| OnceRequest { lease: lease.clone(), key: "k".to_owned(), run };
+    let request = |run| BeginOnceRequest { lease: lease.clone(), key: "k".to_owned(), run };
     let finish = |run, result: &'static str| {
         let done = Some((Bytes::from_static(result.as_bytes()), HOUR));
-        OnceEnd { lease: lease.clone(), key: "k".to_owned(), run, done }
+        EndOnceRequest { lease: lease.clone(), key: "k".to_owned(), run, done }
     };
     for run in [1, 2] {
         assert_eq!(w.store().begin_once(request(run)).await.unwrap(), OnceState::Begun);
@@ -182,7 +182,7 @@ async fn many_who_ask_at_once_begin_it_once(w: &World) {
     let held = w.claim(64).await;
     let store = w.store();
     let asks = held.iter().map(|one| {
-        let request = OnceRequest { lease: one.lease.clone(), key: "k".to_owned(), run: RUN };
+        let request = BeginOnceRequest { lease: one.lease.clone(), key: "k".to_owned(), run: RUN };
         let store = store.clone();
         tokio::spawn(async move { store.begin_once(request).await.unwrap() })
     });

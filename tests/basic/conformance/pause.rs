@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, Renewed, Verdict, Wait};
+use dtq::store::{Claim, RenewOutcome, Transition, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::{AuditAction, Status};
 use dtq_tests::{DEFAULT, LEASE, World, failure, on_both_stores, promptly, queue, task, want};
@@ -44,7 +44,7 @@ async fn what_runs_finishes(w: &World) {
     w.enqueue_many(5, || task("a")).await;
     let held = w.claim(5).await;
     w.pause(DEFAULT).await;
-    assert_eq!(w.renew(&[&held[0].lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew(&[&held[0].lease]).await, [RenewOutcome::Renewed]);
     w.succeed(&held[0]).await;
     w.fail(&held[1]).await;
     w.retry(&held[2], SECOND).await;
@@ -97,7 +97,7 @@ async fn a_resume_wakes_who_waits(w: &World) {
     assert!(w.claim(1).await.is_empty());
     let waiting = tokio::spawn(async move {
         second
-            .wait(Wait { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() })
+            .wait(WaitRequest { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() })
             .await
             .expect("wait");
     });
@@ -114,7 +114,7 @@ async fn waiting_for_a_paused_queue_is_as_calm_as_for_an_empty_one(w: &World) {
     assert!(w.claim(1).await.is_empty());
     w.enqueue(task("b")).await;
     let (began, timeout) = (Instant::now(), Duration::from_millis(300));
-    w.store().wait(Wait { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
+    w.store().wait(WaitRequest { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
     assert!(began.elapsed() >= timeout, "woken after {:?}", began.elapsed());
 }
 
@@ -159,7 +159,7 @@ async fn a_pause_writes_no_task_events(w: &World) {
     w.resume(DEFAULT).await;
     assert_eq!(w.snapshot(&held.lease.task_id).await, before);
     assert_eq!(w.events_of(&held.lease.task_id).await, [EventKind::Queued, EventKind::Started]);
-    w.settle_to(&held, Verdict::Failed { failure: failure("x") }, Status::DeadLettered).await;
+    w.settle_to(&held, Transition::Failed { failure: failure("x") }, Status::DeadLettered).await;
 }
 
 on_both_stores! {

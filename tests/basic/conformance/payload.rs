@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{CancelRequest, Verdict};
+use dtq::store::{CancelRequest, Transition};
 use dtq::types::{By, ErrorKind, Failure, Record, Status};
 use dtq_tests::{World, on_both_stores, task};
 
@@ -41,7 +41,7 @@ async fn round_trip(w: &World, payload: Bytes) {
     w.advance(dtq_tests::LEASE * 2);
     let fifth = w.sweep(1).await.remove(0);
     assert_eq!(fifth.payload, payload, "after a reclaim");
-    w.settle_to(&fifth, Verdict::Succeeded { result: Some(payload.clone()) }, Status::Succeeded).await;
+    w.settle_to(&fifth, Transition::Succeeded { result: Some(payload.clone()) }, Status::Succeeded).await;
     let Record { result, payload: kept, .. } = w.record(&id).await;
     assert_eq!(kept, payload);
     if !payload.is_empty() {
@@ -82,8 +82,8 @@ async fn odd_error_texts_never_block_a_retry(w: &World) {
     for text in ODD {
         let delivery = w.running(task("a")).await;
         let failure = Failure::new(ErrorKind::Panic, text);
-        let verdict = Verdict::Retry { delay: Duration::from_secs(3600), failure: failure.clone() };
-        w.settle_to(&delivery, verdict, Status::Retrying).await;
+        let transition = Transition::Retry { delay: Duration::from_secs(3600), failure: failure.clone() };
+        w.settle_to(&delivery, transition, Status::Retrying).await;
         assert_eq!(w.record(&delivery.lease.task_id).await.last_failure(), Some(&failure));
     }
 }
@@ -92,7 +92,7 @@ async fn odd_error_texts_never_block_a_dead_letter(w: &World) {
     for text in ODD {
         let delivery = w.running(task("a")).await;
         let failure = Failure::new(ErrorKind::Error, text);
-        w.settle_to(&delivery, Verdict::Failed { failure: failure.clone() }, Status::DeadLettered).await;
+        w.settle_to(&delivery, Transition::Failed { failure: failure.clone() }, Status::DeadLettered).await;
         assert_eq!(w.dead_letters().await.last().unwrap().failure, failure);
         assert_eq!(w.record(&delivery.lease.task_id).await.last_failure(), Some(&failure));
     }
@@ -101,7 +101,7 @@ async fn odd_error_texts_never_block_a_dead_letter(w: &World) {
 async fn the_longest_error_text_is_kept_whole(w: &World) {
     let delivery = w.running(task("a")).await;
     let failure = Failure::new(ErrorKind::Error, "é".repeat(4000));
-    w.settle(&delivery, Verdict::Failed { failure: failure.clone() }).await;
+    w.settle(&delivery, Transition::Failed { failure: failure.clone() }).await;
     assert_eq!(w.record(&delivery.lease.task_id).await.last_failure(), Some(&failure));
     assert_eq!(w.dead_letters().await[0].failure, failure);
 }
@@ -112,8 +112,8 @@ async fn odd_reasons_never_block_a_cancellation(w: &World) {
         let request = CancelRequest { id: held.lease.task_id.clone(), by: By::new("tests", text) };
         w.store().cancel(request).await.unwrap();
         let renewed = w.renew(&[&held.lease]).await.remove(0);
-        assert_eq!(renewed, dtq::store::Renewed::CancelRequested(text.into()));
-        w.settle_to(&held, Verdict::Cancelled { reason: text.into() }, Status::Cancelled).await;
+        assert_eq!(renewed, dtq::store::RenewOutcome::CancelRequested(text.into()));
+        w.settle_to(&held, Transition::Cancelled { reason: text.into() }, Status::Cancelled).await;
         assert_eq!(w.record(&held.lease.task_id).await.last_failure().unwrap().message, text);
     }
 }

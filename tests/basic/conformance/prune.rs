@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::Client;
-use dtq::store::{ActionOutcome, BATCH, Enqueued, PruneRequest, Pruned, Settlement, Verdict};
+use dtq::store::{ActionOutcome, BATCH, EnqueueOutcome, PruneReport, PruneRequest, Settlement, Transition};
 use dtq::types::{AuditAction, Status, TaskId};
 use dtq_tests::{TaskBuilder, World, existing, on_both_stores, queue, task};
 
@@ -23,7 +23,7 @@ async fn succeeded(w: &World, task: TaskBuilder) -> TaskId {
     delivery.lease.task_id
 }
 
-async fn prune(w: &World, keep: u64) -> Pruned {
+async fn prune(w: &World, keep: u64) -> PruneReport {
     Client::with_store(w.store()).acting_as("ann").queue("default").prune(keep, "it is full").await.unwrap()
 }
 
@@ -42,7 +42,7 @@ async fn records_go_in_the_order_in_which_their_retention_ends(w: &World) {
     assert_eq!(prune(w, 5 * SIZE).await.tasks, 0);
 
     let pruned = prune(w, 5 * SIZE / 2).await;
-    assert_eq!((pruned.tasks, pruned.freed / SIZE, pruned.kept / SIZE), (2, 2, 2));
+    assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes / SIZE), (2, 2, 2));
     assert_eq!(are_kept(w, [&short, &older, &newer, &long]).await, [false, false, true, true]);
     assert_eq!(w.stats().await.succeeded, 4);
 
@@ -62,18 +62,18 @@ async fn tasks_with_another_status_stay(w: &World) {
 
 async fn a_task_with_a_key_loses_only_its_payload_and_still_deduplicates(w: &World) {
     let running = w.running(large().key("k")).await;
-    w.settle(&running, Verdict::Succeeded { result: Some("7".into()) }).await;
+    w.settle(&running, Transition::Succeeded { result: Some("7".into()) }).await;
     let (keyed, small) = (running.lease.task_id, succeeded(w, task("a").key("small")).await);
     let unique = succeeded(w, large().unique("u")).await;
     let pruned = prune(w, 0).await;
-    assert_eq!((pruned.tasks, pruned.freed / SIZE, pruned.kept), (2, 2, 0));
-    assert_eq!(prune(w, 0).await, Pruned::default());
+    assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes), (2, 2, 0));
+    assert_eq!(prune(w, 0).await, PruneReport::default());
 
     let record = w.record(&keyed).await;
     assert!(record.payload.starts_with(b"\"pruned:") && record.result == Some("7".into()), "{record:?}");
     assert_eq!(w.record(&small).await.payload, task("a").build().payload);
     assert_eq!(w.enqueue_again(large().key("k")).await, existing(&keyed));
-    let other = Enqueued::Existing { id: keyed.clone(), other_arguments: true };
+    let other = EnqueueOutcome::Existing { id: keyed.clone(), other_arguments: true };
     assert_eq!(w.enqueue_again(task("a").key("k")).await, other);
 
     let requeue = Client::with_store(w.store()).requeue([keyed, unique, small]).even_succeeded();
@@ -85,7 +85,7 @@ async fn a_task_that_succeeded_and_failed_after_a_requeue_stays_a_dead_letter(w:
     Client::with_store(w.store()).requeue([id.clone()]).even_succeeded().send("").await.unwrap();
     w.fail(&w.claim_one().await).await;
     let pruned = prune(w, 0).await;
-    assert_eq!((pruned.tasks, pruned.kept, w.status(&id).await), (0, 0, Status::DeadLettered));
+    assert_eq!((pruned.tasks, pruned.kept_bytes, w.status(&id).await), (0, 0, Status::DeadLettered));
 }
 
 async fn expired_records_do_not_count(w: &World) {
@@ -95,7 +95,7 @@ async fn expired_records_do_not_count(w: &World) {
     }
     w.advance(2 * MINUTE);
     let pruned = prune(w, 3 * SIZE / 2).await;
-    assert_eq!((pruned.tasks, pruned.kept / SIZE), (0, 1));
+    assert_eq!((pruned.tasks, pruned.kept_bytes / SIZE), (0, 1));
     assert_eq!(w.status(&long).await, Status::Succeeded);
 }
 
@@ -103,11 +103,11 @@ async fn more_records_than_one_call_deletes_are_pruned(w: &World) {
     let count = 10 * BATCH;
     w.enqueue_many(count, || task("a")).await;
     for _ in 0..count / BATCH {
-        let settle = |delivery| Settlement { delivery, verdict: Verdict::Succeeded { result: None } };
+        let settle = |delivery| Settlement { delivery, transition: Transition::Succeeded { result: None } };
         w.store().settle(w.claim(BATCH).await.into_iter().map(settle).collect()).await.unwrap();
     }
     let pruned = prune(w, 0).await;
-    assert_eq!((pruned.tasks, pruned.kept), (count as u64, 0));
+    assert_eq!((pruned.tasks, pruned.kept_bytes), (count as u64, 0));
     assert_eq!(w.tasks().status(Status::Succeeded).count().await.unwrap(), 0);
 }
 
@@ -127,7 +127,7 @@ async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
     w.advance(10 * MINUTE);
     let new = succeeded(w, large()).await;
     let request = PruneRequest { queue: queue("default"), keep: 0, min_age: 5 * MINUTE, by: None };
-    assert_eq!(w.store().prune(request.clone()).await.unwrap().kept / SIZE, 1);
+    assert_eq!(w.store().prune(request.clone()).await.unwrap().kept_bytes / SIZE, 1);
     assert_eq!(are_kept(w, [&old, &new]).await, [false, true]);
     w.advance(5 * MINUTE);
     assert_eq!(w.store().prune(request).await.unwrap().tasks, 1);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq::admin::BulkReport;
-use dtq::store::Renewed;
+use dtq::store::RenewOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, QueueStats, Status, TaskId};
@@ -49,8 +49,8 @@ async fn the_first_reason_stands(w: &World) {
     w.cancel(&asked.lease.task_id).await;
     let report = w.tasks().status(Status::Running).cancel("not needed").await.unwrap();
     assert_eq!(report, BulkReport { requested: 2, ..BulkReport::default() });
-    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::CancelRequested("not needed".into())]);
-    assert_eq!(w.renew(&[&asked.lease]).await, [Renewed::CancelRequested("withdrawn".into())]);
+    assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::CancelRequested("not needed".into())]);
+    assert_eq!(w.renew(&[&asked.lease]).await, [RenewOutcome::CancelRequested("withdrawn".into())]);
 }
 
 async fn it_ends_while_more_is_enqueued(w: &World) {

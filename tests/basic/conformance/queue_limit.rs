@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, Verdict, Wait};
+use dtq::store::{Claim, Transition, WaitRequest};
 use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
 use dtq_tests::{DEFAULT, LEASE, World, on_both_stores, promptly, queue, task, want, worker};
@@ -15,7 +15,7 @@ fn at_most(most: u32) -> LimitChanges {
 
 async fn wait_in_another_process(w: &World) -> tokio::task::JoinHandle<()> {
     let store = w.second_store().await;
-    let wait = Wait { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() };
+    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() };
     tokio::spawn(async move { store.wait(wait).await.expect("wait") })
 }
 
@@ -48,7 +48,7 @@ async fn every_end_of_an_attempt_frees_a_slot(w: &World) {
             5 => w.release(&held[0]).await,
             6 => {
                 w.cancel(&held[0].lease.task_id).await;
-                w.settle_to(&held[0], Verdict::Release, Status::Cancelled).await;
+                w.settle_to(&held[0], Transition::Release, Status::Cancelled).await;
             }
             _ => w.succeed(&held[0]).await,
         }
@@ -62,7 +62,7 @@ async fn a_wait_ends_when_a_slot_is_free(w: &World, limit: LimitChanges) {
     let held = w.claim(1).await.remove(0);
     assert!(w.claim(1).await.is_empty());
     let (began, timeout) = (Instant::now(), Duration::from_millis(200));
-    w.store().wait(Wait { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
+    w.store().wait(WaitRequest { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
     assert!(began.elapsed() >= timeout, "woken for nothing after {:?}", began.elapsed());
     let waiting = wait_in_another_process(w).await;
     w.succeed(&held).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, DeclaredLimits, Verdict};
+use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, Limit, LimitChanges, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status};
 use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, on_both_stores, task, want};
@@ -105,7 +105,7 @@ async fn a_rate_set_by_hand_goes_before_a_declared_one(w: &World) {
     w.set_limits(LimitChanges::new().no_task_rate("a")).await;
     let rest = w.drain(want(10)).await;
     assert_eq!(rest.len(), 3);
-    w.settle_to(&rest[0], Verdict::Succeeded { result: None }, Status::Succeeded).await;
+    w.settle_to(&rest[0], Transition::Succeeded { result: None }, Status::Succeeded).await;
     w.set_limits(LimitChanges::new().task_rate_as_declared("a")).await;
     w.declare_limits("a", DeclaredLimits::default()).await;
     assert_eq!(w.limits().await.tasks, []);
@@ -114,7 +114,7 @@ async fn a_rate_set_by_hand_goes_before_a_declared_one(w: &World) {
 /// Ends an attempt whose call a service refused.
 async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
     let failure = Failure::new(ErrorKind::RateLimited, "429");
-    w.settle_to(delivery, Verdict::RateLimited { delay, failure }, Status::Queued).await;
+    w.settle_to(delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
 }
 
 async fn a_refused_call_holds_all_tasks_of_its_name(w: &World) {
@@ -161,7 +161,7 @@ async fn a_refused_call_whose_task_is_cancelled_holds_nothing(w: &World) {
     let held = w.running(task("a")).await;
     w.cancel(&held.lease.task_id).await;
     let failure = Failure::new(ErrorKind::RateLimited, "429");
-    w.settle_to(&held, Verdict::RateLimited { delay: MINUTE, failure }, Status::Cancelled).await;
+    w.settle_to(&held, Transition::RateLimited { delay: MINUTE, failure }, Status::Cancelled).await;
     w.enqueue(task("a")).await;
     w.succeed(&w.claim_one().await).await;
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, Settled, Verdict};
+use dtq::store::{Claim, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, Lease, Status};
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
@@ -23,7 +23,10 @@ async fn a_task_of_a_lost_reply_is_redelivered_with_its_attempt(w: &World) {
     assert_eq!((again.priority, again.enqueued_at), (lost.priority, lost.enqueued_at));
     let record = w.record(&again.lease.task_id).await;
     assert_eq!((record.status, record.attempt, record.attempts.len()), (Status::Running, 1, 0));
-    assert_eq!(w.settle(&again, Verdict::Succeeded { result: None }).await, Settled::Applied(Status::Succeeded));
+    assert_eq!(
+        w.settle(&again, Transition::Succeeded { result: None }).await,
+        SettleOutcome::Applied(Status::Succeeded)
+    );
     let events = w.events_of(&again.lease.task_id).await;
     assert_eq!(events, [EventKind::Queued, EventKind::Started, EventKind::Succeeded], "one attempt began");
 }

@@ -1,13 +1,13 @@
 //! Workers that release tasks at a shutdown.
 
-use dtq::store::{Claim, Renewed, Settled, Verdict};
+use dtq::store::{Claim, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {
     let first = w.running(task("a")).await;
-    assert_eq!(w.settle(&first, Verdict::Release).await, Settled::Applied(Status::Queued));
+    assert_eq!(w.settle(&first, Transition::Release).await, SettleOutcome::Applied(Status::Queued));
     assert_eq!(
         (w.status(&first.lease.task_id).await, w.record(&first.lease.task_id).await.due_at),
         (Status::Queued, None)
@@ -56,8 +56,8 @@ async fn the_lease_before_a_release_is_stale_although_the_attempt_is_the_same(w:
     let first = w.running(task("a")).await;
     w.release(&first).await;
     let second = w.claim_one().await;
-    assert_eq!(w.settle(&first, Verdict::Succeeded { result: None }).await, Settled::Stale);
-    assert_eq!(w.renew(&[&first.lease, &second.lease]).await, [Renewed::Lost, Renewed::Held]);
+    assert_eq!(w.settle(&first, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
+    assert_eq!(w.renew(&[&first.lease, &second.lease]).await, [RenewOutcome::Lost, RenewOutcome::Renewed]);
     w.succeed(&second).await;
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::Renewed;
+use dtq::store::RenewOutcome;
 use dtq::types::{Lease, Status};
 use dtq_tests::{LEASE, World, on_both_stores, task, unknown_id};
 
@@ -11,7 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn a_renewed_lease_lasts_a_full_lease_from_now(w: &World) {
     let held = w.running(task("a")).await;
     w.advance(LEASE / 2);
-    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::Renewed]);
     w.advance(LEASE - w.slack() - SECOND);
     assert!(w.sweep(1).await.is_empty());
     w.advance(w.slack() + SECOND * 2);
@@ -29,8 +29,8 @@ async fn renewing_changes_nothing_else(w: &World) {
 async fn only_the_holder_can_renew(w: &World) {
     let held = w.running(task("a")).await;
     w.advance(LEASE / 2);
-    assert_eq!(w.renew_as("w2", &[&held.lease]).await, [Renewed::Lost]);
-    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew_as("w2", &[&held.lease]).await, [RenewOutcome::Lost]);
+    assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::Renewed]);
 }
 
 async fn another_workers_renewal_does_not_take_the_lease_away(w: &World) {
@@ -44,7 +44,7 @@ async fn another_workers_renewal_does_not_take_the_lease_away(w: &World) {
 async fn a_finished_task_has_no_lease(w: &World) {
     let held = w.running(task("a")).await;
     w.succeed(&held).await;
-    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::Lost]);
+    assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::Lost]);
     assert_eq!(w.status(&held.lease.task_id).await, Status::Succeeded);
 }
 
@@ -56,7 +56,7 @@ async fn a_task_that_waits_again_has_no_lease(w: &World) {
     let released = w.running(task("a")).await;
     w.release(&released).await;
     let answers = w.renew(&[&retried.lease, &snoozed.lease, &released.lease]).await;
-    assert_eq!(answers, [Renewed::Lost, Renewed::Lost, Renewed::Lost]);
+    assert_eq!(answers, [RenewOutcome::Lost, RenewOutcome::Lost, RenewOutcome::Lost]);
 }
 
 async fn a_lease_that_was_never_granted_is_lost(w: &World) {
@@ -67,9 +67,9 @@ async fn a_lease_that_was_never_granted_is_lost(w: &World) {
     let nowhere = Lease { task_id: unknown_id("nowhere"), ..held.lease.clone() };
     let odd = Lease { token: "not a token \0\r\n".into(), ..held.lease.clone() };
     for lease in [forged, wrong_attempt, unknown, nowhere, odd] {
-        assert_eq!(w.renew(&[&lease]).await, [Renewed::Lost], "{lease:?}");
+        assert_eq!(w.renew(&[&lease]).await, [RenewOutcome::Lost], "{lease:?}");
     }
-    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::Renewed]);
 }
 
 async fn answers_stand_in_the_order_of_the_leases_across_queues(w: &World) {
@@ -86,9 +86,9 @@ async fn answers_stand_in_the_order_of_the_leases_across_queues(w: &World) {
     }
     let expected: Vec<_> = (0..12)
         .map(|n| match n % 4 {
-            1 => Renewed::Lost,
-            2 => Renewed::CancelRequested("withdrawn".into()),
-            _ => Renewed::Held,
+            1 => RenewOutcome::Lost,
+            2 => RenewOutcome::CancelRequested("withdrawn".into()),
+            _ => RenewOutcome::Renewed,
         })
         .collect();
     assert_eq!(w.renew(&leases.iter().collect::<Vec<_>>()).await, expected);
@@ -100,10 +100,10 @@ async fn no_leases_get_no_answers(w: &World) {
 
 async fn every_renewal_returns_a_requested_cancellation(w: &World) {
     let held = w.running(task("a")).await;
-    assert_eq!(w.renew(&[&held.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::Renewed]);
     w.cancel(&held.lease.task_id).await;
     for _ in 0..2 {
-        assert_eq!(w.renew(&[&held.lease]).await, [Renewed::CancelRequested("withdrawn".into())]);
+        assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::CancelRequested("withdrawn".into())]);
     }
 }
 
@@ -122,7 +122,7 @@ async fn a_reclaimed_lease_can_be_renewed_by_its_new_holder(w: &World) {
     w.advance(LEASE + SECOND);
     let taken = w.sweep(1).await.remove(0);
     w.advance(LEASE / 2);
-    assert_eq!(w.renew_as("w2", &[&taken.lease]).await, [Renewed::Held]);
+    assert_eq!(w.renew_as("w2", &[&taken.lease]).await, [RenewOutcome::Renewed]);
     w.advance(LEASE / 2 + SECOND);
     assert!(w.sweep(1).await.is_empty());
 }

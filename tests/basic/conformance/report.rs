@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{Report, Verdict};
+use dtq::store::{Report, Transition};
 use dtq::types::{Delivery, Fraction, Lease, LogLine, Policy, Status};
 use dtq_tests::{LEASE, RETENTION, World, failure, on_both_stores, task, unknown_id};
 
@@ -111,16 +111,16 @@ async fn a_report_sent_twice_writes_no_line_twice(w: &World) {
 }
 
 async fn reports_are_kept_through_every_transition(w: &World) {
-    let ways: [(&str, Verdict); 3] = [
-        ("retry", Verdict::Retry { delay: MINUTE, failure: failure("x") }),
-        ("snooze", Verdict::Snooze { delay: MINUTE }),
-        ("release", Verdict::Release),
+    let ways: [(&str, Transition); 3] = [
+        ("retry", Transition::Retry { delay: MINUTE, failure: failure("x") }),
+        ("snooze", Transition::Snooze { delay: MINUTE }),
+        ("release", Transition::Release),
     ];
-    for (queue, verdict) in ways {
+    for (queue, transition) in ways {
         let held = w.running(task("a").queue(queue)).await;
         assert!(!held.resumes);
         w.report_everything(&held).await;
-        w.settle(&held, verdict).await;
+        w.settle(&held, transition).await;
         assert_reports_all(w, &held).await;
         w.advance(MINUTE);
         let next = w.claim_one_of(queue).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{ActionOutcome, RequeueFrom, Settled, Target, TaskAction, Verdict, Wait};
+use dtq::store::{ActionOutcome, RequeueFrom, SettleOutcome, Target, TaskAction, Transition, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::{Priority, Record, Status};
 use dtq_tests::{DEFAULT, World, failure, on_both_stores, promptly, queue, task, unknown_id};
@@ -105,7 +105,7 @@ async fn a_waiting_worker_is_woken(w: &World) {
     w.fail(&dead).await;
     assert!(w.claim(1).await.is_empty());
     let store = w.store();
-    let wait = Wait { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() };
+    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() };
     let waiter = tokio::spawn(async move { store.wait(wait).await });
     w.requeue(&dead.lease.task_id).await;
     promptly("it is woken", waiter).await.expect("it ends").expect("wait");
@@ -148,13 +148,17 @@ async fn the_old_leases_are_worth_nothing(w: &World) {
     w.fail(&old).await;
     w.requeue(&old.lease.task_id).await;
     let settled = |verdict| async { w.settle(&old, verdict).await };
-    assert_eq!(settled(Verdict::Failed { failure: failure("no way") }).await, Settled::Stale, "a late second copy");
-    assert_eq!(settled(Verdict::Succeeded { result: None }).await, Settled::Stale);
+    assert_eq!(
+        settled(Transition::Failed { failure: failure("no way") }).await,
+        SettleOutcome::Stale,
+        "a late second copy"
+    );
+    assert_eq!(settled(Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
     let now = w.claim_one().await;
     assert_eq!(now.lease.attempt, old.lease.attempt);
     assert_ne!(now.lease.token, old.lease.token);
-    assert_eq!(settled(Verdict::Succeeded { result: None }).await, Settled::Stale);
-    assert_eq!(w.renew(&[&old.lease]).await, [dtq::store::Renewed::Lost]);
+    assert_eq!(settled(Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
+    assert_eq!(w.renew(&[&old.lease]).await, [dtq::store::RenewOutcome::Lost]);
     w.succeed(&now).await;
 }
 
@@ -164,7 +168,7 @@ async fn a_requeue_deletes_a_requested_cancellation(w: &World) {
     w.drop_task(&held).await;
     w.requeue(&held.lease.task_id).await;
     let again = w.claim_one().await;
-    assert_eq!(w.renew(&[&again.lease]).await, [dtq::store::Renewed::Held]);
+    assert_eq!(w.renew(&[&again.lease]).await, [dtq::store::RenewOutcome::Renewed]);
     assert!(!w.record(&held.lease.task_id).await.cancel_requested);
     w.retry(&again, Duration::ZERO).await;
 }
@@ -174,7 +178,7 @@ async fn an_old_result_is_forgotten(w: &World) {
     assert!(w.record(&done).await.result.is_some());
     w.act_on(&done, from(RequeueFrom::Finished)).await;
     let again = w.claim_one_of(done.queue().as_str()).await;
-    w.settle_to(&again, Verdict::Succeeded { result: None }, Status::Succeeded).await;
+    w.settle_to(&again, Transition::Succeeded { result: None }, Status::Succeeded).await;
     assert_eq!(w.record(&done).await.result, None);
 }
 

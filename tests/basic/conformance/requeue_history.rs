@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::Verdict;
+use dtq::store::Transition;
 use dtq::types::{Attempt, Delivery, ErrorKind, RequeueInfo, Status, TaskId};
 use dtq_tests::{LEASE, World, failure, on_both_stores, task};
 
@@ -162,8 +162,8 @@ async fn the_history_is_bounded_over_all_lives_and_the_count_is_not(w: &World) {
     let id = held.lease.task_id.clone();
     for life in 1..=15_u32 {
         held = fails(w, &held).await;
-        let verdict = Verdict::Failed { failure: failure(&format!("life {life}")) };
-        w.settle_to(&held, verdict, Status::DeadLettered).await;
+        let transition = Transition::Failed { failure: failure(&format!("life {life}")) };
+        w.settle_to(&held, transition, Status::DeadLettered).await;
         w.requeue(&id).await;
         held = w.claim_one().await;
     }
@@ -178,7 +178,7 @@ async fn no_record_is_left_of_one_whose_retention_is_zero(w: &World) {
     w.fail(&first).await;
     w.requeue(&first.lease.task_id).await;
     let again = w.claim_one().await;
-    w.settle_to(&again, Verdict::Succeeded { result: None }, Status::Succeeded).await;
+    w.settle_to(&again, Transition::Succeeded { result: None }, Status::Succeeded).await;
     assert_eq!(w.get(&first.lease.task_id).await, None);
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Renewed, Settled, Verdict};
+use dtq::store::{RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Attempt, ErrorKind, Failure, Status};
 use dtq_tests::{World, failure, on_both_stores, task};
@@ -11,8 +11,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 async fn a_failed_attempt_waits_for_the_next_one(w: &World) {
     let delivery = w.running(task("a")).await;
-    let verdict = Verdict::Retry { delay: MINUTE, failure: failure("socket closed") };
-    assert_eq!(w.settle(&delivery, verdict).await, Settled::Applied(Status::Retrying));
+    let transition = Transition::Retry { delay: MINUTE, failure: failure("socket closed") };
+    assert_eq!(w.settle(&delivery, transition).await, SettleOutcome::Applied(Status::Retrying));
     let record = w.record(&delivery.lease.task_id).await;
     assert_eq!((record.status, record.attempt, record.finished_at), (Status::Retrying, 1, None));
     assert_eq!(record.last_failure(), Some(&failure("socket closed")));
@@ -65,7 +65,7 @@ async fn every_failed_attempt_is_noted_with_its_times(w: &World) {
     for number in 1..=3 {
         w.advance(MINUTE);
         let failure = failure(&format!("failure {number}"));
-        w.settle(&delivery, Verdict::Retry { delay: MINUTE, failure: failure.clone() }).await;
+        w.settle(&delivery, Transition::Retry { delay: MINUTE, failure: failure.clone() }).await;
         expected.push((number, delivery.claimed_at, failure));
         w.advance(MINUTE);
         delivery = w.claim_one().await;
@@ -83,7 +83,7 @@ async fn the_latest_twenty_failures_are_kept(w: &World) {
     let last = u32::try_from(Attempt::MAX_KEPT).unwrap() + 5;
     for number in 1..=last {
         let failure = failure(&format!("failure {number}"));
-        w.settle(&delivery, Verdict::Retry { delay: Duration::ZERO, failure }).await;
+        w.settle(&delivery, Transition::Retry { delay: Duration::ZERO, failure }).await;
         delivery = w.claim_one().await;
     }
     let attempts = w.record(&delivery.lease.task_id).await.attempts;
@@ -111,7 +111,7 @@ async fn every_kind_of_failure_survives(w: &World) {
         assert_eq!(kind.as_str(), name);
         let delivery = w.running(task("a")).await;
         let failure = Failure::new(kind, format!("because of {name}"));
-        w.settle(&delivery, Verdict::Retry { delay: MINUTE, failure: failure.clone() }).await;
+        w.settle(&delivery, Transition::Retry { delay: MINUTE, failure: failure.clone() }).await;
         assert_eq!(w.record(&delivery.lease.task_id).await.last_failure(), Some(&failure));
     }
 }
@@ -129,13 +129,13 @@ async fn a_success_after_failures_remembers_them(w: &World) {
 async fn the_first_attempts_lease_is_worth_nothing_afterwards(w: &World) {
     let first = w.running(task("a")).await;
     w.retry(&first, MINUTE).await;
-    assert_eq!(w.renew(&[&first.lease]).await, [Renewed::Lost]);
-    let late = Verdict::Succeeded { result: None };
-    assert_eq!(w.settle(&first, late.clone()).await, Settled::Stale);
+    assert_eq!(w.renew(&[&first.lease]).await, [RenewOutcome::Lost]);
+    let late = Transition::Succeeded { result: None };
+    assert_eq!(w.settle(&first, late.clone()).await, SettleOutcome::Stale);
     w.advance(MINUTE);
     let second = w.claim_one().await;
-    assert_eq!(w.settle(&first, late).await, Settled::Stale);
-    assert_eq!(w.renew(&[&first.lease, &second.lease]).await, [Renewed::Lost, Renewed::Held]);
+    assert_eq!(w.settle(&first, late).await, SettleOutcome::Stale);
+    assert_eq!(w.renew(&[&first.lease, &second.lease]).await, [RenewOutcome::Lost, RenewOutcome::Renewed]);
     w.succeed(&second).await;
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, DUE_SCHEDULE_HIDDEN, RunOutcome, ScheduleAction, ScheduleRun, Wait};
+use dtq::store::{Claim, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleRun, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::schedule::OverlapPolicy;
 use dtq::types::{By, Status};
@@ -62,7 +62,7 @@ async fn a_run_that_a_dead_worker_claimed_is_returned_again(w: &World) {
     w.advance(MINUTE);
     let first = w.due_schedule().await;
     assert!(w.nothing_is_due().await);
-    w.advance(DUE_SCHEDULE_HIDDEN);
+    w.advance(SCHEDULE_VISIBILITY_TIMEOUT);
     let second = w.due_schedule().await;
     w.ran(due_run(&second, 1, MINUTE)).await;
     // The first worker was only paused, and continues now.
@@ -205,7 +205,7 @@ async fn only_its_own_queue_sees_a_run(w: &World) {
 
 async fn a_waiting_worker_learns_of_a_new_schedule(w: &World) {
     let store = w.second_store().await;
-    let wait = Wait { queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
+    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
     let waiting = tokio::spawn(async move { store.wait(wait).await });
     let added = async {
         w.add(every(60, NIGHTLY)).await;
@@ -221,7 +221,7 @@ async fn a_run_wakes_a_waiting_worker(w: &World) {
     // No other event can wake the worker.
     w.drain(Claim { max: 1, ..want(1) }).await;
     let store = w.second_store().await;
-    let wait = Wait { queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
+    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
     let waiting = tokio::spawn(async move { store.wait(wait).await });
     w.ran(due_run(&tick, 1, MINUTE)).await;
     promptly("the wait", async { waiting.await.unwrap().unwrap() }).await;

@@ -128,7 +128,7 @@ async fn what_is_not_there_cannot_be_steered(w: &World) {
 }
 
 async fn a_queue_holds_a_thousand_schedules(w: &World) {
-    for n in 0..dtq::store::MOST_SCHEDULES {
+    for n in 0..dtq::store::MAX_SCHEDULES {
         w.add(every(60, &format!("{DEFAULT}:s{n}"))).await;
     }
     let one_more = every(60, NIGHTLY);

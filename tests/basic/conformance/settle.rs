@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Settled, Settlement, Verdict};
+use dtq::store::{SettleOutcome, Settlement, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Lease, Status};
 use dtq_tests::{RETENTION, World, failure, on_both_stores, task, unknown_id};
@@ -12,8 +12,8 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn a_success_is_recorded_with_its_result(w: &World) {
     let delivery = w.running(task("a")).await;
     w.advance(SECOND * 5);
-    let verdict = Verdict::Succeeded { result: Some("[1,2]".into()) };
-    assert_eq!(w.settle(&delivery, verdict).await, Settled::Applied(Status::Succeeded));
+    let transition = Transition::Succeeded { result: Some("[1,2]".into()) };
+    assert_eq!(w.settle(&delivery, transition).await, SettleOutcome::Applied(Status::Succeeded));
     let record = w.record(&delivery.lease.task_id).await;
     assert_eq!((record.status, record.result.as_deref()), (Status::Succeeded, Some(&b"[1,2]"[..])));
     w.assert_passed(record.finished_at.unwrap().since(delivery.claimed_at), SECOND * 5);
@@ -34,7 +34,7 @@ async fn a_success_event_has_its_time(w: &World) {
 
 async fn a_unit_result_is_no_result(w: &World) {
     let delivery = w.running(task("a")).await;
-    w.settle_to(&delivery, Verdict::Succeeded { result: None }, Status::Succeeded).await;
+    w.settle_to(&delivery, Transition::Succeeded { result: None }, Status::Succeeded).await;
     assert_eq!(w.record(&delivery.lease.task_id).await.result, None);
 }
 
@@ -57,7 +57,7 @@ async fn a_forged_lease_changes_nothing(w: &World) {
     for lease in leases {
         let mut delivery = held.clone();
         delivery.lease = lease.clone();
-        assert_eq!(w.settle(&delivery, Verdict::Release).await, Settled::Stale, "{lease:?}");
+        assert_eq!(w.settle(&delivery, Transition::Release).await, SettleOutcome::Stale, "{lease:?}");
         assert_eq!(w.snapshot(&held.lease.task_id).await, before, "{lease:?}");
     }
     w.succeed(&held).await;
@@ -66,57 +66,58 @@ async fn a_forged_lease_changes_nothing(w: &World) {
 async fn a_task_that_never_was_settles_as_stale(w: &World) {
     let mut delivery = w.running(task("a")).await;
     delivery.lease.task_id = unknown_id("default");
-    let verdict = Verdict::Retry { delay: SECOND, failure: failure("x") };
-    assert_eq!(w.settle(&delivery, verdict).await, Settled::Stale);
+    let transition = Transition::Retry { delay: SECOND, failure: failure("x") };
+    assert_eq!(w.settle(&delivery, transition).await, SettleOutcome::Stale);
     assert_eq!(w.get(&delivery.lease.task_id).await, None);
     let stats = w.stats().await;
     assert_eq!((stats.retrying, stats.running), (0, 1));
 }
 
-async fn another_verdict_after_the_end_is_stale_and_writes_an_event(w: &World) {
+async fn another_transition_after_the_end_is_stale_and_writes_an_event(w: &World) {
     let delivery = w.running(task("a")).await;
     w.succeed(&delivery).await;
     let before = w.snapshot(&delivery.lease.task_id).await;
-    assert_eq!(w.settle(&delivery, Verdict::Failed { failure: failure("no") }).await, Settled::Stale);
+    assert_eq!(w.settle(&delivery, Transition::Failed { failure: failure("no") }).await, SettleOutcome::Stale);
     assert_eq!(w.snapshot(&delivery.lease.task_id).await, before);
     let last = w.events_of(&delivery.lease.task_id).await.pop();
     assert_eq!(last, Some(EventKind::DuplicateAbsorbed));
 }
 
-async fn another_verdict_after_a_cancellation_is_stale(w: &World) {
+async fn another_transition_after_a_cancellation_is_stale(w: &World) {
     let others = [
-        Verdict::Retry { delay: SECOND, failure: failure("x") },
-        Verdict::Snooze { delay: SECOND },
-        Verdict::Release,
-        Verdict::Succeeded { result: None },
+        Transition::Retry { delay: SECOND, failure: failure("x") },
+        Transition::Snooze { delay: SECOND },
+        Transition::Release,
+        Transition::Succeeded { result: None },
     ];
     for other in others {
         let delivery = w.running(task("a")).await;
         w.drop_task(&delivery).await;
         let before = w.snapshot(&delivery.lease.task_id).await;
-        assert_eq!(w.settle(&delivery, other.clone()).await, Settled::Stale, "{other:?}");
+        assert_eq!(w.settle(&delivery, other.clone()).await, SettleOutcome::Stale, "{other:?}");
         assert_eq!(w.snapshot(&delivery.lease.task_id).await, before, "{other:?}");
         assert_eq!(w.events_of(&delivery.lease.task_id).await.last(), Some(&EventKind::DuplicateAbsorbed), "{other:?}");
     }
 }
 
-async fn mixed_verdicts_are_settled_in_one_batch(w: &World) {
+async fn mixed_transitions_are_settled_in_one_batch(w: &World) {
     w.enqueue_many(6, || task("a")).await;
     let deliveries = w.claim(6).await;
-    let verdicts = [
-        Verdict::Succeeded { result: None },
-        Verdict::Retry { delay: SECOND, failure: failure("again") },
-        Verdict::Snooze { delay: SECOND },
-        Verdict::Failed { failure: failure("no") },
-        Verdict::Cancelled { reason: "moot".into() },
-        Verdict::Release,
+    let transitions = [
+        Transition::Succeeded { result: None },
+        Transition::Retry { delay: SECOND, failure: failure("again") },
+        Transition::Snooze { delay: SECOND },
+        Transition::Failed { failure: failure("no") },
+        Transition::Cancelled { reason: "moot".into() },
+        Transition::Release,
     ];
-    let expected: Vec<_> = verdicts.iter().map(|verdict| Settled::Applied(verdict.status(true))).collect();
+    let expected: Vec<_> =
+        transitions.iter().map(|transition| SettleOutcome::Applied(transition.status(true))).collect();
     let settlements =
-        deliveries.iter().cloned().zip(verdicts).map(|(delivery, verdict)| Settlement { delivery, verdict });
+        deliveries.iter().cloned().zip(transitions).map(|(delivery, transition)| Settlement { delivery, transition });
     assert_eq!(w.store().settle(settlements.collect()).await.unwrap(), expected);
     for (delivery, settled) in deliveries.iter().zip(expected) {
-        assert_eq!(settled, Settled::Applied(w.status(&delivery.lease.task_id).await));
+        assert_eq!(settled, SettleOutcome::Applied(w.status(&delivery.lease.task_id).await));
     }
     let stats = w.stats().await;
     assert_eq!((stats.queued, stats.delayed, stats.retrying, stats.running), (1, 1, 1, 0));
@@ -130,10 +131,10 @@ async fn answers_stand_in_the_order_of_the_settlements_across_queues(w: &World) 
             w.release(&delivery).await;
             w.claim_one_of(delivery.lease.task_id.queue().as_str()).await;
         }
-        settlements.push(Settlement { delivery, verdict: Verdict::Succeeded { result: None } });
+        settlements.push(Settlement { delivery, transition: Transition::Succeeded { result: None } });
     }
     let answers = w.store().settle(settlements).await.unwrap();
-    let stale: Vec<_> = (0..12).filter(|&n| answers[n] == Settled::Stale).collect();
+    let stale: Vec<_> = (0..12).filter(|&n| answers[n] == SettleOutcome::Stale).collect();
     assert_eq!(stale, [4, 9]);
 }
 
@@ -143,9 +144,9 @@ async fn no_settlements_get_no_answers(w: &World) {
 
 async fn the_same_settlement_twice_in_one_batch_is_applied_once(w: &World) {
     let delivery = w.running(task("a")).await;
-    let twice = vec![Settlement { delivery: delivery.clone(), verdict: Verdict::Succeeded { result: None } }; 2];
+    let twice = vec![Settlement { delivery: delivery.clone(), transition: Transition::Succeeded { result: None } }; 2];
     let answers = w.store().settle(twice).await.unwrap();
-    assert_eq!(answers, [Settled::Applied(Status::Succeeded); 2]);
+    assert_eq!(answers, [SettleOutcome::Applied(Status::Succeeded); 2]);
     assert_eq!(w.stats().await.succeeded, 1);
     let events = w.events_of(&delivery.lease.task_id).await;
     assert_eq!(events, [EventKind::Queued, EventKind::Started, EventKind::Succeeded]);
@@ -174,7 +175,7 @@ async fn a_forgotten_task_settles_as_stale_at_most_and_stays_forgotten(w: &World
     let delivery = w.running(task("a").retention(Duration::ZERO)).await;
     w.succeed(&delivery).await;
     let before = w.stats().await;
-    assert_eq!(w.settle(&delivery, Verdict::Release).await, Settled::Stale);
+    assert_eq!(w.settle(&delivery, Transition::Release).await, SettleOutcome::Stale);
     assert_eq!((w.stats().await, w.get(&delivery.lease.task_id).await), (before, None));
     assert!(w.sweep(1).await.is_empty());
 }
@@ -186,9 +187,9 @@ on_both_stores! {
     a_succeeded_task_never_runs_again,
     a_forged_lease_changes_nothing,
     a_task_that_never_was_settles_as_stale,
-    another_verdict_after_the_end_is_stale_and_writes_an_event,
-    another_verdict_after_a_cancellation_is_stale,
-    mixed_verdicts_are_settled_in_one_batch,
+    another_transition_after_the_end_is_stale_and_writes_an_event,
+    another_transition_after_a_cancellation_is_stale,
+    mixed_transitions_are_settled_in_one_batch,
     answers_stand_in_the_order_of_the_settlements_across_queues,
     no_settlements_get_no_answers,
     the_same_settlement_twice_in_one_batch_is_applied_once,

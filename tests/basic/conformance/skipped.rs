@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::Client;
-use dtq::store::{ActionOutcome, Claim, Enqueued, Refusal, TaskAction, TaskQuery};
+use dtq::store::{ActionOutcome, Claim, EnqueueOutcome, Refusal, TaskAction, TaskQuery};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, ListOrder, OnConflict, Status, TaskFilter, TaskId, Unique, Until};
@@ -106,7 +106,7 @@ async fn a_task_that_was_skipped_is_rescheduled(w: &World) {
 async fn a_key_until_the_start_is_held_until_a_skipped_task_starts(w: &World) {
     let key = || task("a").unique(Unique::new("k").until(Until::Started).on_conflict(OnConflict::Error));
     let (held, [holder]) = held_back(w, [key()]).await;
-    assert_eq!(w.enqueue_again(key()).await, Enqueued::Refused(Refusal::Unique(holder.clone())));
+    assert_eq!(w.enqueue_again(key()).await, EnqueueOutcome::Refused(Refusal::Unique(holder.clone())));
     w.succeed(&held).await;
     let next = w.claim_one().await;
     assert_eq!(next.lease.task_id, holder);

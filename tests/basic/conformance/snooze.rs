@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, Settled, Verdict};
+use dtq::store::{CancelOutcome, SettleOutcome, Transition};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq_tests::{World, on_both_stores, task, want};
@@ -11,7 +11,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 async fn a_snoozed_task_is_delayed_until_it_is_due(w: &World) {
     let first = w.running(task("a")).await;
-    assert_eq!(w.settle(&first, Verdict::Snooze { delay: MINUTE }).await, Settled::Applied(Status::Delayed));
+    assert_eq!(w.settle(&first, Transition::Snooze { delay: MINUTE }).await, SettleOutcome::Applied(Status::Delayed));
     let record = w.record(&first.lease.task_id).await;
     assert_eq!((record.status, record.attempt), (Status::Delayed, 1));
     w.assert_passed(record.due_at.unwrap().since(first.claimed_at), MINUTE);
@@ -63,11 +63,11 @@ async fn the_last_attempt_can_be_snoozed_again_and_again(w: &World) {
 async fn the_lease_before_a_snooze_is_stale_although_the_attempt_is_the_same(w: &World) {
     let first = w.running(task("a")).await;
     w.snooze(&first, MINUTE).await;
-    let late = Verdict::Succeeded { result: None };
-    assert_eq!(w.settle(&first, late.clone()).await, Settled::Stale);
+    let late = Transition::Succeeded { result: None };
+    assert_eq!(w.settle(&first, late.clone()).await, SettleOutcome::Stale);
     w.advance(MINUTE);
     let second = w.claim_one().await;
-    assert_eq!(w.settle(&first, late).await, Settled::Stale);
+    assert_eq!(w.settle(&first, late).await, SettleOutcome::Stale);
     assert_eq!(w.status(&first.lease.task_id).await, Status::Running);
     w.succeed(&second).await;
 }

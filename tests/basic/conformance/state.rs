@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, Claim, Renewed, Settled, Verdict};
+use dtq::store::{CancelOutcome, Claim, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique};
 use dtq_tests::{LEASE, TRANSITIONS, World, existing, failure, on_both_stores, task, want};
@@ -24,15 +24,15 @@ async fn start(w: &World, from: Status, to: Status) -> (TaskId, Option<Delivery>
     (brought.id, brought.delivery)
 }
 
-/// The verdict that leads from `running` to `to`.
-fn verdict(to: Status) -> Option<Verdict> {
+/// The transition that leads from `running` to `to`.
+fn transition(to: Status) -> Option<Transition> {
     Some(match to {
-        Queued => Verdict::Release,
-        Delayed => Verdict::Snooze { delay: HOUR },
-        Retrying => Verdict::Retry { delay: HOUR, failure: failure("x") },
-        Succeeded => Verdict::Succeeded { result: None },
-        Failed | DeadLettered => Verdict::Failed { failure: failure("x") },
-        Cancelled => Verdict::Cancelled { reason: "x".into() },
+        Queued => Transition::Release,
+        Delayed => Transition::Snooze { delay: HOUR },
+        Retrying => Transition::Retry { delay: HOUR, failure: failure("x") },
+        Succeeded => Transition::Succeeded { result: None },
+        Failed | DeadLettered => Transition::Failed { failure: failure("x") },
+        Cancelled => Transition::Cancelled { reason: "x".into() },
         Running | Waiting | Expired => return None,
     })
 }
@@ -50,8 +50,8 @@ async fn cause(w: &World, id: &TaskId, delivery: Option<&Delivery>, from: Status
         }
         (Running, Waiting) => w.suspend(delivery.unwrap(), HOUR).await,
         (Running, _) => {
-            let settled = w.settle(delivery.unwrap(), verdict(to).unwrap()).await;
-            assert_eq!(settled, Settled::Applied(to));
+            let settled = w.settle(delivery.unwrap(), transition(to).unwrap()).await;
+            assert_eq!(settled, SettleOutcome::Applied(to));
         }
         (_, Cancelled) => assert_eq!(w.cancel(id).await, CancelOutcome::Cancelled),
         (Queued, Delayed) => {
@@ -139,19 +139,19 @@ async fn with_old_lease(w: &World, status: Status) -> Delivery {
     }
 }
 
-/// Settles with an invalid lease, with every verdict except the one that brought it here, and expects no change.
+/// Settles with an invalid lease, with every transition except the one that brought it here, and expects no change.
 async fn nothing_settles(w: &World, status: Status) {
     let delivery = with_old_lease(w, status).await;
     let before = w.snapshot(&delivery.lease.task_id).await;
     for to in Status::ALL.into_iter().filter(|&to| to != status) {
-        let Some(verdict) = verdict(to) else { continue };
+        let Some(transition) = transition(to) else { continue };
         if [status, to].iter().all(|it| [Failed, DeadLettered].contains(it)) {
-            // This verdict leads to one of two statuses, depending on the policy.
+            // This transition leads to one of two statuses, depending on the policy.
             continue;
         }
-        assert_eq!(w.settle(&delivery, verdict).await, Settled::Stale, "{status} to {to}");
+        assert_eq!(w.settle(&delivery, transition).await, SettleOutcome::Stale, "{status} to {to}");
     }
-    assert_eq!(w.renew(&[&delivery.lease]).await, [Renewed::Lost], "{status}");
+    assert_eq!(w.renew(&[&delivery.lease]).await, [RenewOutcome::Lost], "{status}");
     assert_eq!(w.snapshot(&delivery.lease.task_id).await, before, "{status}");
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, Claim, Claimed, DeclaredLimits, Verdict};
+use dtq::store::{CancelOutcome, Claim, ClaimReply, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, Status, TaskId};
 use dtq_tests::{LEASE, TaskBuilder, World, failure, on_both_stores, task, want};
@@ -10,7 +10,7 @@ use dtq_tests::{LEASE, TaskBuilder, World, failure, on_both_stores, task, want};
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Lets all leases expire, and reclaims their tasks without accepting a suspect.
-async fn crash(w: &World) -> Claimed {
+async fn crash(w: &World) -> ClaimReply {
     w.advance(LEASE + MINUTE);
     w.claim_with(Claim { sweep: true, accepts_suspect: false, ..want(100) }).await
 }
@@ -99,7 +99,7 @@ async fn a_reclaimed_task_that_may_not_start_delays_the_suspects_only_for_a_minu
 
 async fn a_released_suspect_is_still_a_suspect(w: &World) {
     suspects(w, [task("a")]).await;
-    w.settle_to(&the_next_suspect(w).await, Verdict::Release, Status::Queued).await;
+    w.settle_to(&the_next_suspect(w).await, Transition::Release, Status::Queued).await;
     let claimed = w.claim_with(Claim { accepts_suspect: false, ..want(1) }).await;
     assert!(claimed.deliveries.is_empty() && claimed.has_suspects);
     assert_eq!(the_next_suspect(w).await.lease.attempt, 3);
@@ -204,7 +204,7 @@ async fn a_claim_says_when_the_rate_permits_the_next_suspect(w: &World) {
 
 async fn suspects_wait_while_their_name_is_held(w: &World) {
     suspects(w, vec![task("a"); 2]).await;
-    let refused = Verdict::RateLimited { delay: MINUTE, failure: failure("too many requests") };
+    let refused = Transition::RateLimited { delay: MINUTE, failure: failure("too many requests") };
     w.settle_to(&the_next_suspect(w).await, refused, Status::Queued).await;
     assert!(w.claim(100).await.is_empty());
     w.advance(MINUTE);

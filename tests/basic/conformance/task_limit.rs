@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{BATCH, Claim, Settled, Verdict};
+use dtq::store::{BATCH, Claim, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::{Limit, LimitChanges, TaskLimit};
 use dtq::types::{Delivery, Status};
@@ -90,7 +90,7 @@ async fn every_end_of_an_attempt_frees_its_slot(w: &World) {
             assert!(w.claim(10).await.is_empty(), "round {n}");
             let one = &held[0];
             match n {
-                0 => w.settle_to(one, Verdict::Succeeded { result: None }, Status::Succeeded).await,
+                0 => w.settle_to(one, Transition::Succeeded { result: None }, Status::Succeeded).await,
                 1 => w.succeed(one).await,
                 2 => w.fail(one).await,
                 3 => w.drop_task(one).await,
@@ -100,7 +100,7 @@ async fn every_end_of_an_attempt_frees_its_slot(w: &World) {
                 7 => {
                     w.cancel(&one.lease.task_id).await;
                     w.renew(&[&one.lease]).await;
-                    assert_eq!(w.settle(one, Verdict::Release).await, Settled::Applied(Status::Cancelled));
+                    assert_eq!(w.settle(one, Transition::Release).await, SettleOutcome::Applied(Status::Cancelled));
                 }
                 _ => w.succeed(one).await,
             }
@@ -122,14 +122,14 @@ async fn a_second_or_late_settlement_frees_no_slot(w: &World) {
     w.enqueue_many(3, || task("a")).await;
     w.succeed(&first).await;
     let second = w.claim(10).await.remove(0);
-    w.settle(&first, Verdict::Succeeded { result: Some("\"done\"".into()) }).await;
-    assert_eq!(w.settle(&first, Verdict::Release).await, Settled::Stale);
+    w.settle(&first, Transition::Succeeded { result: Some("\"done\"".into()) }).await;
+    assert_eq!(w.settle(&first, Transition::Release).await, SettleOutcome::Stale);
     assert!(w.claim(10).await.is_empty());
     // Reclaimed: a settlement by the old worker frees no slot.
     w.advance(LEASE * 2);
     let taken = w.sweep(10).await;
     assert_eq!((taken.len(), taken[0].lease.attempt), (1, 2));
-    assert_eq!(w.settle(&second, Verdict::Succeeded { result: None }).await, Settled::Stale);
+    assert_eq!(w.settle(&second, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
     assert!(w.claim(10).await.is_empty());
     assert_eq!(counts(w).await.0, 1);
     w.succeed(&taken[0]).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Enqueued, Refusal, Settled, Verdict};
+use dtq::store::{EnqueueOutcome, Refusal, SettleOutcome, Transition};
 use dtq::types::{OnConflict, Status, TaskId, Unique, Until};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, in_progress, on_both_stores, task, want};
 
@@ -13,8 +13,8 @@ fn holds(until: Until) -> TaskBuilder {
     task("a").unique(Unique::new("k").until(until).on_conflict(OnConflict::Error))
 }
 
-fn refused(holder: &TaskId) -> Enqueued {
-    Enqueued::Refused(Refusal::Unique(holder.clone()))
+fn refused(holder: &TaskId) -> EnqueueOutcome {
+    EnqueueOutcome::Refused(Refusal::Unique(holder.clone()))
 }
 
 /// The task that holds the key, found by a call that changes nothing.
@@ -52,15 +52,15 @@ async fn a_key_is_held_until_the_task_ends_in_whatever_way(w: &World) {
 }
 
 async fn a_key_is_free_once_its_task_is_not_kept(w: &World) {
-    for verdict in [
-        Verdict::Succeeded { result: None },
-        Verdict::Succeeded { result: Some("1".into()) },
-        Verdict::Cancelled { reason: "moot".into() },
-        Verdict::Failed { failure: dtq_tests::failure("x") },
+    for transition in [
+        Transition::Succeeded { result: None },
+        Transition::Succeeded { result: Some("1".into()) },
+        Transition::Cancelled { reason: "moot".into() },
+        Transition::Failed { failure: dtq_tests::failure("x") },
     ] {
         let held = w.running(holds(Until::Finished).retention(Duration::ZERO).no_dead_letter()).await;
         assert_held_by(w, &held.lease.task_id).await;
-        w.settle(&held, verdict).await;
+        w.settle(&held, transition).await;
         assert_eq!(w.get(&held.lease.task_id).await, None);
         assert_free(w).await;
     }
@@ -82,7 +82,7 @@ async fn a_key_is_held_through_retries_snoozes_releases_and_reclaims(w: &World) 
     let taken = w.sweep(1).await.remove(0);
     assert_eq!((&taken.lease.task_id, taken.reclaimed), (&id, true));
     assert_held_by(w, &id).await;
-    assert_eq!(w.settle(&stale, Verdict::Succeeded { result: None }).await, Settled::Stale);
+    assert_eq!(w.settle(&stale, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
     assert_held_by(w, &id).await;
     w.succeed(&taken).await;
     assert_free(w).await;
@@ -93,18 +93,20 @@ async fn a_stale_worker_cannot_free_the_key_of_another_task(w: &World) {
     w.advance(LEASE + MINUTE);
     assert!(w.sweep(1).await.is_empty());
     let second = w.enqueue(holds(Until::Finished)).await;
-    for verdict in [Verdict::Succeeded { result: None }, Verdict::Release, Verdict::Snooze { delay: MINUTE }] {
-        assert_eq!(w.settle(&stale, verdict).await, Settled::Stale);
+    for transition in
+        [Transition::Succeeded { result: None }, Transition::Release, Transition::Snooze { delay: MINUTE }]
+    {
+        assert_eq!(w.settle(&stale, transition).await, SettleOutcome::Stale);
         assert_held_by(w, &second).await;
     }
 }
 
 async fn a_task_that_obeys_a_cancellation_frees_its_key(w: &World) {
-    for verdict in [Verdict::Release, Verdict::Cancelled { reason: "requested".into() }] {
+    for transition in [Transition::Release, Transition::Cancelled { reason: "requested".into() }] {
         let held = w.running(holds(Until::Finished)).await;
         w.cancel(&held.lease.task_id).await;
         assert_held_by(w, &held.lease.task_id).await;
-        w.settle_to(&held, verdict, Status::Cancelled).await;
+        w.settle_to(&held, transition, Status::Cancelled).await;
         assert_free(w).await;
     }
     let lost = w.running(holds(Until::Finished)).await;
@@ -181,7 +183,7 @@ async fn for_a_period_a_success_keeps_the_key(w: &World) {
 
 async fn for_a_period_a_key_outlives_the_record_of_a_success(w: &World) {
     let held = w.running(holds(PERIOD).retention(Duration::ZERO)).await;
-    w.settle(&held, Verdict::Succeeded { result: None }).await;
+    w.settle(&held, Transition::Succeeded { result: None }).await;
     assert_eq!(w.get(&held.lease.task_id).await, None);
     assert_eq!(w.enqueue_again(holds(PERIOD)).await, refused(&held.lease.task_id));
     let short = w.running(task("b").unique(Unique::new("k").until(PERIOD)).retention(MINUTE)).await;
@@ -208,7 +210,7 @@ async fn for_a_period_an_unfinished_task_loses_its_key_at_its_end(w: &World) {
     w.renew(&[&first.lease]).await;
     w.advance(MINUTE * 121);
     let second = w.enqueue(holds(PERIOD)).await;
-    w.settle(&first, Verdict::Release).await;
+    w.settle(&first, Transition::Release).await;
     assert_held_by(w, &second).await;
     w.cancel(&first.lease.task_id).await;
     assert_held_by(w, &second).await;

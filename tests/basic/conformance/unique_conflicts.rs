@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, Enqueued, Refusal, Verdict};
+use dtq::store::{Claim, EnqueueOutcome, Refusal, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{OnConflict, Status, TaskId, Unique};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, on_both_stores, task, want, worker};
@@ -13,8 +13,8 @@ fn unique(on_conflict: OnConflict) -> TaskBuilder {
     task("a").unique(Unique::new("k").on_conflict(on_conflict))
 }
 
-fn refused(holder: &TaskId) -> Enqueued {
-    Enqueued::Refused(Refusal::Unique(holder.clone()))
+fn refused(holder: &TaskId) -> EnqueueOutcome {
+    EnqueueOutcome::Refused(Refusal::Unique(holder.clone()))
 }
 
 async fn a_skipped_submission_changes_nothing(w: &World) {
@@ -91,7 +91,7 @@ async fn newest_arguments_are_kept_by_every_later_step(w: &World) {
     w.advance(LEASE + MINUTE);
     let taken = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..want(1) }).await.deliveries.remove(0);
     assert_eq!(taken.payload.as_ref(), b"\"new\"");
-    w.settle(&taken, Verdict::Release).await;
+    w.settle(&taken, Transition::Release).await;
     assert_eq!(w.record(&id).await.payload.as_ref(), b"\"new\"");
     let taken = w.claim_one().await;
     assert_eq!(taken.payload.as_ref(), b"\"new\"");

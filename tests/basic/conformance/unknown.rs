@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, Claimed};
+use dtq::store::{Claim, ClaimReply};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Status, TaskId};
 use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
@@ -10,11 +10,11 @@ use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Claims for worker `old`, which does not know tasks named `new`.
-async fn claim_as_old(w: &World, max: usize) -> Claimed {
+async fn claim_as_old(w: &World, max: usize) -> ClaimReply {
     w.claim_with(Claim { worker: worker("old"), unknown: vec!["x".into(), "new".into()], ..want(max) }).await
 }
 
-fn ids(claimed: Claimed) -> Vec<TaskId> {
+fn ids(claimed: ClaimReply) -> Vec<TaskId> {
     claimed.deliveries.into_iter().map(|delivery| delivery.lease.task_id).collect()
 }
 

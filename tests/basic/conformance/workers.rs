@@ -90,20 +90,20 @@ async fn only_the_first_heartbeat_writes_an_event(w: &World) {
 async fn a_farewell_removes_the_worker_and_writes_an_event(w: &World) {
     beat(w, "w1", 0).await;
     beat(w, "w2", 0).await;
-    w.store().farewell(&worker("w1")).await.unwrap();
+    w.store().deregister_worker(&worker("w1")).await.unwrap();
     assert_eq!(listed(w).await.into_iter().map(|info| info.id).collect::<Vec<_>>(), [worker("w2")]);
     assert_eq!(event_kinds(w).await, [EventKind::WorkerStarted, EventKind::WorkerStarted, EventKind::WorkerStopped]);
 }
 
 async fn a_farewell_of_a_stranger_is_no_error(w: &World) {
-    w.store().farewell(&worker("stranger")).await.unwrap();
+    w.store().deregister_worker(&worker("stranger")).await.unwrap();
     assert_eq!(listed(w).await, []);
 }
 
 async fn leases_stay_after_a_farewell(w: &World) {
     beat(w, "w1", 1).await;
     let held = w.running(task("a")).await;
-    w.store().farewell(&worker("w1")).await.unwrap();
+    w.store().deregister_worker(&worker("w1")).await.unwrap();
     assert!(w.sweep(1).await.is_empty());
     w.succeed(&held).await;
 }

@@ -45,7 +45,7 @@ const WRONG: &[(&str, &str)] = &[
     ("types/id.rs", "use crate::store::Store;"),
     ("types/id.rs", "fn f() { crate::internal::clock::now() }"),
     ("internal/clock.rs", "use crate::store::Store;"),
-    ("store/operations.rs", "use crate::worker::Worker;"),
+    ("store/tasks.rs", "use crate::worker::Worker;"),
     ("store/mod.rs", "use crate::task::definition::Task;"),
     ("registry/mod.rs", "use crate::subscriber::Message;"),
     ("context/mod.rs", "use crate::task::definition::Task;"),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::store::Verdict;
+use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::{RunningWorker, WorkerConfig};
@@ -240,7 +240,7 @@ async fn a_pause_stops_a_batch_that_waits(w: &World) {
 async fn a_hold_stops_a_batch_that_waits(w: &World) {
     assert_waiting_batch_is_released(w, async || {
         let refused = w.running(task("pair_on_a_thread")).await;
-        w.settle(&refused, Verdict::RateLimited { delay: 60 * MINUTE, failure: failure("too many calls") }).await;
+        w.settle(&refused, Transition::RateLimited { delay: 60 * MINUTE, failure: failure("too many calls") }).await;
         w.cancel(&refused.lease.task_id).await;
     })
     .await;

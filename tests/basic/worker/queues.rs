@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::EnqueueError;
 use dtq::prelude::*;
-use dtq::store::Wait;
+use dtq::store::WaitRequest;
 use dtq::types::Status;
 use dtq::types::limits::{Limit, LimitChanges};
 use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, eventually, on_both_stores, queue};
@@ -37,7 +37,7 @@ async fn a_paused_queue_starts_nothing_and_continues_at_once(w: &World) {
     let worker = b.worker_with(sleepy()).await;
     let handle = wide::enqueue().on(&b.client).await.unwrap();
     // Long enough for a worker that is not idle.
-    let wait = Wait { queues: vec![queue("other")], timeout: Duration::from_millis(200), unknown: Vec::new() };
+    let wait = WaitRequest { queues: vec![queue("other")], timeout: Duration::from_millis(200), unknown: Vec::new() };
     w.store().wait(wait).await.unwrap();
     assert_eq!((handle.status().await.unwrap(), b.probe.notes()), (Some(Status::Queued), vec![]));
     assert!(b.client.queue(DEFAULT).resume("it is out").await.unwrap());

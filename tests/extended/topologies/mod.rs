@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{Enqueued, Store, StoreError};
+use dtq::store::{EnqueueOutcome, Store, StoreError};
 use dtq::types::TaskId;
 use dtq::{App, Client, RunningWorker, Worker, WorkerConfig};
 use dtq_tests::{Bench, PATIENCE, Probe, eventually, queue, task};
@@ -23,13 +23,13 @@ fn store(url: &str) -> Arc<dyn Store> {
 }
 
 fn store_within(url: &str, limit: Duration) -> Arc<dyn Store> {
-    let options = RedisOptions { response_timeout: limit, connect_timeout: limit, ..RedisOptions::default() };
+    let options = RedisOptions::default().response_timeout(limit).connect_timeout(limit);
     Arc::new(RedisStore::connect(url, options).unwrap())
 }
 
 async fn enqueue(store: &Arc<dyn Store>, queue: &str) -> Result<TaskId, StoreError> {
     match store.enqueue(vec![task("a").queue(queue).build()]).await?.remove(0) {
-        Enqueued::New(id) => Ok(id),
+        EnqueueOutcome::New(id) => Ok(id),
         other => panic!("{other:?}"),
     }
 }
@@ -40,7 +40,7 @@ async fn fails_with<T, F: Future<Output = Result<T, StoreError>>>(text: &str, ca
 }
 
 async fn warnings(store: &Arc<dyn Store>) -> String {
-    store.probe().await.unwrap().into_iter().map(|warning| warning.0 + "\n").collect()
+    store.probe().await.unwrap().into_iter().map(|warning| warning.message + "\n").collect()
 }
 
 fn config(queues: &[&str]) -> WorkerConfig {

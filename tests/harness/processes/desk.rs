@@ -96,7 +96,7 @@ impl Desk {
     /// The kinds of events of a task, in order.
     pub async fn events(&self, id: &TaskId) -> Vec<EventKind> {
         let (queues, after) = (vec![id.queue().clone()], EventCursor::start());
-        let page = self.client.events(EventQuery { queues, after, limit: 500, wait: Duration::ZERO }).await.unwrap();
+        let page = self.client.events(EventQuery::new(queues, after).limit(500)).await.unwrap();
         page.events.into_iter().filter(|event| event.task.as_ref() == Some(id)).map(|event| event.kind).collect()
     }
 

@@ -1,6 +1,6 @@
 //! `retry`, and `dlq` with all its commands.
 
-use dtq::store::Verdict;
+use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
 use dtq_tests::{DEFAULT, run, task};
 
@@ -11,7 +11,7 @@ use super::*;
 async fn dead(w: &World, name: &str, queue: &str, message: &str) -> TaskId {
     let delivery = w.running(task(name).queue(queue)).await;
     let failure = Failure::new(ErrorKind::Error, message);
-    w.settle_to(&delivery, Verdict::Failed { failure }, Status::DeadLettered).await;
+    w.settle_to(&delivery, Transition::Failed { failure }, Status::DeadLettered).await;
     delivery.lease.task_id
 }
 

@@ -4,7 +4,7 @@
 use std::process::Stdio;
 
 use bytes::Bytes;
-use dtq::store::Verdict;
+use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
 use dtq_tests::task;
 
@@ -23,7 +23,7 @@ async fn failed(w: &World) -> TaskId {
     let payload = Bytes::from("{\"text\":\"\u{202e}turned \\u001b[2J\"}");
     let delivery = w.running(task("charge").payload(payload)).await;
     let failure = Failure::new(ErrorKind::Error, NASTY);
-    w.settle_to(&delivery, Verdict::Failed { failure }, Status::DeadLettered).await;
+    w.settle_to(&delivery, Transition::Failed { failure }, Status::DeadLettered).await;
     delivery.lease.task_id
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::Verdict;
+use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status};
 use dtq_tests::{queue, task};
 
@@ -113,8 +113,8 @@ async fn limits_are_shown_and_changed(w: &World) {
 async fn a_task_whose_calls_are_refused_is_shown(w: &World) {
     let desk = Desk::new(w);
     let failure = Failure::new(ErrorKind::RateLimited, "429");
-    let verdict = Verdict::RateLimited { delay: Duration::from_secs(3600), failure };
-    w.settle_to(&w.running(task("charge")).await, verdict, Status::Queued).await;
+    let transition = Transition::RateLimited { delay: Duration::from_secs(3600), failure };
+    w.settle_to(&w.running(task("charge")).await, transition, Status::Queued).await;
     for verb in [&["queue", "limits", "default"][..], &["queue", "list"], &["status"]] {
         let shown = desk.answer(verb);
         assert!(shown.contains("no charge starts in \"default\" for "), "{shown}");

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{DeadLetterQuery, EventQuery, Settled, Settlement, Store, Verdict};
+use dtq::store::{
+    AdminStore, DeadLetterQuery, EventQuery, SettleOutcome, Settlement, TaskStore, TelemetryStore, Transition,
+};
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{Attempt, QueueStats, Status, TaskId};
 use dtq_tests::{DEFAULT, RedisServer, Reply, failure, queue, task, want};
@@ -32,8 +34,7 @@ async fn look(server: &RedisServer, id: &TaskId) -> Seen {
     let store = RedisStore::connect(&server.url(), RedisOptions::default()).unwrap();
     let record = store.get(id).await.unwrap().unwrap();
     let letters = DeadLetterQuery::first(queue(DEFAULT), 10);
-    let events =
-        EventQuery { queues: vec![queue(DEFAULT)], after: EventCursor::start(), limit: 100, wait: Duration::ZERO };
+    let events = EventQuery::new(vec![queue(DEFAULT)], EventCursor::start()).limit(100);
     Seen {
         status: record.status,
         attempts: record.attempts,
@@ -58,15 +59,15 @@ fn cuts(log: &[u8]) -> BTreeSet<usize> {
     commands.chain((begin..log.len()).step_by(STRIDE)).chain([log.len() - 1]).collect()
 }
 
-async fn cut_everywhere(verdict: Verdict, status: Status) {
+async fn cut_everywhere(transition: Transition, status: Status) {
     let mut server = RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
     let store = RedisStore::connect(&server.url(), RedisOptions::default()).unwrap();
     let id = store.enqueue(vec![task("a").build()]).await.unwrap()[0].id().clone();
     let delivery = store.claim(want(1)).await.unwrap().deliveries.remove(0);
     let before = look(&server, &id).await;
     assert_eq!(before.status, Status::Running);
-    let answer = store.settle(vec![Settlement { delivery, verdict }]).await.unwrap();
-    assert_eq!(answer, [Settled::Applied(status)]);
+    let answer = store.settle(vec![Settlement { delivery, transition }]).await.unwrap();
+    assert_eq!(answer, [SettleOutcome::Applied(status)]);
     let after = look(&server, &id).await;
     assert!(before.stats != after.stats && before.events != after.events, "{after:?}");
     server.kill().unwrap();
@@ -90,14 +91,14 @@ async fn restarted(server: &mut RedisServer, path: &std::path::Path, log: &[u8],
 }
 
 pub(super) async fn within_the_settle_of_a_success_a_cut_log_holds_all_or_nothing() {
-    cut_everywhere(Verdict::Succeeded { result: Some("1".into()) }, Status::Succeeded).await;
+    cut_everywhere(Transition::Succeeded { result: Some("1".into()) }, Status::Succeeded).await;
 }
 
 pub(super) async fn within_the_settle_of_a_retry_a_cut_log_holds_all_or_nothing() {
     let delay = Duration::from_secs(3600);
-    cut_everywhere(Verdict::Retry { delay, failure: failure("not yet") }, Status::Retrying).await;
+    cut_everywhere(Transition::Retry { delay, failure: failure("not yet") }, Status::Retrying).await;
 }
 
 pub(super) async fn within_the_settle_of_a_dead_letter_a_cut_log_holds_all_or_nothing() {
-    cut_everywhere(Verdict::Failed { failure: failure("no way") }, Status::DeadLettered).await;
+    cut_everywhere(Transition::Failed { failure: failure("no way") }, Status::DeadLettered).await;
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dtq::store::{Claim, Settlement, Store, Verdict};
+use dtq::store::{Claim, Settlement, Store, Transition};
 use dtq::types::{Delivery, NewTask};
 use dtq_tests::{World, failure, promptly, task, want, worker};
 use redis::{FromRedisValue, Value};
@@ -17,13 +17,13 @@ pub(super) const TASKS: usize = 200;
 pub(super) const LOOKS: usize = 100;
 
 /// Each task ends by its number: with a result, without one, with a retry, or as a dead letter.
-fn verdict(delivery: &Delivery) -> Verdict {
+fn transition(delivery: &Delivery) -> Transition {
     let n: usize = std::str::from_utf8(&delivery.payload).unwrap().parse().unwrap();
     match n % 4 {
-        0 => Verdict::Succeeded { result: Some("1".into()) },
-        1 => Verdict::Succeeded { result: None },
-        2 => Verdict::Retry { delay: Duration::from_secs(3600), failure: failure("x") },
-        _ => Verdict::Failed { failure: failure("x") },
+        0 => Transition::Succeeded { result: Some("1".into()) },
+        1 => Transition::Succeeded { result: None },
+        2 => Transition::Retry { delay: Duration::from_secs(3600), failure: failure("x") },
+        _ => Transition::Failed { failure: failure("x") },
     }
 }
 
@@ -33,7 +33,7 @@ pub(super) async fn traffic(store: Arc<dyn Store>, name: String, tasks: Vec<NewT
     for batch in tasks.chunks(2) {
         store.enqueue(batch.to_vec()).await.unwrap();
         let deliveries = store.claim(step.clone()).await.unwrap().deliveries;
-        let settlements = deliveries.into_iter().map(|it| Settlement { verdict: verdict(&it), delivery: it });
+        let settlements = deliveries.into_iter().map(|it| Settlement { transition: transition(&it), delivery: it });
         store.settle(settlements.collect()).await.unwrap();
     }
 }

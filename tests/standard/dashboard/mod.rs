@@ -11,7 +11,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, request};
 use dtq::Client;
-use dtq::store::{Claim, Measurement, Settlement, Verdict};
+use dtq::store::{Claim, Measurement, Settlement, Transition};
 use dtq::types::TaskId;
 use dtq::types::metrics::AttemptCounts;
 use dtq::web::{Access, Role, Site};
@@ -144,7 +144,7 @@ impl Page {
 async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, error: &str) -> Vec<TaskId> {
     let ids = w.enqueue_new(vec![like().build(); count]).await;
     let running = w.drain(Claim { queue: ids[0].queue().clone(), ..want(128) }).await;
-    let failed = |delivery| Settlement { delivery, verdict: Verdict::Failed { failure: failure(error) } };
+    let failed = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure(error) } };
     w.store().settle(running.into_iter().map(failed).collect()).await.unwrap();
     ids
 }

@@ -58,7 +58,7 @@ async fn succeeded(desk: &Desk, queue: &str) -> Vec<TaskId> {
     let mut after = EventCursor::start();
     loop {
         let queues = vec![QueueName::new(queue).unwrap()];
-        let page = desk.client.events(EventQuery { queues, after, limit: 500, wait: std::time::Duration::ZERO });
+        let page = desk.client.events(EventQuery::new(queues, after).limit(500));
         let page = page.await.unwrap();
         if page.events.is_empty() {
             return ids;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::{
-    ActionOutcome, ActionRequest, Advance, CancelOutcome, CancelRequest, Claim, DeadLetterQuery, Enqueued, EventQuery,
-    PauseRequest, Refusal, Renewal, Renewed as StoreRenewed, Settled, Settlement, Signal, StoreError, Suspension,
-    TaskAction, Verdict,
+    ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, Claim, DeadLetterQuery, EnqueueOutcome,
+    EventQuery, PauseRequest, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, Signal, StoreError,
+    Suspension, TaskAction, Transition,
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
@@ -88,8 +88,8 @@ impl<'r> Store<'r> {
             Step::Enqueue(tasks) => {
                 let tasks: Vec<_> = tasks.iter().map(|(number, new)| self.new_task(*number, new)).collect();
                 let replies = store.enqueue(tasks.clone()).await?;
-                let id = |(task, reply): (&NewTask, &Enqueued)| match reply {
-                    Enqueued::New(id) => id.clone(),
+                let id = |(task, reply): (&NewTask, &EnqueueOutcome)| match reply {
+                    EnqueueOutcome::New(id) => id.clone(),
                     _ => unknown_id(task.queue.as_str()),
                 };
                 self.ids.extend(tasks.iter().zip(&replies).map(id));
@@ -106,16 +106,19 @@ impl<'r> Store<'r> {
                             let (wakes, known) = (history.wakes, history.entries.len());
                             let seen = if misses_a_message { u64::MAX } else { wakes };
                             let until = until.map(|until| self.world().now().plus(time(until)));
-                            Verdict::Suspend(Suspension { until, seen, known, waits_for: "a".into() })
+                            Transition::Suspend(Suspension { until, seen, known, waits_for: "a".into() })
                         }
                         end => verdict(end),
                     };
-                    settlements.push(Settlement { delivery, verdict });
+                    settlements.push(Settlement { delivery, transition: verdict });
                 }
                 let store = self.handle_of(self.deliveries[ends[0].0].0);
                 let answers = store.settle(settlements).await?;
                 Answer::Settled(
-                    answers.into_iter().map(|it| if let Settled::Applied(to) = it { Some(to) } else { None }).collect(),
+                    answers
+                        .into_iter()
+                        .map(|it| if let SettleOutcome::Applied(to) = it { Some(to) } else { None })
+                        .collect(),
                 )
             }
             Step::Call(grant, steps) => self.call_steps(*grant, steps).await?,
@@ -194,7 +197,7 @@ impl<'r> Store<'r> {
             task
         };
         let tasks = (0..).zip(steps).map(step).collect();
-        let advance = Advance { lease, known, entries: vec!["{}".into()], steps: tasks };
+        let advance = AdvanceRequest { lease, known, entries: vec!["{}".into()], steps: tasks };
         let is_current = store.advance(advance).await?;
         self.ids.extend(steps.iter().map(|(_, new)| unknown_id(QUEUES[new.queue])));
         if !is_current {
@@ -213,16 +216,16 @@ impl<'r> Store<'r> {
         Ok(Answer::Called(Some(new)))
     }
 
-    fn reply(&self, reply: &Enqueued) -> Reply {
+    fn reply(&self, reply: &EnqueueOutcome) -> Reply {
         match reply {
-            Enqueued::New(id) => Reply::New(self.number(id)),
-            &Enqueued::Existing { ref id, other_arguments } => {
+            EnqueueOutcome::New(id) => Reply::New(self.number(id)),
+            &EnqueueOutcome::Existing { ref id, other_arguments } => {
                 Reply::Existing { task: self.number(id), other_arguments }
             }
-            &Enqueued::Refused(Refusal::InProgress { ref id, other_arguments }) => {
+            &EnqueueOutcome::Refused(Refusal::InProgress { ref id, other_arguments }) => {
                 Reply::InProgress { task: self.number(id), other_arguments }
             }
-            Enqueued::Refused(Refusal::Unique(id)) => Reply::Unique(self.number(id)),
+            EnqueueOutcome::Refused(Refusal::Unique(id)) => Reply::Unique(self.number(id)),
             other => panic!("no queue has a limit: {other:?}"),
         }
     }
@@ -328,7 +331,7 @@ impl<'r> Store<'r> {
         // More than any one operation can write.
         let limit = 10_000;
         let (queues, after) = (QUEUES.map(queue).to_vec(), self.cursor.clone());
-        let query = EventQuery { queues, after, limit, wait: Duration::ZERO };
+        let query = EventQuery::new(queues, after).limit(limit);
         let page = self.world().store().events(query).await?;
         for event in page.events {
             let number = event.task.as_ref().map_or(usize::MAX, |id| self.number(id));
@@ -374,22 +377,22 @@ fn seen_task(record: Record) -> SeenTask {
     }
 }
 
-fn verdict(end: End) -> Verdict {
+fn verdict(end: End) -> Transition {
     match end {
-        End::Succeed { result } => Verdict::Succeeded { result: result.then(|| RESULT.into()) },
-        End::Retry(delay) => Verdict::Retry { delay: time(delay), failure: failure(AGAIN.1) },
-        End::Snooze(delay) => Verdict::Snooze { delay: time(delay) },
-        End::Fail => Verdict::Failed { failure: failure(NO.1) },
-        End::Drop => Verdict::Cancelled { reason: MOOT.1.into() },
-        End::Release => Verdict::Release,
+        End::Succeed { result } => Transition::Succeeded { result: result.then(|| RESULT.into()) },
+        End::Retry(delay) => Transition::Retry { delay: time(delay), failure: failure(AGAIN.1) },
+        End::Snooze(delay) => Transition::Snooze { delay: time(delay) },
+        End::Fail => Transition::Failed { failure: failure(NO.1) },
+        End::Drop => Transition::Cancelled { reason: MOOT.1.into() },
+        End::Release => Transition::Release,
         End::Suspend { .. } => unreachable!("it needs the history"),
     }
 }
 
-fn renewed(answer: &StoreRenewed) -> Renewed {
+fn renewed(answer: &RenewOutcome) -> Renewed {
     match answer {
-        StoreRenewed::Held => Renewed::Held,
-        StoreRenewed::CancelRequested(_) => Renewed::AskedToStop,
-        StoreRenewed::Lost => Renewed::Lost,
+        RenewOutcome::Renewed => Renewed::Held,
+        RenewOutcome::CancelRequested(_) => Renewed::AskedToStop,
+        RenewOutcome::Lost => Renewed::Lost,
     }
 }

@@ -43,11 +43,11 @@ async fn a_worker_reads_its_password_file_again_for_each_connection() {
 async fn a_callback_supplies_the_login_and_its_failure_is_an_outage() {
     let (server, token) = (RedisServer::start(), Arc::new(Mutex::new(Some("first"))));
     let current = token.clone();
-    let credentials = Some(CredentialsProvider::new(move || {
+    let credentials = CredentialsProvider::new(move || {
         let token = *current.lock().unwrap();
         async move { Ok(Credentials::new("w", token.ok_or("the token service is down")?)) }
-    }));
-    let client = Client::redis(&server.url(), RedisOptions { credentials, ..RedisOptions::default() }).unwrap();
+    });
+    let client = Client::redis(&server.url(), RedisOptions::default().credentials(credentials)).unwrap();
     rotate(&server, "first");
     client.queues().await.unwrap();
 
@@ -65,11 +65,11 @@ async fn a_callback_supplies_the_login_and_its_failure_is_an_outage() {
 async fn a_panic_in_the_callback_fails_only_that_connection() {
     let (server, is_broken) = (RedisServer::start(), Arc::new(AtomicBool::new(true)));
     let panics = is_broken.clone();
-    let credentials = Some(CredentialsProvider::new(move || {
+    let credentials = CredentialsProvider::new(move || {
         assert!(!panics.load(Ordering::SeqCst), "no token");
         async { Ok(Credentials::new("w", "secret")) }
-    }));
-    let client = Client::redis(&server.url(), RedisOptions { credentials, ..RedisOptions::default() }).unwrap();
+    });
+    let client = Client::redis(&server.url(), RedisOptions::default().credentials(credentials)).unwrap();
     rotate(&server, "secret");
     let error = client.queues().await.unwrap_err();
     assert!(error.is_transient() && error.to_string().contains("the callback panicked"), "{error}");
@@ -107,8 +107,8 @@ fn a_password_has_only_one_source_and_its_file_must_be_usable() {
 
     std::fs::write(&file, "hunter2").unwrap();
     assert!(refusal(&url.replace("//", "//:pw@"), RedisOptions::default()).contains("remove one of them"));
-    let credentials = Some(CredentialsProvider::new(|| async { Ok(Credentials::password("token")) }));
-    assert!(refusal(&url, RedisOptions { credentials, ..RedisOptions::default() }).contains("remove the password"));
+    let credentials = CredentialsProvider::new(|| async { Ok(Credentials::password("token")) });
+    assert!(refusal(&url, RedisOptions::default().credentials(credentials)).contains("remove the password"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,6 +120,6 @@ async fn the_url_sets_the_key_prefix() {
     desk.send::<u64>(task("quick").build()).await.result(PATIENCE).await.unwrap();
     assert!(server.keys().iter().all(|key| key.starts_with("shop:")), "{:?}", server.keys());
 
-    assert!(refusal(&url, RedisOptions { prefix: "other".into(), ..RedisOptions::default() }).contains("set only one"));
+    assert!(refusal(&url, RedisOptions::default().prefix("other")).contains("set only one"));
     assert!(refusal("redis://localhost?prefix={a}", RedisOptions::default()).contains("holds a brace"));
 }

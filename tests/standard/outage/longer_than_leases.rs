@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dtq::Handle;
-use dtq::store::{Renewal, Renewed};
+use dtq::store::{RenewOutcome, Renewal};
 use dtq_tests::{
     Desk, Fault, LEASE, PATIENCE, Program, Proxy, RedisServer, ServerClock, World, eventually, lasting, task,
     worker as named,
@@ -192,7 +192,7 @@ async fn leases_on_a_redis_that_refuses_to_write() {
         let refused = w.store().renew(renewal).await.unwrap_err();
         assert!(refused.is_transient(), "{refused}");
         let _: () = w.server().command(&ends);
-        assert_eq!(w.renew(&[&held.lease]).await, [Renewed::Held]);
+        assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::Renewed]);
     }
     w.succeed(&held).await;
 }

@@ -148,7 +148,7 @@ async fn runs_after_a_claim_given_up(#[state] probe: &Probe) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_was_handed_to_a_claim_given_up_runs_when_the_server_answers() {
     let w = World::redis().await;
-    let impatient = RedisOptions { response_timeout: Duration::from_millis(200), ..RedisOptions::default() };
+    let impatient = RedisOptions::default().response_timeout(Duration::from_millis(200));
     let mut b = Bench::new(&w);
     b.client = Client::with_store(Arc::new(RedisStore::connect(&w.server().url(), impatient).unwrap()));
     let worker = b.worker().await;
@@ -192,11 +192,9 @@ async fn a_worker_with_a_schedule_claims_again_after_the_server_was_frozen() {
     let server = RedisServer::start();
     let desk = Desk::at(server.url());
     // Connecting takes longer than the interval of the schedule check, so the two overlap.
-    let options = RedisOptions {
-        response_timeout: Duration::from_millis(500),
-        connect_timeout: Duration::from_millis(1500),
-        ..RedisOptions::default()
-    };
+    let options = RedisOptions::default()
+        .response_timeout(Duration::from_millis(500))
+        .connect_timeout(Duration::from_millis(1500));
     let client = Client::with_store(Arc::new(RedisStore::connect(&server.url(), options).unwrap()));
     let mut app = App::new();
     app.only_registered().register::<runs_beside_a_schedule>();

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::store::{
-    Advance, AuditQuery, Claim, DeclaredLimits, LimitsDeclaration, Measurement, OnceEnd, OnceRequest, OnceState,
-    Report, Signal, Suspension, TaskQuery, Verdict,
+    AdvanceRequest, AuditQuery, BeginOnceRequest, Claim, DeclaredLimits, EndOnceRequest, LimitsDeclaration,
+    Measurement, OnceState, Report, Signal, Suspension, TaskQuery, Transition,
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
@@ -60,12 +60,12 @@ async fn id_of(w: &World, from: &str, key: &str) -> TaskId {
 }
 
 async fn begin_once(w: &World, held: &Delivery) -> OnceState {
-    w.store().begin_once(OnceRequest { lease: held.lease.clone(), key: "mail".into(), run: 1 }).await.unwrap()
+    w.store().begin_once(BeginOnceRequest { lease: held.lease.clone(), key: "mail".into(), run: 1 }).await.unwrap()
 }
 
 async fn declare(w: &World) -> String {
     w.beat(info("w1"), HOUR).await;
-    w.store().define([("plain".into(), "{}".into())].into()).await.unwrap();
+    w.store().store_definitions([("plain".into(), "{}".into())].into()).await.unwrap();
     let groups = Some(GroupLimits { concurrency: Some(1), rate: Some(Rate::per_second(5)) });
     let tasks = vec![("call".into(), DeclaredLimits { concurrency: Some(3), groups, ..DeclaredLimits::default() })];
     w.store().declare_limits(LimitsDeclaration { queue: queue(GROUPS), tasks }).await.unwrap();
@@ -97,7 +97,7 @@ async fn first_attempts(w: &World) -> String {
     let [plain, retried, dead, failed, released, ..] = &all;
     let (lease, checkpoint) = (retried.lease.clone(), Some("7".into()));
     begin_once(w, retried).await;
-    let end = OnceEnd { lease: lease.clone(), key: "mail".into(), run: 1, done: Some(("1".into(), HOUR)) };
+    let end = EndOnceRequest { lease: lease.clone(), key: "mail".into(), run: 1, done: Some(("1".into(), HOUR)) };
     w.store().end_once(end).await.unwrap();
     let (progress, lines) = (Some((Fraction::new(0.5), "half".into())), vec!["a line".into()]);
     w.store().report(vec![Report { lease, progress, lines, first_line: 0, checkpoint }]).await.unwrap();
@@ -116,10 +116,10 @@ async fn start_workflow(w: &World) -> String {
     let [held] = claim(w, FLOWS, "w1", ["workflow"]).await;
     let mut step: NewTask = task("step").queue(FLOWS).build();
     step.step = Some(WorkflowStep { workflow: held.lease.task_id.clone(), number: 0, part: None, repeats: None });
-    let advance = Advance { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps: vec![step] };
+    let advance = AdvanceRequest { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps: vec![step] };
     assert!(w.store().advance(advance).await.unwrap());
     let suspension = Suspension { until: None, seen: 0, known: 1, waits_for: "step".into() };
-    w.settle_to(&held, Verdict::Suspend(suspension), Status::Waiting).await;
+    w.settle_to(&held, Transition::Suspend(suspension), Status::Waiting).await;
     format!("{held:#?}")
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{ActionOutcome, RequeueFrom, Settlement, TaskAction, TaskQuery, Verdict};
+use dtq::store::{ActionOutcome, RequeueFrom, Settlement, TaskAction, TaskQuery, Transition};
 use dtq::types::{ListOrder, Status, TaskFilter, TaskId};
 use dtq_tests::{DEFAULT, Monitor, World, failure, queue, task, want};
 
@@ -130,7 +130,7 @@ async fn raw_keys_a_listing_of_finished_tasks_sees_no_other_queues_and_no_other_
 async fn raw_keys_a_step_of_many_targets_is_one_call() {
     let w = World::redis().await;
     let ids = w.enqueue_many(128, || task("a")).await;
-    let fail = |delivery| Settlement { delivery, verdict: Verdict::Failed { failure: failure("x") } };
+    let fail = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure("x") } };
     let settlements = w.drain(want(128)).await.into_iter().map(fail).collect();
     w.store().settle(settlements).await.unwrap();
     let targets = ids.into_iter().map(Into::into).collect();

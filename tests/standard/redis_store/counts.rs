@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtq::store::{Claim, DeclaredLimits, Settlement, Verdict, Wait};
+use dtq::store::{Claim, DeclaredLimits, Settlement, Transition, WaitRequest};
 use dtq::types::limits::GroupLimits;
 use dtq::types::{Delivery, NewTask};
 use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, failure, queue, task, want};
@@ -60,9 +60,9 @@ fn batch(count: usize, one: impl Fn() -> TaskBuilder) -> Vec<NewTask> {
     (0..count).map(|_| one().build()).collect()
 }
 
-async fn settled(w: &World, deliveries: Vec<Delivery>, verdict: Verdict) -> Counts {
+async fn settled(w: &World, deliveries: Vec<Delivery>, transition: Transition) -> Counts {
     let settlements =
-        deliveries.into_iter().map(|delivery| Settlement { delivery, verdict: verdict.clone() }).collect();
+        deliveries.into_iter().map(|delivery| Settlement { delivery, transition: transition.clone() }).collect();
     counted(w, async { w.store().settle(settlements).await.unwrap() }).await.1
 }
 
@@ -71,18 +71,18 @@ async fn settled_in() -> World {
     let w = World::redis().await;
     let delivery = w.running(forgotten()).await;
     w.succeed(&delivery).await;
-    let wait = Wait { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(10), unknown: Vec::new() };
+    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(10), unknown: Vec::new() };
     w.store().wait(wait).await.unwrap();
     w
 }
 
 /// Enqueues, claims and settles `count` tasks, and returns the commands of each step.
-async fn round(count: usize, one: impl Fn() -> TaskBuilder, verdict: Verdict) -> [Counts; 3] {
+async fn round(count: usize, one: impl Fn() -> TaskBuilder, transition: Transition) -> [Counts; 3] {
     let w = settled_in().await;
     let (_, enqueue) = counted(&w, w.enqueue_all(batch(count, one))).await;
     let (claimed, claim) = counted(&w, w.claim(count)).await;
     assert_eq!(claimed.len(), count);
-    [enqueue, claim, settled(&w, claimed, verdict).await]
+    [enqueue, claim, settled(&w, claimed, transition).await]
 }
 
 fn assert_within(counts: &[Counts; 3], recorded: [u64; 3]) {
@@ -96,26 +96,26 @@ fn assert_within(counts: &[Counts; 3], recorded: [u64; 3]) {
 
 #[tokio::test]
 async fn a_batch_that_keeps_nothing() {
-    let counts = round(BATCH, forgotten, Verdict::Succeeded { result: None }).await;
+    let counts = round(BATCH, forgotten, Transition::Succeeded { result: None }).await;
     assert_within(&counts, [132, 7, 7]);
 }
 
 #[tokio::test]
 async fn a_batch_with_results() {
-    let counts = round(BATCH, || task("counted"), Verdict::Succeeded { result: Some("7".into()) }).await;
+    let counts = round(BATCH, || task("counted"), Transition::Succeeded { result: Some("7".into()) }).await;
     // Two writes for the records of each tenth of a second, and two for their size.
     assert_within(&counts, [132, 7, 13]);
 }
 
 #[tokio::test]
 async fn a_batch_of_retries() {
-    let verdict = Verdict::Retry { delay: Duration::from_secs(60), failure: failure("not yet") };
-    assert_within(&round(BATCH, || task("counted"), verdict).await, [132, 7, 143]);
+    let transition = Transition::Retry { delay: Duration::from_secs(60), failure: failure("not yet") };
+    assert_within(&round(BATCH, || task("counted"), transition).await, [132, 7, 143]);
 }
 
 #[tokio::test]
 async fn one_task() {
-    let counts = round(1, forgotten, Verdict::Succeeded { result: None }).await;
+    let counts = round(1, forgotten, Transition::Succeeded { result: None }).await;
     assert_within(&counts, [5, 7, 7]);
 }
 
@@ -126,7 +126,7 @@ async fn an_everyday_task() {
     let w = settled_in().await;
     let (_, enqueue) = counted(&w, w.enqueue_all(batch(1, || task("counted")))).await;
     let (claimed, claim) = counted(&w, w.claim_with(want(BATCH))).await;
-    let settle = settled(&w, claimed.deliveries, Verdict::Succeeded { result: None }).await;
+    let settle = settled(&w, claimed.deliveries, Transition::Succeeded { result: None }).await;
     // One more command in a claim after half a second: it restarts the heartbeat timeout of the worker.
     assert_within(&[enqueue, claim, settle], [5, 6, 11]);
 }
@@ -145,7 +145,7 @@ async fn tasks_without_a_worker() {
 /// tasks with idempotency keys to a set.
 #[tokio::test]
 async fn one_task_with_two_keys() {
-    let counts = round(1, || forgotten().key("k").unique("u"), Verdict::Succeeded { result: None }).await;
+    let counts = round(1, || forgotten().key("k").unique("u"), Transition::Succeeded { result: None }).await;
     assert_within(&counts, [10, 8, 11]);
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::Handle;
-use dtq::store::{Settled, Verdict};
+use dtq::store::{SettleOutcome, Transition};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, failure, task};
@@ -134,7 +134,7 @@ async fn raw_keys_of_two_deliveries_of_one_entry_one_end_counts() {
     let second = w.sweep(1).await.remove(0);
     assert_eq!(second.lease.task_id, first.lease.task_id);
     w.succeed(&second).await;
-    assert_eq!(w.settle(&first, Verdict::Failed { failure: failure("late") }).await, Settled::Stale);
+    assert_eq!(w.settle(&first, Transition::Failed { failure: failure("late") }).await, SettleOutcome::Stale);
     let expected = [EventKind::Queued, EventKind::Started, EventKind::Started, EventKind::Succeeded];
     assert_eq!(w.events_of(&first.lease.task_id).await, [&expected[..], &[EventKind::DuplicateAbsorbed]].concat());
     assert_eq!((w.status(&first.lease.task_id).await, entries(w.server(), STREAM)), (Status::Succeeded, (0, 0)));

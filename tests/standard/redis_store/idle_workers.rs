@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, Verdict};
+use dtq::store::{Claim, Transition};
 use dtq::types::Delivery;
 use dtq::types::limits::LimitChanges;
 use dtq_tests::{World, failure, task, want, worker};
@@ -100,14 +100,14 @@ impl Fleet {
         let Some(at) = self.rng.choice(busy) else { return };
         let index = self.rng.usize(..self.workers[at].running.len());
         let delivery = self.workers[at].running.swap_remove(index);
-        let verdict = match self.rng.u8(0..5) {
-            0 => Verdict::Retry { delay, failure: failure("again") },
-            1 => Verdict::Snooze { delay },
-            2 => Verdict::Release,
-            _ => Verdict::Succeeded { result: None },
+        let transition = match self.rng.u8(0..5) {
+            0 => Transition::Retry { delay, failure: failure("again") },
+            1 => Transition::Snooze { delay },
+            2 => Transition::Release,
+            _ => Transition::Succeeded { result: None },
         };
-        self.log.push(format!("{} ends {:?}", self.workers[at].name, verdict));
-        self.w.settle(&delivery, verdict).await;
+        self.log.push(format!("{} ends {:?}", self.workers[at].name, transition));
+        self.w.settle(&delivery, transition).await;
     }
 
     /// The time of the server in ms.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{Claim, Enqueued, Settled, Store, Verdict};
+use dtq::store::{Claim, EnqueueOutcome, SettleOutcome, TaskStore, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, Status};
 use dtq_tests::{LEASE, RETENTION, RedisServer, World, task, want, worker};
@@ -154,14 +154,14 @@ async fn raw_keys_of_a_queue_share_its_hash_tag() {
 async fn raw_keys_begin_with_the_prefix_and_two_prefixes_are_two_worlds() {
     let server = RedisServer::start();
     let store = |prefix: &str| {
-        let options = RedisOptions { prefix: prefix.into(), ..RedisOptions::default() };
+        let options = RedisOptions::default().prefix(prefix);
         RedisStore::connect(&server.url(), options).unwrap()
     };
     let (one, two) = (store("one"), store("two"));
     let new = task("a").build();
     one.enqueue(vec![new.clone()]).await.unwrap();
     let replies = two.enqueue(vec![new]).await.unwrap();
-    let [Enqueued::New(id)] = &replies[..] else { panic!("{replies:?}") };
+    let [EnqueueOutcome::New(id)] = &replies[..] else { panic!("{replies:?}") };
     let claimed = one.claim(want(10)).await.unwrap();
     assert_eq!(claimed.deliveries.len(), 1);
     assert_eq!(two.get(id).await.unwrap().unwrap().status, Status::Queued);
@@ -192,7 +192,7 @@ async fn raw_keys_a_copied_entry_is_absorbed_and_does_not_disturb_its_task() {
     let held = retried(&w).await;
     copy_entry(w.server());
     assert!(w.drain(want(10)).await.is_empty());
-    assert_eq!(w.renew(&[&held.lease]).await, [dtq::store::Renewed::Held]);
+    assert_eq!(w.renew(&[&held.lease]).await, [dtq::store::RenewOutcome::Renewed]);
     assert_eq!(w.stats().await.running, 1);
     w.succeed(&held).await;
     let kinds = w.events_of(&held.lease.task_id).await;
@@ -244,7 +244,7 @@ async fn raw_keys_a_running_task_whose_entry_was_deleted_ends_and_frees_nothing_
     let w = World::redis().await;
     let held = w.running(task("a")).await;
     let _: i64 = w.server().command(&["DEL", STREAM]);
-    assert_eq!(w.settle(&held, Verdict::Succeeded { result: None }).await, Settled::Stale);
+    assert_eq!(w.settle(&held, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
     let next = w.running(task("b")).await;
     w.succeed(&next).await;
 }
@@ -271,7 +271,7 @@ async fn raw_keys_dead_workers_consumers_do_not_pile_up() {
 
 #[tokio::test]
 async fn raw_keys_the_event_log_is_bounded() {
-    let options = RedisOptions { event_log: 100, ..RedisOptions::default() };
+    let options = RedisOptions::default().event_log_size(100);
     let w = World::redis().await;
     let store = RedisStore::connect(&w.server().url(), options).unwrap();
     for _ in 0..600 {
@@ -287,7 +287,7 @@ async fn raw_keys_the_event_log_is_bounded() {
 async fn raw_keys_a_result_is_stored_as_it_came() {
     let w = World::redis().await;
     let held = w.running(task("a").payload("[1,2]")).await;
-    w.settle(&held, Verdict::Succeeded { result: Some("[9007199254740993]".into()) }).await;
+    w.settle(&held, Transition::Succeeded { result: Some("[9007199254740993]".into()) }).await;
     let id = held.lease.task_id.to_string().replace("default:", "");
     let key = w.server().keys().into_iter().find(|key| key.contains(":done:")).unwrap();
     let record: String = w.server().command(&["HGET", &key, &id]);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, RequeueFrom, TaskAction, TaskQuery, Verdict};
+use dtq::store::{Claim, RequeueFrom, TaskAction, TaskQuery, Transition};
 use dtq::types::{ListOrder, Status, TaskFilter, TaskId};
 use dtq_tests::{LEASE, World, failure, queue, task, want, worker};
 
@@ -47,7 +47,7 @@ async fn each_call_handles_few_tasks_when_they_are_large() {
     w.advance(LEASE * 2);
     let other = Claim { worker: worker("w2"), sweep: true, ..want(100) };
     for delivery in in_many_calls(w, "reclaim", w.drain(other)).await {
-        w.settle(&delivery, Verdict::Retry { delay: hour, failure: failure("no") }).await;
+        w.settle(&delivery, Transition::Retry { delay: hour, failure: failure("no") }).await;
     }
     assert_listed(w, Status::Retrying).await;
 

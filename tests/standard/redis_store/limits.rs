@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, Verdict};
+use dtq::store::{Claim, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq_tests::{DEFAULT, Monitor, RETENTION, World, task, want, worker};
 
@@ -30,7 +30,7 @@ async fn raw_keys_nothing_of_limits_is_left_when_they_are_lifted_and_all_is_done
     )
     .await;
     while let Some(one) = held.pop() {
-        w.settle(&one, Verdict::Succeeded { result: None }).await;
+        w.settle(&one, Transition::Succeeded { result: None }).await;
         held.extend(w.claim(10).await);
     }
     assert_eq!(w.stats().await.unfinished(), 0);
@@ -42,7 +42,7 @@ async fn life(w: &World) -> Vec<String> {
     let mut monitor = Monitor::start(w.server());
     w.enqueue_many(3, || task("a")).await;
     for delivery in w.claim(3).await {
-        w.settle(&delivery, Verdict::Succeeded { result: None }).await;
+        w.settle(&delivery, Transition::Succeeded { result: None }).await;
     }
     let seen = monitor.seen(w.server());
     seen.into_iter().filter(|line| !line.starts_with("\"FCALL")).collect()

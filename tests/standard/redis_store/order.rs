@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Settlement, Verdict};
+use dtq::store::{Settlement, Transition};
 use dtq::types::Status;
 use dtq_tests::{LEASE, Monitor, TaskBuilder, World, failure, task};
 
@@ -37,38 +37,38 @@ pub(super) async fn written(w: &World, act: impl AsyncFnOnce()) -> Vec<&'static 
 }
 
 /// The same for the settlement of this task.
-async fn settled(task: TaskBuilder, verdict: Verdict) -> Vec<&'static str> {
+async fn settled(task: TaskBuilder, transition: Transition) -> Vec<&'static str> {
     let w = World::redis().await;
     let held = w.running(task).await;
     written(&w, async || {
-        w.settle(&held, verdict).await;
+        w.settle(&held, transition).await;
     })
     .await
 }
 
-fn failed() -> Verdict {
-    Verdict::Failed { failure: failure("x") }
+fn failed() -> Transition {
+    Transition::Failed { failure: failure("x") }
 }
 
-fn retry() -> Verdict {
-    Verdict::Retry { delay: Duration::from_secs(60), failure: failure("x") }
+fn retry() -> Transition {
+    Transition::Retry { delay: Duration::from_secs(60), failure: failure("x") }
 }
 
 #[tokio::test]
 async fn raw_keys_write_order_of_a_success_with_a_result() {
-    let steps = settled(task("a"), Verdict::Succeeded { result: Some("1".into()) }).await;
+    let steps = settled(task("a"), Transition::Succeeded { result: Some("1".into()) }).await;
     assert_eq!(steps, ["record", "event", "XACK", "XDEL"]);
 }
 
 #[tokio::test]
 async fn raw_keys_write_order_of_a_success_without_a_result() {
-    let steps = settled(task("a"), Verdict::Succeeded { result: None }).await;
+    let steps = settled(task("a"), Transition::Succeeded { result: None }).await;
     assert_eq!(steps, ["record", "event", "XACK", "XDEL"]);
 }
 
 #[tokio::test]
 async fn raw_keys_write_order_of_a_success_that_is_not_kept() {
-    let steps = settled(task("a").retention(Duration::ZERO), Verdict::Succeeded { result: Some("1".into()) }).await;
+    let steps = settled(task("a").retention(Duration::ZERO), Transition::Succeeded { result: Some("1".into()) }).await;
     assert_eq!(steps, ["event", "XACK", "XDEL"]);
 }
 
@@ -79,7 +79,7 @@ async fn raw_keys_write_order_of_a_retry() {
 
 #[tokio::test]
 async fn raw_keys_write_order_of_a_snooze() {
-    let steps = settled(task("a"), Verdict::Snooze { delay: Duration::from_secs(60) }).await;
+    let steps = settled(task("a"), Transition::Snooze { delay: Duration::from_secs(60) }).await;
     assert_eq!(steps, ["record", "event", "due time", "XACK", "XDEL"]);
 }
 
@@ -95,24 +95,24 @@ async fn raw_keys_write_order_of_a_failure_without_a_dead_letter() {
 
 #[tokio::test]
 async fn raw_keys_write_order_of_a_cancellation_by_the_handler() {
-    let steps = settled(task("a"), Verdict::Cancelled { reason: "moot".into() }).await;
+    let steps = settled(task("a"), Transition::Cancelled { reason: "moot".into() }).await;
     assert_eq!(steps, ["record", "event", "XACK", "XDEL"]);
 }
 
 #[tokio::test]
 async fn raw_keys_write_order_of_a_cancellation_that_is_obeyed() {
-    for verdict in [Verdict::Cancelled { reason: "withdrawn".into() }, retry(), Verdict::Release] {
+    for transition in [Transition::Cancelled { reason: "withdrawn".into() }, retry(), Transition::Release] {
         let w = World::redis().await;
         let held = w.running(task("a")).await;
         w.cancel(&held.lease.task_id).await;
-        let steps = written(&w, async || w.settle_to(&held, verdict.clone(), Status::Cancelled).await).await;
-        assert_eq!(steps, ["record", "event", "XACK", "XDEL"], "{verdict:?}");
+        let steps = written(&w, async || w.settle_to(&held, transition.clone(), Status::Cancelled).await).await;
+        assert_eq!(steps, ["record", "event", "XACK", "XDEL"], "{transition:?}");
     }
 }
 
 #[tokio::test]
 async fn raw_keys_write_order_of_a_release() {
-    let steps = settled(task("a"), Verdict::Release).await;
+    let steps = settled(task("a"), Transition::Release).await;
     assert_eq!(steps, ["entry", "record", "event", "XACK", "XDEL"], "the new entry is there before the old one goes");
 }
 
@@ -164,11 +164,11 @@ async fn raw_keys_acknowledgements_of_a_batch_come_after_every_other_write() {
     let w = World::redis().await;
     w.enqueue_many(6, || task("a")).await;
     let deliveries = w.claim(6).await;
-    let verdicts = [retry(), failed(), Verdict::Succeeded { result: Some("1".into()) }];
+    let transitions = [retry(), failed(), Transition::Succeeded { result: Some("1".into()) }];
     let settlements: Vec<_> = deliveries
         .into_iter()
-        .zip(verdicts.into_iter().cycle())
-        .map(|(delivery, verdict)| Settlement { delivery, verdict })
+        .zip(transitions.into_iter().cycle())
+        .map(|(delivery, transition)| Settlement { delivery, transition })
         .collect();
     let steps = written(&w, async || drop(w.store().settle(settlements).await.unwrap())).await;
     let first = steps.iter().position(|&step| step == "XACK").unwrap();
@@ -182,7 +182,7 @@ async fn raw_keys_waiting_workers_cost_the_server_almost_nothing() {
     let w = World::redis().await;
     w.claim(1).await;
     let mut monitor = Monitor::start(w.server());
-    let wait = dtq::store::Wait {
+    let wait = dtq::store::WaitRequest {
         queues: vec![dtq_tests::queue("default")],
         timeout: Duration::from_millis(300),
         unknown: Vec::new(),

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{
-    Advance, CancelOutcome, Claim, DUE_SCHEDULE_HIDDEN, Heartbeat, OnceEnd, OnceRequest, OnceState, RunOutcome,
-    Settled, Settlement, Store, StoreError, Suspension, Verdict,
+    AdvanceRequest, BeginOnceRequest, CancelOutcome, Claim, EndOnceRequest, Heartbeat, OnceState, RunOutcome,
+    SCHEDULE_VISIBILITY_TIMEOUT, SettleOutcome, Settlement, Store, StoreError, Suspension, TaskStore, TelemetryStore,
+    Transition,
 };
 use dtq::types::Status;
 use dtq::types::worker::WorkerInfo;
@@ -37,7 +38,7 @@ async fn raw_keys_work_continues_after_flushall() {
     let held = w.running(task("held")).await;
     let _: () = w.server().command(&["FLUSHALL"]);
     assert_works(&w).await;
-    assert_eq!(w.settle(&held, Verdict::Succeeded { result: None }).await, Settled::Stale);
+    assert_eq!(w.settle(&held, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
     assert_eq!(w.store().queues().await.unwrap(), [queue("default")], "the queue is listed again");
     assert_eq!(w.stats().await.unfinished(), 0);
 }
@@ -91,11 +92,12 @@ async fn raw_keys_a_running_task_is_not_lost_when_the_group_was_destroyed() {
 async fn raw_keys_a_workflow_runs_again_when_the_server_lost_its_last_call() {
     let w = World::redis().await;
     let held = w.running(task("workflow")).await;
-    let advance = |known| Advance { lease: held.lease.clone(), known, entries: vec!["{}".into()], steps: vec![] };
+    let advance =
+        |known| AdvanceRequest { lease: held.lease.clone(), known, entries: vec!["{}".into()], steps: vec![] };
     assert!(w.store().advance(advance(0)).await.unwrap());
     // `advance(1)` reached only the former primary.
     assert!(!w.store().advance(advance(2)).await.unwrap(), "the history has a gap");
-    w.settle(&held, Verdict::Suspend(Suspension { until: None, seen: 0, known: 2, waits_for: "step".into() })).await;
+    w.settle(&held, Transition::Suspend(Suspension { until: None, seen: 0, known: 2, waits_for: "step".into() })).await;
     assert_eq!(w.claim_one().await.lease.task_id, held.lease.task_id);
 }
 
@@ -105,7 +107,7 @@ async fn raw_keys_a_waiter_outlives_flushall() {
     let store = w.store();
     let waiter = tokio::spawn(async move {
         eventually("a task arrives", || async {
-            let wait = dtq::store::Wait {
+            let wait = dtq::store::WaitRequest {
                 queues: vec![queue("default")],
                 timeout: Duration::from_secs(60),
                 unknown: Vec::new(),
@@ -160,7 +162,7 @@ async fn raw_keys_a_run_that_a_full_server_refused_fires_later_and_once() {
     assert_refused(&error, "run_schedule", "OOM");
     assert_eq!(w.stats().await.queued, 0);
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "0"]);
-    w.advance(DUE_SCHEDULE_HIDDEN);
+    w.advance(SCHEDULE_VISIBILITY_TIMEOUT);
     assert!(matches!(w.run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await, RunOutcome::Applied(_)));
     assert_eq!(w.ready().await.len(), 1);
     assert!(w.nothing_is_due().await);
@@ -170,20 +172,20 @@ async fn raw_keys_a_run_that_a_full_server_refused_fires_later_and_once() {
 async fn raw_keys_a_retry_is_not_lost_when_memory_runs_out() {
     let w = world_with_work().await;
     let held = w.running(task("a")).await;
-    let verdict = Verdict::Retry { delay: Duration::ZERO, failure: failure("x") };
+    let transition = Transition::Retry { delay: Duration::ZERO, failure: failure("x") };
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
-    let settlement = Settlement { delivery: held.clone(), verdict: verdict.clone() };
+    let settlement = Settlement { delivery: held.clone(), transition: transition.clone() };
     let first = w.store().settle(vec![settlement]).await;
     let status = w.status(&held.lease.task_id).await;
     match first {
-        Ok(answers) => assert_eq!((answers[0], status), (Settled::Applied(Status::Retrying), Status::Retrying)),
+        Ok(answers) => assert_eq!((answers[0], status), (SettleOutcome::Applied(Status::Retrying), Status::Retrying)),
         Err(error) => {
             assert_refused(&error, "settle", "OOM");
             assert_eq!(status, Status::Running, "a refused call changes nothing");
         }
     }
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "0"]);
-    assert_eq!(w.settle(&held, verdict).await, Settled::Applied(Status::Retrying));
+    assert_eq!(w.settle(&held, transition).await, SettleOutcome::Applied(Status::Retrying));
     assert_eq!(w.claim_one().await.lease.attempt, 2);
 }
 
@@ -192,13 +194,13 @@ async fn raw_keys_a_success_is_not_half_written_when_memory_runs_out() {
     let w = world_with_work().await;
     let held = w.running(task("a")).await;
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
-    let verdict = Verdict::Succeeded { result: Some("1".into()) };
-    let settlement = Settlement { delivery: held.clone(), verdict: verdict.clone() };
+    let transition = Transition::Succeeded { result: Some("1".into()) };
+    let settlement = Settlement { delivery: held.clone(), transition: transition.clone() };
     if w.store().settle(vec![settlement]).await.is_err() {
         assert_eq!(w.status(&held.lease.task_id).await, Status::Running);
     }
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "0"]);
-    assert_eq!(w.settle(&held, verdict).await, Settled::Applied(Status::Succeeded));
+    assert_eq!(w.settle(&held, transition).await, SettleOutcome::Applied(Status::Succeeded));
     assert_eq!(w.stats().await.succeeded, 2);
 }
 
@@ -210,7 +212,7 @@ async fn raw_keys_tasks_are_cancelled_and_report_progress_when_memory_runs_out()
     w.report_everything(&held).await;
     assert_eq!(w.cancel(&waits).await, CancelOutcome::Cancelled, "cancelling frees memory");
     assert_eq!(w.cancel(&held.lease.task_id).await, CancelOutcome::Requested);
-    w.settle_to(&held, Verdict::Release, Status::Cancelled).await;
+    w.settle_to(&held, Transition::Release, Status::Cancelled).await;
 }
 
 #[tokio::test]
@@ -219,10 +221,10 @@ async fn raw_keys_work_that_is_done_once_continues_when_memory_runs_out() {
     let held = w.running(task("a")).await;
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
     let (lease, key) = (held.lease.clone(), "k".to_owned());
-    let state = w.store().begin_once(OnceRequest { lease: lease.clone(), key: key.clone(), run: 1 }).await;
+    let state = w.store().begin_once(BeginOnceRequest { lease: lease.clone(), key: key.clone(), run: 1 }).await;
     assert_eq!(state.unwrap(), OnceState::Begun, "a task that cannot continue never frees its memory");
     let done = Some(("1".into(), Duration::from_secs(60)));
-    assert!(w.store().end_once(OnceEnd { lease, key, run: 1, done }).await.unwrap());
+    assert!(w.store().end_once(EndOnceRequest { lease, key, run: 1, done }).await.unwrap());
     w.succeed(&held).await;
 }
 
@@ -232,7 +234,7 @@ async fn raw_keys_a_workflow_starts_steps_in_a_new_queue_when_memory_runs_out() 
     let held = w.running(task("workflow")).await;
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
     let steps = vec![task("step").queue("steps").build()];
-    let advance = Advance { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps };
+    let advance = AdvanceRequest { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps };
     assert!(w.store().advance(advance).await.unwrap(), "a workflow that cannot continue never frees its memory");
     assert!(w.store().queues().await.unwrap().contains(&queue("steps")));
     assert_eq!(w.claim_with(Claim { queue: queue("steps"), ..want(1) }).await.deliveries.len(), 1);
@@ -250,7 +252,7 @@ async fn raw_keys_a_queue_that_takes_no_sign_of_life_does_not_silence_a_worker_i
         w.advance(silence / 5);
         let reader = WorkerInfo { queues: vec![queue("another"), queue("default")], ..info("w1") };
         let holding = reader.queues.clone();
-        w.store().heartbeat(Heartbeat { worker: reader, ttl: silence, holding }).await.unwrap_err();
+        w.store().heartbeat(Heartbeat::new(reader, silence, holding)).await.unwrap_err();
         w.beat(info("w2"), silence).await;
     }
     assert!(w.claim_with(wish("w2")).await.deliveries.is_empty());
@@ -265,7 +267,7 @@ async fn raw_keys_a_read_only_server_is_a_transient_refusal() {
     let _: () = w.server().command(&["REPLICAOF", "127.0.0.1", "1"]);
     assert_refused(&w.store().enqueue(vec![task("a").build()]).await.unwrap_err(), "enqueue", "READONLY");
     assert_refused(&w.store().claim(want(1)).await.unwrap_err(), "claim", "READONLY");
-    let settlement = Settlement { delivery: held.clone(), verdict: Verdict::Release };
+    let settlement = Settlement { delivery: held.clone(), transition: Transition::Release };
     assert_refused(&w.store().settle(vec![settlement]).await.unwrap_err(), "settle", "READONLY");
     let _: () = w.server().command(&["REPLICAOF", "NO", "ONE"]);
     w.succeed(&held).await;
@@ -284,7 +286,7 @@ async fn raw_keys_too_few_replicas_are_a_transient_refusal() {
 #[tokio::test]
 async fn raw_keys_a_server_that_does_not_reply_is_a_timeout_and_its_late_replies_are_ignored() {
     let server = RedisServer::start();
-    let options = RedisOptions { response_timeout: Duration::from_millis(300), ..RedisOptions::default() };
+    let options = RedisOptions::default().response_timeout(Duration::from_millis(300));
     let store = RedisStore::connect(&server.url(), options).unwrap();
     store.enqueue(vec![task("a").build()]).await.unwrap();
     server.pause();
@@ -307,7 +309,7 @@ async fn raw_keys_a_server_that_is_gone_is_unreachable_for_now() {
     drop(server);
     let error = promptly("the call gives up", store.enqueue(vec![task("a").build()])).await.unwrap_err();
     // The first copy may have reached the server.
-    let cause = if let StoreError::Partly(cause) = &error { cause } else { &error };
+    let cause = if let StoreError::PartiallyApplied(cause) = &error { cause } else { &error };
     assert!(matches!(cause, StoreError::Unreachable { .. }) && error.is_transient(), "{error:?}");
     assert!(error.to_string().contains(&port.to_string()), "it names the address: {error}");
 }

@@ -1,7 +1,7 @@
 //! Server settings that users should know of, and passwords that must not be shown.
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{Enqueued, Store, StoreError};
+use dtq::store::{EnqueueOutcome, Store, StoreError, TaskStore};
 use dtq_tests::{RedisServer, promptly, task, want, worker_rights};
 
 fn store(url: &str) -> RedisStore {
@@ -15,9 +15,9 @@ async fn raw_keys_a_server_that_may_evict_tasks_is_refused() {
         let error = store(&server.url()).probe().await.unwrap_err();
         assert!(matches!(error, StoreError::Unusable { .. }) && !error.is_transient(), "{error:?}");
         assert!(error.to_string().contains(policy) && error.to_string().contains("noeviction"), "{error}");
-        let options = RedisOptions { allow_eviction: true, ..RedisOptions::default() };
+        let options = RedisOptions::default().allow_eviction(true);
         let warnings = RedisStore::connect(&server.url(), options).unwrap().probe().await.unwrap();
-        assert!(warnings.iter().any(|warning| warning.0.contains(policy)), "{warnings:?}");
+        assert!(warnings.iter().any(|warning| warning.message.contains(policy)), "{warnings:?}");
     }
 }
 
@@ -31,7 +31,7 @@ async fn raw_keys_a_server_that_evicts_only_what_expires_is_accepted() {
 async fn raw_keys_a_server_without_persistence_is_warned_of() {
     let server = RedisServer::start();
     let warnings = store(&server.url()).probe().await.unwrap();
-    assert!(warnings.iter().any(|warning| warning.0.contains("appendonly")), "{warnings:?}");
+    assert!(warnings.iter().any(|warning| warning.message.contains("appendonly")), "{warnings:?}");
 }
 
 #[tokio::test]
@@ -111,7 +111,7 @@ async fn raw_keys_a_wrong_password_is_final_and_the_right_one_works() {
     assert!(matches!(error, StoreError::Unusable { .. }), "{error:?}");
     let right = store(&server.url_as(":open%20sesame"));
     right.probe().await.unwrap();
-    assert!(matches!(right.enqueue(vec![task("a").build()]).await.unwrap()[..], [Enqueued::New(_)]));
+    assert!(matches!(right.enqueue(vec![task("a").build()]).await.unwrap()[..], [EnqueueOutcome::New(_)]));
 }
 
 #[tokio::test]

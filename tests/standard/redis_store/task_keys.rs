@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::Verdict;
+use dtq::store::Transition;
 use dtq::types::{Idempotency, Status, Unique, Until};
 use dtq_tests::{LEASE, TaskBuilder, World, failure, task};
 
@@ -53,36 +53,36 @@ async fn raw_keys_only_a_period_has_a_time_to_live() {
 async fn raw_keys_nothing_is_left_of_keys_of_tasks_that_are_not_kept() {
     let w = World::redis().await;
     let held = w.running(keyed().retention(Duration::ZERO)).await;
-    w.settle(&held, Verdict::Succeeded { result: None }).await;
+    w.settle(&held, Transition::Succeeded { result: None }).await;
     let left: Vec<_> =
         w.server().keys().into_iter().filter(|key| key.contains("idem") || key.contains("uniq")).collect();
     assert_eq!(left, [""; 0]);
 }
 
 /// The steps that write the end of a task, with its keys.
-async fn steps(task: TaskBuilder, verdict: Verdict) -> Vec<&'static str> {
+async fn steps(task: TaskBuilder, transition: Transition) -> Vec<&'static str> {
     let w = World::redis().await;
     let held = w.running(task).await;
     written(&w, async || {
-        w.settle(&held, verdict).await;
+        w.settle(&held, transition).await;
     })
     .await
 }
 
 #[tokio::test]
 async fn raw_keys_write_order_of_ends_with_keys() {
-    let succeeded = || Verdict::Succeeded { result: Some("1".into()) };
+    let succeeded = || Transition::Succeeded { result: Some("1".into()) };
     let keys = ["unique key", "idempotency key"];
     let ending = |before: &[&'static str]| [before, &keys, &["XACK", "XDEL"]].concat();
     assert_eq!(steps(keyed(), succeeded()).await, ending(&["record", "event"]));
     let not_kept = steps(keyed().retention(Duration::ZERO), succeeded()).await;
     assert_eq!(not_kept, ending(&["event"]));
-    let failed = || Verdict::Failed { failure: failure("x") };
+    let failed = || Transition::Failed { failure: failure("x") };
     assert_eq!(steps(keyed(), failed()).await, ending(&["dead letter", "record", "event"]));
     assert_eq!(steps(keyed().no_dead_letter(), failed()).await, ending(&["record", "event"]));
-    let dropped = Verdict::Cancelled { reason: "x".into() };
+    let dropped = Transition::Cancelled { reason: "x".into() };
     assert_eq!(steps(keyed(), dropped).await, ending(&["record", "event"]));
-    let retry = Verdict::Retry { delay: Duration::from_secs(60), failure: failure("x") };
+    let retry = Transition::Retry { delay: Duration::from_secs(60), failure: failure("x") };
     assert_eq!(steps(keyed(), retry).await, ["record", "event", "due time", "XACK", "XDEL"]);
 }
 

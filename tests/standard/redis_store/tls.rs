@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{Enqueued, Store, StoreError};
+use dtq::store::{EnqueueOutcome, Store, StoreError, TaskStore};
 use dtq_tests::{Desk, PATIENCE, Program, RedisServer, certificate, eventually, run, task};
 use futures_util::future::join_all;
 
@@ -16,7 +16,7 @@ fn options(files: &[(&str, &str)]) -> String {
 
 /// The error of a connection that cannot be opened.
 async fn problem(url: &str, connect_timeout: Duration) -> StoreError {
-    match RedisStore::connect(url, RedisOptions { connect_timeout, ..RedisOptions::default() }) {
+    match RedisStore::connect(url, RedisOptions::default().connect_timeout(connect_timeout)) {
         Ok(store) => store.probe().await.unwrap_err(),
         Err(error) => error,
     }
@@ -90,12 +90,12 @@ async fn a_worker_works_before_and_after_a_restart_of_its_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_payloads_of_many_calls_arrive() {
     let server = RedisServer::start_tls("server", &[]);
-    let options = RedisOptions { response_timeout: PATIENCE, ..RedisOptions::default() };
+    let options = RedisOptions::default().response_timeout(PATIENCE);
     let store = RedisStore::connect(&server.worker_url(), options).unwrap();
     let stored = join_all((0..32).map(async |n: u8| {
         let payload = Bytes::from(vec![n; 1 << 20]);
         let answer = store.enqueue(vec![task("a").payload(payload.clone()).build()]).await.unwrap().remove(0);
-        let Enqueued::New(id) = answer else { panic!("{answer:?}") };
+        let EnqueueOutcome::New(id) = answer else { panic!("{answer:?}") };
         (id, payload)
     }));
     join_all(stored.await.into_iter().map(async |(id, payload)| {

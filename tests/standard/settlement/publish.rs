@@ -1,6 +1,6 @@
 //! Publishing messages for other programs.
 
-use dtq::publish::{Destination, Outgoing, Published, Publisher};
+use dtq::publish::{Destination, OutgoingMessage, PublishReceipt, Publisher};
 use dtq::types::subscriber::SubscriptionForm;
 
 use super::bench::{reading, stream, with};
@@ -10,16 +10,17 @@ use super::{Bench, KEY};
 async fn stream_list_and_channel_get_what_is_published() {
     let bench = Bench::new();
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
-    let order = Outgoing::json(Destination::stream("s"), &serde_json::json!({"id": 17})).unwrap().header("trace", "7");
+    let order =
+        OutgoingMessage::json(Destination::stream("s"), &serde_json::json!({"id": 17})).unwrap().header("trace", "7");
     let answer = publisher.publish(order).await.unwrap();
-    assert!(matches!(&answer, Published::Entry(id) if id.contains('-')), "{answer:?}");
+    assert!(matches!(&answer, PublishReceipt::Entry(id) if id.contains('-')), "{answer:?}");
     assert_eq!(bench.entries("s"), [["payload", "{\"id\":17}", "h:trace", "7"]]);
-    let fields = Outgoing::fields(Destination::stream("f"), [("order", "17"), ("cents", "500")]);
+    let fields = OutgoingMessage::fields(Destination::stream("f"), [("order", "17"), ("cents", "500")]);
     publisher.publish(fields).await.unwrap();
     assert_eq!(bench.entries("f"), [["order", "17", "cents", "500"]]);
     for (n, text) in ["a", "b"].into_iter().enumerate() {
-        let answer = publisher.publish(Outgoing::text(Destination::list("l"), text)).await.unwrap();
-        assert_eq!(answer, Published::Length(n as u64 + 1));
+        let answer = publisher.publish(OutgoingMessage::text(Destination::list("l"), text)).await.unwrap();
+        assert_eq!(answer, PublishReceipt::Length(n as u64 + 1));
     }
     assert_eq!(bench.list("l"), ["b", "a"]);
 }
@@ -37,10 +38,10 @@ async fn sharded_without_a_subscriber_answers_0() {
 async fn assert_counts_receivers(form: SubscriptionForm, to: Destination) {
     let bench = Bench::new();
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
-    let message = || Outgoing::text(to.clone(), "ack 9 received");
-    assert_eq!(publisher.publish(message()).await.unwrap(), Published::Receivers(0));
+    let message = || OutgoingMessage::text(to.clone(), "ack 9 received");
+    assert_eq!(publisher.publish(message()).await.unwrap(), PublishReceipt::Receivers(0));
     let worker = bench.worker(reading(form, KEY)).await;
-    assert_eq!(publisher.publish(message()).await.unwrap(), Published::Receivers(1));
+    assert_eq!(publisher.publish(message()).await.unwrap(), PublishReceipt::Receivers(1));
     bench.handled("ack 9 received #1").await;
     assert!(worker.stop().await.drained);
 }
@@ -50,7 +51,7 @@ async fn stream_batches_take_a_round_trip_per_128() {
     let bench = Bench::new();
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
     let worker = bench.worker(stream()).await;
-    let many = (0..300).map(|n| Outgoing::text(Destination::stream(KEY), format!("ack 9 {n}")));
+    let many = (0..300).map(|n| OutgoingMessage::text(Destination::stream(KEY), format!("ack 9 {n}")));
     assert_eq!(publisher.publish_all(many).await.unwrap().len(), 300);
     bench.handled("ack 9 299 #1").await;
     bench.settled().await;
@@ -63,7 +64,8 @@ async fn transaction_takes_all_or_nothing() {
     let bench = Bench::new();
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
     let mut monitor = bench.monitor();
-    let both = || [Outgoing::text(Destination::stream("s"), "a"), Outgoing::text(Destination::list("l"), "b")];
+    let both =
+        || [OutgoingMessage::text(Destination::stream("s"), "a"), OutgoingMessage::text(Destination::list("l"), "b")];
     publisher.transaction(both()).await.unwrap();
     let seen = monitor.seen(&bench.server);
     let order: Vec<_> = ["MULTI", "XADD", "LPUSH", "EXEC"]
@@ -84,7 +86,7 @@ async fn list_headers_of_a_publisher_reach_the_handler() {
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
     let worker =
         bench.worker(with(reading(SubscriptionForm::List, KEY), |def| def.ordered_by = Some("{customer}"))).await;
-    let message = Outgoing::text(Destination::list(KEY), "ack 9 with a header").header("customer", "a: b\n%");
+    let message = OutgoingMessage::text(Destination::list(KEY), "ack 9 with a header").header("customer", "a: b\n%");
     publisher.publish(message).await.unwrap();
     bench.handled("ack 9 with a header #1").await;
     assert!(worker.stop().await.drained);
@@ -94,8 +96,8 @@ async fn list_headers_of_a_publisher_reach_the_handler() {
 async fn what_a_destination_cannot_take_is_refused_and_nothing_is_sent() {
     let bench = Bench::new();
     let publisher = Publisher::connect(&bench.server.url()).unwrap();
-    let wrong = Outgoing::fields(Destination::list("l"), [("a", "b")]);
-    let right = Outgoing::text(Destination::list("l"), "x");
+    let wrong = OutgoingMessage::fields(Destination::list("l"), [("a", "b")]);
+    let right = OutgoingMessage::text(Destination::list("l"), "x");
     let error = publisher.publish_all([right, wrong]).await.unwrap_err().to_string();
     assert!(error.contains("only a stream's entry has fields"), "{error}");
     assert!(bench.server.keys().is_empty());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::messages::{Ending, Inbox, Settling};
+use dtq::store::messages::{AckOutcome, Consumer, Disposition};
 use dtq::types::Incoming;
 use dtq::types::worker::WorkerId;
 use dtq::{Client, WorkerConfig};
@@ -163,12 +163,12 @@ async fn reliable_list_is_settled_by_hand_once() {
 }
 
 /// Returns a consumer that does only what the test tells it to.
-fn consumer(bench: &Bench) -> Arc<dyn Inbox> {
+fn consumer(bench: &Bench) -> Arc<dyn Consumer> {
     let client = Client::connect(&bench.server.messages_url()).unwrap();
     client.store().broker().unwrap().open(&reliable(IDLE), &WorkerId::random())
 }
 
-async fn read_one(consumer: &dyn Inbox) -> Incoming {
+async fn read_one(consumer: &dyn Consumer) -> Incoming {
     let mut messages = consumer.read(1, Duration::from_millis(1)).await.unwrap();
     assert_eq!(messages.len(), 1);
     messages.remove(0)
@@ -182,14 +182,14 @@ async fn reliable_list_stale_ack_does_not_settle_an_equal_value() {
     bench.push("x");
     let stale = read_one(&*frozen).await;
     bench.server.advance(IDLE + Duration::from_secs(1));
-    assert_eq!(other.tidy().await.unwrap().recovered, 1);
+    assert_eq!(other.clean_up().await.unwrap().recovered, 1);
     let recovered = read_one(&*other).await;
-    assert_eq!(other.settle(&recovered, &Ending::Ack).await.unwrap(), Settling::Done);
+    assert_eq!(other.settle(&recovered, &Disposition::Ack).await.unwrap(), AckOutcome::Done);
 
     bench.push("x");
     let second = read_one(&*frozen).await;
-    assert_eq!(frozen.settle(&stale, &Ending::Ack).await.unwrap(), Settling::Lost);
-    assert_eq!(frozen.settle(&second, &Ending::Retry).await.unwrap(), Settling::Done);
+    assert_eq!(frozen.settle(&stale, &Disposition::Ack).await.unwrap(), AckOutcome::Lost);
+    assert_eq!(frozen.settle(&second, &Disposition::Retry).await.unwrap(), AckOutcome::Done);
     assert_eq!(bench.list(KEY), ["dtq/1\ndtq-retries: 1\n\nx"]);
 }
 
@@ -201,9 +201,9 @@ async fn reliable_list_repeated_ack_does_not_settle_an_equal_value() {
     bench.push("x");
     let first = read_one(&*consumer).await;
     let second = read_one(&*consumer).await;
-    assert_eq!(consumer.settle(&first, &Ending::Ack).await.unwrap(), Settling::Done);
-    assert_eq!(consumer.settle(&first, &Ending::Ack).await.unwrap(), Settling::Lost);
-    assert_eq!(consumer.settle(&second, &Ending::Retry).await.unwrap(), Settling::Done);
+    assert_eq!(consumer.settle(&first, &Disposition::Ack).await.unwrap(), AckOutcome::Done);
+    assert_eq!(consumer.settle(&first, &Disposition::Ack).await.unwrap(), AckOutcome::Lost);
+    assert_eq!(consumer.settle(&second, &Disposition::Retry).await.unwrap(), AckOutcome::Done);
     assert_eq!(bench.list(KEY).len(), 1);
 }
 
@@ -223,7 +223,7 @@ async fn reliable_list_repeats_a_delivery_whose_reply_was_lost() {
     let next = read_one(&*consumer).await;
     assert_eq!([&repeated.raw, &next.raw], ["x", "y"]);
     for message in [first, repeated, next] {
-        assert_eq!(consumer.settle(&message, &Ending::Ack).await.unwrap(), Settling::Done);
+        assert_eq!(consumer.settle(&message, &Disposition::Ack).await.unwrap(), AckOutcome::Done);
     }
     done(&bench).await;
 }
@@ -235,13 +235,13 @@ async fn reliable_list_repeats_a_delivery_whose_settlement_a_failover_lost() {
     bench.push("x");
     let first = read_one(&*consumer).await;
     let processing = processing(&bench).unwrap();
-    consumer.settle(&first, &Ending::Ack).await.unwrap();
+    consumer.settle(&first, &Disposition::Ack).await.unwrap();
     // The state of a replica that has not received the settlement.
     bench.server.command::<()>(&["LPUSH", &processing, "x"]);
     bench.server.command::<()>(&["HSET", &processing.replace("processing", "deliveries"), "1", "x"]);
 
     let repeated = read_one(&*consumer).await;
-    assert_eq!(consumer.settle(&repeated, &Ending::Ack).await.unwrap(), Settling::Done);
+    assert_eq!(consumer.settle(&repeated, &Disposition::Ack).await.unwrap(), AckOutcome::Done);
     done(&bench).await;
 }
 

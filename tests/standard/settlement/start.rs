@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::publish::{Destination, Outgoing, Publisher};
+use dtq::publish::{Destination, OutgoingMessage, Publisher};
 use dtq::types::subscriber::{DelayedRetry, SubscriberDef, SubscriptionForm};
 use dtq::{App, Client, Worker, WorkerConfig, WorkerError};
 
@@ -107,7 +107,7 @@ async fn stream_list_and_channel_are_read_over_tls() {
         (reading(SubscriptionForm::Channel, "news"), Destination::channel("news")),
     ] {
         let worker = bench.worker(def).await;
-        publisher.publish(Outgoing::text(to, def.source)).await.unwrap();
+        publisher.publish(OutgoingMessage::text(to, def.source)).await.unwrap();
         bench.handled(&format!("{} #1", def.source)).await;
         assert!(worker.stop().await.drained);
     }

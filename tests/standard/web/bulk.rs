@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Settlement, Verdict};
+use dtq::store::{Settlement, Transition};
 use dtq_tests::{failure, want};
 
 use super::*;
@@ -13,7 +13,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn fail_all(w: &World, message: &str) -> Vec<TaskId> {
     let deliveries = w.drain(want(128)).await;
     let ids = deliveries.iter().map(|delivery| delivery.lease.task_id.clone()).collect();
-    let failed = |delivery| Settlement { delivery, verdict: Verdict::Failed { failure: failure(message) } };
+    let failed = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure(message) } };
     w.store().settle(deliveries.into_iter().map(failed).collect()).await.unwrap();
     ids
 }

@@ -179,7 +179,7 @@ async fn a_stored_definition_gives_options_and_demands_keys(w: &World) {
     let definition = eventually("the definition", stored).await.replace("web_order", "remote");
     worker.stop().await;
     for json in ["an earlier version".to_owned(), definition] {
-        w.store().define([("remote".to_owned(), json)].into()).await.unwrap();
+        w.store().store_definitions([("remote".to_owned(), json)].into()).await.unwrap();
     }
     assert!(api.get("/definitions").await["items"].as_array().unwrap().iter().any(|it| it["name"] == "remote"));
     let call = json!({ "task": "remote", "payload": { "shop": "3", "order": 17 } });

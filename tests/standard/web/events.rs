@@ -39,8 +39,8 @@ async fn a_stream_begins_now_and_continues_after_its_last_id(w: &World) {
 
 async fn dropped_events_are_a_gap(w: &World) {
     let client = match w.place() {
-        url if url.contains("://") => Client::redis(&url, dtq::RedisOptions { event_log: 10, ..Default::default() }),
-        file => Client::sqlite(file, dtq::SqliteOptions { event_log: 10, ..Default::default() }),
+        url if url.contains("://") => Client::redis(&url, dtq::RedisOptions::default().event_log_size(10)),
+        file => Client::sqlite(file, dtq::SqliteOptions::default().event_log_size(10)),
     };
     let api = Api::of(client.unwrap()).await;
     web_number::enqueue(1).on(&api.client).await.unwrap();

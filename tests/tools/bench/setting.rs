@@ -106,7 +106,7 @@ fn open(args: &Args, file: &Path) -> Result<Client, StoreError> {
         Persistence::Always => Synchronous::Full,
         Persistence::Everysec | Persistence::None => Synchronous::Normal,
     };
-    Client::sqlite(file, SqliteOptions { synchronous, ..SqliteOptions::default() })
+    Client::sqlite(file, SqliteOptions::default().synchronous(synchronous))
 }
 
 const FILE: &str = "bench.db";

@@ -1,7 +1,6 @@
 //! Checks turns and rates with the event log, which has the order and the times of all claims.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
 
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{QueueName, TaskId};
@@ -44,7 +43,7 @@ impl Starts {
         let (mut after, mut not_before, mut at) = (EventCursor::start(), 0, 0);
         loop {
             let queues = vec![QueueName::new(LIMITED)?];
-            let page = client.events(EventQuery { queues, after, limit: 1_000, wait: Duration::ZERO }).await?;
+            let page = client.events(EventQuery::new(queues, after)).await?;
             if page.events.is_empty() {
                 break;
             }

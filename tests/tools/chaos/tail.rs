@@ -47,7 +47,7 @@ async fn read(client: Client, queues: Vec<QueueName>, last: Arc<AtomicBool>) -> 
     loop {
         let finish = last.load(Ordering::Acquire);
         let wait = Duration::from_millis(200);
-        let query = EventQuery { queues: queues.clone(), after: after.clone(), limit: 1_000, wait };
+        let query = EventQuery::new(queues.clone(), after.clone()).wait(wait);
         match client.events(query).await {
             Ok(page) => {
                 if finish && page.events.is_empty() {

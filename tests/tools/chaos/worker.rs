@@ -59,13 +59,15 @@ pub(crate) fn open(url: &str, normal: bool) -> Result<Client, StoreError> {
     match url.strip_prefix("sqlite:") {
         Some(path) => {
             let synchronous = if normal { Synchronous::Normal } else { Synchronous::Full };
-            let options = SqliteOptions { synchronous, event_log: 10_000_000, ..SqliteOptions::default() };
+            let options = SqliteOptions::default().synchronous(synchronous).event_log_size(10_000_000);
             Client::sqlite(path, options)
         }
         None => {
             let (response_timeout, connect_timeout) = (RESPONSE_TIMEOUT, RESPONSE_TIMEOUT);
-            let options =
-                RedisOptions { response_timeout, connect_timeout, event_log: 1 << 17, ..RedisOptions::default() };
+            let options = RedisOptions::default()
+                .response_timeout(response_timeout)
+                .connect_timeout(connect_timeout)
+                .event_log_size(1 << 17);
             Client::redis(url, options)
         }
     }

@@ -53,5 +53,5 @@ pub(crate) fn connect(plan: &Plan, url: &str) -> Result<Client, StoreError> {
     if plan.defaults || plan.store == Store::Sqlite {
         return Client::connect(url);
     }
-    Client::redis(url, RedisOptions { response_timeout: SHORT, connect_timeout: SHORT, ..RedisOptions::default() })
+    Client::redis(url, RedisOptions::default().response_timeout(SHORT).connect_timeout(SHORT))
 }

@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::internal::clock::Clock;
 use crate::internal::times::span;
 use crate::registry::Registry;
-use crate::store::{Description, StoreError};
+use crate::store::{StoreError, StoreInfo};
 use crate::types::{Timestamp, WorkerInfo};
 
 /// Clock differences above this limit are reported.
@@ -151,7 +151,7 @@ fn clock(there: Timestamp, here: Timestamp, took: Duration) -> CheckResult {
     }
 }
 
-fn settings(store: &Description) -> Option<CheckResult> {
+fn settings(store: &StoreInfo) -> Option<CheckResult> {
     let settings: Vec<_> = store.settings.iter().map(|(name, value)| format!("{name} {value}")).collect();
     (!settings.is_empty()).then(|| CheckResult::ok("settings", settings.join(", ")))
 }

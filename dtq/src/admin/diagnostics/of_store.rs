@@ -15,7 +15,7 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
     match client.check().await {
         Ok(warnings) => {
             let headline = "A setting of the store needs attention:";
-            found.extend(warnings.into_iter().map(|warning| Finding::new(Kind::Settings, headline, warning.0)));
+            found.extend(warnings.into_iter().map(|warning| Finding::new(Kind::Settings, headline, warning.message)));
             found.extend(match &overview.fleet_error {
                 Some(error) => Some(Finding::new(
                     Kind::Unavailable,
@@ -35,7 +35,7 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
 /// Detects a store that replies but rejects writes, because of a full disk, a read-only server or too few replicas.
 /// Removing a worker that does not exist is a write without effect.
 async fn rejected_writes(client: &Client, effort: Effort) -> Result<Option<Finding>, StoreError> {
-    match client.store().farewell(&WorkerId::random()).await {
+    match client.store().deregister_worker(&WorkerId::random()).await {
         Ok(()) => Ok(None),
         Err(error @ StoreError::Refused { .. }) => Ok(Some(writes_finding(error))),
         Err(error) if error.is_transient() => Err(error),

@@ -166,7 +166,12 @@ pub(crate) struct PrunedView {
 
 #[cfg(feature = "cli")]
 impl PrunedView {
-    pub(crate) fn new(queue: &QueueName, pruned: &crate::store::Pruned) -> Self {
-        Self { queue: queue.clone(), pruned: pruned.tasks, freed_bytes: pruned.freed, kept_bytes: pruned.kept }
+    pub(crate) fn new(queue: &QueueName, pruned: &crate::store::PruneReport) -> Self {
+        Self {
+            queue: queue.clone(),
+            pruned: pruned.tasks,
+            freed_bytes: pruned.freed_bytes,
+            kept_bytes: pruned.kept_bytes,
+        }
     }
 }

@@ -136,7 +136,7 @@ async fn read(
     after: EventCursor,
     wait: Duration,
 ) -> Result<EventPage, StoreError> {
-    client.events(EventQuery { queues: queues.to_vec(), after, limit: PAGE, wait }).await
+    client.events(EventQuery::new(queues.to_vec(), after).limit(PAGE).wait(wait)).await
 }
 
 type Pages = Pin<Box<dyn Stream<Item = Result<Vec<Event>, StoreError>>>>;

@@ -101,9 +101,9 @@ macro_rules! operations {
 
 operations! {
     enqueue claim may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list list_finished
-    begin_once end_once advance history steps signal pause set_limits limits beat heartbeat farewell workers
+    begin_once end_once advance history steps signal pause set_limits limits heartbeat register_worker deregister_worker workers
     declare_schedules change_schedule run_schedule schedules
-    oldest_ready add_to_series series take_sampling_turn queue_heartbeat exchange list_queue
+    oldest_ready add_to_series series try_lock_sampling exchange list_queue
 }
 
 /// The library of this version.

@@ -14,101 +14,39 @@
 //! - A worker sends its heartbeat to each queue in which it owns tasks, so that each operation only needs the keys of
 //!   one queue.
 //! - The record of a task contains the entry of its latest settlement, which distinguishes a repeated settlement from a
-//!   stale one. Without a record (retention zero), both return [`Settled::Stale`] without an event.
+//!   stale one. Without a record (retention zero), both return [`SettleOutcome::Stale`] without an event.
 //! - If a cancellation was requested and the worker settles the task with anything but success, the task is cancelled
 //!   immediately. The reply contains the status `cancelled`.
 //! - A server that is out of memory rejects new tasks, but workers can still claim and settle.
 
 mod connection;
+mod credentials;
 mod key_names;
 mod lease_token;
 mod library;
 #[cfg(feature = "subscribers")]
 mod messages;
 mod operations;
+mod options;
 mod reply;
 mod script;
 mod task_format;
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-pub use self::connection::credentials::{Credentials, CredentialsProvider};
 use self::connection::router::Router;
 use self::connection::server::Settings;
 use self::connection::url::Url;
+pub use self::credentials::{Credentials, CredentialsProvider};
 use self::key_names::Keys;
 use self::operations::{enqueue, exchange, wait};
+use self::options::DEFAULT_PREFIX;
+pub use self::options::RedisOptions;
 use super::StoreError;
 use crate::types::QueueName;
-
-const DEFAULT_PREFIX: &str = "dtq";
-
-/// Options of a [`RedisStore`].
-#[derive(Debug, Clone)]
-pub struct RedisOptions {
-    /// The prefix of all keys. Deployments with different prefixes are independent. Default: `dtq`. The `prefix` option of
-    /// the URL also sets it.
-    pub prefix: String,
-    /// The maximum wait for a reply. For commands that block, it is added to their own time limit. Default: 5 s.
-    pub response_timeout: Duration,
-    /// The maximum wait for a connection. Default: 5 s.
-    pub connect_timeout: Duration,
-    /// The approximate maximum number of entries in each event log. An entry holds the events of one transition.
-    /// Default: 4096.
-    pub event_log: usize,
-    /// Accepts a server that may evict unfinished tasks when its memory is full. Default: false.
-    pub allow_eviction: bool,
-    /// A callback for the login of each new connection, in place of a password in the URL. Sentinels do not get these
-    /// credentials. Default: none.
-    pub credentials: Option<CredentialsProvider>,
-}
-
-impl Default for RedisOptions {
-    fn default() -> Self {
-        Self {
-            prefix: DEFAULT_PREFIX.to_owned(),
-            response_timeout: Duration::from_secs(5),
-            connect_timeout: Duration::from_secs(5),
-            event_log: 4096,
-            allow_eviction: false,
-            credentials: None,
-        }
-    }
-}
-
-impl RedisOptions {
-    /// Combines the options with those of the URL. The error describes the problem and its solution.
-    fn merge(&mut self, url: &mut Url) -> Result<(), String> {
-        if let Some(prefix) = url.prefix.take() {
-            if ![DEFAULT_PREFIX, &prefix].contains(&self.prefix.as_str()) {
-                return Err(format!(
-                    "its URL has the prefix {prefix:?}, but RedisOptions has {:?}: set only one",
-                    self.prefix
-                ));
-            }
-            self.prefix = prefix;
-        }
-        if self.prefix.is_empty() || self.prefix.contains(['{', '}']) {
-            return Err(format!(
-                "the key prefix {:?} is empty or holds a brace; write one such as \"dtq\"",
-                self.prefix
-            ));
-        }
-        if let Some(credentials) = self.credentials.take() {
-            if url.address.has_password() {
-                return Err(
-                    "it has a credentials callback: remove the password or the password_file from its URL".into()
-                );
-            }
-            url.address = url.address.clone().with_credentials(Some(credentials));
-        }
-        Ok(())
-    }
-}
 
 /// A store that keeps tasks in Redis or Valkey: one server, the primary that Sentinel names, or a cluster.
 #[derive(Debug)]
@@ -144,7 +82,8 @@ impl RedisStore {
     /// contain an invalid URL.
     pub fn connect(url: &str, mut options: RedisOptions) -> Result<Self, StoreError> {
         let mut url = Url::read(url)?;
-        options.merge(&mut url).map_err(|detail| StoreError::Unusable { store: url.address.to_string(), detail })?;
+        merge_options(&mut options, &mut url)
+            .map_err(|detail| StoreError::Unusable { store: url.address.to_string(), detail })?;
         Ok(Self::on(url, options, None))
     }
 
@@ -161,4 +100,30 @@ impl RedisStore {
         let exchanges = exchange::Exchanges::new(router.clone(), keys.clone());
         Self { router, replicated, exchanges, keys, waiting, listed: Mutex::default(), senders: Default::default() }
     }
+}
+
+/// Combines the options with those of the URL. The error describes the problem and its solution.
+fn merge_options(options: &mut RedisOptions, url: &mut Url) -> Result<(), String> {
+    if let Some(prefix) = url.prefix.take() {
+        if ![DEFAULT_PREFIX, &prefix].contains(&options.prefix.as_str()) {
+            return Err(format!(
+                "its URL has the prefix {prefix:?}, but RedisOptions has {:?}: set only one",
+                options.prefix
+            ));
+        }
+        options.prefix = prefix;
+    }
+    if options.prefix.is_empty() || options.prefix.contains(['{', '}']) {
+        return Err(format!(
+            "the key prefix {:?} is empty or holds a brace; write one such as \"dtq\"",
+            options.prefix
+        ));
+    }
+    if let Some(credentials) = options.credentials.take() {
+        if url.address.has_password() {
+            return Err("it has a credentials callback: remove the password or the password_file from its URL".into());
+        }
+        url.address = url.address.clone().with_credentials(Some(credentials));
+    }
+    Ok(())
 }

@@ -83,7 +83,7 @@ impl SqliteStore {
     }
 
     fn start(place: Location, name: Arc<str>, options: SqliteOptions) -> Result<Self> {
-        let (limit, event_log) = (options.busy_timeout, options.event_log);
+        let (limit, event_log_size) = (options.busy_timeout, options.event_log_size);
         let clock = options.clock.clone();
         let signals = Arc::new(Waiters::default());
         let shared = matches!(place, Location::File(_));
@@ -99,7 +99,7 @@ impl SqliteStore {
             None
         };
         let watch = Watch { signals: Arc::clone(&signals), shared, seen: None };
-        let writer = Writer::spawn(writing, move |database| Writer::new(database, clock, watch, event_log));
+        let writer = Writer::spawn(writing, move |database| Writer::new(database, clock, watch, event_log_size));
         let writer = writer.map_err(|error| no_thread(&name, &error))?;
         Ok(Self { inner: Arc::new(Inner { name, options, signals, writer, reader }) })
     }

@@ -6,6 +6,7 @@ use crate::internal::clock::Clock;
 
 /// When a commit is written to disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum Synchronous {
     /// The store replies after the commit is on disk. A power loss loses no acknowledged call.
     #[default]
@@ -15,15 +16,20 @@ pub enum Synchronous {
     Normal,
 }
 
-/// Settings of a [`SqliteStore`](super::SqliteStore).
+/// Options of a SQLite store. Each field has a method with the same name that sets it.
+///
+/// ```
+/// let options = dtq::SqliteOptions::default().synchronous(dtq::Synchronous::Normal);
+/// ```
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct SqliteOptions {
     /// The durability of commits. Default: [`Synchronous::Full`].
     pub synchronous: Synchronous,
     /// How long a call waits for another process's write before it fails. Default: 5 seconds.
     pub busy_timeout: Duration,
     /// The approximate maximum number of events in the event log. Default: 100,000.
-    pub event_log: u64,
+    pub event_log_size: u64,
     /// The store's clock. Default: the system clock.
     pub clock: Clock,
 }
@@ -33,8 +39,34 @@ impl Default for SqliteOptions {
         Self {
             synchronous: Synchronous::default(),
             busy_timeout: Duration::from_secs(5),
-            event_log: 100_000,
+            event_log_size: 100_000,
             clock: Clock::default(),
         }
+    }
+}
+
+impl SqliteOptions {
+    /// Sets [`synchronous`](#structfield.synchronous).
+    #[must_use]
+    pub fn synchronous(self, synchronous: Synchronous) -> Self {
+        Self { synchronous, ..self }
+    }
+
+    /// Sets [`busy_timeout`](#structfield.busy_timeout).
+    #[must_use]
+    pub fn busy_timeout(self, busy_timeout: Duration) -> Self {
+        Self { busy_timeout, ..self }
+    }
+
+    /// Sets [`event_log_size`](#structfield.event_log_size).
+    #[must_use]
+    pub fn event_log_size(self, event_log_size: u64) -> Self {
+        Self { event_log_size, ..self }
+    }
+
+    /// Sets [`clock`](#structfield.clock).
+    #[must_use]
+    pub fn clock(self, clock: Clock) -> Self {
+        Self { clock, ..self }
     }
 }

@@ -43,7 +43,7 @@ CREATE TABLE tasks (
                                     -- status ends by itself: due (delayed, retrying, waiting), end of the lease (running),
                                     -- end of retention (finished)
     token         INTEGER NOT NULL, -- the number of the latest grant
-    settled       INTEGER NOT NULL, -- the verdict that ended that grant, to recognize a repeated settlement
+    settled       INTEGER NOT NULL, -- the transition that ended that grant, to recognize a repeated settlement
     attempt       INTEGER NOT NULL,
     priority      INTEGER NOT NULL,
     started_at    INTEGER NOT NULL, -- of the latest attempt; of a task in the backlog, when it got its status

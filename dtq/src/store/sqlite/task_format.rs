@@ -7,7 +7,7 @@ use rusqlite::Row;
 use rusqlite::types::Type;
 
 use super::lease_token::Token;
-use crate::store::{Report, Verdict};
+use crate::store::{Report, Transition};
 use crate::types::{
     Delivery, Lease, NewTask, Policy, Priority, QueueName, Status, TaskId, Timestamp, Unique, Until, WorkerId,
 };
@@ -392,17 +392,17 @@ fn unknown(column: usize, what: &str, code: i64) -> rusqlite::Error {
 /// The code of an unsettled grant.
 pub(crate) const OPEN: i64 = 2;
 
-/// Returns the stored code of a verdict.
-pub(crate) const fn verdict_code(verdict: &Verdict) -> i64 {
-    match verdict {
-        Verdict::Succeeded { .. } => 3,
-        Verdict::Retry { .. } => 4,
-        Verdict::Snooze { .. } => 5,
-        Verdict::Failed { .. } => 6,
-        Verdict::Cancelled { .. } => 7,
-        Verdict::Release => 8,
-        Verdict::Suspend(_) => 9,
-        Verdict::RateLimited { .. } => 10,
+/// Returns the stored code of a transition.
+pub(crate) const fn transition_code(transition: &Transition) -> i64 {
+    match transition {
+        Transition::Succeeded { .. } => 3,
+        Transition::Retry { .. } => 4,
+        Transition::Snooze { .. } => 5,
+        Transition::Failed { .. } => 6,
+        Transition::Cancelled { .. } => 7,
+        Transition::Release => 8,
+        Transition::Suspend(_) => 9,
+        Transition::RateLimited { .. } => 10,
     }
 }
 

@@ -12,8 +12,11 @@ use super::errors::Fault;
 use super::operations::enqueue;
 use super::*;
 use crate::internal::clock::{Clock, ManualClock};
-use crate::store::{CancelOutcome, CancelRequest, Verdict};
-use crate::store::{Claim, DeadLetterQuery, Enqueued, EventQuery, Settled, Settlement, Store, Wait};
+use crate::store::{
+    AdminStore, Claim, DeadLetterQuery, EnqueueOutcome, EventQuery, SettleOutcome, Settlement, TaskStore,
+    TelemetryStore, WaitRequest,
+};
+use crate::store::{CancelOutcome, CancelRequest, Transition};
 use crate::types::{By, Delivery, ErrorKind, EventCursor, EventKind, Failure, Policy, Priority, Status, Timestamp};
 use crate::types::{NewTask, QueueName, TaskId, WorkerId};
 
@@ -53,7 +56,7 @@ fn task() -> NewTask {
 /// Enqueues a task that no key and no limit keeps out.
 async fn add(store: &SqliteStore, task: NewTask) -> TaskId {
     match store.enqueue(vec![task]).await.unwrap().remove(0) {
-        Enqueued::New(id) => id,
+        EnqueueOutcome::New(id) => id,
         other => panic!("{other:?}"),
     }
 }
@@ -79,8 +82,8 @@ async fn one(store: &SqliteStore) -> Delivery {
     store.claim(claim(1)).await.unwrap().deliveries.remove(0)
 }
 
-async fn settle(store: &SqliteStore, delivery: &Delivery, verdict: Verdict) -> Settled {
-    store.settle(vec![Settlement { delivery: delivery.clone(), verdict }]).await.unwrap()[0]
+async fn settle(store: &SqliteStore, delivery: &Delivery, transition: Transition) -> SettleOutcome {
+    store.settle(vec![Settlement { delivery: delivery.clone(), transition }]).await.unwrap()[0]
 }
 
 fn by_hand() -> (SqliteStore, ManualClock) {
@@ -130,7 +133,7 @@ async fn another_handle_s_enqueue_wakes_a_waiter() {
     let scratch = Scratch::new();
     let (waiting, other) = (scratch.open(), scratch.open());
     for _ in 0..5 {
-        let wait = Wait { queues: vec![queue()], timeout: Duration::from_secs(10), unknown: Vec::new() };
+        let wait = WaitRequest { queues: vec![queue()], timeout: Duration::from_secs(10), unknown: Vec::new() };
         let waiter = tokio::spawn({
             let waiting = waiting.clone();
             async move { waiting.wait(wait).await.map(|()| Instant::now()) }
@@ -143,7 +146,10 @@ async fn another_handle_s_enqueue_wakes_a_waiter() {
         // About 3 ms as a rule; the bound leaves room for a busy machine.
         assert!(woken.saturating_duration_since(enqueued) < Duration::from_secs(1));
         let delivery = one(&waiting).await;
-        assert!(matches!(settle(&waiting, &delivery, Verdict::Succeeded { result: None }).await, Settled::Applied(_)));
+        assert!(matches!(
+            settle(&waiting, &delivery, Transition::Succeeded { result: None }).await,
+            SettleOutcome::Applied(_)
+        ));
     }
 }
 
@@ -204,22 +210,22 @@ async fn a_second_copy_of_a_settlement_is_recognised() {
     store.enqueue(vec![task()]).await.unwrap();
     let delivery = one(&store).await;
     let failure = Failure::new(ErrorKind::Error, "nul \0 inside");
-    let retry = Verdict::Retry { delay: Duration::from_secs(1), failure: failure.clone() };
+    let retry = Transition::Retry { delay: Duration::from_secs(1), failure: failure.clone() };
     for _ in 0..2 {
-        assert_eq!(settle(&store, &delivery, retry.clone()).await, Settled::Applied(Status::Retrying));
+        assert_eq!(settle(&store, &delivery, retry.clone()).await, SettleOutcome::Applied(Status::Retrying));
     }
-    assert_eq!(settle(&store, &delivery, Verdict::Release).await, Settled::Stale);
+    assert_eq!(settle(&store, &delivery, Transition::Release).await, SettleOutcome::Stale);
     clock.advance(Duration::from_secs(1));
     let second = one(&store).await;
     assert_eq!(second.lease.attempt, 2);
-    assert_eq!(settle(&store, &delivery, retry).await, Settled::Stale);
+    assert_eq!(settle(&store, &delivery, retry).await, SettleOutcome::Stale);
     let record = store.get(&delivery.lease.task_id).await.unwrap().unwrap();
     assert_eq!((record.attempts.len(), &record.attempts[0].failure), (1, &failure));
 }
 
 #[tokio::test]
 async fn the_log_is_bounded_and_read_in_pages() {
-    let options = SqliteOptions { event_log: 1_000, ..SqliteOptions::default() };
+    let options = SqliteOptions { event_log_size: 1_000, ..SqliteOptions::default() };
     let store = SqliteStore::in_memory(options).unwrap();
     for _ in 0..20 {
         store.enqueue((0..BATCH).map(|_| task()).collect()).await.unwrap();
@@ -243,7 +249,7 @@ async fn forgotten_tasks_are_unknown_and_deleted_in_time() {
     let (store, clock) = by_hand();
     let first = add(&store, task()).await;
     let delivery = one(&store).await;
-    settle(&store, &delivery, Verdict::Succeeded { result: Some(Bytes::from_static(b"1")) }).await;
+    settle(&store, &delivery, Transition::Succeeded { result: Some(Bytes::from_static(b"1")) }).await;
     assert_eq!(store.get(&first).await.unwrap().unwrap().result.unwrap(), "1");
     clock.advance(Policy::DEFAULT.retention);
     assert_eq!(store.get(&first).await.unwrap(), None);
@@ -260,7 +266,7 @@ async fn the_id_of_a_deleted_task_is_not_given_out_again() {
     let mut ids = Vec::new();
     for _ in 0..3 {
         ids.push(add(&store, NewTask { policy: policy.clone(), ..task() }).await);
-        settle(&store, &one(&store).await, Verdict::Succeeded { result: None }).await;
+        settle(&store, &one(&store).await, Transition::Succeeded { result: None }).await;
     }
     assert_eq!(ids[0].time(), ids[2].time(), "the clock stands still");
     assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
@@ -295,7 +301,7 @@ async fn a_lost_worker_s_task_is_taken_over_until_its_attempts_are_used_up() {
     clock.advance(Duration::from_secs(30));
     let second = one(&store).await;
     assert!(second.reclaimed && second.lease.attempt == 2 && second.lease.token != first.lease.token);
-    assert_eq!(settle(&store, &first, Verdict::Release).await, Settled::Stale);
+    assert_eq!(settle(&store, &first, Transition::Release).await, SettleOutcome::Stale);
     clock.advance(Duration::from_secs(30));
     assert!(store.claim(claim(1)).await.unwrap().deliveries.is_empty());
     let letters = store.dead_letters(DeadLetterQuery::first(queue(), 9)).await.unwrap().letters;
@@ -323,7 +329,7 @@ async fn a_task_that_is_set_back_holds_its_keys_again_unless_another_does() {
     let (store, clock) = by_hand();
     let keyed = || NewTask { unique: Some("u".into()), ..task().idempotent("k") };
     let first = add(&store, keyed()).await;
-    settle(&store, &one(&store).await, Verdict::Failed { failure: Failure::new(ErrorKind::Error, "x") }).await;
+    settle(&store, &one(&store).await, Transition::Failed { failure: Failure::new(ErrorKind::Error, "x") }).await;
     reassign_keys(&store, &first).await;
     // The key does not lapse any more, and the unique key is taken.
     clock.advance(Duration::from_secs(7 * 24 * 3600));

@@ -38,7 +38,7 @@ pub(super) async fn list(State(site): Shared, params: Fields) -> Reply {
             None => next = at.after(None),
         }
     }
-    Ok(page_at::<DeadLetterView>([], next, client.store().describe().await?.now, &unavailable))
+    Ok(page_at::<DeadLetterView>([], next, client.store().now().await?, &unavailable))
 }
 
 /// Counts dead letters by their error. The group with the latest one is first.
@@ -51,7 +51,7 @@ pub(super) async fn list(State(site): Shared, params: Fields) -> Reply {
 pub(super) async fn groups(State(site): Shared, params: Fields) -> Reply {
     let (queue, filter) = params.read(|it| Ok((it.take::<String>("queue")?, filters::dead_letters(it)?)))?;
     let _alone = site.reads_much.lock().await;
-    let (mut groups, mut others, now) = (Vec::new(), 0, site.client.store().describe().await?.now);
+    let (mut groups, mut others, now) = (Vec::new(), 0, site.client.store().now().await?);
     let mut unavailable = Unavailable::default();
     for queue in to_list(&site.client, queue.as_ref(), &mut unavailable).await? {
         let found = site.client.queue(&queue).dead_letters().matching(filter.clone()).groups().await;

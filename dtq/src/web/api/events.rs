@@ -65,12 +65,12 @@ pub(super) async fn list(
     let is_stream = header("accept").is_some_and(|formats| formats.contains(STREAM));
     let given = header("last-event-id").map(str::to_owned).or(params.after);
     let start = if is_stream { EventCursor::end() } else { EventCursor::start() };
-    let query = EventQuery {
-        queues: chosen(&site.client, params.queue.as_ref()).await?,
-        after: given.as_ref().map_or(start, EventCursor::from_text),
-        limit: limit(params.limit)?,
-        wait: parse_wait(params.wait.as_ref())?,
-    };
+    let query = EventQuery::new(
+        chosen(&site.client, params.queue.as_ref()).await?,
+        given.as_ref().map_or(start, EventCursor::from_text),
+    )
+    .limit(limit(params.limit)?)
+    .wait(parse_wait(params.wait.as_ref())?);
     let permit = if is_stream || !query.wait.is_zero() { Some(site.wait_permits.try_acquire(&access)?) } else { None };
     let mut reader =
         Reader { client: site.client.clone(), query, has_all_queues: params.queue.is_none(), _permit: permit };

@@ -31,7 +31,7 @@ use crate::web::{Access, Role, Site};
 )]
 pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, mut params: Fields) -> Reply {
     let client = &site.client;
-    let now = client.store().describe().await?.now;
+    let now = client.store().now().await?;
     let mut unavailable = Unavailable::default();
     if let Some(key) = params.take::<String>("idempotency_key")? {
         // Keys are built from arguments, which a reader could guess.

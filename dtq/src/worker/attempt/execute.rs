@@ -18,7 +18,7 @@ use crate::handler::ExecutionCall;
 use crate::handler::panics;
 use crate::internal::traces;
 use crate::registry::Registration;
-use crate::store::{Settlement, Verdict};
+use crate::store::{Settlement, Transition};
 use crate::task::definition::BatchOptions;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::{Backoff, Delivery, ErrorKind, Failure};
@@ -68,19 +68,19 @@ impl Executor {
         self.worker.tracker.spawn(Box::pin(async move {
             let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
             // After a panic outside of the handler, such as in a backoff function or in a destructor, the task's own
-            // backoff is not used. Without a verdict the worker would renew the lease forever.
-            let verdict = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
+            // backoff is not used. Without a transition the worker would renew the lease forever.
+            let transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
             // The receiver outlives the executor. If it did not, the lease would expire and the task would
             // run again.
-            this.finish(delivery, verdict, Some(unsettled));
+            this.finish(delivery, transition, Some(unsettled));
         }));
     }
 
-    fn finish(&self, delivery: Delivery, verdict: Verdict, unsettled: Option<UnsettledPermit>) {
+    fn finish(&self, delivery: Delivery, transition: Transition, unsettled: Option<UnsettledPermit>) {
         if let Some(task) = self.worker.registry.get(&delivery.task) {
-            self.worker.counts.ended(&delivery, task.def.name, &verdict);
+            self.worker.counts.ended(&delivery, task.def.name, &transition);
         }
-        let _ = self.finished.send(Finished { settlement: Settlement { delivery, verdict }, unsettled });
+        let _ = self.finished.send(Finished { settlement: Settlement { delivery, transition }, unsettled });
     }
 
     /// Adds a task to its batch. The first task of a batch starts it.
@@ -97,8 +97,8 @@ impl Executor {
 
     /// Returns a task that did not run to its queue, unless it was cancelled.
     fn release(&self, delivery: Delivery) {
-        let verdict = self.cancelled(&delivery).unwrap_or(Verdict::Release);
-        self.finish(delivery, verdict, None);
+        let transition = self.cancelled(&delivery).unwrap_or(Transition::Release);
+        self.finish(delivery, transition, None);
     }
 
     /// Asks the store which of these tasks may still start after they waited. None may if the worker stops first.
@@ -158,31 +158,31 @@ impl Executor {
                 continue;
             };
             let decided = panics::catch(async { self.decide(&delivery, &registration.def.backoff, ended) }).await;
-            let verdict = decided.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
-            self.finish(delivery, verdict, None);
+            let transition = decided.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
+            self.finish(delivery, transition, None);
         }
     }
 
-    /// Runs one attempt and returns its verdict.
+    /// Runs one attempt and returns its transition.
     async fn attempt(
         &self,
         delivery: &Delivery,
         token: CancellationToken,
         permit: RunningPermit,
         function: Option<FunctionPermit>,
-    ) -> Verdict {
+    ) -> Transition {
         let Some(registration) = self.worker.registry.get(&delivery.task) else {
             // Boxed to keep the future of other attempts small.
-            return Box::pin(self.worker.unknown_tasks.verdict(self.worker.store(), delivery)).await;
+            return Box::pin(self.worker.unknown_tasks.transition(self.worker.store(), delivery)).await;
         };
         // Only a redelivery after a lost reply can bring more plain functions than the claim has threads for.
         let Some(slot) = self.worker.slots.occupy(permit, registration.def.blocking, function) else {
-            return Verdict::Release;
+            return Transition::Release;
         };
         match self.run(delivery, Vec::new(), registration, token, slot).await {
             Some(ended) => self.decide(delivery, &registration.def.backoff, ended),
             // If the lease is lost, the store rejects this settlement.
-            None => self.cancelled(delivery).unwrap_or(Verdict::Release),
+            None => self.cancelled(delivery).unwrap_or(Transition::Release),
         }
     }
 
@@ -269,7 +269,7 @@ impl Executor {
 
     /// Decides the next status of a task whose attempt ended. A task whose cancellation was requested is
     /// cancelled, unless it succeeded.
-    fn decide(&self, delivery: &Delivery, backoff: &Backoff, ended: AttemptOutcome) -> Verdict {
+    fn decide(&self, delivery: &Delivery, backoff: &Backoff, ended: AttemptOutcome) -> Transition {
         let ended = self.check_result_size(ended);
         let lease = &delivery.lease;
         if !matches!(ended, AttemptOutcome::Succeeded(_))
@@ -279,10 +279,10 @@ impl Executor {
         }
 
         let failure = ended.failure().cloned();
-        let verdict = policy::decide(ended, lease.attempt, &delivery.policy, backoff, fastrand::f64());
+        let transition = policy::decide(ended, lease.attempt, &delivery.policy, backoff, fastrand::f64());
         if let Some(failure) = failure {
-            let retry_in = match &verdict {
-                Verdict::Retry { delay, .. } | Verdict::RateLimited { delay, .. } => {
+            let retry_in = match &transition {
+                Transition::Retry { delay, .. } | Transition::RateLimited { delay, .. } => {
                     Some(format_millis(*delay).to_string())
                 }
                 _ => None,
@@ -290,7 +290,7 @@ impl Executor {
             tracing::warn!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, error = ?failure.message,
                 kind = failure.kind.as_str(), max_attempts = delivery.policy.max_attempts, retry_in, "attempt failed");
         }
-        verdict
+        transition
     }
 
     /// Turns a result above `max_result` into a permanent failure, because the store might reject it.
@@ -306,12 +306,12 @@ impl Executor {
         }
     }
 
-    /// Returns the verdict for a task whose cancellation was requested. A workflow decides itself, because it cancels its
+    /// Returns the transition for a task whose cancellation was requested. A workflow decides itself, because it cancels its
     /// steps first.
-    fn cancelled(&self, delivery: &Delivery) -> Option<Verdict> {
+    fn cancelled(&self, delivery: &Delivery) -> Option<Transition> {
         if self.worker.registry.get(&delivery.task).is_some_and(|task| task.def.workflow) {
             return None;
         }
-        self.worker.leases.cancellation(&delivery.lease).map(|reason| Verdict::Cancelled { reason })
+        self.worker.leases.cancellation(&delivery.lease).map(|reason| Transition::Cancelled { reason })
     }
 }

@@ -1,7 +1,7 @@
 //! Turns the outcome of a handler into a settlement. Pure functions.
 
 use crate::internal::backoff::delay;
-use crate::store::Verdict;
+use crate::store::Transition;
 use crate::types::{Backoff, Policy};
 
 use crate::handler::batch;
@@ -9,18 +9,18 @@ use crate::task::outcome::AttemptOutcome;
 
 /// Returns how to settle a task after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of the
 /// retry delay.
-pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backoff: &Backoff, roll: f64) -> Verdict {
+pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backoff: &Backoff, roll: f64) -> Transition {
     match ended {
-        AttemptOutcome::Succeeded(result) => Verdict::Succeeded { result },
-        AttemptOutcome::Snooze(delay) => Verdict::Snooze { delay },
-        AttemptOutcome::RateLimited { delay, failure } => Verdict::RateLimited { delay, failure },
-        AttemptOutcome::Suspend(suspension) => Verdict::Suspend(suspension),
-        AttemptOutcome::Drop(reason) => Verdict::Cancelled { reason },
-        AttemptOutcome::Failed(failure) => Verdict::Failed { failure },
+        AttemptOutcome::Succeeded(result) => Transition::Succeeded { result },
+        AttemptOutcome::Snooze(delay) => Transition::Snooze { delay },
+        AttemptOutcome::RateLimited { delay, failure } => Transition::RateLimited { delay, failure },
+        AttemptOutcome::Suspend(suspension) => Transition::Suspend(suspension),
+        AttemptOutcome::Drop(reason) => Transition::Cancelled { reason },
+        AttemptOutcome::Failed(failure) => Transition::Failed { failure },
         each @ AttemptOutcome::Batch(_) => decide(batch::only(each), attempt, policy, backoff, roll),
-        AttemptOutcome::Retry { failure, .. } if attempt >= policy.max_attempts => Verdict::Failed { failure },
+        AttemptOutcome::Retry { failure, .. } if attempt >= policy.max_attempts => Transition::Failed { failure },
         AttemptOutcome::Retry { after, failure } => {
-            Verdict::Retry { delay: after.unwrap_or_else(|| delay(backoff, attempt, roll)), failure }
+            Transition::Retry { delay: after.unwrap_or_else(|| delay(backoff, attempt, roll)), failure }
         }
     }
 }
@@ -36,9 +36,9 @@ mod tests {
         AttemptOutcome::Retry { after: None, failure: Failure::new(ErrorKind::Error, "no") }
     }
 
-    fn delay_of(verdict: Verdict) -> Duration {
-        match verdict {
-            Verdict::Retry { delay, .. } => delay,
+    fn delay_of(transition: Transition) -> Duration {
+        match transition {
+            Transition::Retry { delay, .. } => delay,
             other => panic!("{other:?}"),
         }
     }
@@ -47,7 +47,7 @@ mod tests {
     fn the_last_attempt_fails_for_good() {
         let policy = Policy { max_attempts: 2, ..Policy::DEFAULT };
         assert_eq!(delay_of(decide(again(), 1, &policy, &Backoff::DEFAULT, 0.5)), Duration::from_secs(1));
-        assert!(matches!(decide(again(), 2, &policy, &Backoff::DEFAULT, 0.5), Verdict::Failed { .. }));
+        assert!(matches!(decide(again(), 2, &policy, &Backoff::DEFAULT, 0.5), Transition::Failed { .. }));
     }
 
     #[test]
@@ -58,13 +58,13 @@ mod tests {
             decide(ended, attempt, &Policy::DEFAULT, &Backoff::DEFAULT, 0.5)
         };
         assert_eq!(delay_of(decided(1)), Duration::from_secs(7200));
-        assert!(matches!(decided(5), Verdict::Failed { .. }));
+        assert!(matches!(decided(5), Transition::Failed { .. }));
     }
 
     #[test]
     fn a_snooze_uses_no_attempt() {
-        let verdict =
+        let transition =
             decide(AttemptOutcome::Snooze(Duration::from_secs(9)), 5, &Policy::DEFAULT, &Backoff::DEFAULT, 0.5);
-        assert_eq!(verdict, Verdict::Snooze { delay: Duration::from_secs(9) });
+        assert_eq!(transition, Transition::Snooze { delay: Duration::from_secs(9) });
     }
 }

@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 
 use crate::internal::failpoint;
-use crate::store::{BATCH, Result, Settled, Settlement, Verdict};
+use crate::store::{BATCH, Result, SettleOutcome, Settlement, Transition};
 use crate::types::Status;
 use crate::worker::by_queue::by_queue;
 use crate::worker::health::outage::Outage;
@@ -165,25 +165,25 @@ async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Out
     Ok(())
 }
 
-fn log(settlement: &Settlement, reply: Settled) {
+fn log(settlement: &Settlement, reply: SettleOutcome) {
     let id = &settlement.delivery.lease.task_id;
     let attempt = settlement.delivery.lease.attempt;
     let task = settlement.delivery.task.as_str();
     match reply {
-        Settled::Stale => tracing::warn!(
+        SettleOutcome::Stale => tracing::warn!(
             %id, task, attempt,
             "lease lost: this attempt's settlement was rejected (was the worker paused longer than its lease?)"
         ),
-        Settled::Applied(status @ (Status::Failed | Status::DeadLettered)) => {
-            let error = match &settlement.verdict {
-                Verdict::Failed { failure } => failure.to_string(),
+        SettleOutcome::Applied(status @ (Status::Failed | Status::DeadLettered)) => {
+            let error = match &settlement.transition {
+                Transition::Failed { failure } => failure.to_string(),
                 _ => String::new(),
             };
             tracing::error!(%id, task, attempt, %status, ?error, "task failed");
         }
-        Settled::Applied(Status::Queued) => {
+        SettleOutcome::Applied(Status::Queued) => {
             tracing::info!(%id, task, attempt, "unfinished task released; the attempt does not count");
         }
-        Settled::Applied(status) => tracing::debug!(%id, task, attempt, %status, "settled"),
+        SettleOutcome::Applied(status) => tracing::debug!(%id, task, attempt, %status, "settled"),
     }
 }

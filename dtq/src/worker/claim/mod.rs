@@ -18,7 +18,9 @@ use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
 use crate::internal::failpoint;
-use crate::store::{BATCH, Claim, Claimed, DueSchedule, FunctionLimit, LostAttempt, Result, StoreError, Wait};
+use crate::store::{
+    BATCH, Claim, ClaimReply, DueSchedule, FunctionLimit, LostAttempt, Result, StoreError, WaitRequest,
+};
 use crate::types::{Delivery, QueueName, Status, WorkerId};
 use functions::{Functions, ThreadRequest, needs_thread};
 use queue::{Queue, SCHEDULE_INTERVAL};
@@ -149,7 +151,7 @@ impl ClaimLoop {
         let poll = worker.config.poll_interval();
         let timeout = remaining.next_due.unwrap_or(poll).min(poll);
         let queues = self.queues.iter().map(|queue| queue.name.clone()).collect();
-        let mut wait = Wait { queues, timeout, unknown: worker.unknown_tasks.names() };
+        let mut wait = WaitRequest { queues, timeout, unknown: worker.unknown_tasks.names() };
         if thread.is_started() {
             wait.unknown.extend_from_slice(&self.functions.names);
         }
@@ -264,7 +266,7 @@ impl ClaimLoop {
         }
     }
 
-    async fn claim(&self, queue: &Queue, options: ClaimOptions) -> Result<Claimed> {
+    async fn claim(&self, queue: &Queue, options: ClaimOptions) -> Result<ClaimReply> {
         let ClaimOptions { max, functions, accepts_suspect, redeliver } = options;
         let worker = self.worker();
         self.monitor.call_started(Instant::now());

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::internal::lock;
 use crate::registry::Registry;
-use crate::store::{Claimed, DeclaredLimits, LimitsDeclaration, Result, Store};
+use crate::store::{ClaimReply, DeclaredLimits, LimitsDeclaration, Result, Store};
 use crate::task::definition::TaskDef;
 use crate::types::{GroupLimits, QueueName, Rate};
 
@@ -103,7 +103,7 @@ impl Queue {
     }
 
     /// Records the reply to a claim.
-    pub(crate) fn claimed(&self, claimed: &Claimed) {
+    pub(crate) fn claimed(&self, claimed: &ClaimReply) {
         let mut state = lock(&self.state);
         state.has_schedules |= !claimed.due_schedules.is_empty();
         state.schedules_checked = Instant::now();
@@ -184,7 +184,7 @@ mod tests {
         assert!(!queue.next_schedule_check().is_zero());
         lock(&queue.state).has_schedules = true;
         assert!(queue.next_schedule_check().is_zero());
-        queue.claimed(&Claimed::default());
+        queue.claimed(&ClaimReply::default());
         assert!(!queue.next_schedule_check().is_zero());
     }
 }

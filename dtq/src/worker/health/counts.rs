@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use crate::internal::lock;
-use crate::store::{LostAttempt, Measurement, Store, Verdict};
+use crate::store::{LostAttempt, Measurement, Store, Transition};
 use crate::types::{AttemptCounts, Delivery, QueueName, Status};
 
 /// How often a worker sends its counts.
@@ -46,15 +46,16 @@ impl AttemptMetrics {
     }
 
     /// Counts the end of an attempt. Does nothing for a task that returns to its queue, such as when its worker stops.
-    pub(crate) fn ended(&self, delivery: &Delivery, task: &str, verdict: &Verdict) {
-        let count: fn(&mut AttemptCounts) = match verdict {
-            Verdict::Succeeded { .. } => |counts| counts.succeeded += 1,
-            Verdict::Retry { .. } => |counts| counts.retried += 1,
-            Verdict::Failed { .. } => |counts| counts.failed += 1,
-            Verdict::Snooze { .. } | Verdict::Suspend(_) | Verdict::Cancelled { .. } | Verdict::RateLimited { .. } => {
-                |counts| counts.other += 1
-            }
-            Verdict::Release => return,
+    pub(crate) fn ended(&self, delivery: &Delivery, task: &str, transition: &Transition) {
+        let count: fn(&mut AttemptCounts) = match transition {
+            Transition::Succeeded { .. } => |counts| counts.succeeded += 1,
+            Transition::Retry { .. } => |counts| counts.retried += 1,
+            Transition::Failed { .. } => |counts| counts.failed += 1,
+            Transition::Snooze { .. }
+            | Transition::Suspend(_)
+            | Transition::Cancelled { .. }
+            | Transition::RateLimited { .. } => |counts| counts.other += 1,
+            Transition::Release => return,
         };
         self.change(delivery.lease.task_id.queue(), task, count);
     }

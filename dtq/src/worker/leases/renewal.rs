@@ -8,8 +8,10 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::reports;
-use crate::store::{BATCH, CancellationQuery, Heartbeat, Renewal, Renewed, Result, Store, sampling};
-use crate::types::{Lease, QueueName, Timestamp};
+use crate::store::{
+    BATCH, CancellationQuery, Heartbeat, HeartbeatScope, RenewOutcome, Renewal, Result, Store, sampling,
+};
+use crate::types::{Lease, QueueName};
 use crate::worker::attempt::blocking;
 use crate::worker::declared_schedules::DeclaredSchedules;
 use crate::worker::health::outage::Outage;
@@ -37,7 +39,7 @@ async fn run(worker: &WorkerState) {
     tokio::join!(
         renew(worker, &*store),
         watch_cancellations(worker, &*store),
-        beat(worker, &*store),
+        send_heartbeats(worker, &*store),
         declare(worker, &*store),
         worker.leaving.run_until_cancelled(define(worker, &*store)),
         worker.counts.keep_sending(&*store, &worker.leaving),
@@ -112,40 +114,37 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
     }
 }
 
-/// Sends heartbeats until the worker leaves. On a cluster each queue has its own, so that the outage of one node does not
-/// silence the worker on the others.
-async fn beat(worker: &WorkerState, store: &dyn Store) {
-    let queues = worker.config.queue_names();
-    let ttl = worker.config.heartbeat_timeout();
-    let heartbeat = |holding| store.heartbeat(Heartbeat { worker: worker.info(), ttl, holding });
-    if let Some(cluster) = store.cluster() {
-        let of_queues = queues.iter().map(|queue| {
-            let owner = move || worker.leases.queues().contains(queue).then_some(&worker.id);
-            keep_contact(worker, std::slice::from_ref(queue), move || cluster.queue_heartbeat(queue, owner(), ttl))
-        });
-        tokio::join!(join_all(of_queues), keep_contact(worker, &[], || heartbeat(Vec::new())));
-    } else {
-        keep_contact(worker, &queues, || heartbeat(worker.leases.queues())).await;
-    }
+/// Sends heartbeats until the worker leaves, and then deregisters it.
+async fn send_heartbeats(worker: &WorkerState, store: &dyn Store) {
+    let scopes = store.heartbeat_scopes(&worker.config.queue_names());
+    join_all(scopes.iter().map(|scope| keep_contact(worker, store, scope))).await;
+
     // Optional: without it, the heartbeat expires.
-    let farewell = tokio::time::timeout(worker.config.heartbeat_interval(), store.farewell(&worker.id));
-    if let Ok(Err(error)) = farewell.await {
+    let deregistration = tokio::time::timeout(worker.config.heartbeat_interval(), store.deregister_worker(&worker.id));
+    if let Ok(Err(error)) = deregistration.await {
         tracing::debug!(%error, "the worker could not be removed from the store; its heartbeat expires");
     }
 }
 
-/// Repeats a heartbeat, and records each reply as contact with `queues`.
-async fn keep_contact<F: Future<Output = Result<Timestamp>>>(
-    worker: &WorkerState,
-    queues: &[QueueName],
-    heartbeat: impl Fn() -> F,
-) {
+/// Returns the worker's next heartbeat in a scope.
+fn heartbeat(worker: &WorkerState, scope: &HeartbeatScope) -> Heartbeat {
+    Heartbeat {
+        worker: worker.id.clone(),
+        ttl: worker.config.heartbeat_timeout(),
+        info: scope.has_registry.then(|| worker.info()),
+        queues: scope.queues.clone(),
+        holding: worker.leases.queues().into_iter().filter(|queue| scope.queues.contains(queue)).collect(),
+    }
+}
+
+/// Repeats the heartbeat of a scope, and records each reply as contact with its queues.
+async fn keep_contact(worker: &WorkerState, store: &dyn Store, scope: &HeartbeatScope) {
     let mut outage = worker.outage("send a heartbeat");
     let mut failed = false;
     loop {
         let pending = worker.liveness.call("send a heartbeat");
-        let sent = heartbeat().await.map(|at| {
-            for queue in queues {
+        let sent = store.heartbeat(heartbeat(worker, scope)).await.map(|at| {
+            for queue in &scope.queues {
                 // The store may be reachable only for a moment: renew the leases now.
                 if worker.contact.heartbeat_at(queue, at) || failed {
                     worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
@@ -177,7 +176,7 @@ async fn define(worker: &WorkerState, store: &dyn Store) {
     const INTERVAL: Duration = Duration::from_secs(300);
     let definitions = worker.registry.definitions();
     while !definitions.is_empty() {
-        let stored = store.define(definitions.clone()).await;
+        let stored = store.store_definitions(definitions.clone()).await;
         // The heartbeat reports an outage.
         let stored = stored.inspect_err(|error| tracing::debug!(%error, "the task definitions could not be stored"));
         tokio::time::sleep(if stored.is_ok() { INTERVAL } else { worker.config.heartbeat_interval() }).await;
@@ -222,10 +221,10 @@ impl WorkerState {
             let answers = store.renew(renewal).await.inspect_err(|_| renew_again())?;
             for (lease, answer) in leases.iter().zip(answers) {
                 match answer {
-                    Renewed::Held => {}
-                    Renewed::CancelRequested(reason) => self.leases.cancel(lease, reason),
+                    RenewOutcome::Renewed => {}
+                    RenewOutcome::CancelRequested(reason) => self.leases.cancel(lease, reason),
                     // Usually the task was just settled. The lease is lost only if this worker still holds it.
-                    Renewed::Lost => self.leases.lost(lease),
+                    RenewOutcome::Lost => self.leases.lost(lease),
                 }
             }
         }

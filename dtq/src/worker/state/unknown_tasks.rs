@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::internal::lock;
-use crate::store::{Result, Store, Verdict};
+use crate::store::{Result, Store, Transition};
 use crate::types::{Delivery, ErrorKind, Failure};
 use crate::worker::health::outage::format_millis;
 
@@ -54,16 +54,16 @@ impl UnknownTasks {
     }
 
     /// Returns how to settle a task that this worker has no function for.
-    pub(crate) async fn verdict(&self, store: &dyn Store, delivery: &Delivery) -> Verdict {
+    pub(crate) async fn transition(&self, store: &dyn Store, delivery: &Delivery) -> Transition {
         let waited = delivery.claimed_at.since(delivery.ready_at);
         // If the store does not reply, assume that a worker has the function, and check again later.
         if waited >= self.timeout
             && self.may_give_up(&delivery.task)
             && !is_known(store, delivery).await.unwrap_or(true)
         {
-            return Verdict::Failed { failure: self.failure(&delivery.task) };
+            return Transition::Failed { failure: self.failure(&delivery.task) };
         }
-        if self.skip(delivery) { Verdict::Release } else { Verdict::Snooze { delay: SNOOZE_DELAY } }
+        if self.skip(delivery) { Transition::Release } else { Transition::Snooze { delay: SNOOZE_DELAY } }
     }
 
     /// Returns false for a while after the first claim of the name: after a deployment, workers that have the

@@ -8,21 +8,21 @@ use async_trait::async_trait;
 
 use super::subscription::Subscription;
 use crate::internal::lock;
-use crate::store::messages::{Ending, Settling};
+use crate::store::messages::{AckOutcome, Disposition};
 use crate::store::{Result, StoreError};
 use crate::subscriber::Settle;
 use crate::types::{ErrorKind, Incoming, SubscriptionForm};
 use crate::worker::health::subscriber_stats::SubscriberStats;
 
 /// Settles a message. Retries until the server applies it or the worker has stopped.
-pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, ending: Ending) {
-    if ending == Ending::Release && subscription.worker.stopping.is_cancelled() {
+pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, ending: Disposition) {
+    if ending == Disposition::Release && subscription.worker.stopping.is_cancelled() {
         subscription.reader_stopped.cancelled().await;
     }
 
     let def = subscription.def();
     let delayed_copy = match &ending {
-        Ending::Later { delay, counted } if def.retries_in_process() && def.form != SubscriptionForm::Claiming => {
+        Disposition::Later { delay, counted } if def.retries_in_process() && def.form != SubscriptionForm::Claiming => {
             Some((*delay, *counted))
         }
         _ => None,
@@ -30,10 +30,10 @@ pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming,
 
     // A copy in this process is lost in a crash, so the original is acknowledged first. The worker logs this
     // risk when it starts.
-    let sent = if delayed_copy.is_some() { Ending::Ack } else { ending.clone() };
+    let sent = if delayed_copy.is_some() { Disposition::Ack } else { ending.clone() };
     match persist(subscription, message, Sent::Ending(&sent)).await {
-        Some(Settling::Done) => done(subscription, message, &ending),
-        Some(Settling::Lost) => {
+        Some(AckOutcome::Done) => done(subscription, message, &ending),
+        Some(AckOutcome::Lost) => {
             lost(subscription, message);
             return;
         }
@@ -50,7 +50,7 @@ pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming,
 
 /// Returns a suspect to its source before its handler has started. Its attempt does not count.
 pub(super) async fn release_suspect(subscription: &Subscription, message: &Incoming) {
-    if persist(subscription, message, Sent::Ending(&Ending::Release)).await.is_none() {
+    if persist(subscription, message, Sent::Ending(&Disposition::Release)).await.is_none() {
         subscription.worker.settlement_failed.store(true, Ordering::Release);
     }
 }
@@ -69,25 +69,25 @@ fn keep_copy(subscription: Arc<Subscription>, message: Incoming, delay: Duration
 /// What to send to the server.
 #[derive(Clone, Copy)]
 enum Sent<'a> {
-    Ending(&'a Ending),
+    Ending(&'a Disposition),
     Copy { counted: bool },
 }
 
 /// Sends an ending or a copy, and retries until the server applies it. Returns `None` if the worker stopped
 /// first. A retry is safe, because it can only create a duplicate.
-async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>) -> Option<Settling> {
+async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>) -> Option<AckOutcome> {
     let mut outage = subscription.outage("settle messages");
     let mut may_be_applied = false;
     loop {
         let reply = match sent {
             Sent::Ending(ending) => subscription.inbox.settle(message, ending).await,
-            Sent::Copy { counted } => subscription.inbox.put_back(message, counted).await.map(|()| Settling::Done),
+            Sent::Copy { counted } => subscription.inbox.requeue(message, counted).await.map(|()| AckOutcome::Done),
         };
         let pause = match reply {
             Ok(reply) => {
                 outage.over();
                 // The fence also rejects the repetition of an ending that was applied. Its copy must still be kept.
-                return Some(if may_be_applied { Settling::Done } else { reply });
+                return Some(if may_be_applied { AckOutcome::Done } else { reply });
             }
             // Also retry rejected calls. An operator can solve the problem, such as a dead letter destination
             // of the wrong type, and the message must not be lost.
@@ -100,7 +100,7 @@ async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>
     }
 }
 
-fn done(subscription: &Subscription, message: &Incoming, ending: &Ending) {
+fn done(subscription: &Subscription, message: &Incoming, ending: &Disposition) {
     let def = subscription.def();
     count(&mut lock(&subscription.stats), ending, def.dead_letter.is_some());
 
@@ -109,7 +109,7 @@ fn done(subscription: &Subscription, message: &Incoming, ending: &Ending) {
     let id = message.id.as_deref();
     let attempt = message.attempt();
     match ending {
-        Ending::Dead { kind, reason } => {
+        Disposition::Dead { kind, reason } => {
             let kind = kind.as_str();
             match def.dead_letter {
                 Some(to) => {
@@ -126,7 +126,7 @@ fn done(subscription: &Subscription, message: &Incoming, ending: &Ending) {
                 ),
             }
         }
-        Ending::Release => {
+        Disposition::Release => {
             tracing::info!(subscriber, source, id, attempt, "unfinished message released; the attempt does not count");
         }
         ending => tracing::debug!(subscriber, source, id, attempt, ?ending, "settled"),
@@ -134,13 +134,13 @@ fn done(subscription: &Subscription, message: &Incoming, ending: &Ending) {
 }
 
 /// Counts an ending that the server applied.
-fn count(stats: &mut SubscriberStats, ending: &Ending, keeps_dead_letters: bool) {
+fn count(stats: &mut SubscriberStats, ending: &Disposition, keeps_dead_letters: bool) {
     match ending {
-        Ending::Ack => stats.acked += 1,
-        Ending::Retry | Ending::Later { .. } => stats.retried += 1,
-        Ending::Dead { .. } if keeps_dead_letters => stats.dead_lettered += 1,
-        Ending::Dead { .. } | Ending::Drop => stats.dropped += 1,
-        Ending::Release => {}
+        Disposition::Ack => stats.acked += 1,
+        Disposition::Retry | Disposition::Later { .. } => stats.retried += 1,
+        Disposition::Dead { .. } if keeps_dead_letters => stats.dead_lettered += 1,
+        Disposition::Dead { .. } | Disposition::Drop => stats.dropped += 1,
+        Disposition::Release => {}
     }
 }
 
@@ -158,10 +158,10 @@ fn lost(subscription: &Subscription, message: &Incoming) {
 /// Settles a message when its handler requests it.
 #[async_trait]
 impl Settle for Subscription {
-    async fn settle(&self, message: &Incoming, ending: Ending) -> Result<Settling, StoreError> {
+    async fn settle(&self, message: &Incoming, ending: Disposition) -> Result<AckOutcome, StoreError> {
         self.in_progress.end(message.id.as_deref());
         let ending = match ending {
-            Ending::Retry if message.attempt() >= self.def().max_attempts => Ending::Dead {
+            Disposition::Retry if message.attempt() >= self.def().max_attempts => Disposition::Dead {
                 kind: ErrorKind::Retry,
                 reason: "the handler requested a retry in the last attempt".into(),
             },
@@ -169,8 +169,8 @@ impl Settle for Subscription {
         };
         let settling = self.inbox.settle(message, &ending).await?;
         match settling {
-            Settling::Done => done(self, message, &ending),
-            Settling::Lost => lost(self, message),
+            AckOutcome::Done => done(self, message, &ending),
+            AckOutcome::Lost => lost(self, message),
         }
         Ok(settling)
     }

@@ -13,7 +13,7 @@ use super::ordering::Ticket;
 use super::subscription::Subscription;
 use crate::handler::panics;
 use crate::internal::lock;
-use crate::store::messages::Ending;
+use crate::store::messages::Disposition;
 use crate::subscriber::{Message, MessageCall};
 use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Incoming};
@@ -39,7 +39,7 @@ impl Subscription {
         })
     }
 
-    async fn handle(self: &Arc<Self>, incoming: Incoming, ticket: Result<Option<Ticket>, Ending>) {
+    async fn handle(self: &Arc<Self>, incoming: Incoming, ticket: Result<Option<Ticket>, Disposition>) {
         let token = CancellationToken::new();
         self.in_progress.begin(incoming.id.as_deref(), &token);
         let message = self.message(incoming, &token);
@@ -65,7 +65,7 @@ impl Subscription {
         Message::new(incoming, *self.def(), self.worker.states.clone(), token.clone(), Some(self.clone()))
     }
 
-    async fn attempt(&self, message: &Message, token: &CancellationToken, ticket: Option<&Ticket>) -> Ending {
+    async fn attempt(&self, message: &Message, token: &CancellationToken, ticket: Option<&Ticket>) -> Disposition {
         let slots = &self.worker.slots;
         let slot = async {
             if let Some(ticket) = ticket {
@@ -73,10 +73,12 @@ impl Subscription {
             }
             slots.acquire(self.def().blocking).await
         };
-        let Some(Some(slot)) = self.worker.stopping.run_until_cancelled(slot).await else { return Ending::Release };
+        let Some(Some(slot)) = self.worker.stopping.run_until_cancelled(slot).await else {
+            return Disposition::Release;
+        };
         if token.is_cancelled() {
             // Another consumer reclaimed the message while it waited. The server rejects this settlement.
-            return Ending::Release;
+            return Disposition::Release;
         }
         if let Some(ending) = over_max_attempts(message.attempt(), self.def()) {
             return ending;
@@ -92,7 +94,7 @@ impl Subscription {
 
         let ending = match ended {
             Some(ended) => self.decide(message, ended),
-            None => Ending::Release,
+            None => Disposition::Release,
         };
         if !returned.is_cancelled() {
             slots.keep_while_hanging(
@@ -105,12 +107,12 @@ impl Subscription {
         ending
     }
 
-    fn decide(&self, message: &Message, ended: AttemptOutcome) -> Ending {
+    fn decide(&self, message: &Message, ended: AttemptOutcome) -> Disposition {
         let failure = ended.failure().cloned();
         let ending = decide(ended, message.attempt(), self.def(), fastrand::f64());
         if let Some(failure) = failure {
             let retry_in = match &ending {
-                Ending::Later { delay, .. } => Some(format_millis(*delay).to_string()),
+                Disposition::Later { delay, .. } => Some(format_millis(*delay).to_string()),
                 _ => None,
             };
             tracing::warn!(subscriber = self.def().name, source = message.source(), id = message.id(), attempt = message.attempt(),
@@ -120,6 +122,6 @@ impl Subscription {
     }
 }
 
-fn undecodable(error: String) -> Ending {
-    Ending::Dead { kind: ErrorKind::Undecodable, reason: error }
+fn undecodable(error: String) -> Disposition {
+    Disposition::Dead { kind: ErrorKind::Undecodable, reason: error }
 }

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::subscription::Subscription;
 use crate::store::Result;
-use crate::store::messages::Inbox;
+use crate::store::messages::Consumer;
 use crate::worker::health::supervise::{on_own_thread, supervise};
 use crate::worker::state::WorkerState;
 
@@ -60,12 +60,12 @@ async fn run(leaving: &CancellationToken, subscription: &Subscription) {
     }
 
     // Optional: without it, other workers notice the missing heartbeats.
-    if let Ok(Err(error)) = tokio::time::timeout(LEAVE_TIMEOUT, inbox.leave()).await {
+    if let Ok(Err(error)) = tokio::time::timeout(LEAVE_TIMEOUT, inbox.deregister()).await {
         tracing::debug!(%error, "the consumer could not be removed from the server; other workers clean up");
     }
 }
 
-async fn round(subscription: &Subscription, inbox: &dyn Inbox, cleans_up: bool) -> Result<()> {
+async fn round(subscription: &Subscription, inbox: &dyn Consumer, cleans_up: bool) -> Result<()> {
     let subscriber = subscription.def().name;
     for id in inbox.renew().await? {
         if subscription.in_progress.lost(&id) {
@@ -77,7 +77,7 @@ async fn round(subscription: &Subscription, inbox: &dyn Inbox, cleans_up: bool) 
         }
     }
     if cleans_up {
-        let tidied = inbox.tidy().await?;
+        let tidied = inbox.clean_up().await?;
         if tidied != Default::default() {
             let recovered = tidied.recovered;
             let forgotten = tidied.forgotten;

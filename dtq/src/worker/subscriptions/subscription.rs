@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::in_progress::InProgress;
 use super::ordering::KeyQueues;
-use crate::store::messages::Inbox;
+use crate::store::messages::Consumer;
 use crate::subscriber::{OrderKey, SubscriberRegistration};
 use crate::types::SubscriberDef;
 use crate::worker::health::outage::{Outage, SharedOutage};
@@ -16,7 +16,7 @@ use crate::worker::state::WorkerState;
 /// A running subscriber.
 pub(super) struct Subscription {
     pub(super) registration: SubscriberRegistration,
-    pub(super) inbox: Arc<dyn Inbox>,
+    pub(super) inbox: Arc<dyn Consumer>,
     pub(super) worker: Arc<WorkerState>,
     shared_outage: Arc<SharedOutage>,
     pub(super) order: Option<OrderKey>,
@@ -37,7 +37,7 @@ impl std::fmt::Debug for Subscription {
 impl Subscription {
     pub(super) fn new(
         registration: SubscriberRegistration,
-        inbox: Arc<dyn Inbox>,
+        inbox: Arc<dyn Consumer>,
         worker: Arc<WorkerState>,
         shared_outage: Arc<SharedOutage>,
     ) -> Self {

@@ -39,7 +39,7 @@ async fn workers_with(desk: &Desk, count: usize, lease: Duration) -> Vec<Program
 async fn first_starts(desk: &Desk, count: usize) -> Vec<TaskId> {
     let (mut started, mut after) = (Vec::new(), EventCursor::start());
     while started.len() < count {
-        let query = EventQuery { queues: vec![queue(QUEUE)], after, limit: 500, wait: HOUR };
+        let query = EventQuery::new(vec![queue(QUEUE)], after).limit(500).wait(HOUR);
         let page = promptly("another event", desk.client.events(query)).await.unwrap();
         let starts = page.events.into_iter().filter(|event| event.kind == EventKind::Started);
         started.extend(starts.filter_map(|event| event.task));

@@ -47,14 +47,14 @@ impl Prune {
         let keep = if self.dry_run { u64::MAX } else { self.keep };
         for queue in queues {
             let pruned = session.acting().queue(&queue).prune(keep, &self.reason).await?;
-            let kept = ByteSize(pruned.kept);
+            let kept = ByteSize(pruned.kept_bytes);
             if self.json {
                 session.out.json(&PrunedView::new(&queue, &pruned))?;
             } else if self.dry_run {
                 session.out.line(&format!("{queue}: {kept} can be pruned"))?;
             } else {
                 let records = count(pruned.tasks, "record");
-                let freed = ByteSize(pruned.freed);
+                let freed = ByteSize(pruned.freed_bytes);
                 session.out.line(&format!("{queue}: {records} pruned, {freed} freed, {kept} kept"))?;
             }
         }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisConnectionInfo};
 
-use super::credentials::{Credentials, CredentialsProvider};
 use super::tls::Tls;
 use crate::store::StoreError;
+use crate::store::redis::credentials::{Credentials, CredentialsProvider};
 
 /// A host name or an IP address, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

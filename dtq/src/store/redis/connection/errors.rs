@@ -151,7 +151,7 @@ pub(crate) fn explain(operation: &'static str, address: &Address, limit: Duratio
     }
     if let Some((_, remedy)) = REFUSALS.iter().find(|(name, _)| is(name)) {
         let refused = StoreError::Refused { operation, store, detail, remedy };
-        return if code == UNCONFIRMED { StoreError::Partly(Box::new(refused)) } else { refused };
+        return if code == UNCONFIRMED { StoreError::PartiallyApplied(Box::new(refused)) } else { refused };
     }
     match error.kind() {
         ErrorKind::Io | ErrorKind::Parse => StoreError::Unreachable { operation, store, detail, sent: true },

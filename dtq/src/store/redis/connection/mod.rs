@@ -5,7 +5,6 @@
 
 pub(super) mod address;
 mod cluster;
-pub(super) mod credentials;
 pub(super) mod errors;
 pub(super) mod router;
 mod sentinels;

@@ -12,8 +12,8 @@ use super::address::Host;
 use super::cluster::Cluster;
 use super::server::{Connections, Settings};
 use super::url::{Servers, Url};
-use crate::store::redis::RedisOptions;
 use crate::store::redis::library::Function;
+use crate::store::redis::options::RedisOptions;
 use crate::store::{Result, StoreError};
 
 /// The connections to all servers of a store.

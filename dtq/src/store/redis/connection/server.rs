@@ -20,8 +20,8 @@ use super::socket::{Connection, Purpose};
 use crate::internal::failpoint;
 use crate::internal::lock;
 use crate::store::call_counts::counted;
-use crate::store::redis::RedisOptions;
 use crate::store::redis::library::{Function, LIBRARY};
+use crate::store::redis::options::RedisOptions;
 use crate::store::redis::script::Script;
 use crate::store::{Result, StoreError};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use super::address::{Address, Host};
-use super::credentials::CredentialsProvider;
 use super::sentinels::Sentinels;
 use super::tls::Tls;
+use crate::store::redis::credentials::CredentialsProvider;
 use crate::store::{Result, StoreError};
 
 /// Shown in place of an address that could not be parsed, because it may contain a password anywhere.

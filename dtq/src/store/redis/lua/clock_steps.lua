@@ -45,7 +45,7 @@ local function restart_schedules(q)
   for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do
     local schedule = schedules.read(q, name)
     schedule.revision = schedule.revision + 1
-    schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARED_FOR)
+    schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARATION_TTL)
     -- A suspended schedule gets its next run when a worker declares it again.
     if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
     schedules.write(q, name, schedule)

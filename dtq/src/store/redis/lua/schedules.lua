@@ -16,7 +16,7 @@
 local due = require('due')
 local queue = require('queue')
 
-local schedules = { MAX = 1000, DECLARED_FOR = 60000, LEFT_RETENTION = 30 * 86400000, CLAIMED_FOR = 2000 }
+local schedules = { MAX = 1000, DECLARATION_TTL = 60000, LEFT_RETENTION = 30 * 86400000, CLAIMED_FOR = 2000 }
 
 -- Returns a schedule, and its text; nil if there is none of this name.
 function schedules.read(q, name)

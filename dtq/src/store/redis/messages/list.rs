@@ -15,7 +15,7 @@ use super::steps;
 use super::steps::{Fence, Step};
 use super::{message_format, message_keys, millis, move_due};
 use crate::internal::lock;
-use crate::store::messages::{Ending, Inbox, Settling, Tidied};
+use crate::store::messages::{AckOutcome, CleanupReport, Consumer, Disposition};
 use crate::store::redis::connection::server::Connections;
 use crate::store::redis::reply;
 use crate::store::{BATCH, Result};
@@ -25,7 +25,7 @@ const READ: &str = "read messages";
 const TIDY: &str = "tidy messages";
 
 /// The inbox of one consumer of a list.
-pub(super) struct ListInbox {
+pub(super) struct ListConsumer {
     connections: Arc<Connections>,
     shared: Arc<ListState>,
 }
@@ -53,7 +53,7 @@ struct Received {
     unsettled: HashSet<u64>,
 }
 
-impl ListInbox {
+impl ListConsumer {
     pub(super) fn new(connections: Arc<Connections>, def: SubscriberDef, worker: &WorkerId) -> Self {
         let list = def.source;
         let consumer = message_keys::consumer(worker);
@@ -72,19 +72,19 @@ impl ListInbox {
     }
 
     /// Returns the commands that settle a message, in order.
-    fn steps(&self, message: &Incoming, ending: &Ending) -> Vec<Step> {
+    fn steps(&self, message: &Incoming, ending: &Disposition) -> Vec<Step> {
         let ListState { def, processing, deliveries, delayed, .. } = &*self.shared;
         let copy = |counted| message_format::value(message, &message_format::again(message, counted));
         let first = match ending {
-            Ending::Ack | Ending::Drop => None,
-            Ending::Retry => Some(Step::push(def.source, copy(true))),
-            Ending::Release => {
+            Disposition::Ack | Disposition::Drop => None,
+            Disposition::Retry => Some(Step::push(def.source, copy(true))),
+            Disposition::Release => {
                 Some(Step::push(def.source, message_format::value(message, &message_format::released(message))))
             }
-            Ending::Later { delay, counted } => {
+            Disposition::Later { delay, counted } => {
                 Some(Step::delay(delayed, message_format::delayed(&[copy(*counted)]), *delay))
             }
-            Ending::Dead { kind, reason } => def.dead_letter.map(|list| {
+            Disposition::Dead { kind, reason } => def.dead_letter.map(|list| {
                 Step::push(list, message_format::value(message, &message_format::dead(message, kind.as_str(), reason)))
             }),
         };
@@ -173,7 +173,7 @@ impl ListInbox {
     }
 
     /// Recovers the values of one consumer that is gone. Returns true if there may be more.
-    async fn recover(&self, idle: Duration, tidied: &mut Tidied) -> Result<bool> {
+    async fn recover(&self, idle: Duration, tidied: &mut CleanupReport) -> Result<bool> {
         let ListState { def, consumer, consumers, .. } = &*self.shared;
         let processing = message_keys::processing_of(def.source);
         let deliveries = message_keys::deliveries_of(def.source);
@@ -205,7 +205,7 @@ impl ListInbox {
 }
 
 #[async_trait]
-impl Inbox for ListInbox {
+impl Consumer for ListConsumer {
     async fn prepare(&self) -> Result<()> {
         let mut kind = redis::cmd("TYPE");
         kind.arg(self.shared.def.source);
@@ -233,16 +233,16 @@ impl Inbox for ListInbox {
         if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
     }
 
-    async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling> {
+    async fn settle(&self, message: &Incoming, ending: &Disposition) -> Result<AckOutcome> {
         let settling = match self.steps(message, ending).as_slice() {
-            [] => Settling::Done,
+            [] => AckOutcome::Done,
             steps => steps::run(&self.connections, &self.fence(message), steps, &mut 0).await?,
         };
         lock(&self.shared.received).unsettled.remove(&message.delivery_id);
         Ok(settling)
     }
 
-    async fn put_back(&self, message: &Incoming, counted: bool) -> Result<()> {
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
         let step = Step::push(
             self.shared.def.source,
             message_format::value(message, &message_format::again(message, counted)),
@@ -257,8 +257,8 @@ impl Inbox for ListInbox {
         Ok(Vec::new())
     }
 
-    async fn tidy(&self) -> Result<Tidied> {
-        let mut tidied = Tidied::default();
+    async fn clean_up(&self) -> Result<CleanupReport> {
+        let mut tidied = CleanupReport::default();
         if let (Some(_), Some(idle)) = (&self.shared.processing, self.shared.def.min_idle) {
             // Bounded. The next call continues.
             for _ in 0..BATCH {
@@ -270,7 +270,7 @@ impl Inbox for ListInbox {
         Ok(tidied)
     }
 
-    async fn leave(&self) -> Result<()> {
+    async fn deregister(&self) -> Result<()> {
         let ListState { consumer, consumers, processing, deliveries, .. } = &*self.shared;
         let Some(processing) = processing else { return Ok(()) };
         let mut length = redis::cmd("LLEN");
@@ -282,7 +282,7 @@ impl Inbox for ListInbox {
         Ok(())
     }
 
-    fn dedicated(&self) -> Arc<dyn Inbox> {
+    fn dedicated(&self) -> Arc<dyn Consumer> {
         Arc::new(Self {
             connections: Arc::new(self.connections.driven_by(Handle::current())),
             shared: self.shared.clone(),

@@ -1,4 +1,4 @@
-//! Messages that dtq did not write, on Redis and Valkey. Each kind of source has one file and implements [`Inbox`].
+//! Messages that dtq did not write, on Redis and Valkey. Each kind of source has one file and implements [`Consumer`].
 //!
 //! Each subscriber reads on its own connection (`reader.rs`). All other commands use the shared connection of the
 //! store.
@@ -24,7 +24,7 @@ use redis::{Pipeline, Value};
 
 use super::connection::server::Connections;
 use super::reply;
-use crate::store::messages::{Broker, Inbox, Outgoing, Published};
+use crate::store::messages::{Broker, Consumer, OutgoingMessage, PublishReceipt};
 use crate::store::{BATCH, Result};
 use crate::types::{SubscriberDef, SubscriptionForm, WorkerId};
 
@@ -52,22 +52,22 @@ impl Broker for RedisBroker {
         self.connections.run("connect to the message server", &redis::cmd("PING")).await.map(drop)
     }
 
-    fn open(&self, def: &SubscriberDef, worker: &WorkerId) -> Arc<dyn Inbox> {
+    fn open(&self, def: &SubscriberDef, worker: &WorkerId) -> Arc<dyn Consumer> {
         let connections = self.connections.clone();
         match def.form {
             SubscriptionForm::Stream | SubscriptionForm::Claiming => {
-                Arc::new(stream::StreamInbox::new(connections, *def, worker))
+                Arc::new(stream::StreamConsumer::new(connections, *def, worker))
             }
             SubscriptionForm::ReliableList | SubscriptionForm::List => {
-                Arc::new(list::ListInbox::new(connections, *def, worker))
+                Arc::new(list::ListConsumer::new(connections, *def, worker))
             }
             SubscriptionForm::Channel | SubscriptionForm::Pattern | SubscriptionForm::Sharded => {
-                Arc::new(pubsub::ChannelInbox::new(connections, *def))
+                Arc::new(pubsub::ChannelConsumer::new(connections, *def))
             }
         }
     }
 
-    async fn publish(&self, messages: Vec<Outgoing>, atomic: bool) -> Result<Vec<Published>> {
+    async fn publish(&self, messages: Vec<OutgoingMessage>, atomic: bool) -> Result<Vec<PublishReceipt>> {
         publish::publish(&self.connections, &messages, atomic).await
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use redis::{Cmd, Pipeline, Value};
 
 use super::headers;
-use crate::store::messages::{Body, Destination, Outgoing, Published};
+use crate::store::messages::{Body, Destination, OutgoingMessage, PublishReceipt};
 use crate::store::redis::connection::server::Connections;
 use crate::store::redis::reply;
 use crate::store::{Result, StoreError};
@@ -12,7 +12,11 @@ use crate::store::{Result, StoreError};
 const OPERATION: &str = "publish";
 
 /// Publishes all messages in one round trip.
-pub(super) async fn publish(connections: &Connections, messages: &[Outgoing], atomic: bool) -> Result<Vec<Published>> {
+pub(super) async fn publish(
+    connections: &Connections,
+    messages: &[OutgoingMessage],
+    atomic: bool,
+) -> Result<Vec<PublishReceipt>> {
     if messages.is_empty() {
         return Ok(Vec::new());
     }
@@ -25,7 +29,7 @@ pub(super) async fn publish(connections: &Connections, messages: &[Outgoing], at
         pipeline.add_command(command);
     }
     let answers = connections.run_all(OPERATION, &pipeline).await?;
-    let read = |(answer, message): (Value, &Outgoing)| {
+    let read = |(answer, message): (Value, &OutgoingMessage)| {
         published(answer, message).ok_or_else(|| connections.corrupt(OPERATION, "an unexpected answer"))
     };
     answers.into_iter().zip(messages).map(read).collect()
@@ -35,7 +39,7 @@ fn rejected(connections: &Connections, detail: &str) -> StoreError {
     StoreError::Rejected { operation: OPERATION, store: connections.address().to_owned(), detail: detail.to_owned() }
 }
 
-fn command(message: &Outgoing) -> Result<Cmd, &'static str> {
+fn command(message: &OutgoingMessage) -> Result<Cmd, &'static str> {
     let mut command = Cmd::new();
     match &message.to {
         Destination::Stream { key, payload, headers, max_len } => {
@@ -70,18 +74,18 @@ fn command(message: &Outgoing) -> Result<Cmd, &'static str> {
 }
 
 /// Returns the message as one value, for a list or channel.
-fn value(message: &Outgoing) -> Result<Bytes, &'static str> {
+fn value(message: &OutgoingMessage) -> Result<Bytes, &'static str> {
     match &message.body {
         Body::Payload(payload) => Ok(headers::encode(&message.headers, payload)),
         Body::Fields(_) => Err("only a stream's entry has fields: send one payload to a list or a channel"),
     }
 }
 
-fn published(answer: Value, message: &Outgoing) -> Option<Published> {
+fn published(answer: Value, message: &OutgoingMessage) -> Option<PublishReceipt> {
     let number = |answer: &Value| reply::int(answer).and_then(|number| u64::try_from(number).ok());
     match &message.to {
-        Destination::Stream { .. } => reply::text(answer).map(Published::Entry),
-        Destination::List { .. } => number(&answer).map(Published::Length),
-        Destination::Channel { .. } => number(&answer).map(Published::Receivers),
+        Destination::Stream { .. } => reply::text(answer).map(PublishReceipt::Entry),
+        Destination::List { .. } => number(&answer).map(PublishReceipt::Length),
+        Destination::Channel { .. } => number(&answer).map(PublishReceipt::Receivers),
     }
 }

@@ -10,7 +10,7 @@ use redis::{PushInfo, PushKind, Value};
 use tokio::sync::mpsc;
 
 use super::message_format;
-use crate::store::messages::{Ending, Inbox, Settling, Tidied};
+use crate::store::messages::{AckOutcome, CleanupReport, Consumer, Disposition};
 use crate::store::redis::connection::server::Connections;
 use crate::store::redis::connection::socket::Connection;
 use crate::store::redis::reply;
@@ -26,7 +26,7 @@ const BUFFER: usize = 4096;
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The inbox of one subscription.
-pub(super) struct ChannelInbox {
+pub(super) struct ChannelConsumer {
     connections: Arc<Connections>,
     def: SubscriberDef,
     listening: tokio::sync::Mutex<Option<Listening>>,
@@ -57,7 +57,7 @@ impl AsyncPushSender for Buffer {
     }
 }
 
-impl ChannelInbox {
+impl ChannelConsumer {
     pub(super) fn new(connections: Arc<Connections>, def: SubscriberDef) -> Self {
         Self { connections, def, listening: Default::default() }
     }
@@ -124,7 +124,7 @@ impl Listening {
 }
 
 #[async_trait]
-impl Inbox for ChannelInbox {
+impl Consumer for ChannelConsumer {
     async fn prepare(&self) -> Result<()> {
         let mut listening = self.listening.lock().await;
         if listening.is_none() {
@@ -150,23 +150,23 @@ impl Inbox for ChannelInbox {
         Ok(found.into_iter().filter_map(|info| self.message(info)).collect())
     }
 
-    async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling> {
+    async fn settle(&self, message: &Incoming, ending: &Disposition) -> Result<AckOutcome> {
         match ending {
-            Ending::Dead { kind, reason } => {
+            Disposition::Dead { kind, reason } => {
                 if let Some(channel) = self.def.dead_letter {
                     let letter = message_format::value(message, &message_format::dead(message, kind.as_str(), reason));
                     self.send(channel, &letter).await?;
                 }
             }
-            Ending::Retry | Ending::Later { .. } => {
-                self.put_back(message, !matches!(ending, Ending::Later { counted: false, .. })).await?;
+            Disposition::Retry | Disposition::Later { .. } => {
+                self.requeue(message, !matches!(ending, Disposition::Later { counted: false, .. })).await?;
             }
-            Ending::Ack | Ending::Drop | Ending::Release => {}
+            Disposition::Ack | Disposition::Drop | Disposition::Release => {}
         }
-        Ok(Settling::Done)
+        Ok(AckOutcome::Done)
     }
 
-    async fn put_back(&self, message: &Incoming, counted: bool) -> Result<()> {
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
         match self.def.retry_channel() {
             Some(channel) => {
                 self.send(channel, &message_format::value(message, &message_format::again(message, counted))).await
@@ -183,16 +183,16 @@ impl Inbox for ChannelInbox {
         Ok(Vec::new())
     }
 
-    async fn tidy(&self) -> Result<Tidied> {
-        Ok(Tidied::default())
+    async fn clean_up(&self) -> Result<CleanupReport> {
+        Ok(CleanupReport::default())
     }
 
-    async fn leave(&self) -> Result<()> {
+    async fn deregister(&self) -> Result<()> {
         *self.listening.lock().await = None;
         Ok(())
     }
 
-    fn dedicated(&self) -> Arc<dyn Inbox> {
+    fn dedicated(&self) -> Arc<dyn Consumer> {
         Arc::new(Self::new(self.connections.clone(), self.def))
     }
 }

@@ -7,7 +7,7 @@ use redis::Value;
 
 use super::scripts::SCRIPTS;
 use crate::internal::failpoint;
-use crate::store::messages::Settling;
+use crate::store::messages::AckOutcome;
 use crate::store::redis::connection::errors::is_out_of_memory;
 use crate::store::redis::connection::server::Connections;
 use crate::store::{Result, StoreError};
@@ -113,22 +113,22 @@ pub(super) async fn run(
     fence: &Fence,
     steps: &[Step],
     taken: &mut usize,
-) -> Result<Settling> {
+) -> Result<AckOutcome> {
     failpoint::reach("message", "before");
     match (fence, steps) {
-        (_, []) => Ok(Settling::Done),
+        (_, []) => Ok(AckOutcome::Done),
         (Fence::None, steps) => in_turn(connections, steps, taken).await,
         // A script cannot run these commands, so the fence is checked first. If another consumer claims the message in
         // between, it is processed twice.
         (fence, steps) if steps.iter().any(Step::is_too_long) => match fenced(connections, fence, &[]).await? {
-            Settling::Lost => Ok(Settling::Lost),
-            Settling::Done => in_turn(connections, steps, taken).await,
+            AckOutcome::Lost => Ok(AckOutcome::Lost),
+            AckOutcome::Done => in_turn(connections, steps, taken).await,
         },
         (fence, steps) => fenced(connections, fence, steps).await,
     }
 }
 
-async fn in_turn(connections: &Connections, steps: &[Step], taken: &mut usize) -> Result<Settling> {
+async fn in_turn(connections: &Connections, steps: &[Step], taken: &mut usize) -> Result<AckOutcome> {
     for (n, step) in steps.iter().enumerate().skip(*taken) {
         if n > 0 {
             failpoint::reach("message", "between");
@@ -136,7 +136,7 @@ async fn in_turn(connections: &Connections, steps: &[Step], taken: &mut usize) -
         alone(connections, step).await?;
         *taken = n + 1;
     }
-    Ok(Settling::Done)
+    Ok(AckOutcome::Done)
 }
 
 async fn alone(connections: &Connections, step: &Step) -> Result<()> {
@@ -150,7 +150,7 @@ async fn alone(connections: &Connections, step: &Step) -> Result<()> {
     }
 }
 
-async fn fenced(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<Settling> {
+async fn fenced(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<AckOutcome> {
     match as_script(connections, fence, steps).await {
         Ok(settling) => Ok(settling),
         Err(error) => retry_if_full(connections, fence, steps, error).await,
@@ -164,7 +164,7 @@ async fn retry_if_full(
     fence: &Fence,
     steps: &[Step],
     error: StoreError,
-) -> Result<Settling> {
+) -> Result<AckOutcome> {
     let can_retry = is_out_of_memory(&error) && !steps.iter().any(Step::is_too_long);
     match steps.first().and_then(Step::empty_write) {
         // The server checks a script only at its first write.
@@ -173,7 +173,7 @@ async fn retry_if_full(
     }
 }
 
-async fn as_script(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<Settling> {
+async fn as_script(connections: &Connections, fence: &Fence, steps: &[Step]) -> Result<AckOutcome> {
     let keys: Vec<&str> = fence.keys().into_iter().chain(steps.iter().map(|step| step.key.as_str())).collect();
     let script = &SCRIPTS.steps;
     let mut call = script.call_on(&keys);
@@ -187,7 +187,7 @@ async fn as_script(connections: &Connections, fence: &Fence, steps: &[Step]) -> 
         });
     }
     match connections.eval(OPERATION, script, &call).await? {
-        Value::Int(0) => Ok(Settling::Lost),
-        _ => Ok(Settling::Done),
+        Value::Int(0) => Ok(AckOutcome::Lost),
+        _ => Ok(AckOutcome::Done),
     }
 }

@@ -53,7 +53,7 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
 /// Starts a call with the fields of the audit log.
 fn begin(store: &RedisStore, function: &Function, step: &ActionRequest) -> Cmd {
     let mut call = function.call(&store.keys.root(&step.queue));
-    call.arg(store.router.options().event_log).arg(&step.description).arg(&step.by.actor).arg(&step.by.reason);
+    call.arg(store.router.options().event_log_size).arg(&step.description).arg(&step.by.actor).arg(&step.by.reason);
     call
 }
 

@@ -12,14 +12,14 @@ use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
 use crate::store::redis::task_format::Options;
-use crate::store::{BATCH, Claim, Claimed, FunctionLimit, LostAttempt, Result};
+use crate::store::{BATCH, Claim, ClaimReply, FunctionLimit, LostAttempt, Result};
 use crate::types::{Delivery, Lease, QueueName, Timestamp};
 
 const OPERATION: &str = "claim";
 
-pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<Claimed> {
+pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimReply> {
     let mut call = LIBRARY.claim.call(&store.keys.root(&claim.queue));
-    call.arg(store.router.options().event_log)
+    call.arg(store.router.options().event_log_size)
         .arg(lease_token::consumer(&claim.worker, claim.lease))
         .arg(claim.max.min(BATCH))
         .arg(task_format::millis(claim.heartbeat_timeout).max(1))
@@ -50,7 +50,7 @@ fn function_limit(limit: &FunctionLimit) -> String {
 }
 
 /// Parses the reply. Also returns whether the only ready tasks are such that the worker does not know.
-fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
+fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let mut values = reply::list(answer)?.into_iter();
     let now = Timestamp::from_millis(reply::int(&values.next()?)?);
     let state = reply::text(values.next()?)?;
@@ -73,7 +73,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(Claimed, bool)> {
             ),
         }
     }
-    let claimed = Claimed {
+    let claimed = ClaimReply {
         deliveries,
         more: state == "more",
         has_suspects,

@@ -14,7 +14,7 @@ use crate::store::redis::connection::errors::is_out_of_memory;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
-use crate::store::{Enqueued, Full, Refusal, Result, StoreError};
+use crate::store::{EnqueueOutcome, QueueFull, Refusal, Result, StoreError};
 use crate::types::{NewTask, QueueName};
 
 const OPERATION: &str = "enqueue";
@@ -53,10 +53,10 @@ pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(call: impl Fn(
 
 /// Returns the error of a call that may have been applied in part.
 fn partly(error: StoreError) -> StoreError {
-    StoreError::Partly(Box::new(error))
+    StoreError::PartiallyApplied(Box::new(error))
 }
 
-pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<Vec<Enqueued>> {
+pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
     let items = tasks.iter().enumerate();
     let calls = calls::split(items.map(|(index, task)| Item {
         index,
@@ -67,7 +67,7 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     for call in &calls {
         list_queue_once(store, call.queue).await?;
     }
-    let mut replies: Vec<Option<Enqueued>> = tasks.iter().map(|_| None).collect();
+    let mut replies: Vec<Option<EnqueueOutcome>> = tasks.iter().map(|_| None).collect();
     // The calls are sent in order on one connection, without waiting for replies. Only the first call is awaited,
     // because it may have to load the library. Two calls that both load the library could be applied in the wrong
     // order.
@@ -121,12 +121,12 @@ async fn has_held_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
     Ok(reply::int(&exists) == Some(1))
 }
 
-async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<Vec<(usize, Enqueued)>> {
+async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<Vec<(usize, EnqueueOutcome)>> {
     // After an error the sender is not reused, because the server may still receive its call.
     let mut sender = store.senders.take();
     sender.calls += 1;
     let mut command = LIBRARY.enqueue.call_with(&store.keys.root(call.queue), call.bytes);
-    command.arg(store.router.options().event_log).arg(&sender.name).arg(sender.calls);
+    command.arg(store.router.options().event_log_size).arg(&sender.name).arg(sender.calls);
     for &index in &call.items {
         let task = &tasks[index];
         command.arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
@@ -144,22 +144,22 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<
     Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())
 }
 
-fn read(queue: &QueueName, value: Value) -> Option<Enqueued> {
+fn read(queue: &QueueName, value: Value) -> Option<EnqueueOutcome> {
     let text = reply::text(value)?;
     let Some((word, rest)) = text.split_once(' ') else {
-        return Some(Enqueued::New(task_format::task_id(queue, &text)?));
+        return Some(EnqueueOutcome::New(task_format::task_id(queue, &text)?));
     };
     if word == "full" {
         let (depth, limit) = rest.split_once(' ')?;
-        let full = Full { queue: queue.clone(), depth: depth.parse().ok()?, limit: limit.parse().ok()? };
-        return Some(Enqueued::Refused(Refusal::Full(full)));
+        let full = QueueFull { queue: queue.clone(), depth: depth.parse().ok()?, limit: limit.parse().ok()? };
+        return Some(EnqueueOutcome::Refused(Refusal::Full(full)));
     }
     let id = task_format::task_id(queue, rest)?;
     let (word, other_arguments) = word.strip_suffix("_other").map_or((word, false), |word| (word, true));
     Some(match word {
-        "existing" => Enqueued::Existing { id, other_arguments },
-        "in_progress" => Enqueued::Refused(Refusal::InProgress { id, other_arguments }),
-        "unique" => Enqueued::Refused(Refusal::Unique(id)),
+        "existing" => EnqueueOutcome::Existing { id, other_arguments },
+        "in_progress" => EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
+        "unique" => EnqueueOutcome::Refused(Refusal::Unique(id)),
         _ => return None,
     })
 }

@@ -117,7 +117,7 @@ impl Exchanges {
 
     async fn call(&self, queue: &QueueName, peer: &QueueName, reply_of_peer: &[Bytes]) -> Result<Vec<Bytes>> {
         let mut call = LIBRARY.exchange.call(&self.keys.root(queue));
-        call.arg(self.router.options().event_log).arg(peer.as_str());
+        call.arg(self.router.options().event_log_size).arg(peer.as_str());
         for part in reply_of_peer {
             call.arg(&part[..]);
         }

@@ -35,11 +35,13 @@ use tokio::runtime::Handle;
 
 use super::RedisStore;
 use crate::store::{
-    ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed, ClusterStore,
-    DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
-    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, PruneRequest, Pruned,
-    Renewal, Renewed, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules,
-    SeriesQuery, Settled, Settlement, Signal, Store, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
+    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancellationQuery,
+    Cancellations, Claim, ClaimReply, ClusterStore, DeadLetterPage, DeadLetterQuery, DeclareReply, EndOnceRequest,
+    EnqueueOutcome, EventQuery, Heartbeat, HeartbeatScope, History, LimitsDeclaration, LimitsRequest, Measurement,
+    OnceState, PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome,
+    ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery,
+    SettleOutcome, Settlement, Signal, Store, StoreInfo, StoreWarning, StoredPoints, TaskPage, TaskQuery, TaskStore,
+    TelemetryStore, WaitRequest, WorkerStore, WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
@@ -48,10 +50,6 @@ use crate::types::{
 
 #[async_trait]
 impl ClusterStore for RedisStore {
-    async fn queue_heartbeat(&self, queue: &QueueName, owner: Option<&WorkerId>, ttl: Duration) -> Result<Timestamp> {
-        workers::queue_heartbeat(self, queue, owner, ttl).await
-    }
-
     async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
         inspect::reachable_queues(self).await
     }
@@ -63,12 +61,16 @@ impl Store for RedisStore {
         self.router.url().address.as_str()
     }
 
-    async fn probe(&self) -> Result<Vec<Warning>> {
+    async fn probe(&self) -> Result<Vec<StoreWarning>> {
         probe::probe(self).await
     }
 
-    async fn describe(&self) -> Result<Description> {
+    async fn describe(&self) -> Result<StoreInfo> {
         probe::describe(self).await
+    }
+
+    async fn now(&self) -> Result<Timestamp> {
+        probe::now(self).await
     }
 
     #[cfg(feature = "subscribers")]
@@ -83,12 +85,19 @@ impl Store for RedisStore {
     async fn dedicated(&self) -> Result<Arc<dyn Store>> {
         Ok(Arc::new(Self::on(self.router.url().clone(), self.router.options().clone(), Some(Handle::current()))))
     }
+}
 
-    async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<Enqueued>> {
+#[async_trait]
+impl TaskStore for RedisStore {
+    async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
         enqueue::enqueue(self, tasks).await
     }
 
-    async fn claim(&self, claim: Claim) -> Result<Claimed> {
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
+        inspect::find_by_key(self, queue, key).await
+    }
+
+    async fn claim(&self, claim: Claim) -> Result<ClaimReply> {
         claim::claim(self, &claim).await
     }
 
@@ -96,15 +105,15 @@ impl Store for RedisStore {
         may_start::may_start(self, &deliveries).await
     }
 
-    async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<Settled>> {
+    async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
         settle::settle(self, settlements).await
     }
 
-    async fn renew(&self, renewal: Renewal) -> Result<Vec<Renewed>> {
+    async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>> {
         renew::renew(self, &renewal).await
     }
 
-    async fn wait(&self, wait: Wait) -> Result<()> {
+    async fn wait(&self, wait: WaitRequest) -> Result<()> {
         self.waiting.wait(wait).await
     }
 
@@ -116,19 +125,30 @@ impl Store for RedisStore {
         reports::report(self, &reports).await
     }
 
-    async fn begin_once(&self, request: OnceRequest) -> Result<OnceState> {
+    async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState> {
         once::begin(self, &request).await
     }
 
-    async fn end_once(&self, end: OnceEnd) -> Result<bool> {
+    async fn end_once(&self, end: EndOnceRequest) -> Result<bool> {
         once::end(self, &end).await
     }
 
+    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
+        inspect::get(self, id).await
+    }
+
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
+        inspect::next_due(self, queue).await
+    }
+}
+
+#[async_trait]
+impl WorkflowStore for RedisStore {
     async fn history(&self, workflow: &TaskId) -> Result<History> {
         workflows::history(self, workflow).await
     }
 
-    async fn advance(&self, advance: Advance) -> Result<bool> {
+    async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
         workflows::advance(self, &advance).await
     }
 
@@ -139,12 +159,11 @@ impl Store for RedisStore {
     async fn signal(&self, signal: Signal) -> Result<bool> {
         workflows::signal(self, &signal).await
     }
+}
 
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
-        inspect::find_by_key(self, queue, key).await
-    }
-
-    async fn declare_schedules(&self, declaration: Declaration) -> Result<Declared> {
+#[async_trait]
+impl ScheduleStore for RedisStore {
+    async fn declare_schedules(&self, declaration: ScheduleDeclaration) -> Result<DeclareReply> {
         schedules::declare(self, &declaration).await
     }
 
@@ -159,9 +178,51 @@ impl Store for RedisStore {
     async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
         schedules::list(self, queue).await
     }
+}
 
-    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
-        inspect::get(self, id).await
+#[async_trait]
+impl WorkerStore for RedisStore {
+    fn heartbeat_scopes(&self, queues: &[QueueName]) -> Vec<HeartbeatScope> {
+        workers::heartbeat_scopes(self, queues)
+    }
+
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
+        workers::heartbeat(self, &heartbeat).await
+    }
+
+    async fn deregister_worker(&self, worker: &WorkerId) -> Result<()> {
+        workers::deregister_worker(self, worker).await
+    }
+
+    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
+        workers::workers(self).await
+    }
+
+    async fn versions(&self) -> Result<Vec<ProgramVersion>> {
+        workers::versions(self).await
+    }
+
+    async fn store_definitions(&self, definitions: BTreeMap<String, String>) -> Result<()> {
+        definitions::define(self, &definitions).await
+    }
+
+    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
+        definitions::read(self, name).await
+    }
+
+    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
+        queues::declare_limits(self, &declaration).await
+    }
+}
+
+#[async_trait]
+impl AdminStore for RedisStore {
+    async fn queues(&self) -> Result<Vec<QueueName>> {
+        inspect::queues(self).await
+    }
+
+    async fn list(&self, query: TaskQuery) -> Result<TaskPage> {
+        listing::list(self, &query).await
     }
 
     async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage> {
@@ -172,42 +233,6 @@ impl Store for RedisStore {
         actions::act(self, &request).await
     }
 
-    async fn prune(&self, request: PruneRequest) -> Result<Pruned> {
-        pruning::prune(self, &request).await
-    }
-
-    async fn default_retention_size(&self, queue: &QueueName) -> Result<u64> {
-        pruning::default_retention_size(self, queue).await
-    }
-
-    async fn list(&self, query: TaskQuery) -> Result<TaskPage> {
-        listing::list(self, &query).await
-    }
-
-    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
-        inspect::stats(self, queue).await
-    }
-
-    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
-        inspect::oldest_ready(self, queue).await
-    }
-
-    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
-        inspect::next_due(self, queue).await
-    }
-
-    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
-        series::add(self, queue, &measurement).await
-    }
-
-    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
-        series::read(self, &query).await
-    }
-
-    async fn take_sampling_turn(&self) -> Result<Option<Timestamp>> {
-        series::take_sampling_turn(self).await
-    }
-
     async fn pause(&self, request: PauseRequest) -> Result<bool> {
         queues::pause(self, &request).await
     }
@@ -216,20 +241,31 @@ impl Store for RedisStore {
         queues::set_limits(self, &request).await
     }
 
-    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
-        queues::declare_limits(self, &declaration).await
-    }
-
     async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {
         queues::limits(self, queue).await
     }
 
-    async fn queues(&self) -> Result<Vec<QueueName>> {
-        inspect::queues(self).await
+    async fn prune(&self, request: PruneRequest) -> Result<PruneReport> {
+        pruning::prune(self, &request).await
+    }
+
+    async fn default_retention_size(&self, queue: &QueueName) -> Result<u64> {
+        pruning::default_retention_size(self, queue).await
     }
 
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
         audit::audit(self, &query).await
+    }
+}
+
+#[async_trait]
+impl TelemetryStore for RedisStore {
+    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
+        inspect::stats(self, queue).await
+    }
+
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
+        inspect::oldest_ready(self, queue).await
     }
 
     async fn events(&self, query: EventQuery) -> Result<EventPage> {
@@ -240,27 +276,15 @@ impl Store for RedisStore {
         events::has_gap(self, query).await
     }
 
-    async fn define(&self, definitions: BTreeMap<String, String>) -> Result<()> {
-        definitions::define(self, &definitions).await
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
+        series::add(self, queue, &measurement).await
     }
 
-    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
-        definitions::read(self, name).await
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
+        series::read(self, &query).await
     }
 
-    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
-        workers::heartbeat(self, &heartbeat).await
-    }
-
-    async fn farewell(&self, worker: &WorkerId) -> Result<()> {
-        workers::farewell(self, worker).await
-    }
-
-    async fn versions(&self) -> Result<Vec<ProgramVersion>> {
-        workers::versions(self).await
-    }
-
-    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
-        workers::workers(self).await
+    async fn try_lock_sampling(&self) -> Result<Option<Timestamp>> {
+        series::try_lock_sampling(self).await
     }
 }

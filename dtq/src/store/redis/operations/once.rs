@@ -7,13 +7,13 @@ use crate::store::redis::lease_token::Token;
 use crate::store::redis::library::{Function, LIBRARY};
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
-use crate::store::{OnceEnd, OnceRequest, OnceState, Result};
+use crate::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result};
 use crate::types::Lease;
 
 const BEGIN: &str = "begin_once";
 const END: &str = "end_once";
 
-pub(super) async fn begin(store: &RedisStore, request: &OnceRequest) -> Result<OnceState> {
+pub(super) async fn begin(store: &RedisStore, request: &BeginOnceRequest) -> Result<OnceState> {
     let Some(call) = call(store, &LIBRARY.begin_once, &request.lease, &request.key, request.run) else {
         return Ok(OnceState::Lost);
     };
@@ -31,7 +31,7 @@ pub(super) async fn begin(store: &RedisStore, request: &OnceRequest) -> Result<O
     state.ok_or_else(|| store.router.corrupt(BEGIN, "an unexpected reply"))
 }
 
-pub(super) async fn end(store: &RedisStore, end: &OnceEnd) -> Result<bool> {
+pub(super) async fn end(store: &RedisStore, end: &EndOnceRequest) -> Result<bool> {
     let Some(mut call) = call(store, &LIBRARY.end_once, &end.lease, &end.key, end.run) else { return Ok(false) };
     if let Some((result, ttl)) = &end.done {
         // The server rejects a time to live of zero.

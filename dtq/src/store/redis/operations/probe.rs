@@ -3,30 +3,32 @@
 use std::sync::Arc;
 
 use super::inspect;
+use crate::store::redis::RedisStore;
 use crate::store::redis::connection::address::Host;
 use crate::store::redis::connection::errors::{self, NODE_OF_CLUSTER};
 use crate::store::redis::connection::server::Connections;
 use crate::store::redis::connection::url::{Servers, Url};
 use crate::store::redis::library::LIBRARY;
+use crate::store::redis::options::DEFAULT_PREFIX;
 use crate::store::redis::reply;
-use crate::store::redis::{DEFAULT_PREFIX, RedisStore};
-use crate::store::{Description, Result, StoreError, Warning};
+use crate::store::{Result, StoreError, StoreInfo, StoreWarning};
+use crate::types::Timestamp;
 
 const OPERATION: &str = "probe";
 /// The oldest supported version. The scripts need exclusive ranges, XPENDING IDLE and XADD MINID.
 const OLDEST: (u32, u32) = (6, 2);
 
-pub(super) async fn probe(store: &RedisStore) -> Result<Vec<Warning>> {
+pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
     // Each warning with the nodes or sentinels that have it.
     let mut found: Vec<(String, Vec<String>)> = Vec::new();
     for (node, info) in store.router.on_primaries(OPERATION, |server| info(OPERATION, server)).await? {
         let warnings = match info {
             Ok((server, info)) => judge(store.router.url(), &server, &info)?,
             // The queues of the other nodes work.
-            Err(error) if node.is_some() && error.is_transient() => vec![Warning(error.to_string())],
+            Err(error) if node.is_some() && error.is_transient() => vec![StoreWarning::new(error.to_string())],
             Err(error) => return Err(error),
         };
-        for Warning(text) in warnings {
+        for StoreWarning { message: text } in warnings {
             let node = node.iter().map(Host::to_string);
             match found.iter_mut().find(|(known, _)| *known == text) {
                 Some((_, nodes)) => nodes.extend(node),
@@ -35,8 +37,8 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<Warning>> {
         }
     }
     let with_nodes = |(text, nodes): (String, Vec<String>)| match nodes.is_empty() {
-        true => Warning(text),
-        false => Warning(format!("{text} (on {})", nodes.join(", "))),
+        true => StoreWarning::new(text),
+        false => StoreWarning::new(format!("{text} (on {})", nodes.join(", "))),
     };
     if let Servers::Sentinel(sentinels) = &store.router.url().servers {
         let (failing, danger) = (
@@ -73,7 +75,7 @@ const SETTINGS: [&str; 6] =
 
 /// Returns the server's version, time and settings. On a cluster, the version and the settings are those of the primary
 /// that runs out of memory first.
-pub(super) async fn describe(store: &RedisStore) -> Result<Description> {
+pub(super) async fn describe(store: &RedisStore) -> Result<StoreInfo> {
     const OPERATION: &str = "describe";
     let primaries = store.router.on_primaries(OPERATION, |server| info(OPERATION, server)).await?;
     let count = primaries.len();
@@ -101,7 +103,20 @@ pub(super) async fn describe(store: &RedisStore) -> Result<Description> {
     ];
     let others = others.map(|(name, value)| (name, value.unwrap_or_default()));
     let settings = settings.into_iter().chain(others).filter(|(_, value)| !value.is_empty()).collect();
-    Ok(Description { product, version: version.to_owned(), now, settings })
+    Ok(StoreInfo { product, version: version.to_owned(), now, settings })
+}
+
+/// Returns the time of the server that has the registry of workers. If that node of a cluster is down, returns the time of
+/// another primary.
+pub(super) async fn now(store: &RedisStore) -> Result<Timestamp> {
+    match inspect::now(store, &store.keys.fleet()).await {
+        Err(error) if store.router.is_cluster() && error.is_transient() => {
+            let times =
+                store.router.on_primaries("now", |server| async move { inspect::now_of(&server).await }).await?;
+            times.into_iter().find_map(|(_, time)| time.ok()).ok_or(error)
+        }
+        now => now,
+    }
 }
 
 /// Returns the bytes of memory that a server uses, and its limit, which is zero if it has none.
@@ -115,11 +130,11 @@ fn fullness(info: &str) -> (u64, u64) {
     (used.saturating_mul(1000).checked_div(limit).unwrap_or(0), used)
 }
 
-fn judge(url: &Url, server: &Connections, info: &str) -> Result<Vec<Warning>> {
+fn judge(url: &Url, server: &Connections, info: &str) -> Result<Vec<StoreWarning>> {
     if info.is_empty() {
         let unknown = "the server's settings are unknown, because its user may not run INFO: allow it, or make sure that \
                        the version is 6.2 or later, that maxmemory-policy is noeviction, and that AOF is on";
-        return Ok(vec![Warning(unknown.to_owned())]);
+        return Ok(vec![StoreWarning::new(unknown.to_owned())]);
     }
     let field = |name| field(info, name);
     check_version(server, field("redis_version"))?;
@@ -145,7 +160,7 @@ fn check_single(info: &str) -> Result<(), &'static str> {
     }
 }
 
-fn replication(url: &Url, info: &str) -> Option<Warning> {
+fn replication(url: &Url, info: &str) -> Option<StoreWarning> {
     let (connected, wanted) = (field(info, "connected_slaves").parse::<u32>().ok()?, url.replicas);
     // INFO has this field only if min-replicas-to-write is set.
     let is_unprotected = wanted == 0 && field(info, "min_slaves_good_slaves").is_empty();
@@ -163,7 +178,7 @@ fn replication(url: &Url, info: &str) -> Option<Warning> {
         }
         _ => return None,
     };
-    Some(Warning(danger.to_owned()))
+    Some(StoreWarning::new(danger.to_owned()))
 }
 
 fn check_version(server: &Connections, version: &str) -> Result<()> {
@@ -181,7 +196,7 @@ fn is_too_old(version: &str) -> bool {
     matches!((numbers.next(), numbers.next()), (Some(major), Some(minor)) if (major, minor) < OLDEST)
 }
 
-fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<Warning>> {
+fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<StoreWarning>> {
     // The volatile-* policies only evict keys with an expiry time, and unfinished tasks have none.
     if !policy.starts_with("allkeys-") {
         return Ok(None);
@@ -191,16 +206,16 @@ fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<
          (CONFIG SET maxmemory-policy noeviction)"
     );
     if server.options().allow_eviction {
-        return Ok(Some(Warning(danger)));
+        return Ok(Some(StoreWarning::new(danger)));
     }
     let when = if limited { "" } else { " (maxmemory is not set now, but may be)" };
     Err(server.unusable(format!("{danger}, or accept the loss with RedisOptions::allow_eviction{when}")))
 }
 
-fn durability(aof: bool) -> Option<Warning> {
+fn durability(aof: bool) -> Option<StoreWarning> {
     let danger = "append-only persistence is off: tasks accepted since the last snapshot are lost when the server stops. \
                   Set appendonly yes, and appendfsync always if not even the last second may be lost";
-    (!aof).then(|| Warning(danger.to_owned()))
+    (!aof).then(|| StoreWarning::new(danger.to_owned()))
 }
 
 #[cfg(test)]

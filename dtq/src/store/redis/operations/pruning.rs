@@ -4,21 +4,21 @@ use super::probe;
 use crate::store::redis::RedisStore;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::{reply, task_format};
-use crate::store::{PruneRequest, Pruned, RETENTION_SIZE, Result, StoreError};
+use crate::store::{DEFAULT_RETENTION_SIZE, PruneReport, PruneRequest, Result, StoreError};
 use crate::types::QueueName;
 
 const OPERATION: &str = "prune";
 
-pub(super) async fn prune(store: &RedisStore, request: &PruneRequest) -> Result<Pruned> {
+pub(super) async fn prune(store: &RedisStore, request: &PruneRequest) -> Result<PruneReport> {
     let mut call = LIBRARY.prune.call(&store.keys.root(&request.queue));
     call.arg(request.keep).arg(task_format::millis(request.min_age));
     if let Some(by) = &request.by {
         call.arg(request.description()).arg(&by.actor).arg(&by.reason);
     }
     let answer = store.router.call(OPERATION, &LIBRARY.prune, &call).await?;
-    let (tasks, freed, kept) =
+    let (tasks, freed_bytes, kept_bytes) =
         redis::from_redis_value(answer).map_err(|_| store.router.corrupt(OPERATION, "an unexpected reply"))?;
-    Ok(Pruned { tasks, freed, kept })
+    Ok(PruneReport { tasks, freed_bytes, kept_bytes })
 }
 
 /// Derives the size from the memory of the queue's server.
@@ -30,7 +30,7 @@ pub(super) async fn default_retention_size(store: &RedisStore, queue: &QueueName
     };
     let (used, limit) = probe::memory(&info);
     Ok(match limit {
-        0 => RETENTION_SIZE,
+        0 => DEFAULT_RETENTION_SIZE,
         // Unfinished tasks and the records of other queues need the rest.
         _ if used > limit / 5 * 4 => limit / 100,
         _ => limit / 10,

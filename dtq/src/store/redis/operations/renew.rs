@@ -6,13 +6,13 @@ use crate::store::redis::lease_token;
 use crate::store::redis::lease_token::Token;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
-use crate::store::{Renewal, Renewed, Result};
+use crate::store::{RenewOutcome, Renewal, Result};
 
 const OPERATION: &str = "renew";
 
-pub(super) async fn renew(store: &RedisStore, renewal: &Renewal) -> Result<Vec<Renewed>> {
+pub(super) async fn renew(store: &RedisStore, renewal: &Renewal) -> Result<Vec<RenewOutcome>> {
     let consumer = lease_token::consumer(&renewal.worker, renewal.lease);
-    let mut answers = vec![Renewed::Lost; renewal.leases.len()];
+    let mut answers = vec![RenewOutcome::Lost; renewal.leases.len()];
     let items = renewal.leases.iter().enumerate().filter_map(|(index, lease)| {
         Token::of(lease).filter(|token| token.worker == renewal.worker.as_str())?;
         Some(Item { index, queue: lease.task_id.queue(), once: None, bytes: 0 })
@@ -28,9 +28,9 @@ pub(super) async fn renew(store: &RedisStore, renewal: &Renewal) -> Result<Vec<R
         let renewed = renewed.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
         for (index, answer) in items.into_iter().zip(renewed) {
             answers[index] = match answer.strip_prefix("cancel ") {
-                Some(reason) => Renewed::CancelRequested(reason.to_owned()),
-                None if answer == "held" => Renewed::Held,
-                None => Renewed::Lost,
+                Some(reason) => RenewOutcome::CancelRequested(reason.to_owned()),
+                None if answer == "held" => RenewOutcome::Renewed,
+                None => RenewOutcome::Lost,
             };
         }
     }

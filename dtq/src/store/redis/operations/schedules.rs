@@ -11,17 +11,17 @@ use crate::store::redis::reply;
 use crate::store::redis::task_format;
 use crate::store::schedule_text;
 use crate::store::{
-    Declaration, DeclareOutcome, Declared, DueSchedule, Result, RunOutcome, ScheduleAction, ScheduleOutcome,
-    ScheduleRequest, ScheduleRun, Schedules,
+    DeclareOutcome, DeclareReply, DueSchedule, Result, RunOutcome, ScheduleAction, ScheduleDeclaration,
+    ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules,
 };
 use crate::types::{OverlapPolicy, QueueName, Schedule, ScheduleId, ScheduleOrigin, ScheduleSpec, Timestamp};
 
 const UNEXPECTED: &str = "an unexpected reply";
 
-pub(super) async fn declare(store: &RedisStore, declaration: &Declaration) -> Result<Declared> {
+pub(super) async fn declare(store: &RedisStore, declaration: &ScheduleDeclaration) -> Result<DeclareReply> {
     const OPERATION: &str = "declare_schedules";
     let Some(first) = declaration.specs.first() else {
-        return Ok(Declared { stamp: declaration.stamp.unwrap_or_default(), outcomes: Vec::new() });
+        return Ok(DeclareReply { stamp: declaration.stamp.unwrap_or_default(), outcomes: Vec::new() });
     };
     let queue = first.id.queue();
     let mut call = LIBRARY.declare_schedules.call(&store.keys.root(queue));
@@ -38,18 +38,18 @@ pub(super) async fn declare(store: &RedisStore, declaration: &Declaration) -> Re
 }
 
 /// Also returns true if the declaration created schedules.
-fn read_declared(answer: Value) -> Option<(Declared, bool)> {
+fn read_declared(answer: Value) -> Option<(DeclareReply, bool)> {
     let mut values = reply::list(answer)?.into_iter();
     let stamp = Timestamp::from_millis(reply::int(&values.next()?)?);
     let words: Vec<String> = values.map(reply::text).collect::<Option<_>>()?;
     let outcomes = words.iter().map(|word| match word.as_str() {
-        "current" | "new" => Some(DeclareOutcome::Standing),
+        "current" | "new" => Some(DeclareOutcome::Stored),
         "outdated" => Some(DeclareOutcome::Outdated),
         "taken" => Some(DeclareOutcome::Taken),
         "full" => Some(DeclareOutcome::Full),
         _ => None,
     });
-    Some((Declared { stamp, outcomes: outcomes.collect::<Option<_>>()? }, words.iter().any(|word| word == "new")))
+    Some((DeclareReply { stamp, outcomes: outcomes.collect::<Option<_>>()? }, words.iter().any(|word| word == "new")))
 }
 
 pub(super) async fn change(store: &RedisStore, request: &ScheduleRequest) -> Result<ScheduleOutcome> {
@@ -77,7 +77,7 @@ pub(super) async fn run_schedule(store: &RedisStore, run: &ScheduleRun) -> Resul
     const OPERATION: &str = "run_schedule";
     let queue = run.id.queue();
     let mut call = LIBRARY.run_schedule.call(&store.keys.root(queue));
-    call.arg(store.router.options().event_log)
+    call.arg(store.router.options().event_log_size)
         .arg(run.id.name())
         .arg(run.revision)
         .arg(instant(run.from))

@@ -7,7 +7,7 @@ use crate::store::redis::RedisStore;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
-use crate::store::{BATCH, Measurement, Result, SeriesOf, SeriesQuery, StoredPoints};
+use crate::store::{BATCH, Measurement, Result, SeriesQuery, SeriesSelector, StoredPoints};
 use crate::types::{QueueName, SeriesSpan, Timestamp};
 
 pub(super) async fn add(store: &RedisStore, queue: &QueueName, measurement: &Measurement) -> Result<()> {
@@ -29,9 +29,9 @@ fn with_span(call: &mut Cmd, span: SeriesSpan) -> &mut Cmd {
 pub(super) async fn read(store: &RedisStore, query: &SeriesQuery) -> Result<StoredPoints> {
     const OPERATION: &str = "series";
     let task = match &query.of {
-        SeriesOf::Queue => Some(""),
-        SeriesOf::Task(name) => Some(name.as_str()),
-        SeriesOf::EachTask => None,
+        SeriesSelector::Queue => Some(""),
+        SeriesSelector::Task(name) => Some(name.as_str()),
+        SeriesSelector::EachTask => None,
     };
     let mut call = LIBRARY.series.call(&store.keys.root(&query.queue));
     with_span(&mut call, query.span).arg(query.steps).arg(task);
@@ -57,8 +57,8 @@ fn points(query: &SeriesQuery, answer: Value) -> Option<StoredPoints> {
     Some(StoredPoints { points, now })
 }
 
-pub(super) async fn take_sampling_turn(store: &RedisStore) -> Result<Option<Timestamp>> {
-    let call = LIBRARY.take_sampling_turn.call(&store.keys.fleet());
-    let answer = store.router.call("take_sampling_turn", &LIBRARY.take_sampling_turn, &call).await?;
+pub(super) async fn try_lock_sampling(store: &RedisStore) -> Result<Option<Timestamp>> {
+    let call = LIBRARY.try_lock_sampling.call(&store.keys.fleet());
+    let answer = store.router.call("try_lock_sampling", &LIBRARY.try_lock_sampling, &call).await?;
     Ok(reply::int(&answer).map(Timestamp::from_millis))
 }

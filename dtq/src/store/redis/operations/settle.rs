@@ -8,13 +8,13 @@ use crate::store::redis::lease_token::Token;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
-use crate::store::{Result, Settled, Settlement, Suspension, Verdict};
+use crate::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
 use crate::types::{QueueName, Timestamp};
 
 const OPERATION: &str = "settle";
 
-pub(super) async fn settle(store: &RedisStore, settlements: Vec<Settlement>) -> Result<Vec<Settled>> {
-    let mut answers: Vec<Settled> = settlements.iter().map(intended).collect();
+pub(super) async fn settle(store: &RedisStore, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
+    let mut answers: Vec<SettleOutcome> = settlements.iter().map(intended).collect();
     for call in calls::split(settlements.iter().enumerate().filter_map(item)) {
         for (index, settled) in send(store, &settlements, &call).await? {
             answers[index] = settled;
@@ -23,39 +23,39 @@ pub(super) async fn settle(store: &RedisStore, settlements: Vec<Settlement>) -> 
     Ok(answers)
 }
 
-fn intended(settlement: &Settlement) -> Settled {
+fn intended(settlement: &Settlement) -> SettleOutcome {
     match Token::of(&settlement.delivery.lease) {
-        Some(_) => Settled::Applied(settlement.verdict.status(settlement.delivery.policy.dead_letter)),
-        None => Settled::Stale,
+        Some(_) => SettleOutcome::Applied(settlement.transition.status(settlement.delivery.policy.dead_letter)),
+        None => SettleOutcome::Stale,
     }
 }
 
 fn item((index, settlement): (usize, &Settlement)) -> Option<Item<'_>> {
     let task = &settlement.delivery.lease.task_id;
     Token::of(&settlement.delivery.lease)?;
-    let bytes = settlement.delivery.payload.len() + result(&settlement.verdict).map_or(0, <[u8]>::len);
+    let bytes = settlement.delivery.payload.len() + result(&settlement.transition).map_or(0, <[u8]>::len);
     // A call reads all records before it writes any.
     Some(Item { index, queue: task.queue(), once: Some(task), bytes })
 }
 
-fn result(verdict: &Verdict) -> Option<&[u8]> {
-    match verdict {
-        Verdict::Succeeded { result } => result.as_deref(),
+fn result(transition: &Transition) -> Option<&[u8]> {
+    match transition {
+        Transition::Succeeded { result } => result.as_deref(),
         _ => None,
     }
 }
 
 /// Sends one call. Returns the replies that differ from the requested status.
-async fn send(store: &RedisStore, settlements: &[Settlement], call: &Call<'_>) -> Result<Vec<(usize, Settled)>> {
+async fn send(store: &RedisStore, settlements: &[Settlement], call: &Call<'_>) -> Result<Vec<(usize, SettleOutcome)>> {
     let mut items: Vec<(usize, Token<'_>)> =
         call.items.iter().filter_map(|&index| Some((index, Token::of(&settlements[index].delivery.lease)?))).collect();
     // The library reads consecutive entries with one command.
     items.sort_by_key(|(_, token)| numbers(token.entry));
     let mut command = LIBRARY.settle.call(&store.keys.root(call.queue));
-    command.arg(store.router.options().event_log);
+    command.arg(store.router.options().event_log_size);
     for (index, token) in &items {
         command.arg(token.entry).arg(token.task).arg(token.attempt);
-        write(&mut command, token, &settlements[*index].verdict);
+        write(&mut command, token, &settlements[*index].transition);
     }
     let answer = store.router.call(OPERATION, &LIBRARY.settle, &command).await?;
     let Reply { exceptions, peers } =
@@ -71,41 +71,41 @@ fn numbers(entry: &str) -> [u64; 3] {
 }
 
 /// Writes the status, start, delay, kind of failure and text.
-fn write(command: &mut Cmd, token: &Token<'_>, verdict: &Verdict) {
+fn write(command: &mut Cmd, token: &Token<'_>, transition: &Transition) {
     let started = token.started.as_millis();
-    match verdict {
-        Verdict::Succeeded { result: None } => command.arg("succeeded").arg(started).arg("").arg("").arg(""),
-        Verdict::Succeeded { result: Some(result) } => {
+    match transition {
+        Transition::Succeeded { result: None } => command.arg("succeeded").arg(started).arg("").arg("").arg(""),
+        Transition::Succeeded { result: Some(result) } => {
             // The prefix distinguishes an empty result from no result.
             command.arg("succeeded").arg(started).arg("").arg("").arg([b"=", &result[..]].concat())
         }
-        Verdict::Retry { delay, failure } | Verdict::RateLimited { delay, failure } => command
-            .arg(if matches!(verdict, Verdict::Retry { .. }) { "retry" } else { "rate_limited" })
+        Transition::Retry { delay, failure } | Transition::RateLimited { delay, failure } => command
+            .arg(if matches!(transition, Transition::Retry { .. }) { "retry" } else { "rate_limited" })
             .arg(started)
             .arg(task_format::millis(*delay))
             .arg(failure.kind.as_str())
             .arg(&failure.message),
-        Verdict::Snooze { delay } => {
+        Transition::Snooze { delay } => {
             command.arg("snooze").arg(started).arg(task_format::millis(*delay)).arg("").arg("")
         }
-        Verdict::Suspend(Suspension { until, seen, known, waits_for }) => command
+        Transition::Suspend(Suspension { until, seen, known, waits_for }) => command
             .arg("suspend")
             .arg(started)
             .arg(task_format::instant(until.unwrap_or(Timestamp::NEVER)))
             .arg("")
             .arg(format!("{seen} {known} {waits_for}")),
-        Verdict::Failed { failure } => {
+        Transition::Failed { failure } => {
             command.arg("failed").arg(started).arg("").arg(failure.kind.as_str()).arg(&failure.message)
         }
-        Verdict::Cancelled { reason } => command.arg("cancelled").arg(started).arg("").arg("").arg(reason),
-        Verdict::Release => command.arg("release").arg(started).arg("").arg("").arg(""),
+        Transition::Cancelled { reason } => command.arg("cancelled").arg(started).arg("").arg("").arg(reason),
+        Transition::Release => command.arg("release").arg(started).arg("").arg("").arg(""),
     };
 }
 
 #[derive(Default)]
 struct Reply {
     /// The settlements whose result is not the requested status, by their position in the request.
-    exceptions: Vec<(usize, Settled)>,
+    exceptions: Vec<(usize, SettleOutcome)>,
     /// The queues for which the call stored transfers.
     peers: Vec<QueueName>,
 }
@@ -118,7 +118,8 @@ fn read(items: &[(usize, Token<'_>)], answer: Value) -> Option<Reply> {
             found.peers.push(QueueName::new(&word).ok()?);
             continue;
         };
-        let settled = if word == "stale" { Settled::Stale } else { Settled::Applied(task_format::status(&word)?) };
+        let settled =
+            if word == "stale" { SettleOutcome::Stale } else { SettleOutcome::Applied(task_format::status(&word)?) };
         found.exceptions.push((items.get(item)?.0, settled));
     }
     Some(found)

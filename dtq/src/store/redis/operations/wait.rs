@@ -26,7 +26,7 @@ use crate::internal::lock;
 use crate::store::redis::connection::router::Router;
 use crate::store::redis::key_names::Keys;
 use crate::store::redis::reply;
-use crate::store::{Result, StoreError, Wait};
+use crate::store::{Result, StoreError, WaitRequest};
 use crate::types::QueueName;
 
 const OPERATION: &str = "wait";
@@ -68,7 +68,7 @@ impl Waiting {
         Self { router, keys, watchers: Arc::default(), ignored: Arc::default() }
     }
 
-    pub(crate) async fn wait(&self, wait: Wait) -> Result<()> {
+    pub(crate) async fn wait(&self, wait: WaitRequest) -> Result<()> {
         let answers = match self.router.is_cluster() && wait.queues.len() > 1 {
             true => wait.queues.into_iter().map(|queue| self.register(vec![queue])).collect(),
             false => vec![self.register(wait.queues)],

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{OptionFuture, join, join_all};
 use redis::Value;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::store::redis::RedisStore;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
-use crate::store::{Heartbeat, Result};
+use crate::store::{Heartbeat, HeartbeatScope, Result, Store};
 use crate::types::{ProgramVersion, QueueName, RunningTask, Timestamp, WorkerId, WorkerInfo};
 
 const HEARTBEAT: &str = "heartbeat";
@@ -30,32 +30,43 @@ struct About {
     longest: Vec<RunningTask>,
 }
 
+/// Returns one scope for a single server. On a cluster, the registry and each queue may be on different nodes.
+pub(super) fn heartbeat_scopes(store: &RedisStore, queues: &[QueueName]) -> Vec<HeartbeatScope> {
+    if !store.router.is_cluster() {
+        return vec![HeartbeatScope { queues: queues.to_vec(), has_registry: true }];
+    }
+    let of_queues = queues.iter().map(|queue| HeartbeatScope { queues: vec![queue.clone()], has_registry: false });
+    of_queues.chain([HeartbeatScope { queues: Vec::new(), has_registry: true }]).collect()
+}
+
 pub(super) async fn heartbeat(store: &RedisStore, heartbeat: &Heartbeat) -> Result<Timestamp> {
-    // The heartbeats are sent concurrently. Otherwise many queues would delay them, and an error in one queue would
-    // stop those of the others.
-    let beats = heartbeat.holding.iter().map(|queue| beat(store, queue, heartbeat));
-    let (beats, present) = join(join_all(beats), present(store, &heartbeat.worker, heartbeat.ttl)).await;
-    beats.into_iter().collect::<Result<()>>()?;
-    present
+    // On a single server, the registry's reply has the time for all queues, so an idle worker makes one call.
+    let queues = if store.router.is_cluster() { &heartbeat.queues } else { &heartbeat.holding };
+
+    // The calls are concurrent. Otherwise many queues would delay the heartbeat, and an error in one queue would stop it
+    // in the others.
+    let to_queues = join_all(queues.iter().map(|queue| send_to_queue(store, queue, heartbeat)));
+    let to_registry = OptionFuture::from(heartbeat.info.as_ref().map(|info| register(store, info, heartbeat.ttl)));
+    let (replies, registered) = join(to_queues, to_registry).await;
+
+    let mut times = replies.into_iter().chain(registered).collect::<Result<Vec<_>>>()?;
+    match times.pop() {
+        Some(time) => Ok(time),
+        None => store.now().await,
+    }
 }
 
-/// Sends a heartbeat to a queue in which the worker owns tasks.
-async fn beat(store: &RedisStore, queue: &QueueName, heartbeat: &Heartbeat) -> Result<()> {
-    let mut call = LIBRARY.beat.call(&store.keys.root(queue));
-    call.arg(heartbeat.worker.id.as_str()).arg(task_format::millis(heartbeat.ttl).max(1));
-    store.router.call(HEARTBEAT, &LIBRARY.beat, &call).await.map(drop)
-}
+/// Sends a heartbeat to one queue, and starts the transfers that are due on a cluster. Returns the server's time.
+async fn send_to_queue(store: &RedisStore, queue: &QueueName, heartbeat: &Heartbeat) -> Result<Timestamp> {
+    let owner = if heartbeat.holding.contains(queue) { heartbeat.worker.as_str() } else { "" };
+    let mut call = LIBRARY.heartbeat.call(&store.keys.root(queue));
+    call.arg(owner).arg(task_format::millis(heartbeat.ttl).max(1)).arg(if store.router.is_cluster() {
+        "peers"
+    } else {
+        ""
+    });
+    let answer = store.router.call(HEARTBEAT, &LIBRARY.heartbeat, &call).await?;
 
-/// Sends a heartbeat to a queue of a cluster, and starts the exchanges with its peers. Returns the time of its node.
-pub(super) async fn queue_heartbeat(
-    store: &RedisStore,
-    queue: &QueueName,
-    owner: Option<&WorkerId>,
-    ttl: Duration,
-) -> Result<Timestamp> {
-    let mut call = LIBRARY.queue_heartbeat.call(&store.keys.root(queue));
-    call.arg(task_format::millis(ttl).max(1)).arg(owner.map(WorkerId::as_str));
-    let answer = store.router.call(HEARTBEAT, &LIBRARY.queue_heartbeat, &call).await?;
     let (now, peers): (i64, Vec<String>) =
         redis::from_redis_value(answer).map_err(|_| store.router.corrupt(HEARTBEAT, "an unexpected reply"))?;
     for peer in peers.iter().filter_map(|name| QueueName::new(name).ok()) {
@@ -64,8 +75,8 @@ pub(super) async fn queue_heartbeat(
     Ok(Timestamp::from_millis(now))
 }
 
-/// Adds a worker to the list of workers. Returns the server's time.
-async fn present(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Result<Timestamp> {
+/// Adds a worker to the registry, or updates its entry. Returns the server's time.
+async fn register(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Result<Timestamp> {
     let about = About {
         concurrency: worker.concurrency,
         running: worker.running,
@@ -76,22 +87,22 @@ async fn present(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Resu
         version: worker.version.clone(),
         longest: worker.longest.clone(),
     };
-    let mut call = LIBRARY.heartbeat.call(&store.keys.fleet());
-    call.arg(store.router.options().event_log)
+    let mut call = LIBRARY.register_worker.call(&store.keys.fleet());
+    call.arg(store.router.options().event_log_size)
         .arg(worker.id.as_str())
         .arg(task_format::millis(ttl))
         .arg(task_format::json(&about))
         .arg(&worker.version)
         .arg(ProgramVersion::MAX_KEPT);
-    let answer = store.router.call(HEARTBEAT, &LIBRARY.heartbeat, &call).await?;
+    let answer = store.router.call(HEARTBEAT, &LIBRARY.register_worker, &call).await?;
     let now = reply::int(&answer).ok_or_else(|| store.router.corrupt(HEARTBEAT, "an unexpected reply"))?;
     Ok(Timestamp::from_millis(now))
 }
 
-pub(super) async fn farewell(store: &RedisStore, worker: &WorkerId) -> Result<()> {
-    let mut call = LIBRARY.farewell.call(&store.keys.fleet());
-    call.arg(store.router.options().event_log).arg(worker.as_str());
-    store.router.call("farewell", &LIBRARY.farewell, &call).await.map(drop)
+pub(super) async fn deregister_worker(store: &RedisStore, worker: &WorkerId) -> Result<()> {
+    let mut call = LIBRARY.deregister_worker.call(&store.keys.fleet());
+    call.arg(store.router.options().event_log_size).arg(worker.as_str());
+    store.router.call("deregister_worker", &LIBRARY.deregister_worker, &call).await.map(drop)
 }
 
 pub(super) async fn workers(store: &RedisStore) -> Result<Vec<WorkerInfo>> {

@@ -12,7 +12,7 @@ use crate::store::redis::lease_token::Token;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
-use crate::store::{Advance, History, Message, Result, Signal};
+use crate::store::{AdvanceRequest, History, Message, Result, Signal};
 use crate::types::{QueueName, TaskId, Timestamp};
 
 pub(super) async fn history(store: &RedisStore, workflow: &TaskId) -> Result<History> {
@@ -53,7 +53,7 @@ fn read(answer: Value) -> Option<(History, bool)> {
     Some((History { cancel, entries, messages, wakes }, values.next()? == Value::Int(1)))
 }
 
-pub(super) async fn advance(store: &RedisStore, advance: &Advance) -> Result<bool> {
+pub(super) async fn advance(store: &RedisStore, advance: &AdvanceRequest) -> Result<bool> {
     const OPERATION: &str = "advance";
     let Some(token) = Token::of(&advance.lease) else { return Ok(false) };
     let (queue, is_cluster) = (advance.lease.task_id.queue(), store.router.is_cluster());
@@ -62,7 +62,7 @@ pub(super) async fn advance(store: &RedisStore, advance: &Advance) -> Result<boo
         enqueue::list_queue_once(store, other).await?;
     }
     let mut call = LIBRARY.advance.call(&store.keys.root(queue));
-    call.arg(store.router.options().event_log).arg(token.entry).arg(token.task);
+    call.arg(store.router.options().event_log_size).arg(token.entry).arg(token.task);
     call.arg(advance.known).arg(advance.entries.len());
     for entry in &advance.entries {
         call.arg(&entry[..]);
@@ -140,7 +140,7 @@ fn unfinished(answer: Value) -> Option<(String, Vec<Step>)> {
 pub(super) async fn signal(store: &RedisStore, signal: &Signal) -> Result<bool> {
     const OPERATION: &str = "signal";
     let mut call = LIBRARY.signal.call(&store.keys.root(signal.workflow.queue()));
-    call.arg(store.router.options().event_log).arg(task_format::place(&signal.workflow));
+    call.arg(store.router.options().event_log_size).arg(task_format::place(&signal.workflow));
     call.arg(&signal.id).arg(&signal.message[..]);
     let answer = enqueue::repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.signal, &call)).await?;
     Ok(answer == Value::Int(1))

@@ -12,27 +12,27 @@ use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::limits;
 use crate::store::sqlite::task_format::{Head, head, status_code};
-use crate::store::{BATCH, Claim, Claimed};
+use crate::store::{BATCH, Claim, ClaimReply};
 use crate::types::{EventKind, Status, Timestamp};
 
 /// How often a worker with free slots checks for lost tasks while tasks of the queue are running.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Claims tasks of one queue.
-pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
+pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<ClaimReply> {
     clock_steps::recover(txn)?;
     let Some(mut step) = txn.step(&claim.queue)? else {
-        return Ok(Claimed::default());
+        return Ok(ClaimReply::default());
     };
     let next_sweep = step.sweep_expired()?;
     let mut claimed = Deliveries::new(&step, claim);
     if step.queue.paused {
         redelivery::run(&mut step, &mut claimed)?;
-        return Ok(Claimed {
+        return Ok(ClaimReply {
             deliveries: claimed.deliveries,
             paused: true,
             next_upkeep: next_sweep,
-            ..Claimed::default()
+            ..ClaimReply::default()
         });
     }
     promote(&mut step)?;
@@ -67,7 +67,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<Claimed> {
     let next_upkeep = next_sweep.or((waits && step.queue.running() > 0).then_some(LOOK));
     // Every worker gets the next due time, because that puts no load on a server.
     let Deliveries { deliveries, more, needs_threads, lost, .. } = claimed;
-    Ok(Claimed {
+    Ok(ClaimReply {
         deliveries,
         more,
         has_suspects,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rusqlite::params;
 
 use super::inspect::queue_name;
-use crate::store::DECLARED_FOR;
+use crate::store::DECLARATION_TTL;
 use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::{millis, status_code};
@@ -77,7 +77,7 @@ fn restart_schedules(step: &mut Step<'_>) -> Outcome<()> {
     let sql = "UPDATE schedules SET revision = revision + 1, declared_until = min(declared_until, ?2 + ?3),
                    look_at = iif(left_at IS NULL, min(look_at, ?2), look_at)
                WHERE queue = ?1";
-    step.conn.execute(sql, params![step.queue.id, step.now.as_millis(), millis(DECLARED_FOR)])?;
+    step.conn.execute(sql, params![step.queue.id, step.now.as_millis(), millis(DECLARATION_TTL)])?;
 
     // A suspended schedule gets its next run when a worker declares it again.
     let sql =

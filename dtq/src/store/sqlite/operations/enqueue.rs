@@ -9,7 +9,7 @@ use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::Keyed;
 use crate::store::sqlite::task_format::{Head, LocalId, OPEN, millis, place, status_code};
-use crate::store::{Enqueued, Full, Refusal};
+use crate::store::{EnqueueOutcome, QueueFull, Refusal};
 use crate::types::{Delay, EventKind, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
 
 const INSERT: &str =
@@ -18,12 +18,12 @@ const INSERT: &str =
     VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17)";
 
 /// Stores tasks of any number of queues.
-pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> Outcome<Vec<Enqueued>> {
+pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> Outcome<Vec<EnqueueOutcome>> {
     tasks.iter().map(|task| enqueue(&mut txn.step_or_new(&task.queue)?, task)).collect()
 }
 
 /// Stores a task, unless another task has one of its keys or the queue is full.
-fn enqueue(step: &mut Step<'_>, task: &NewTask) -> Outcome<Enqueued> {
+fn enqueue(step: &mut Step<'_>, task: &NewTask) -> Outcome<EnqueueOutcome> {
     step.sweep_expired()?;
     if task.has_keys()
         && let Some(reply) = task_of_key(step, task)?
@@ -33,23 +33,23 @@ fn enqueue(step: &mut Step<'_>, task: &NewTask) -> Outcome<Enqueued> {
     let depth = step.queue.depth();
     match step.queue.max_depth {
         Some(limit) if depth >= limit.into() => {
-            let full = Full { queue: task.queue.clone(), depth, limit };
-            Ok(Enqueued::Refused(Refusal::Full(full)))
+            let full = QueueFull { queue: task.queue.clone(), depth, limit };
+            Ok(EnqueueOutcome::Refused(Refusal::Full(full)))
         }
-        _ => Ok(Enqueued::New(insert(step, task)?)),
+        _ => Ok(EnqueueOutcome::New(insert(step, task)?)),
     }
 }
 
 /// Returns the reply for a task if another task has one of its keys.
-pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option<Enqueued>> {
+pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option<EnqueueOutcome>> {
     if let Some(idempotency) = &task.idempotency
         && let Some((holder, Some(head))) = step.holder_for(task, Kind::Idempotency, &idempotency.key)?
     {
         let (id, other_arguments) = (holder.task.in_queue(&task.queue), step.differs(holder.task, &task.payload)?);
         return Ok(Some(if head.status.is_terminal() {
-            Enqueued::Existing { id, other_arguments }
+            EnqueueOutcome::Existing { id, other_arguments }
         } else {
-            Enqueued::Refused(Refusal::InProgress { id, other_arguments })
+            EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
         }));
     }
     let Some(unique) = &task.unique else { return Ok(None) };
@@ -70,9 +70,9 @@ pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option
         (rule @ (OnConflict::Replace | OnConflict::Reschedule | OnConflict::Debounce { .. }), Some(head)) => {
             merge(step, head, task, rule)?;
         }
-        _ => return Ok(Some(Enqueued::Refused(Refusal::Unique(id)))),
+        _ => return Ok(Some(EnqueueOutcome::Refused(Refusal::Unique(id)))),
     }
-    Ok(Some(Enqueued::Existing { id, other_arguments: step.differs(holder.task, &task.payload)? }))
+    Ok(Some(EnqueueOutcome::Existing { id, other_arguments: step.differs(holder.task, &task.payload)? }))
 }
 
 /// Merges a call into the waiting task that holds its unique key.

@@ -42,11 +42,13 @@ use async_trait::async_trait;
 
 use super::SqliteStore;
 use crate::store::{
-    ActionOutcome, ActionRequest, Advance, AuditQuery, CancellationQuery, Cancellations, Claim, Claimed,
-    DeadLetterPage, DeadLetterQuery, Declaration, Declared, Description, Enqueued, EventQuery, Heartbeat, History,
-    LimitsDeclaration, LimitsRequest, Measurement, OnceEnd, OnceRequest, OnceState, PauseRequest, PruneRequest, Pruned,
-    Renewal, Renewed, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, Schedules,
-    SeriesQuery, Settled, Settlement, Signal, Store, StoredPoints, TaskPage, TaskQuery, Wait, Warning,
+    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancellationQuery,
+    Cancellations, Claim, ClaimReply, DeadLetterPage, DeadLetterQuery, DeclareReply, EndOnceRequest, EnqueueOutcome,
+    EventQuery, Heartbeat, History, LimitsDeclaration, LimitsRequest, Measurement, OnceState, PauseRequest,
+    PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome,
+    ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement, Signal, Store,
+    StoreInfo, StoreWarning, StoredPoints, TaskPage, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkerStore,
+    WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
@@ -59,24 +61,36 @@ impl Store for SqliteStore {
         &self.inner.name
     }
 
-    async fn probe(&self) -> Result<Vec<Warning>> {
+    async fn probe(&self) -> Result<Vec<StoreWarning>> {
         self.check_settings().await
     }
 
-    async fn describe(&self) -> Result<Description> {
+    async fn describe(&self) -> Result<StoreInfo> {
         self.describe_settings().await
+    }
+
+    async fn now(&self) -> Result<Timestamp> {
+        self.read("now", |view| Ok(view.now)).await
     }
 
     async fn dedicated(&self) -> Result<Arc<dyn Store>> {
         // All I/O already runs on the store's own threads.
         Ok(Arc::new(self.clone()))
     }
+}
 
-    async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<Enqueued>> {
+#[async_trait]
+impl TaskStore for SqliteStore {
+    async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
         self.write_batches("enqueue", tasks, enqueue::run).await
     }
 
-    async fn claim(&self, claim: Claim) -> Result<Claimed> {
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
+        let (queue, key) = (queue.clone(), key.to_owned());
+        self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await
+    }
+
+    async fn claim(&self, claim: Claim) -> Result<ClaimReply> {
         self.write("claim", move |txn| claim::run(txn, &claim)).await
     }
 
@@ -84,16 +98,16 @@ impl Store for SqliteStore {
         self.write_batches("may_start", deliveries, may_start::run).await
     }
 
-    async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<Settled>> {
+    async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
         self.write_batches("settle", settlements, settle::run).await
     }
 
-    async fn renew(&self, renewal: Renewal) -> Result<Vec<Renewed>> {
+    async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>> {
         let Renewal { worker, leases, lease } = renewal;
         self.write_batches("renew", leases, move |txn, leases| renew::run(txn, &worker, leases, lease)).await
     }
 
-    async fn wait(&self, wait: Wait) -> Result<()> {
+    async fn wait(&self, wait: WaitRequest) -> Result<()> {
         self.wait_for_work(wait).await
     }
 
@@ -105,20 +119,33 @@ impl Store for SqliteStore {
         self.write_batches("report", reports, reports::run).await
     }
 
-    async fn begin_once(&self, request: OnceRequest) -> Result<OnceState> {
+    async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState> {
         self.write("begin_once", move |txn| once::begin(txn, &request)).await
     }
 
-    async fn end_once(&self, end: OnceEnd) -> Result<bool> {
+    async fn end_once(&self, end: EndOnceRequest) -> Result<bool> {
         self.write("end_once", move |txn| once::end(txn, &end)).await
     }
 
+    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
+        let id = id.clone();
+        self.read("get", move |view| inspect::get(view, &id)).await
+    }
+
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
+        let queue = queue.clone();
+        self.read("next_due", move |view| inspect::next_due(view, &queue)).await
+    }
+}
+
+#[async_trait]
+impl WorkflowStore for SqliteStore {
     async fn history(&self, workflow: &TaskId) -> Result<History> {
         let workflow = workflow.clone();
         self.read("history", move |view| workflows::history(view, &workflow)).await
     }
 
-    async fn advance(&self, advance: Advance) -> Result<bool> {
+    async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
         self.write("advance", move |txn| workflows::advance(txn, &advance)).await
     }
 
@@ -130,13 +157,11 @@ impl Store for SqliteStore {
     async fn signal(&self, signal: Signal) -> Result<bool> {
         self.write("signal", move |txn| workflows::signal(txn, &signal)).await
     }
+}
 
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
-        let (queue, key) = (queue.clone(), key.to_owned());
-        self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await
-    }
-
-    async fn declare_schedules(&self, declaration: Declaration) -> Result<Declared> {
+#[async_trait]
+impl ScheduleStore for SqliteStore {
+    async fn declare_schedules(&self, declaration: ScheduleDeclaration) -> Result<DeclareReply> {
         self.write("declare_schedules", move |txn| schedule_changes::declare(txn, &declaration)).await
     }
 
@@ -152,10 +177,49 @@ impl Store for SqliteStore {
         let queue = queue.clone();
         self.read("schedules", move |view| schedules::list(view, &queue)).await
     }
+}
 
-    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
-        let id = id.clone();
-        self.read("get", move |view| inspect::get(view, &id)).await
+#[async_trait]
+impl WorkerStore for SqliteStore {
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
+        self.write("heartbeat", move |txn| workers::heartbeat(txn, &heartbeat)).await
+    }
+
+    async fn deregister_worker(&self, worker: &WorkerId) -> Result<()> {
+        let worker = worker.clone();
+        self.write("deregister_worker", move |txn| workers::deregister_worker(txn, &worker)).await
+    }
+
+    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
+        self.read("workers", workers::workers).await
+    }
+
+    async fn versions(&self) -> Result<Vec<ProgramVersion>> {
+        self.read("versions", workers::versions).await
+    }
+
+    async fn store_definitions(&self, definitions: BTreeMap<String, String>) -> Result<()> {
+        self.write("define", move |txn| definitions::define(txn, &definitions)).await
+    }
+
+    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
+        let name = name.map(str::to_owned);
+        self.read("definitions", move |view| definitions::read(view, name.as_deref())).await
+    }
+
+    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
+        self.write("declare_limits", move |txn| queues::declare(txn, &declaration)).await
+    }
+}
+
+#[async_trait]
+impl AdminStore for SqliteStore {
+    async fn queues(&self) -> Result<Vec<QueueName>> {
+        self.read("queues", inspect::queues).await
+    }
+
+    async fn list(&self, query: TaskQuery) -> Result<TaskPage> {
+        self.read("list", move |view| listing::list(view, &query)).await
     }
 
     async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage> {
@@ -167,42 +231,6 @@ impl Store for SqliteStore {
         self.write_batches(operation, targets, move |txn, targets| actions::act(txn, &request, targets)).await
     }
 
-    async fn prune(&self, request: PruneRequest) -> Result<Pruned> {
-        self.write("prune", move |txn| pruning::run(txn, &request)).await
-    }
-
-    async fn list(&self, query: TaskQuery) -> Result<TaskPage> {
-        self.read("list", move |view| listing::list(view, &query)).await
-    }
-
-    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
-        let queue = queue.clone();
-        self.read("stats", move |view| inspect::stats(view, &queue)).await
-    }
-
-    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
-        let queue = queue.clone();
-        self.read("oldest_ready", move |view| inspect::oldest_ready(view, &queue)).await
-    }
-
-    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
-        let queue = queue.clone();
-        self.read("next_due", move |view| inspect::next_due(view, &queue)).await
-    }
-
-    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
-        let queue = queue.clone();
-        self.write("add_to_series", move |txn| series::add(txn, &queue, &measurement)).await
-    }
-
-    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
-        self.read("series", move |view| series::read(view, &query)).await
-    }
-
-    async fn take_sampling_turn(&self) -> Result<Option<Timestamp>> {
-        self.write("take_sampling_turn", series::take_sampling_turn).await
-    }
-
     async fn pause(&self, request: PauseRequest) -> Result<bool> {
         self.write("pause", move |txn| queues::pause(txn, &request)).await
     }
@@ -211,21 +239,30 @@ impl Store for SqliteStore {
         self.write("set_limits", move |txn| queues::set(txn, &request)).await
     }
 
-    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
-        self.write("declare_limits", move |txn| queues::declare(txn, &declaration)).await
-    }
-
     async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {
         let queue = queue.clone();
         self.read("limits", move |view| queues::limits(view, &queue)).await
     }
 
-    async fn queues(&self) -> Result<Vec<QueueName>> {
-        self.read("queues", inspect::queues).await
+    async fn prune(&self, request: PruneRequest) -> Result<PruneReport> {
+        self.write("prune", move |txn| pruning::run(txn, &request)).await
     }
 
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
         self.read("audit", move |view| audit::list(view, &query)).await
+    }
+}
+
+#[async_trait]
+impl TelemetryStore for SqliteStore {
+    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
+        let queue = queue.clone();
+        self.read("stats", move |view| inspect::stats(view, &queue)).await
+    }
+
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
+        let queue = queue.clone();
+        self.read("oldest_ready", move |view| inspect::oldest_ready(view, &queue)).await
     }
 
     async fn events(&self, query: EventQuery) -> Result<EventPage> {
@@ -237,29 +274,16 @@ impl Store for SqliteStore {
         self.read("events", move |view| events::has_gap(view, &after)).await
     }
 
-    async fn define(&self, definitions: BTreeMap<String, String>) -> Result<()> {
-        self.write("define", move |txn| definitions::define(txn, &definitions)).await
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
+        let queue = queue.clone();
+        self.write("add_to_series", move |txn| series::add(txn, &queue, &measurement)).await
     }
 
-    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
-        let name = name.map(str::to_owned);
-        self.read("definitions", move |view| definitions::read(view, name.as_deref())).await
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
+        self.read("series", move |view| series::read(view, &query)).await
     }
 
-    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
-        self.write("heartbeat", move |txn| workers::heartbeat(txn, &heartbeat)).await
-    }
-
-    async fn farewell(&self, worker: &WorkerId) -> Result<()> {
-        let worker = worker.clone();
-        self.write("farewell", move |txn| workers::farewell(txn, &worker)).await
-    }
-
-    async fn versions(&self) -> Result<Vec<ProgramVersion>> {
-        self.read("versions", workers::versions).await
-    }
-
-    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
-        self.read("workers", workers::workers).await
+    async fn try_lock_sampling(&self) -> Result<Option<Timestamp>> {
+        self.write("try_lock_sampling", series::try_lock_sampling).await
     }
 }

@@ -10,7 +10,7 @@ use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::millis;
-use crate::store::{ONCE_IN_PROGRESS, OnceEnd, OnceRequest, OnceState};
+use crate::store::{BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OnceState};
 use crate::types::Status;
 
 /// The stored record of a key.
@@ -54,7 +54,7 @@ impl Holder {
 }
 
 /// Begins the work, if no other attempt did.
-pub(super) fn begin(txn: &mut Txn<'_>, request: &OnceRequest) -> Outcome<OnceState> {
+pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<OnceState> {
     let Some((step, attempt)) = requester(txn, request)? else { return Ok(OnceState::Lost) };
     match known(&step, &request.key)? {
         Some(Known { result: Some(result), .. }) => return Ok(OnceState::Done(result)),
@@ -63,12 +63,12 @@ pub(super) fn begin(txn: &mut Txn<'_>, request: &OnceRequest) -> Outcome<OnceSta
         }
         _ => {}
     }
-    write(&step, &request.key, attempt, None, ONCE_IN_PROGRESS)?;
+    write(&step, &request.key, attempt, None, ONCE_IN_PROGRESS_TTL)?;
     Ok(OnceState::Begun)
 }
 
 /// Ends the work.
-pub(super) fn end(txn: &mut Txn<'_>, end: &OnceEnd) -> Outcome<bool> {
+pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> Outcome<bool> {
     let Ok(token) = end.lease.token.parse::<Token>() else { return Ok(false) };
     let attempt = Holder::of(&token, end.run);
     let Some(step) = txn.step(end.lease.task_id.queue())? else { return Ok(false) };
@@ -90,7 +90,7 @@ pub(super) fn end(txn: &mut Txn<'_>, end: &OnceEnd) -> Outcome<bool> {
 }
 
 /// Returns the attempt of the request if its lease is current.
-fn requester<'t>(txn: &'t mut Txn<'_>, request: &OnceRequest) -> Outcome<Option<(Step<'t>, Holder)>> {
+fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<Option<(Step<'t>, Holder)>> {
     let lease = &request.lease;
     let Some(step) = txn.step(lease.task_id.queue())? else { return Ok(None) };
     let held = find(&step, lease)?.filter(|(head, token)| head.held_by(lease, token));

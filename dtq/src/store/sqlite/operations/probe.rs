@@ -5,7 +5,7 @@ use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::options::Synchronous;
 use crate::store::sqlite::schema;
-use crate::store::{Description, Result, Warning};
+use crate::store::{Result, StoreInfo, StoreWarning};
 
 const MAY_LOSE: &str = "synchronous is NORMAL: a power loss or a crash of the machine can take the last acknowledged \
                         writes; choose Synchronous::Full to keep them";
@@ -13,22 +13,22 @@ const MAY_LOSE: &str = "synchronous is NORMAL: a power loss or a crash of the ma
 impl SqliteStore {
     /// Checks the version of the schema and the settings. It cannot detect network file systems, whose locks may not
     /// work.
-    pub(super) async fn check_settings(&self) -> Result<Vec<Warning>> {
+    pub(super) async fn check_settings(&self) -> Result<Vec<StoreWarning>> {
         self.read("probe", |view| schema::check(view.conn)).await?;
         let file = self.inner.reader.is_some();
         let risky = file && self.inner.options.synchronous == Synchronous::Normal;
-        Ok(risky.then(|| Warning(MAY_LOSE.into())).into_iter().collect())
+        Ok(risky.then(|| StoreWarning::new(MAY_LOSE)).into_iter().collect())
     }
 
     /// Returns SQLite's version, the store's time and the settings of the file.
-    pub(super) async fn describe_settings(&self) -> Result<Description> {
+    pub(super) async fn describe_settings(&self) -> Result<StoreInfo> {
         let (now, mut settings) = self.read("describe", |view| Ok((view.now, settings(view)?))).await?;
         let synchronous = match self.inner.options.synchronous {
             Synchronous::Normal => "normal",
             Synchronous::Full => "full",
         };
         settings.push(("synchronous", synchronous.into()));
-        Ok(Description { product: "SQLite", version: rusqlite::version().into(), now, settings })
+        Ok(StoreInfo { product: "SQLite", version: rusqlite::version().into(), now, settings })
     }
 }
 

@@ -11,7 +11,7 @@ use super::deliveries::limit;
 use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::{Keyed, StoredReports, status_code};
-use crate::store::{PruneRequest, Pruned, RECORD_OVERHEAD, SMALL_PAYLOAD};
+use crate::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
 use crate::types::{AuditAction, Status};
 
 /// The number of tasks and of bytes after which a call stops.
@@ -71,11 +71,11 @@ pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
     format!("{PRUNED}{:016x}\"", hash.finish()).into_bytes()
 }
 
-pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> Outcome<Pruned> {
-    let Some(mut step) = txn.step(&request.queue)? else { return Ok(Pruned::default()) };
+pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> Outcome<PruneReport> {
+    let Some(mut step) = txn.step(&request.queue)? else { return Ok(PruneReport::default()) };
     let before = step.queue.retained();
     if before <= request.keep {
-        return Ok(Pruned { kept: before, ..Pruned::default() });
+        return Ok(PruneReport { kept_bytes: before, ..PruneReport::default() });
     }
 
     let mut tasks = 0;
@@ -97,7 +97,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> Outcome<Pruned> 
         step.audit(AuditAction::Prune, &request.description(), tasks, by)?;
     }
     let kept = step.queue.retained();
-    Ok(Pruned { tasks: tasks as u64, freed: before - kept, kept })
+    Ok(PruneReport { tasks: tasks as u64, freed_bytes: before - kept, kept_bytes: kept })
 }
 
 /// Returns up to `count` records that are at least `min_age` old, starting with those that expire soonest.

@@ -5,24 +5,29 @@ use std::time::Duration;
 use rusqlite::params;
 
 use super::settle::find;
-use crate::store::Renewed;
+use crate::store::RenewOutcome;
 use crate::store::sqlite::engine::transaction::Txn;
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::millis;
 use crate::types::{Lease, WorkerId};
 
 /// Renews the leases that the worker still owns. An expired lease counts as owned until the task is reclaimed.
-pub(super) fn run(txn: &mut Txn<'_>, worker: &WorkerId, leases: &[Lease], duration: Duration) -> Outcome<Vec<Renewed>> {
+pub(super) fn run(
+    txn: &mut Txn<'_>,
+    worker: &WorkerId,
+    leases: &[Lease],
+    duration: Duration,
+) -> Outcome<Vec<RenewOutcome>> {
     leases.iter().map(|lease| renew(txn, worker, lease, duration)).collect()
 }
 
-fn renew(txn: &mut Txn<'_>, worker: &WorkerId, lease: &Lease, duration: Duration) -> Outcome<Renewed> {
+fn renew(txn: &mut Txn<'_>, worker: &WorkerId, lease: &Lease, duration: Duration) -> Outcome<RenewOutcome> {
     let Some(step) = txn.step(lease.task_id.queue())? else {
-        return Ok(Renewed::Lost);
+        return Ok(RenewOutcome::Lost);
     };
     let held = find(&step, lease)?.filter(|(head, token)| head.held_by(lease, token) && token.belongs_to(worker));
     let Some((head, _)) = held else {
-        return Ok(Renewed::Lost);
+        return Ok(RenewOutcome::Lost);
     };
     let until = step.now.as_millis().saturating_add(millis(duration));
     step.prepare("UPDATE tasks SET key = ?2, wait_ms = ?3 WHERE seq = ?1")?.execute(params![
@@ -30,5 +35,5 @@ fn renew(txn: &mut Txn<'_>, worker: &WorkerId, lease: &Lease, duration: Duration
         until,
         millis(duration)
     ])?;
-    Ok(head.cancel_reason.map_or(Renewed::Held, Renewed::CancelRequested))
+    Ok(head.cancel_reason.map_or(RenewOutcome::Renewed, RenewOutcome::CancelRequested))
 }

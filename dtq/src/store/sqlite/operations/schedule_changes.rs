@@ -5,20 +5,20 @@ use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::millis;
 use crate::store::{
-    DECLARED_FOR, Declaration, DeclareOutcome, Declared, MOST_SCHEDULES, ScheduleAction, ScheduleOutcome,
+    DECLARATION_TTL, DeclareOutcome, DeclareReply, MAX_SCHEDULES, ScheduleAction, ScheduleDeclaration, ScheduleOutcome,
     ScheduleRequest, schedule_text,
 };
 use crate::types::ScheduleSpec;
 
 /// Stores the schedules that a worker's code declares.
-pub(super) fn declare(txn: &mut Txn<'_>, declaration: &Declaration) -> Outcome<Declared> {
+pub(super) fn declare(txn: &mut Txn<'_>, declaration: &ScheduleDeclaration) -> Outcome<DeclareReply> {
     let stamp = declaration.stamp.unwrap_or(txn.now);
     let declare = |spec: &ScheduleSpec| {
         let mut step = txn.step_or_new(spec.id.queue())?;
         declare_one(&mut step, spec, stamp.as_millis())
     };
     let outcomes = declaration.specs.iter().map(declare).collect::<Outcome<_>>()?;
-    Ok(Declared { stamp, outcomes })
+    Ok(DeclareReply { stamp, outcomes })
 }
 
 fn declare_one(step: &mut Step<'_>, spec: &ScheduleSpec, stamp: i64) -> Outcome<DeclareOutcome> {
@@ -47,9 +47,9 @@ fn declare_one(step: &mut Step<'_>, spec: &ScheduleSpec, stamp: i64) -> Outcome<
     }
     stored.left_at = None;
     stored.stamp = stored.stamp.max(stamp);
-    stored.declared_until = stored.declared_until.max(now.as_millis() + millis(DECLARED_FOR));
+    stored.declared_until = stored.declared_until.max(now.as_millis() + millis(DECLARATION_TTL));
     step.save_schedule(&stored)?;
-    Ok(DeclareOutcome::Standing)
+    Ok(DeclareOutcome::Stored)
 }
 
 /// Applies an action to a schedule.
@@ -124,5 +124,5 @@ fn same(stored: &StoredSchedule, spec: &ScheduleSpec) -> bool {
 }
 
 fn full(step: &Step<'_>) -> Outcome<bool> {
-    Ok(usize::try_from(step.count_schedules()?).unwrap_or(usize::MAX) >= MOST_SCHEDULES)
+    Ok(usize::try_from(step.count_schedules()?).unwrap_or(usize::MAX) >= MAX_SCHEDULES)
 }

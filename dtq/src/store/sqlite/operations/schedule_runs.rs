@@ -5,7 +5,9 @@ use super::schedules::StoredSchedule;
 use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::task_format::millis;
-use crate::store::{BATCH, DUE_SCHEDULE_HIDDEN, DueSchedule, RunOutcome, ScheduleRun, UNDECLARED_KEPT, schedule_text};
+use crate::store::{
+    BATCH, DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleRun, UNDECLARED_RETENTION, schedule_text,
+};
 use crate::types::{AuditAction, OverlapPolicy, QueueName, Timestamp};
 
 /// Returns the schedules to check now. Each is hidden from other claims for a while, so that one worker at a time
@@ -23,7 +25,7 @@ pub(super) fn due(step: &mut Step<'_>, queue: &QueueName) -> Outcome<Vec<DueSche
                 continue;
             }
             stored.left_at = Some(now);
-            stored.look_at = Some(now.saturating_add(millis(UNDECLARED_KEPT)));
+            stored.look_at = Some(now.saturating_add(millis(UNDECLARED_RETENTION)));
         } else {
             match stored.schedule(queue, step.now) {
                 Ok(schedule) => due_schedules.push(DueSchedule { schedule, now: step.now }),
@@ -33,7 +35,7 @@ pub(super) fn due(step: &mut Step<'_>, queue: &QueueName) -> Outcome<Vec<DueSche
                 }
                 Err(fault) => return Err(fault),
             }
-            stored.look_at = Some(now.saturating_add(millis(DUE_SCHEDULE_HIDDEN)));
+            stored.look_at = Some(now.saturating_add(millis(SCHEDULE_VISIBILITY_TIMEOUT)));
         }
         step.save_schedule(&stored)?;
     }

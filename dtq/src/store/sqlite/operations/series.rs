@@ -7,7 +7,7 @@ use crate::store::point_text::{self, Addition};
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::Txn;
 use crate::store::sqlite::errors::Outcome;
-use crate::store::{BATCH, Measurement, SeriesOf, SeriesQuery, StoredPoints};
+use crate::store::{BATCH, Measurement, SeriesQuery, SeriesSelector, StoredPoints};
 use crate::types::{QueueName, SeriesSpan, Timestamp};
 
 /// Merges a measurement into the current points. Deletes expired points of any queue, more than it can add.
@@ -40,9 +40,9 @@ fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Ad
 
 pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> Outcome<StoredPoints> {
     let (sign, task) = match &query.of {
-        SeriesOf::Queue => ("=", ""),
-        SeriesOf::Task(name) => ("=", name.as_str()),
-        SeriesOf::EachTask => (">", ""),
+        SeriesSelector::Queue => ("=", ""),
+        SeriesSelector::Task(name) => ("=", name.as_str()),
+        SeriesSelector::EachTask => (">", ""),
     };
     let mut statement = view.conn.prepare_cached(&format!(
         "SELECT task, at, numbers FROM series WHERE queue = ?1 AND span = ?2 AND task {sign} ?3 AND at BETWEEN ?4 AND ?5"
@@ -58,7 +58,7 @@ pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> Outcome<StoredPoints
     Ok(StoredPoints { points, now: view.now })
 }
 
-pub(super) fn take_sampling_turn(txn: &mut Txn<'_>) -> Outcome<Option<Timestamp>> {
+pub(super) fn try_lock_sampling(txn: &mut Txn<'_>) -> Outcome<Option<Timestamp>> {
     let minute = SeriesSpan::Hour.step_start(txn.now, 0).as_millis();
     let changed = txn.conn.prepare_cached("UPDATE sampled SET at = ?1 WHERE at <> ?1")?.execute([minute])?;
     Ok((changed > 0).then_some(txn.now))

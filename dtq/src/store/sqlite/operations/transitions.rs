@@ -16,12 +16,12 @@ pub(crate) struct TaskEnd<'a> {
     /// Stored as the last entry of the task's attempts.
     pub(crate) failure: Option<Failure>,
     pub(crate) result: Option<&'a [u8]>,
-    /// The code of the verdict that ended the latest grant.
+    /// The code of the transition that ended the latest grant.
     pub(crate) settled: i64,
 }
 
 impl TaskEnd<'_> {
-    /// An end without a verdict of a worker. The code of the earlier verdict is kept, so that a repeated settlement is
+    /// An end that no worker settled. The code of the earlier settlement is kept, so that a repeated settlement is
     /// recognized.
     pub(crate) fn by_store(head: &Head, status: Status, failure: Option<Failure>) -> Self {
         Self { status, failure, result: None, settled: head.settled }

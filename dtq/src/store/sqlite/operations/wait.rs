@@ -13,7 +13,7 @@ use crate::store::sqlite::engine::waiters::Woken;
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::limits::{TaskLimits, rate_at};
 use crate::store::sqlite::task_format::{PARKED, status_code};
-use crate::store::{Result, Wait};
+use crate::store::{Result, WaitRequest};
 use crate::types::{QueueName, Status, Timestamp};
 
 /// How often to check a clock that a test sets by hand, because it sends no notification.
@@ -21,7 +21,7 @@ const MANUAL_CLOCK_POLL: Duration = Duration::from_millis(5);
 
 impl SqliteStore {
     /// Returns as soon as one of the queues has something to claim: a ready task, a due task or an expired lease.
-    pub(super) async fn wait_for_work(&self, wait: Wait) -> Result<()> {
+    pub(super) async fn wait_for_work(&self, wait: WaitRequest) -> Result<()> {
         let _watcher = self.watch();
         let deadline = Deadline::after(wait.timeout);
         loop {
@@ -44,7 +44,7 @@ impl SqliteStore {
 }
 
 /// Returns `None` if there is something to claim, or else the time until the next task or schedule is due.
-fn until_work(view: &View<'_>, wait: &Wait) -> Outcome<Option<Option<Duration>>> {
+fn until_work(view: &View<'_>, wait: &WaitRequest) -> Outcome<Option<Option<Duration>>> {
     let mut next: Option<i64> = None;
     // Nothing can be claimed from a paused queue.
     for state in wait.queues.iter().filter_map(|queue| QueueState::read(view, queue).transpose()) {

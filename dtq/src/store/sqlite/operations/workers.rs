@@ -1,4 +1,4 @@
-//! `heartbeat`, `farewell`, `workers`: the registered workers.
+//! `heartbeat`, `deregister_worker`, `workers`: the registered workers.
 
 use std::time::Duration;
 
@@ -18,10 +18,12 @@ const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 
 /// Stores a heartbeat and returns its time. Sets the worker's start if no earlier heartbeat is current.
 pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> Outcome<Timestamp> {
-    let Heartbeat { worker, ttl, .. } = heartbeat;
+    let Heartbeat { worker, ttl, info, .. } = heartbeat;
     let now = txn.now.as_millis();
     forget(txn.conn, now)?;
-    let seq = alive(txn.conn, txn.now, &worker.id, *ttl)?;
+    let seq = alive(txn.conn, txn.now, worker, *ttl)?;
+    let Some(worker) = info else { return Ok(txn.now) };
+
     let known = "SELECT started_at FROM workers WHERE seq = ?1 AND expires_at > ?2";
     let known = txn.conn.prepare_cached(known)?.query_row([seq, now], |row| row.get::<_, Option<i64>>(0)).optional()?;
     let started_at = known.flatten();
@@ -94,7 +96,7 @@ pub(super) fn alive(conn: &Connection, now: Timestamp, worker: &WorkerId, heartb
 }
 
 /// Removes a heartbeat. The row is kept, because the worker may still own tasks until its heartbeat timeout.
-pub(super) fn farewell(txn: &mut Txn<'_>, worker: &WorkerId) -> Outcome<()> {
+pub(super) fn deregister_worker(txn: &mut Txn<'_>, worker: &WorkerId) -> Outcome<()> {
     let now = txn.now.as_millis();
     let sql = "UPDATE workers SET started_at = NULL, expires_at = 0
                WHERE id = ?1 AND started_at IS NOT NULL AND expires_at > ?2";

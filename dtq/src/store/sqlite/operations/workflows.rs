@@ -17,7 +17,7 @@ use crate::store::sqlite::engine::transaction::{Step, Txn};
 use crate::store::sqlite::engine::waiters::Wake;
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::task_format::{Head, LocalId, StoredReports, status_code, status_of};
-use crate::store::{Advance, Enqueued, History, Message, Refusal, Signal, Suspension};
+use crate::store::{AdvanceRequest, EnqueueOutcome, History, Message, Refusal, Signal, Suspension};
 use crate::types::{EventKind, NewTask, QueueName, Status, TaskId, Timestamp, WorkflowStep};
 
 /// Returns the history of a workflow.
@@ -56,7 +56,7 @@ fn number(stored: i64) -> u64 {
 }
 
 /// Stores what an attempt has done, and enqueues the steps.
-pub(super) fn advance(txn: &mut Txn<'_>, advance: &Advance) -> Outcome<bool> {
+pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> Outcome<bool> {
     let Some(step) = txn.step(advance.lease.task_id.queue())? else { return Ok(false) };
     let Some((head, _)) = find(&step, &advance.lease)?.filter(|(head, token)| head.held_by(&advance.lease, token))
     else {
@@ -90,10 +90,10 @@ fn perform(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> Outcome<()> {
     }
     let mut step = txn.step_or_new(&task.queue)?;
     let (id, why) = match enqueue::task_of_key(&mut step, task)? {
-        Some(Enqueued::Existing { id, other_arguments }) => {
+        Some(EnqueueOutcome::Existing { id, other_arguments }) => {
             (id, other_arguments.then_some("has its key and other arguments"))
         }
-        Some(Enqueued::Refused(Refusal::InProgress { id, .. } | Refusal::Unique(id))) => (id, None),
+        Some(EnqueueOutcome::Refused(Refusal::InProgress { id, .. } | Refusal::Unique(id))) => (id, None),
         _ => {
             let seq = LocalId::of(&enqueue::insert(&mut step, task)?).seq;
             return step.begin_step(seq, workflow.seq, task.step.as_ref());

@@ -144,7 +144,7 @@ impl LatestEvents {
         let mut tail = self.0.lock().await;
         let watched = tail.take().filter(|tail| tail.read_at.elapsed() < UNWATCHED);
         let (mut events, after) = watched.map_or((Vec::new(), EventCursor::end()), |tail| (tail.events, tail.cursor));
-        let query = EventQuery { queues, after, limit: ROWS, wait: Duration::ZERO };
+        let query = EventQuery::new(queues, after).limit(ROWS);
         let mut page = visit.client().events(query.clone()).await?;
         if page.events.len() >= ROWS {
             // Skips the rest, so that the list does not fall behind a busy store.

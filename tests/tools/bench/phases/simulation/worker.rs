@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, Heartbeat, Settlement, Verdict, Wait};
+use dtq::store::{Claim, Heartbeat, Settlement, Transition, WaitRequest};
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{Delivery, QueueName, Timestamp};
 use dtq::{Client, WorkerConfig};
@@ -83,7 +83,7 @@ impl Simulated {
                 self.execute(delivery).await?;
             } else if !claimed.more {
                 let timeout = claimed.next_upkeep.unwrap_or(config.poll).min(config.poll);
-                store.wait(Wait { queues: vec![self.queue.clone()], timeout, unknown: Vec::new() }).await?;
+                store.wait(WaitRequest { queues: vec![self.queue.clone()], timeout, unknown: Vec::new() }).await?;
             }
         }
     }
@@ -98,7 +98,10 @@ impl Simulated {
         sleep(TASK_TIME).await;
         self.is_busy.store(false, Relaxed);
         self.fleet.ledger.mark(serde_json::from_slice(&delivery.payload)?);
-        self.client.store().settle(vec![Settlement { delivery, verdict: Verdict::Succeeded { result: None } }]).await?;
+        self.client
+            .store()
+            .settle(vec![Settlement { delivery, transition: Transition::Succeeded { result: None } }])
+            .await?;
         Ok(())
     }
 
@@ -119,7 +122,7 @@ impl Simulated {
                 seen_at: Timestamp::default(),
             };
             let (holding, sent) = (if is_busy { worker.queues.clone() } else { Vec::new() }, Instant::now());
-            self.client.store().heartbeat(Heartbeat { worker, ttl: HEARTBEAT_TIMEOUT, holding }).await?;
+            self.client.store().heartbeat(Heartbeat::new(worker, HEARTBEAT_TIMEOUT, holding)).await?;
             self.fleet.observed().heartbeats_ms.push(sent.elapsed().as_secs_f64() * 1e3);
             sleep(self.fleet.config.heartbeat).await;
         }

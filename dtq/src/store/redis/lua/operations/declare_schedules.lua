@@ -26,7 +26,7 @@ local function declare(q, stamp, name, skips_overlaps, definition)
   end
   it.left = nil
   it.stamp = math.max(it.stamp or 0, stamp)
-  it.declared_until = math.max(it.declared_until or 0, q.now + schedules.DECLARED_FOR)
+  it.declared_until = math.max(it.declared_until or 0, q.now + schedules.DECLARATION_TTL)
   schedules.write(q, name, it)
   return answer
 end

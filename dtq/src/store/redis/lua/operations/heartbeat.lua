@@ -1,48 +1,23 @@
--- heartbeat.lua: stores the heartbeat of a worker. The keys belong to no queue.
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 bound of the event stream, 2 worker, 3 for how many ms the heartbeat counts, 4 description (JSON),
---        5 version, 6 bound of the list of versions
--- Reply  time of the store
+-- heartbeat.lua: sends the heartbeat of a worker to one of its queues.
+-- KEYS   1 root
+-- ARGV   1 the worker if it owns tasks of the queue, or empty, 2 heartbeat timeout in ms, 3 `peers` on a cluster, or empty
+-- Reply  time of the server, then the peers with which this worker exchanges transfers now (see outbox.lua)
 --
---   alive     sorted set: workers by the time at which their heartbeat expires
---   workers   hash, by worker: `<started> <ms for which a heartbeat counts> <description>`
---   versions  list, oldest first: `<time> <version>` for each start of a version
---   events    stream: `worker_started` or `worker_stopped`, and the worker
+--   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
 
 local queue = require('queue')
+local workers = require('workers')
 
--- Removes workers whose heartbeat expired.
-local function remove_gone(q)
-  local gone = redis.call('ZRANGEBYSCORE', q.root .. 'alive', '-inf', q.now, 'LIMIT', 0, queue.BATCH)
-  if not gone[1] then return end
-  redis.call('HDEL', q.root .. 'workers', unpack(gone))
-  redis.call('ZREM', q.root .. 'alive', unpack(gone))
-end
-
--- Records the start of a new worker's version, unless it is the latest one or another live worker has it.
-local function note_version(q, worker, version, kept)
-  local key = q.root .. 'versions'
-  if version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == version then return end
-  for _, other in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf')) do
-    local text = other ~= worker and redis.call('HGET', q.root .. 'workers', other)
-    if text and cjson.decode(string.match(text, '{.*')).version == version then return end
-  end
-  redis.call('RPUSH', key, q.now .. ' ' .. version)
-  redis.call('LTRIM', key, -kept, -1)
+-- Returns the queue's peers to one worker in each second, and an empty list to the others.
+local function lock_peers(q)
+  local peers = redis.call('HKEYS', q.root .. 'peers')
+  if not peers[1] or not redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000) then return {} end
+  queue.record_time(q)
+  return peers
 end
 
 return function(KEYS, ARGV)
-  local q, worker = queue.open(KEYS[1], ARGV[1]), ARGV[2]
-  local before = redis.call('HGET', q.root .. 'workers', worker)
-  local started = before and string.match(before, '^%d+') or q.now
-  local text = started .. ' ' .. ARGV[3] .. ' ' .. ARGV[4]
-  if text ~= before then redis.call('HSET', q.root .. 'workers', worker, text) end
-  redis.call('ZADD', q.root .. 'alive', q.now + ARGV[3], worker)
-  if not before then
-    queue.event(q, 'worker_started', worker, 1)
-    remove_gone(q)
-    note_version(q, worker, ARGV[5], ARGV[6])
-  end
-  queue.close(q)
-  return q.now
+  local q = queue.open(KEYS[1])
+  if ARGV[1] ~= '' then workers.beat(q, ARGV[1], ARGV[2]) end
+  return { q.now, ARGV[3] == 'peers' and lock_peers(q) or {} }
 end

@@ -1,6 +1,6 @@
 -- workers.lua: returns the workers with a current heartbeat.
 -- KEYS   1 root, `dtq:{@fleet}:`
--- Reply  for each worker: its id, and `<started> <latest heartbeat> <description>` (see heartbeat.lua)
+-- Reply  for each worker: its id, and `<started> <latest heartbeat> <description>` (see register_worker.lua)
 
 local queue = require('queue')
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use redis::{Cmd, Value};
 
 use super::group::is_gone;
-use super::{StreamInbox, StreamState, millis};
+use super::{StreamConsumer, StreamState, millis};
 use crate::internal::lock;
 use crate::store::redis::messages::scripts::SCRIPTS;
 use crate::store::redis::messages::{message_format, move_due};
@@ -31,7 +31,7 @@ mod claims {
     pub(super) const BY_SCRIPT: u8 = 2;
 }
 
-impl StreamInbox {
+impl StreamConsumer {
     pub(super) async fn fetch(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
         let found = self.read_available(max, block).await;
         if let Err(error) = &found {

@@ -2,7 +2,7 @@
 
 use redis::Value;
 
-use super::StreamInbox;
+use super::StreamConsumer;
 use crate::internal::lock;
 use crate::store::redis::reply;
 use crate::store::{Result, StoreError};
@@ -11,7 +11,7 @@ use crate::types::StartPosition;
 const OPERATION: &str = "make consumer group";
 const BEGINNING: &str = "0";
 
-impl StreamInbox {
+impl StreamConsumer {
     /// Creates the group, and the stream if it is missing. An existing group is not changed.
     pub(super) async fn make_group(&self) -> Result<()> {
         let def = &self.shared.def;

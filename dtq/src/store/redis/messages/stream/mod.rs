@@ -23,7 +23,7 @@ use super::steps::{Fence, Step};
 use super::unsettled::Unsettled;
 use super::{message_format, message_keys, millis};
 use crate::internal::lock;
-use crate::store::messages::{Ending, Inbox, Settling, Tidied};
+use crate::store::messages::{AckOutcome, CleanupReport, Consumer, Disposition};
 use crate::store::redis::connection::server::Connections;
 use crate::store::redis::reply;
 use crate::store::{BATCH, Result};
@@ -37,7 +37,7 @@ const LONGEST_DELAY: Duration = Duration::from_secs(366 * 24 * 3600);
 const GONE: Duration = Duration::from_secs(60);
 
 /// The inbox of one consumer in a group.
-pub(super) struct StreamInbox {
+pub(super) struct StreamConsumer {
     connections: Arc<Connections>,
     shared: Arc<StreamState>,
 }
@@ -51,7 +51,7 @@ struct StreamState {
     unsettled: Unsettled,
     parked: Parked,
     /// Settlements that the server has applied in part, with the number of applied commands, by entry id.
-    partly_applied: Mutex<HashMap<String, (Ending, usize)>>,
+    partly_applied: Mutex<HashMap<String, (Disposition, usize)>>,
     reader: tokio::sync::Mutex<Reader>,
     /// The position from which a deleted group is created again.
     origin: Mutex<Option<String>>,
@@ -64,7 +64,7 @@ struct StreamState {
     last_check: Mutex<Option<Instant>>,
 }
 
-impl StreamInbox {
+impl StreamConsumer {
     pub(super) fn new(connections: Arc<Connections>, def: SubscriberDef, worker: &WorkerId) -> Self {
         let shared = StreamState {
             def,
@@ -106,20 +106,20 @@ impl StreamInbox {
     }
 
     /// Returns the commands that settle a message, in order.
-    fn steps(&self, message: &Incoming, id: &str, ending: &Ending) -> Vec<Step> {
+    fn steps(&self, message: &Incoming, id: &str, ending: &Disposition) -> Vec<Step> {
         let StreamState { def, delayed, .. } = &*self.shared;
         let claiming = def.form == SubscriptionForm::Claiming;
         let first = match ending {
-            Ending::Retry | Ending::Later { .. } if claiming => return Vec::new(),
-            Ending::Release if claiming => return vec![self.give_back(message, id)],
-            Ending::Ack | Ending::Drop => None,
-            Ending::Retry => Some(Step::append(def.source, self.copy(message, again(message, true)))),
-            Ending::Release => Some(Step::append(def.source, self.copy(message, released(message)))),
-            Ending::Later { delay, counted } => {
+            Disposition::Retry | Disposition::Later { .. } if claiming => return Vec::new(),
+            Disposition::Release if claiming => return vec![self.give_back(message, id)],
+            Disposition::Ack | Disposition::Drop => None,
+            Disposition::Retry => Some(Step::append(def.source, self.copy(message, again(message, true)))),
+            Disposition::Release => Some(Step::append(def.source, self.copy(message, released(message)))),
+            Disposition::Later { delay, counted } => {
                 let copy = self.copy(message, again(message, *counted));
                 Some(Step::delay(delayed, message_format::delayed(&copy), *delay))
             }
-            Ending::Dead { kind, reason } => def.dead_letter.map(|stream| {
+            Disposition::Dead { kind, reason } => def.dead_letter.map(|stream| {
                 Step::append(
                     stream,
                     message_format::entry(def, message, &message_format::dead(message, kind.as_str(), reason)),
@@ -145,7 +145,7 @@ impl StreamInbox {
 
     /// Runs the commands that the server has not applied yet. A retried settlement therefore does not write its copy
     /// twice.
-    async fn send(&self, id: &str, ending: &Ending, steps: &[Step]) -> Result<Settling> {
+    async fn send(&self, id: &str, ending: &Disposition, steps: &[Step]) -> Result<AckOutcome> {
         let partly_applied = || lock(&self.shared.partly_applied);
         let before = partly_applied().remove(id).filter(|(begun, _)| begun == ending);
         let mut taken = before.map_or(0, |(_, taken)| taken);
@@ -156,18 +156,18 @@ impl StreamInbox {
         sent
     }
 
-    async fn tidied(&self, except: &str, prefix: &str, gone: Duration, trim: bool) -> Result<Tidied> {
+    async fn tidied(&self, except: &str, prefix: &str, gone: Duration, trim: bool) -> Result<CleanupReport> {
         let (def, script) = (&self.shared.def, &SCRIPTS.tidy);
         let mut call = script.call_on(&[def.source]);
         call.arg(def.group).arg(except).arg(prefix).arg(millis(gone)).arg(if trim { "trim" } else { "" });
         let answer = reply::list(self.connections.eval("tidy messages", script, &call).await?).unwrap_or_default();
         let (forgotten, trimmed) = (super::count(answer.first()), super::count(answer.get(1)));
-        Ok(Tidied { forgotten, trimmed, ..Tidied::default() })
+        Ok(CleanupReport { forgotten, trimmed, ..CleanupReport::default() })
     }
 }
 
 #[async_trait]
-impl Inbox for StreamInbox {
+impl Consumer for StreamConsumer {
     async fn prepare(&self) -> Result<()> {
         self.make_group().await
     }
@@ -176,18 +176,18 @@ impl Inbox for StreamInbox {
         self.fetch(max, block).await
     }
 
-    async fn settle(&self, message: &Incoming, ending: &Ending) -> Result<Settling> {
+    async fn settle(&self, message: &Incoming, ending: &Disposition) -> Result<AckOutcome> {
         let id = message.id.as_deref().unwrap_or_default();
         let mut steps = self.steps(message, id, ending);
         steps.extend(self.unmark(message, id, ending));
         let settling = match steps.as_slice() {
-            [] => Settling::Done,
+            [] => AckOutcome::Done,
             steps => self.send(id, ending, steps).await?,
         };
         match (ending, self.shared.def.min_idle) {
             // The delay is longer than the idle time after which the entry is claimed. The entry is renewed until the
             // rest of the delay has passed.
-            (Ending::Later { delay, .. }, Some(idle))
+            (Disposition::Later { delay, .. }, Some(idle))
                 if self.shared.def.form == SubscriptionForm::Claiming && *delay > idle =>
             {
                 self.shared.parked.park(id, Instant::now() + (*delay - idle).min(LONGEST_DELAY));
@@ -197,7 +197,7 @@ impl Inbox for StreamInbox {
         Ok(settling)
     }
 
-    async fn put_back(&self, message: &Incoming, counted: bool) -> Result<()> {
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
         let step = Step::append(self.shared.def.source, self.copy(message, again(message, counted)));
         steps::run(&self.connections, &Fence::None, &[step], &mut 0).await.map(drop)
     }
@@ -226,17 +226,17 @@ impl Inbox for StreamInbox {
         Ok(lost)
     }
 
-    async fn tidy(&self) -> Result<Tidied> {
+    async fn clean_up(&self) -> Result<CleanupReport> {
         let def = &self.shared.def;
         let gone = def.min_idle.unwrap_or_default().max(GONE);
         self.tidied(&self.shared.consumer, message_keys::CONSUMER, gone, def.trim).await
     }
 
-    async fn leave(&self) -> Result<()> {
+    async fn deregister(&self) -> Result<()> {
         self.tidied("", &self.shared.consumer, Duration::ZERO, self.shared.def.trim).await.map(drop)
     }
 
-    fn dedicated(&self) -> Arc<dyn Inbox> {
+    fn dedicated(&self) -> Arc<dyn Consumer> {
         Arc::new(Self {
             connections: Arc::new(self.connections.driven_by(Handle::current())),
             shared: self.shared.clone(),

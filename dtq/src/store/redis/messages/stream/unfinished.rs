@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use redis::Value;
 
-use super::{StreamInbox, StreamState, millis};
-use crate::store::messages::Ending;
+use super::{StreamConsumer, StreamState, millis};
+use crate::store::messages::Disposition;
 use crate::store::redis::messages::message_format::is_suspect_after_loss;
 use crate::store::redis::messages::message_keys;
 use crate::store::redis::messages::steps::Step;
@@ -17,7 +17,7 @@ use crate::types::{Incoming, SubscriptionForm};
 /// How much longer than `min_idle` the set is kept. It may contain entries that another program has acknowledged.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
 
-impl StreamInbox {
+impl StreamConsumer {
     /// Adds repeated deliveries to the set, and marks those as suspects that were in it.
     pub(super) async fn find_suspects(&self, mut messages: Vec<Incoming>) -> Vec<Incoming> {
         let StreamState { def, .. } = &*self.shared;
@@ -44,10 +44,10 @@ impl StreamInbox {
     }
 
     /// Returns the command that removes a settled entry from the set. A released suspect stays one.
-    pub(super) fn unmark(&self, message: &Incoming, id: &str, ending: &Ending) -> Option<Step> {
+    pub(super) fn unmark(&self, message: &Incoming, id: &str, ending: &Disposition) -> Option<Step> {
         let StreamState { def, .. } = &*self.shared;
         let is_marked = def.form == SubscriptionForm::Claiming && message.deliveries > 1;
-        let stays = message.suspect && *ending == Ending::Release;
+        let stays = message.suspect && *ending == Disposition::Release;
         let key = || message_keys::unfinished(def.source, def.group);
         (is_marked && !stays).then(|| Step::new("SREM", &key(), [Bytes::from(id.to_owned())]))
     }

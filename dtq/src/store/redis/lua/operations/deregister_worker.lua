@@ -1,4 +1,4 @@
--- farewell.lua: removes a worker that stops.
+-- deregister_worker.lua: removes a worker that stops.
 -- KEYS   1 root, `dtq:{@fleet}:`
 -- ARGV   1 bound of the event stream, 2 worker
 

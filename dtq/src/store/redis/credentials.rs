@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
+use crate::internal::BoxError;
 
 /// The login for a new connection to a server.
 #[derive(Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl fmt::Debug for Credentials {
 ///
 /// # async fn current_token() -> std::io::Result<String> { Ok(String::new()) }
 /// let provider = CredentialsProvider::new(|| async { Ok(Credentials::new("app", current_token().await?)) });
-/// let options = RedisOptions { credentials: Some(provider), ..RedisOptions::default() };
+/// let options = RedisOptions::default().credentials(provider);
 /// let client = Client::redis("redis://cache.example.com", options)?;
 /// # Ok::<(), dtq::StoreError>(())
 /// ```

@@ -1,4 +1,4 @@
--- take_sampling_turn.lua: selects the process that samples the queues in this minute.
+-- try_lock_sampling.lua: selects the process that samples the queues in this minute.
 -- KEYS   1 root, `dtq:{@fleet}:`
 -- Reply  time of the store for the first caller in a minute, else nil
 --
