@@ -37,7 +37,7 @@ pub enum AttemptOutcome {
         failure: Failure,
     },
     /// A [workflow](crate::Flow) waits for a message, or for a time.
-    Suspend(Suspension),
+    Suspend(#[doc(hidden)] Suspension),
     /// Dropped by the handler, with the reason.
     Drop(String),
     /// Failed permanently, without a retry.
