@@ -95,7 +95,7 @@ impl Registry {
     ///
     /// # Errors
     /// See [`Registry::of`].
-    pub fn gather(explicit: impl IntoIterator<Item = Registration>) -> Result<Self, RegistryError> {
+    pub fn with_linked(explicit: impl IntoIterator<Item = Registration>) -> Result<Self, RegistryError> {
         Self::of(linked::tasks().chain(explicit))
     }
 

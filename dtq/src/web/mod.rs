@@ -124,7 +124,7 @@ impl Site {
             labels: Default::default(),
             wait_permits: WaitPermits::default(),
             shutdown: std::future::pending().boxed().shared(),
-            linked: Registry::gather([]).ok(),
+            linked: Registry::with_linked([]).ok(),
             reads_much: Mutex::default(),
             overviews: Cache::default(),
             snapshots: Cache::default(),

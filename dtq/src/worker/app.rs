@@ -113,7 +113,7 @@ impl App {
     #[doc(hidden)]
     pub fn registry(&self) -> Result<Registry, RegistryError> {
         let explicit = self.explicit.iter().copied();
-        let tasks = if self.only_explicit { Registry::of(explicit) } else { Registry::gather(explicit) };
+        let tasks = if self.only_explicit { Registry::of(explicit) } else { Registry::with_linked(explicit) };
         match tasks {
             Err(RegistryError::Empty) if !self.subscribers().is_empty() => Ok(Registry::empty()),
             tasks => Ok(tasks?.with_middleware(&self.middleware)),

@@ -129,9 +129,9 @@ impl ClaimLoop {
             None => Ok(()),
         };
         match result {
-            Ok(()) => state.outage.over(),
+            Ok(()) => state.outage.record_success(),
             Err(error) => {
-                let pause = state.outage.failed(&error);
+                let pause = state.outage.record_failure(&error);
                 // A failing queue must not delay the others.
                 if idle {
                     self.worker().stopping.run_until_cancelled(tokio::time::sleep(pause)).await;

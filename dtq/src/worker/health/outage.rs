@@ -44,7 +44,7 @@ struct State {
     /// When an outage was last logged.
     logged_at: Option<Instant>,
     /// When the last outage ended, logged or not.
-    over: Option<Instant>,
+    ended_at: Option<Instant>,
     /// The number of outages that were not logged since the last logged one.
     unlogged: u32,
 }
@@ -87,7 +87,7 @@ impl State {
 
         let reminds = passed(self.logged_at, REMINDER_INTERVAL);
         let line = match self.logged.last() {
-            None => (passed(self.over, MERGE_WINDOW) || reminds || passed(Some(since), MIN_LOGGED_DURATION))
+            None => (passed(self.ended_at, MERGE_WINDOW) || reminds || passed(Some(since), MIN_LOGGED_DURATION))
                 .then_some(LogLine::Outage),
             Some(latest) if *latest == reason => None,
             // While a store stops or starts, loops see different errors.
@@ -108,7 +108,7 @@ impl State {
         if self.failing > 0 {
             return None;
         }
-        self.over = Some(now);
+        self.ended_at = Some(now);
         self.reason = None;
         let since = self.since.take();
         let logged = !std::mem::take(&mut self.logged).is_empty();
@@ -138,10 +138,10 @@ impl Outage {
     {
         loop {
             match call().await {
-                Err(error) if !error.is_call_specific() => tokio::time::sleep(self.failed(&error)).await,
+                Err(error) if !error.is_call_specific() => tokio::time::sleep(self.record_failure(&error)).await,
                 // The outage is over even if the store rejects the call.
                 answer => {
-                    self.over();
+                    self.record_success();
                     return answer;
                 }
             }
@@ -149,7 +149,7 @@ impl Outage {
     }
 
     /// Records and logs a failed call. Returns the pause before the next retry.
-    pub(crate) fn failed(&mut self, error: &StoreError) -> Duration {
+    pub(crate) fn record_failure(&mut self, error: &StoreError) -> Duration {
         self.log(error);
         let pause = backoff::exponential_pause(FIRST_PAUSE, MAX_PAUSE, self.tries, fastrand::f64());
         self.tries = self.tries.saturating_add(1);
@@ -172,7 +172,7 @@ impl Outage {
     }
 
     /// Records a successful call. Logs the end of an outage.
-    pub(crate) fn over(&mut self) {
+    pub(crate) fn record_success(&mut self) {
         if let Some(since) = self.leave() {
             let after = format_millis(since.elapsed());
             tracing::info!(%after, "the store works again");
@@ -203,7 +203,7 @@ mod tests {
     fn pauses_grow_and_stay_under_a_second() {
         let down = StoreError::Timeout { operation: "claim", store: "here".into(), after: Duration::ZERO };
         let mut outage = Outage::new("test", &Arc::default());
-        let pauses: Vec<_> = (0..50).map(|_| outage.failed(&down)).collect();
+        let pauses: Vec<_> = (0..50).map(|_| outage.record_failure(&down)).collect();
         assert!(pauses[0] <= Duration::from_millis(100));
         assert!(pauses.iter().all(|pause| *pause <= MAX_PAUSE));
         assert!(pauses[49] >= MAX_PAUSE / 2);

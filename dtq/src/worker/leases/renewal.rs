@@ -40,8 +40,8 @@ async fn run(worker: &WorkerState) {
         renew(worker, &*store),
         watch_cancellations(worker, &*store),
         send_heartbeats(worker, &*store),
-        declare(worker, &*store),
-        worker.leaving.run_until_cancelled(define(worker, &*store)),
+        declare_schedules(worker, &*store),
+        worker.leaving.run_until_cancelled(store_definitions(worker, &*store)),
         worker.counts.keep_sending(&*store, &worker.leaving),
         worker.leaving.run_until_cancelled(sampling::keep_sampling(&*store)),
         worker.leaving.run_until_cancelled(worker.pruner.run(&*store)),
@@ -54,10 +54,10 @@ async fn own_connection(worker: &WorkerState) -> Option<Arc<dyn Store>> {
     loop {
         match worker.store().dedicated().await {
             Ok(store) => {
-                outage.over();
+                outage.record_success();
                 return Some(store);
             }
-            Err(error) => pause(worker, outage.failed(&error)).await?,
+            Err(error) => pause(worker, outage.record_failure(&error)).await?,
         }
     }
 }
@@ -70,9 +70,9 @@ async fn renew(worker: &WorkerState, store: &dyn Store) {
     let next = || tokio::time::timeout(age / 3, worker.leases.urgent());
     while worker.leaving.run_until_cancelled(next()).await.is_some() {
         match worker.renew_leases(store, age).await {
-            Ok(()) => outage.over(),
+            Ok(()) => outage.record_success(),
             Err(error) => {
-                pause(worker, outage.failed(&error)).await;
+                pause(worker, outage.record_failure(&error)).await;
             }
         }
     }
@@ -88,14 +88,14 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
     loop {
         if leases.count() == 0 {
             // This loop calls the store only while tasks are running.
-            outage.over();
+            outage.record_success();
         }
-        let Some(()) = leaving.run_until_cancelled(leases.some()).await else { return };
+        let Some(()) = leaving.run_until_cancelled(leases.wait_for_any()).await else { return };
         let query = CancellationQuery { queues: worker.config.queue_names(), after: after.clone(), wait };
         let Some(answer) = leaving.run_until_cancelled(store.cancellations(query)).await else { return };
         match answer {
             Ok(cancellations) => {
-                outage.over();
+                outage.record_success();
                 after = cancellations.next;
                 wait = CANCELLATION_WAIT;
                 leases.cancel_requested(cancellations.tasks);
@@ -108,7 +108,7 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
                 // wait for new ones, so that the end of the outage is noticed at once.
                 after = None;
                 wait = Duration::ZERO;
-                pause(worker, outage.failed(&error)).await;
+                pause(worker, outage.record_failure(&error)).await;
             }
         }
     }
@@ -160,7 +160,7 @@ async fn keep_contact(worker: &WorkerState, store: &dyn Store, scope: &Heartbeat
 }
 
 /// Declares the schedules with each heartbeat. This restores them soon after a store lost its data.
-async fn declare(worker: &WorkerState, store: &dyn Store) {
+async fn declare_schedules(worker: &WorkerState, store: &dyn Store) {
     let mut declarations = DeclaredSchedules::new(&worker.registry.schedules(), &worker.config.queue_names());
     let mut outage = worker.outage("declare schedules");
     while !declarations.is_empty() {
@@ -172,7 +172,7 @@ async fn declare(worker: &WorkerState, store: &dyn Store) {
 
 /// Stores the definitions of the tasks. The repetition restores them after a loss of data, and after a worker of another
 /// version replaced them.
-async fn define(worker: &WorkerState, store: &dyn Store) {
+async fn store_definitions(worker: &WorkerState, store: &dyn Store) {
     const INTERVAL: Duration = Duration::from_secs(300);
     let definitions = worker.registry.definitions();
     while !definitions.is_empty() {
@@ -187,10 +187,10 @@ async fn define(worker: &WorkerState, store: &dyn Store) {
 async fn pause_after(worker: &WorkerState, outcome: Result<()>, outage: &mut Outage) -> Option<()> {
     let duration = match outcome {
         Ok(()) => {
-            outage.over();
+            outage.record_success();
             worker.config.heartbeat_interval()
         }
-        Err(error) => outage.failed(&error),
+        Err(error) => outage.record_failure(&error),
     };
     pause(worker, duration).await
 }

@@ -145,7 +145,7 @@ impl HeldLeases {
     }
 
     /// Waits until a lease is held. For one caller.
-    pub(crate) async fn some(&self) {
+    pub(crate) async fn wait_for_any(&self) {
         while self.count() == 0 {
             self.first_added.notified().await;
         }

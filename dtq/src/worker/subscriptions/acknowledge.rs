@@ -85,7 +85,7 @@ async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>
         };
         let pause = match reply {
             Ok(reply) => {
-                outage.over();
+                outage.record_success();
                 // The fence also rejects the repetition of an ending that was applied. Its copy must still be kept.
                 return Some(if may_be_applied { AckOutcome::Done } else { reply });
             }
@@ -93,7 +93,7 @@ async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>
             // of the wrong type, and the message must not be lost.
             Err(error) => {
                 may_be_applied |= error.may_be_applied();
-                outage.failed(&error)
+                outage.record_failure(&error)
             }
         };
         subscription.worker.leaving.run_until_cancelled(tokio::time::sleep(pause)).await?;

@@ -46,13 +46,13 @@ async fn run(leaving: &CancellationToken, subscription: &Subscription) {
         let due = tidied.is_none_or(|at| at.elapsed() >= CLEANUP_INTERVAL);
         let pause = match round(subscription, &*inbox, due).await {
             Ok(()) => {
-                outage.over();
+                outage.record_success();
                 if due {
                     tidied = Some(Instant::now());
                 }
                 pause
             }
-            Err(error) => outage.failed(&error),
+            Err(error) => outage.record_failure(&error),
         };
         if leaving.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
             break;

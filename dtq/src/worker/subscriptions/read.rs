@@ -38,9 +38,9 @@ impl Reader {
                 self.prepare().await.map(|()| prepared = true)
             };
             match read {
-                Ok(()) => outage.over(),
+                Ok(()) => outage.record_success(),
                 Err(error) => {
-                    let pause = outage.failed(&error);
+                    let pause = outage.record_failure(&error);
                     stopping.run_until_cancelled(tokio::time::sleep(pause)).await;
                 }
             }
