@@ -20,9 +20,6 @@ pub(crate) mod traces;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A boxed error.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
 /// Locks a mutex. Ignores poisoning, because no code panics in the middle of a change.
 pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -5,7 +5,8 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
 
-pub use crate::internal::BoxError;
+/// A boxed error.
+pub type BoxError = Box<dyn StdError + Send + Sync>;
 
 /// The longest time for which one answer can stop the starts of a task. A service may send a wrong time.
 const MAX_RATE_LIMITED: Duration = Duration::from_secs(24 * 3600);

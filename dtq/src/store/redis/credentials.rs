@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use crate::internal::BoxError;
+use crate::types::task_error::BoxError;
 
 /// The login for a new connection to a server.
 #[derive(Clone, PartialEq, Eq)]
