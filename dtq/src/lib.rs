@@ -87,9 +87,7 @@ pub use schedule::{Recurrence, RecurrenceError};
 pub use store::connect::{Credentials, CredentialsProvider, RedisOptions};
 #[cfg(feature = "sqlite")]
 pub use store::connect::{SqliteOptions, Synchronous};
-pub use store::{
-    ActionOutcome, CancelOutcome, DeadLetterPage, EventQuery, PruneReport, StoreError, StoreWarning, TaskPage,
-};
+pub use store::{CancelOutcome, EventQuery, PruneReport, StoreError, StoreWarning};
 #[cfg(feature = "subscribers")]
 pub use subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,

@@ -60,6 +60,6 @@ async fn main() -> anyhow::Result<()> {
     for ((served, refused), count) in customers {
         println!("{count} customers got {served} calls each, and {refused} refused with 429");
     }
-    client.queue("api").tasks().waiting().cancel("the example is over").await?;
+    client.queue("api").tasks().backlog().cancel("the example is over").await?;
     Ok(())
 }

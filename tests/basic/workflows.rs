@@ -207,7 +207,7 @@ async fn a_workflow_gets_each_end_of_a_step(w: &World) {
     let unread = b.client.queue("unread");
     let waits = || async { (unread.stats().await.unwrap().queued == 1).then_some(()) };
     eventually("the first step waits", waits).await;
-    unread.tasks().waiting().cancel("not needed").await.unwrap();
+    unread.tasks().backlog().cancel("not needed").await.unwrap();
     eventually("the second step waits", waits).await;
     w.advance(2 * HOUR);
     let other = b.worker_with(Bench::config().queues([dtq_tests::queue("unread")])).await;

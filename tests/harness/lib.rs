@@ -31,6 +31,7 @@ pub use drive::{Brought, LIFE};
 pub use eventually::{PATIENCE, eventually, lasting, promptly};
 pub use folders::{temp_dir, workspace_dir};
 pub use processes::*;
+pub use queues::{all_pages, applied};
 pub use replies::{Reply, existing, in_progress};
 pub use schedules::{NIGHTLY, due_run, every};
 pub use servers::*;

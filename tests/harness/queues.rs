@@ -1,9 +1,9 @@
 //! Helpers for limits, pauses and purges.
 
-use dtq::admin::Tasks;
+use dtq::admin::{BulkReport, Tasks};
 use dtq::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
-use dtq::types::By;
 use dtq::types::limits::{LimitChanges, QueueLimits};
+use dtq::types::{By, TaskSummary};
 
 use crate::{DEFAULT, World, queue};
 
@@ -52,8 +52,37 @@ impl World {
         self.client().queue(DEFAULT).tasks()
     }
 
-    /// Cancels all waiting tasks of the default queue. Returns their number.
+    /// Cancels the backlog of the default queue. Returns their number.
     pub async fn purge(&self) -> u64 {
-        self.tasks().waiting().cancel("not needed").await.expect("cancel").done
+        self.tasks().backlog().cancel("not needed").await.expect("cancel").done
     }
+}
+
+/// Reads all pages of a listing, and checks that only the last one is short.
+///
+/// # Panics
+/// When the store fails.
+pub async fn all_pages(tasks: &Tasks, limit: usize) -> Vec<TaskSummary> {
+    let mut all = Vec::new();
+    let mut after = None;
+    loop {
+        let page = tasks.page(after.as_deref(), limit).await.expect("page");
+        let is_full = page.tasks.len() == limit;
+        assert!(page.tasks.len() <= limit && (is_full || page.next.is_none() || page.incomplete), "{page:?}");
+        all.extend(page.tasks);
+        after = page.next;
+        if after.is_none() {
+            return all;
+        }
+    }
+}
+
+/// Returns the numbers `done` and `requested` of a report without skipped tasks.
+///
+/// # Panics
+/// When the action has skipped a task.
+#[track_caller]
+pub fn applied(report: &BulkReport) -> (u64, u64) {
+    assert!(report.skipped == 0 && report.key_conflicts.is_empty(), "{report:?}");
+    (report.done, report.requested)
 }

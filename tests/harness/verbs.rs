@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::{
-    ActionOutcome, ActionRequest, CancelOutcome, CancelRequest, Claim, ClaimReply, DeadLetterQuery, EnqueueOutcome,
-    EventQuery, Heartbeat, RenewOutcome, Renewal, RequeueFrom, SettleOutcome, Settlement, Target, TaskAction,
-    TaskQuery, Transition,
+    ActionOutcome, ActionRequest, CancelOutcome, CancelRequest, Claim, ClaimReply, EnqueueOutcome, EventQuery,
+    Heartbeat, RenewOutcome, Renewal, RequeueFrom, SettleOutcome, Settlement, Target, TaskAction, TaskQuery,
+    Transition,
 };
 use dtq::types::event::{Event, EventCursor, EventKind};
 use dtq::types::worker::WorkerInfo;
-use dtq::types::{
-    By, DeadLetter, Delivery, Lease, NewTask, QueueName, QueueStats, Record, Status, TaskId, TaskSummary, Timestamp,
-};
+use dtq::types::{By, Delivery, Lease, NewTask, QueueName, QueueStats, Record, Status, TaskId, TaskSummary, Timestamp};
 
 use crate::{DEFAULT, LEASE, TaskBuilder, World, failure, queue, want, worker};
 
@@ -24,7 +22,7 @@ pub struct Snapshot {
     /// Its queue's counts.
     pub stats: QueueStats,
     /// Its queue's dead letters.
-    pub dead_letters: Vec<DeadLetter>,
+    pub dead_letters: Vec<TaskSummary>,
 }
 
 /// Each panics when the store answers with an error.
@@ -240,14 +238,13 @@ impl World {
     }
 
     /// The dead letters of the default queue.
-    pub async fn dead_letters(&self) -> Vec<DeadLetter> {
+    pub async fn dead_letters(&self) -> Vec<TaskSummary> {
         self.dead_letters_of(&queue(DEFAULT)).await
     }
 
     /// The dead letters of a queue.
-    pub async fn dead_letters_of(&self, queue: &QueueName) -> Vec<DeadLetter> {
-        let query = DeadLetterQuery::first(queue.clone(), 1000);
-        self.store().dead_letters(query).await.expect("dead_letters").letters
+    pub async fn dead_letters_of(&self, queue: &QueueName) -> Vec<TaskSummary> {
+        self.list(TaskQuery::new(queue.clone(), Status::DeadLettered, 1000)).await
     }
 
     /// Everything in the event log of some queues, oldest first.

@@ -7,6 +7,7 @@ mod dashboard;
 mod dependencies;
 mod examples;
 mod exhaustive;
+mod front_ends;
 mod model;
 mod outage;
 mod previous_version;

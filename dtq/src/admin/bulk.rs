@@ -1,272 +1,403 @@
-//! Administrative actions on many tasks.
+//! Applies an action to all tasks that match a filter. Every front end uses [`BulkAction`].
 
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use serde::de::IgnoredAny;
+use serde::Deserialize;
 
-use crate::admin::key_arguments;
-use crate::client::validation::{TOO_DEEP, is_too_deep};
-use crate::client::{Client, Queue};
-use crate::store::{ActionOutcome, ActionRequest, RequeueFrom, StoreError, Target, TaskAction};
-use crate::types::{TaskId, Timestamp};
+use super::filter::TaskFilter;
+use super::scan::Scan;
+use super::tasks::Tasks;
+use crate::client::Client;
+use crate::store::{ActionOutcome, ActionRequest, ListOrder, RequeueFrom, StoreError, Target, TaskAction, TaskQuery};
+use crate::types::{Status, TaskId, TaskSummary, Timestamp};
 
-/// A part of an action on many tasks, such as the part of one HTTP request.
-#[derive(Debug, Clone)]
-pub(crate) struct BulkPart {
-    /// The action affects what its filter matched at this instant of the store's clock. All parts have the same value.
-    pub as_of: Timestamp,
-    /// The position that the previous part returned.
-    pub next: Option<String>,
-    /// After this time, the part ends with its current page. It acts on at least one page.
-    pub time: Duration,
+/// How many tasks an action reads at once.
+const PAGE_SIZE: usize = 512;
+
+/// A manual action on tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    Cancel,
+    RunNow,
+    Requeue,
+    Discard,
+    Purge,
 }
 
-impl BulkPart {
-    /// Returns the only part of an action without a time limit.
-    pub(super) const fn whole(as_of: Timestamp) -> Self {
-        Self { as_of, next: None, time: Duration::MAX }
+impl Action {
+    /// Returns the name of its command and of its route.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Cancel => "cancel",
+            Self::RunNow => "run-now",
+            Self::Requeue => "requeue",
+            Self::Discard => "discard",
+            Self::Purge => "purge",
+        }
+    }
+
+    /// Returns the statuses to which the action applies, in the order in which it reads them. A task that changes its status
+    /// meanwhile usually moves to one that is read later.
+    pub(crate) const fn statuses(self) -> &'static [Status] {
+        match self {
+            Self::Cancel => &[Status::Retrying, Status::Delayed, Status::Waiting, Status::Queued, Status::Running],
+            Self::RunNow => &[Status::Retrying, Status::Delayed],
+            Self::Requeue => &[Status::DeadLettered, Status::Failed, Status::Cancelled, Status::Expired],
+            Self::Discard | Self::Purge => &[Status::DeadLettered],
+        }
+    }
+
+    /// Returns the store's action for tasks that were selected by id.
+    pub(crate) const fn by_id(self) -> TaskAction {
+        match self {
+            Self::Cancel => TaskAction::Cancel { statuses: Vec::new() },
+            Self::RunNow => TaskAction::RunNow,
+            Self::Requeue => TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None },
+            Self::Discard => TaskAction::Discard,
+            Self::Purge => TaskAction::Purge,
+        }
+    }
+
+    /// Returns what has happened to a task afterwards, as in "3 requeued".
+    #[cfg(any(feature = "cli", feature = "web"))]
+    pub(crate) const fn past_participle(self) -> &'static str {
+        match self {
+            Self::Cancel => "cancelled",
+            Self::RunNow => "queued",
+            Self::Requeue => "requeued",
+            Self::Discard => "discarded",
+            Self::Purge => "purged",
+        }
+    }
+
+    /// Describes the outcome for one task, with a remedy if another action would apply.
+    #[cfg(any(feature = "cli", feature = "web"))]
+    pub(crate) fn describe(self, outcome: &ActionOutcome) -> String {
+        match (self, outcome) {
+            (_, ActionOutcome::Done) => self.past_participle().to_owned(),
+            (Self::RunNow, ActionOutcome::InvalidStatus(Status::Waiting)) => {
+                format!("{outcome}; a workflow continues after its step, signal or timer")
+            }
+            (Self::RunNow, ActionOutcome::InvalidStatus(status)) if status.is_terminal() => {
+                format!("not queued: it is {status}; use requeue to run a finished task again")
+            }
+            (Self::Requeue, ActionOutcome::InvalidStatus(Status::Delayed | Status::Retrying)) => {
+                format!("{outcome}; use run-now to run it before it is due")
+            }
+            _ => outcome.to_string(),
+        }
+    }
+
+    #[cfg(feature = "web")]
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        [Self::Cancel, Self::RunNow, Self::Requeue, Self::Discard, Self::Purge]
+            .into_iter()
+            .find(|action| action.name() == name)
     }
 }
 
-/// The time since a bulk action began. The action leaves out the tasks that matched its filter only then.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Since {
-    as_of: Timestamp,
-    end: Timestamp,
-}
-
-impl Since {
-    /// How much later than its `now` the times in a page can be. A page may take several reads.
-    const MARGIN: Duration = Duration::from_secs(10);
-
-    /// Returns the time from `as_of` to a page that was read at `now`.
-    pub(super) fn new(as_of: Timestamp, now: Timestamp) -> Self {
-        Self { as_of, end: now.plus(Self::MARGIN) }
-    }
-
-    /// Returns true if something happened after the action began. A time in the future was recorded earlier, before the
-    /// store's clock was set back.
-    pub(super) fn contains(self, time: Timestamp) -> bool {
-        self.as_of < time && time <= self.end
-    }
-}
-
-/// The result of an administrative action on many tasks.
+/// The result of a bulk action.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct BulkReport {
-    /// Tasks that were cancelled, requeued, discarded or purged.
+    /// The number of tasks to which the action was applied.
     pub done: u64,
-    /// Running tasks whose cancellation was requested.
+    /// The number of running tasks and of workflows whose cancellation was requested.
     pub requested: u64,
-    /// Tasks that were skipped, because their status changed before the action reached them.
-    pub left_alone: u64,
-    /// Dead letters that were not requeued, each with the task that holds its unique key.
-    pub refused: Vec<(TaskId, TaskId)>,
+    /// The number of tasks that the action no longer applied to, usually because their status had changed.
+    pub skipped: u64,
+    /// The tasks that were not requeued because another task holds their unique key.
+    pub key_conflicts: Vec<KeyConflict>,
+}
+
+/// A task that was not requeued because another task holds its unique key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyConflict {
+    /// The task that was not requeued.
+    pub id: TaskId,
+    /// The task that holds the key.
+    pub holder: TaskId,
 }
 
 impl BulkReport {
-    fn count(&mut self, ids: Vec<TaskId>, outcomes: Vec<ActionOutcome>) {
-        for (id, one) in ids.into_iter().zip(outcomes) {
-            match one {
-                ActionOutcome::Done => self.done += 1,
-                ActionOutcome::Requested => self.requested += 1,
-                ActionOutcome::KeyHeld(holder) => self.refused.push((id, holder)),
-                _ => self.left_alone += 1,
-            }
+    fn add(&mut self, id: TaskId, outcome: ActionOutcome) {
+        match outcome {
+            ActionOutcome::Done => self.done += 1,
+            ActionOutcome::Requested => self.requested += 1,
+            ActionOutcome::KeyHeld(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
+            _ => self.skipped += 1,
         }
+    }
+
+    /// Describes the result in one line, such as `309 requeued, 3 skipped because they had changed`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn summary(&self, action: Action) -> String {
+        let mut parts = vec![format!("{} {}", self.done, action.past_participle())];
+        if self.requested > 0 {
+            parts.push(format!("cancellation requested for {}", self.requested));
+        }
+        if self.skipped > 0 {
+            parts.push(format!("{} skipped because they had changed", self.skipped));
+        }
+        if !self.key_conflicts.is_empty() {
+            parts.push(format!("{} skipped because their unique key is in use", self.key_conflicts.len()));
+        }
+        parts.join(", ")
     }
 }
 
-/// An error of an administrative action. What was done before the error stays done and is in the audit log.
+/// An error of a bulk action.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
-pub enum RequeueError {
-    /// The new arguments are not JSON.
-    #[error("the new arguments are not JSON: {0}")]
-    NotJson(String),
-    /// The new arguments are too large.
-    #[error("the new arguments take {size} bytes, the limit is {limit} (ClientLimits::max_payload)")]
-    TooLarge {
-        /// Bytes.
-        size: usize,
-        /// Bytes.
-        limit: usize,
+pub enum BulkError {
+    /// The selection names a status to which the action does not apply, or the action needs a status and there is none.
+    /// Nothing was changed.
+    #[error(fmt = invalid_status)]
+    #[non_exhaustive]
+    InvalidStatus {
+        /// The name of the action, such as `requeue`.
+        action: &'static str,
+        /// The selected status, or `None` if none was selected.
+        selected: Option<Status>,
+        /// The statuses to which the action applies.
+        allowed: &'static [Status],
     },
-    /// The new arguments cannot be decoded.
-    #[error("the new arguments cannot be used: {TOO_DEEP}")]
-    TooDeep,
-    /// The new arguments would give the task another idempotency key, unique key or group.
-    #[error(
-        "task {id} was not requeued: its {part} is built from the argument `{argument}`, so that argument cannot change; \
-         enqueue a new task with these arguments instead"
-    )]
-    ChangesKey {
-        /// The task.
-        id: TaskId,
-        /// What would change: `idempotency key`, `unique key` or `group`.
-        part: &'static str,
-        /// The name of the argument that differs.
-        argument: String,
-    },
-    /// The store failed.
+    /// The store failed. The batches before the error stay applied.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// A request to requeue finished tasks: see [`Client::requeue`].
-#[derive(Debug, Clone)]
-#[must_use = "nothing is requeued before `send`"]
-pub struct Requeue {
-    client: Client,
-    ids: Vec<TaskId>,
-    from: RequeueFrom,
-    payload: Option<Bytes>,
+fn invalid_status(
+    action: &str,
+    selected: &Option<Status>,
+    allowed: &[Status],
+    f: &mut fmt::Formatter<'_>,
+) -> fmt::Result {
+    let allowed = allowed.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(" or ");
+    match selected {
+        Some(status) => write!(f, "{action} does not apply to {status} tasks: select the status {allowed}"),
+        None => write!(f, "{action} needs a status: select {allowed}"),
+    }
 }
 
-impl Requeue {
-    /// Replaces the arguments with a JSON object by argument name, which is stored byte for byte. Only the worker
-    /// checks whether the arguments fit the task function. The command `retry ID --arguments` of a program
-    /// that has the task function checks them first.
-    ///
-    /// The task keeps its keys and its group, so the arguments in their templates must stay the same:
-    /// [`RequeueError::ChangesKey`].
-    pub fn arguments(mut self, json: impl Into<Bytes>) -> Self {
-        self.payload = Some(json.into());
-        self
-    }
+/// An action on the tasks that matched a filter at one instant.
+///
+/// It keeps no state between calls, so that an HTTP client can run it in parts.
+pub(crate) struct BulkAction {
+    /// The selection. Its statuses are never empty, and are in the order of [`Action::statuses`].
+    tasks: Tasks,
+    action: Action,
+    as_of: Timestamp,
+}
 
-    /// Also requeues tasks that succeeded. They run again, and their result is deleted.
-    pub fn even_succeeded(mut self) -> Self {
-        self.from = RequeueFrom::Finished;
-        self
-    }
-
-    /// Requeues the tasks, and returns the outcome of each in the order of the ids.
-    ///
-    /// # Errors
-    /// Returns an error when the new arguments are invalid (then nothing is requeued), or when the store fails.
-    pub async fn send(self, reason: impl Into<String>) -> Result<Vec<ActionOutcome>, RequeueError> {
-        if let Some(payload) = &self.payload {
-            self.client.check_arguments(payload)?;
-            for id in &self.ids {
-                if let Some(task) = self.client.get(id).await? {
-                    key_arguments::check_unchanged(&self.client, &task, payload).await?;
-                }
-            }
+impl BulkAction {
+    /// Checks the selection. The action applies to the tasks that matched at `as_of`, by default now.
+    pub(crate) async fn begin(mut tasks: Tasks, action: Action, as_of: Option<Timestamp>) -> Result<Self, BulkError> {
+        let allowed = action.statuses();
+        let selected = &tasks.filter.status;
+        let invalid = |selected| BulkError::InvalidStatus { action: action.name(), selected, allowed };
+        if let Some(&status) = selected.iter().find(|status| !allowed.contains(status)) {
+            return Err(invalid(Some(status)));
         }
-        let action = TaskAction::Requeue { from: self.from, payload: self.payload };
-        Ok(self.client.act_on_ids(&self.ids, &action, &reason.into()).await?)
-    }
-}
+        // A purge of "all tasks" that deletes only the dead letters would be a surprise.
+        if selected.is_empty() && allowed.contains(&Status::DeadLettered) {
+            return Err(invalid(None));
+        }
+        let statuses = allowed.iter().copied().filter(|status| selected.is_empty() || selected.contains(status));
+        tasks.filter.status = statuses.collect();
 
-impl Client {
-    /// Requeues finished tasks that did not succeed: dead letters, discarded ones included, and failed, cancelled and
-    /// expired tasks whose record is still kept.
-    ///
-    /// Each task goes to the end of its priority and starts again with attempt 1, all its attempts and its full time to
-    /// live. It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose
-    /// unique key another task holds is not requeued: [`ActionOutcome::KeyHeld`] names the other task.
-    ///
-    /// ```
-    /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
-    /// let outcomes = client.requeue([id]).arguments(r#"{"order": 17, "cents": 500}"#).send("amount corrected").await?;
-    /// println!("{}", outcomes[0]);
-    /// # Ok(()) }
-    /// ```
-    pub fn requeue(&self, ids: impl IntoIterator<Item = TaskId>) -> Requeue {
-        let ids = ids.into_iter().collect();
-        Requeue { client: self.clone(), ids, from: RequeueFrom::Unsuccessful, payload: None }
+        // Workers take the oldest tasks, so a cancellation starts with the newest. The other actions keep the order.
+        tasks.order = if action == Action::Cancel { ListOrder::NewestFirst } else { ListOrder::OldestFirst };
+        let as_of = match as_of {
+            Some(as_of) => as_of,
+            None => store_time(&tasks).await?,
+        };
+        Ok(Self { tasks, action, as_of })
     }
 
-    /// Removes a dead letter from the list of dead letters. The record is kept until the retention of the dead letter
-    /// ends, with [`discarded_at`](crate::types::Record::discarded_at). [`Client::requeue`] still works.
-    pub async fn discard(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
-        self.act_on(id, TaskAction::Discard, reason).await
+    /// Applies the action to all tasks.
+    pub(crate) async fn run(&self, reason: &str) -> Result<BulkReport, StoreError> {
+        Ok(self.run_part(reason, None, Duration::MAX).await?.0)
     }
 
-    /// Deletes a dead letter and its record.
-    pub async fn purge_dead_letter(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
-        self.act_on(id, TaskAction::Purge, reason).await
-    }
-
-    async fn act_on(
+    /// Applies the action from a cursor on, page by page until `time_limit` has passed.
+    /// Returns the cursor of the next part, if there is one.
+    pub(crate) async fn run_part(
         &self,
-        id: &TaskId,
-        action: TaskAction,
-        reason: impl Into<String>,
-    ) -> Result<ActionOutcome, StoreError> {
-        let outcomes = self.act_on_ids(std::slice::from_ref(id), &action, &reason.into()).await?;
-        Ok(outcomes.into_iter().next().unwrap_or(ActionOutcome::NotFound))
-    }
-
-    /// Applies an action to tasks, queue by queue. Returns the outcomes in the order of the ids.
-    pub(crate) async fn act_on_ids(
-        &self,
-        ids: &[TaskId],
-        action: &TaskAction,
         reason: &str,
-    ) -> Result<Vec<ActionOutcome>, StoreError> {
-        let mut outcomes = vec![ActionOutcome::NotFound; ids.len()];
-        let mut places: Vec<usize> = (0..ids.len()).collect();
-        places.sort_by_key(|&place| ids[place].queue());
-        for places in places.chunk_by(|&a, &b| ids[a].queue() == ids[b].queue()) {
-            let first = &ids[places[0]];
-            let request = ActionRequest {
-                queue: first.queue().clone(),
-                targets: places.iter().map(|&place| ids[place].clone().into()).collect(),
-                action: action.clone(),
-                description: if places.len() == 1 {
-                    first.to_string()
-                } else {
-                    format!("{} tasks by id", places.len())
-                },
-                by: self.by(reason),
-            };
-            for (&place, outcome) in places.iter().zip(self.store().act(request).await?) {
-                outcomes[place] = outcome;
+        after: Option<&str>,
+        time_limit: Duration,
+    ) -> Result<(BulkReport, Option<String>), StoreError> {
+        let started = Instant::now();
+        let mut report = BulkReport::default();
+        let mut scan = self.scan().await?.resume(after)?;
+        while let Some(tasks) = self.next_page(&mut scan).await? {
+            self.apply(tasks, reason, &mut report).await?;
+            if started.elapsed() >= time_limit {
+                break;
             }
         }
-        Ok(outcomes)
+        Ok((report, scan.cursor()))
     }
 
-    /// Checks arguments that were given as JSON text.
-    fn check_arguments(&self, payload: &Bytes) -> Result<(), RequeueError> {
-        let limit = self.limits().max_payload;
-        if payload.len() > limit {
-            return Err(RequeueError::TooLarge { size: payload.len(), limit });
+    async fn scan(&self) -> Result<Scan<'_>, StoreError> {
+        let mut statuses = self.tasks.filter.status.clone();
+        if self.includes_batches() {
+            statuses.push(Status::Running);
         }
-        if is_too_deep(payload) {
-            return Err(RequeueError::TooDeep);
+        let snapshot = Snapshot::new(&self.tasks.filter, self.action, self.as_of);
+        Scan::with_predicate(&self.tasks, &statuses, move |task, now| snapshot.contains(task, now), None).await
+    }
+
+    /// Returns true if the action also applies to running tasks that may still be waiting for their batch.
+    fn includes_batches(&self) -> bool {
+        let selected = &self.tasks.filter.status;
+        selected.contains(&Status::Queued) && !selected.contains(&Status::Running)
+    }
+
+    /// Returns the next tasks to act on, or `None` at the end.
+    async fn next_page(&self, scan: &mut Scan<'_>) -> Result<Option<Vec<TaskSummary>>, StoreError> {
+        let Some(mut tasks) = scan.next(PAGE_SIZE).await? else { return Ok(None) };
+        if self.includes_batches() && tasks.first().is_some_and(|task| task.status == Status::Running) {
+            let names = batch_task_names(&self.tasks.client).await;
+            tasks.retain(|task| names.contains(&task.task));
         }
-        match serde_json::from_slice::<IgnoredAny>(payload) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(RequeueError::NotJson(error.to_string())),
+        Ok(Some(tasks))
+    }
+
+    /// Applies the action to tasks that have the same status and queue.
+    async fn apply(&self, tasks: Vec<TaskSummary>, reason: &str, report: &mut BulkReport) -> Result<(), StoreError> {
+        let Some(first) = tasks.first() else { return Ok(()) };
+        let client = &self.tasks.client;
+        let request = ActionRequest {
+            queue: first.id.queue().clone(),
+            targets: tasks.iter().map(|task| Target { id: task.id.clone(), finished_at: task.finished_at }).collect(),
+            action: self.store_action(first.status),
+            description: TaskFilter { queue: Vec::new(), ..self.tasks.filter.clone() }.to_string(),
+            by: client.by(reason),
+        };
+
+        let outcomes = client.store().act(request).await?;
+        let changed = outcomes.iter().filter(|outcome| outcome.is_applied()).count();
+        self.tasks.progress.changed.fetch_add(changed as u64, Ordering::Relaxed);
+        for (task, outcome) in tasks.into_iter().zip(outcomes) {
+            report.add(task.id, outcome);
+        }
+        Ok(())
+    }
+
+    /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the
+    /// selection since.
+    fn store_action(&self, listed: Status) -> TaskAction {
+        let selected = &self.tasks.filter.status;
+        match self.action {
+            Action::Cancel if selected.contains(&listed) => TaskAction::Cancel { statuses: selected.clone() },
+            Action::Requeue if listed == Status::DeadLettered => {
+                TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None }
+            }
+            action => action.by_id(),
         }
     }
 }
 
-impl Queue {
-    /// Applies an action page by page. `page` returns the targets after a position, and the position of the next page.
-    /// Returns the position of the next part, or `None` at the end of the list.
-    pub(super) async fn act_on_pages<F: Future<Output = Result<(Vec<Target>, Option<String>), StoreError>>>(
-        &self,
-        action: &TaskAction,
-        (description, reason): (&str, &str),
-        part: BulkPart,
-        page: impl Fn(Option<String>) -> F,
-    ) -> Result<(BulkReport, Option<String>), StoreError> {
-        let (began, mut report, mut after) = (Instant::now(), BulkReport::default(), part.next);
-        loop {
-            let (targets, next) = page(after).await?;
-            let ids = targets.iter().map(|target| target.id.clone()).collect();
-            let (queue, action, by) = (self.name()?.clone(), action.clone(), self.client.by(reason));
-            let request = ActionRequest { queue, targets, action, description: description.to_owned(), by };
-            report.count(ids, self.client.store().act(request).await?);
-            if next.is_none() || began.elapsed() >= part.time {
-                return Ok((report, next));
+/// What a bulk action would change.
+#[cfg(feature = "cli")]
+pub(crate) struct Preview {
+    /// The number of tasks in each queue that has any.
+    pub counts: std::collections::BTreeMap<crate::types::QueueName, u64>,
+    /// Their last errors.
+    pub errors: super::ErrorGroups,
+}
+
+#[cfg(feature = "cli")]
+impl BulkAction {
+    /// Reads the tasks to which the action would apply.
+    pub(crate) async fn preview(&self) -> Result<Preview, StoreError> {
+        let mut counts = std::collections::BTreeMap::new();
+        let mut errors = super::error_groups::Grouper::default();
+        let mut scan = self.scan().await?;
+        while let Some(tasks) = self.next_page(&mut scan).await? {
+            for task in tasks {
+                *counts.entry(task.id.queue().clone()).or_default() += 1;
+                errors.add(task);
             }
-            after = next;
         }
+        Ok(Preview { counts, errors: errors.finish() })
+    }
+
+    /// Returns the selection, with the statuses that the action implies.
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+}
+
+/// Returns the time of the store. On a cluster, it is the time of the first selected queue's node.
+async fn store_time(tasks: &Tasks) -> Result<Timestamp, StoreError> {
+    let store = tasks.client.store();
+    match tasks.filter.queue.first() {
+        Some(queue) => Ok(store.list(TaskQuery::new(queue.clone(), Status::Queued, 1)).await?.now),
+        None => store.now().await,
+    }
+}
+
+/// Returns the names of the tasks that have the `batch` option.
+async fn batch_task_names(client: &Client) -> BTreeSet<String> {
+    #[derive(Deserialize)]
+    struct Definition {
+        batch: bool,
+    }
+
+    // On a cluster, the definitions are on another node, whose outage must not prevent the purge of this queue.
+    let definitions = client.store().definitions(None).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "the task definitions cannot be read; tasks that wait for their batch are not cancelled");
+        Default::default()
+    });
+    let is_batch = |json: &str| serde_json::from_str(json).is_ok_and(|definition: Definition| definition.batch);
+    definitions.into_iter().filter(|(_, json)| is_batch(json)).map(|(name, _)| name).collect()
+}
+
+/// Decides whether a task matched a filter when a bulk action began. Without this, an action would also reach tasks that
+/// nobody has confirmed, and a requeue would never end if its tasks failed again at once.
+struct Snapshot {
+    /// The filter without its statuses.
+    conditions: TaskFilter,
+    statuses: Vec<Status>,
+    action: Action,
+    as_of: Timestamp,
+}
+
+impl Snapshot {
+    /// How far the times in a page can be ahead of its `now`, because a page may take several reads.
+    const MARGIN: Duration = Duration::from_secs(10);
+
+    fn new(filter: &TaskFilter, action: Action, as_of: Timestamp) -> Self {
+        let conditions = TaskFilter { status: Vec::new(), ..filter.clone() };
+        Self { conditions, statuses: filter.status.clone(), action, as_of }
+    }
+
+    fn contains(&self, task: &TaskSummary, now: Timestamp) -> bool {
+        // A time in the future was recorded earlier, before the store's clock was set back.
+        let is_later = |time: Timestamp| self.as_of < time && time <= now.plus(Self::MARGIN);
+        let has_changed = task.status_since.is_some_and(is_later);
+        self.conditions.matches(task, self.as_of) && !is_later(task.enqueued_at) && (!has_changed || self.follows(task))
+    }
+
+    /// Returns true if the action still applies to a task whose status has changed since the action began.
+    fn follows(&self, task: &TaskSummary) -> bool {
+        if self.action != Action::Cancel {
+            return false;
+        }
+        if task.status != Status::Queued {
+            return true;
+        }
+
+        // The task was promoted or requeued.
+        let before = if task.attempt > 1 { Status::Retrying } else { Status::Delayed };
+        let was_requeued = task.requeues > 0 && task.attempt == 1;
+        !was_requeued && self.statuses.contains(&before)
     }
 }

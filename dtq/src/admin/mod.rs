@@ -1,45 +1,37 @@
-//! Administration: listings, dead letters and bulk actions. The CLI, the HTTP API and the dashboard are built on this module.
+//! Administration: list tasks, and cancel, run, requeue, discard or purge them. The CLI, the HTTP API and the dashboard are
+//! built on this module, and use the same names.
 //!
-//! Start with [`Queue::tasks`] or [`Queue::dead_letters`].
+//! [`Client::tasks`](crate::Client::tasks) returns a selection of [`Tasks`], which has the filters and the bulk actions.
 
 #[cfg(any(feature = "cli", feature = "web"))]
 mod audit;
 #[cfg(feature = "web")]
 pub(crate) mod autoscaling;
-mod bulk;
-mod dead_letters;
+pub(crate) mod bulk;
+mod by_id;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod diagnostics;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod enqueue_by_name;
+mod error_groups;
+pub(crate) mod filter;
 mod key_arguments;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod overview;
+pub(crate) mod scan;
 mod series;
 #[cfg(feature = "web")]
 pub(crate) mod submission;
 mod tasks;
-#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod unavailable;
 pub(crate) mod views;
 
-pub(crate) use bulk::BulkPart;
-pub use bulk::{BulkReport, Requeue, RequeueError};
-pub use dead_letters::{DeadLetters, ErrorGroups};
+pub use bulk::{BulkError, BulkReport, KeyConflict};
+pub use by_id::{Requeue, RequeueError};
+pub use error_groups::{ErrorGroup, ErrorGroups};
+pub use filter::{ParseFilterError, TaskFilter};
+pub use scan::TaskPage;
 pub use tasks::Tasks;
 
-use crate::client::Queue;
-
-impl Queue {
-    /// Returns the tasks of the queue. Methods of [`Tasks`] narrow the selection. Listed tasks have no payload or
-    /// result: [`Client::get`](crate::Client::get) returns the full record.
-    pub fn tasks(&self) -> Tasks {
-        Tasks::of(self.clone())
-    }
-
-    /// Returns the dead letters of the queue. Methods of [`DeadLetters`] narrow the selection. [`Client::get`](crate::Client::get) returns
-    /// the full record of one.
-    pub fn dead_letters(&self) -> DeadLetters {
-        DeadLetters::of(self.clone())
-    }
-}
+pub use crate::internal::times::TimeBound;
+pub use crate::store::ActionOutcome;

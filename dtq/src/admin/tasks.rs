@@ -1,306 +1,258 @@
-//! The tasks of a queue: list, count and cancel.
+//! A selection of tasks: list, count and group them, or apply an action to all of them.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::sync::Arc;
 
-use serde_json::Value;
+use super::bulk::{Action, BulkAction, BulkError, BulkReport};
+use super::error_groups::ErrorGroups;
+use super::filter::TaskFilter;
+use super::scan::{Progress, Scan, TaskPage};
+use crate::client::{Client, Queue};
+use crate::internal::times::TimeBound;
+use crate::store::{ListOrder, StoreError};
+use crate::types::{ErrorKind, NameError, QueueName, Status, TaskSummary};
 
-use super::bulk::Since;
-use crate::admin::{BulkPart, BulkReport};
-use crate::client::Queue;
-use crate::store::{StoreError, Target, TaskAction, TaskPage, TaskQuery};
-use crate::types::{ListOrder, Status, TaskFilter, TaskSummary, Timestamp};
-
-/// The tasks of a queue that match a filter: see [`Queue::tasks`].
+/// The tasks that match a [`TaskFilter`]. Start with [`Client::tasks`], [`Queue::tasks`] or [`Queue::dead_letters`].
+///
+/// ```
+/// # use dtq::types::Status;
+/// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let timeouts = client.tasks().status(Status::Retrying).error_contains("timed out");
+/// for task in timeouts.list(50).await? {
+///     println!("{} failed in attempt {} of {}", task.id, task.attempt, task.max_attempts);
+/// }
+/// timeouts.run_now("the gateway is back").await?;
+/// # Ok(()) }
+/// ```
+///
+/// A listing returns one status after the other, and within a status one queue after the other. Redis has no index of
+/// succeeded, failed, cancelled and expired tasks, so listing them scans all keys of the server in small steps.
+///
+/// # Bulk actions
+///
+/// An action applies to the tasks that matched when it began. It works in atomic batches, each of which is one entry in
+/// the audit log. After an error, the finished batches stay applied, and the same call continues with the rest.
 #[derive(Debug, Clone)]
+#[must_use = "a selection does nothing by itself"]
 pub struct Tasks {
-    queue: Queue,
-    statuses: Vec<Status>,
-    filter: TaskFilter,
-    order: ListOrder,
+    pub(super) client: Client,
+    pub(super) filter: TaskFilter,
+    pub(super) order: ListOrder,
+    /// An invalid queue name, which the first call to the store reports.
+    pub(super) invalid_queue: Option<NameError>,
+    pub(super) progress: Arc<Progress>,
 }
 
-impl Tasks {
-    pub(super) fn of(queue: Queue) -> Self {
-        Self { queue, statuses: Vec::new(), filter: TaskFilter::default(), order: ListOrder::default() }
+impl Client {
+    /// Selects the tasks of all queues. The methods of [`Tasks`] narrow the selection.
+    pub fn tasks(&self) -> Tasks {
+        Tasks {
+            client: self.clone(),
+            filter: TaskFilter::default(),
+            order: ListOrder::OldestFirst,
+            invalid_queue: None,
+            progress: Arc::default(),
+        }
+    }
+}
+
+impl Queue {
+    /// Selects the tasks of this queue. The methods of [`Tasks`] narrow the selection.
+    pub fn tasks(&self) -> Tasks {
+        self.client.tasks().add_queue(self.name.clone())
     }
 
-    /// Selects tasks with this status. Further calls add statuses, and tasks are listed in the order of these calls.
-    #[must_use]
-    pub fn status(mut self, status: Status) -> Self {
-        self.statuses.push(status);
+    /// Selects the dead letters of this queue, except for discarded ones. Short for `tasks().status(Status::DeadLettered)`.
+    pub fn dead_letters(&self) -> Tasks {
+        self.tasks().status(Status::DeadLettered)
+    }
+}
+
+/// Narrowing the selection.
+impl Tasks {
+    /// Selects tasks in this queue. Further calls add queues.
+    pub fn queue(self, name: impl AsRef<str>) -> Self {
+        self.add_queue(QueueName::new(name.as_ref()))
+    }
+
+    fn add_queue(mut self, name: Result<QueueName, NameError>) -> Self {
+        match name {
+            Ok(name) => self.filter.queue.push(name),
+            Err(error) => self.invalid_queue = Some(error),
+        }
         self
     }
 
-    /// Selects tasks that wait: retrying, pending and queued ones.
-    #[must_use]
-    pub fn waiting(self) -> Self {
-        UNFINISHED[..4].iter().fold(self, |tasks, &status| tasks.status(status))
+    /// Selects tasks with this status. Further calls add statuses, which are listed in the order of the calls.
+    pub fn status(mut self, status: Status) -> Self {
+        if !self.filter.status.contains(&status) {
+            self.filter.status.push(status);
+        }
+        self
+    }
+
+    /// Selects the tasks that are not finished: [`Status::UNFINISHED`].
+    pub fn unfinished(self) -> Self {
+        Status::UNFINISHED.into_iter().fold(self, Self::status)
+    }
+
+    /// Selects the tasks that are neither finished nor running: [`Status::BACKLOG`].
+    pub fn backlog(self) -> Self {
+        Status::BACKLOG.into_iter().fold(self, Self::status)
     }
 
     /// Selects tasks with this name.
-    #[must_use]
     pub fn task(mut self, name: impl Into<String>) -> Self {
         self.filter.task = Some(name.into());
         self
     }
 
-    /// Selects tasks with this text in [`TaskSummary::payload_start`] or in their last error message; case matters.
-    #[must_use]
-    pub fn containing(mut self, text: impl Into<String>) -> Self {
-        self.filter.text = Some(text.into());
+    /// Selects tasks with this text in their last error message or in [`TaskSummary::payload_start`]. Case-sensitive.
+    pub fn search(mut self, text: impl Into<String>) -> Self {
+        self.filter.search = Some(text.into());
         self
     }
 
-    /// Selects tasks that were enqueued at this instant or later.
-    #[must_use]
-    pub fn enqueued_from(mut self, at: Timestamp) -> Self {
-        self.filter.enqueued_from = Some(at);
+    /// Selects tasks whose last error is of this kind.
+    pub fn error_kind(mut self, kind: ErrorKind) -> Self {
+        self.filter.error_kind = Some(kind);
         self
     }
 
-    /// Selects tasks that were enqueued before this instant.
-    #[must_use]
-    pub fn enqueued_before(mut self, at: Timestamp) -> Self {
-        self.filter.enqueued_before = Some(at);
+    /// Selects tasks whose last error message contains this text. Case-sensitive.
+    pub fn error_contains(mut self, text: impl Into<String>) -> Self {
+        self.filter.error_contains = Some(text.into());
         self
     }
 
-    /// Selects tasks that finished at this instant or later.
-    #[must_use]
-    pub fn finished_from(mut self, at: Timestamp) -> Self {
-        self.filter.finished_from = Some(at);
+    /// Selects tasks whose last error message has this [pattern](super::ErrorGroup::pattern).
+    pub fn error_pattern(mut self, pattern: impl Into<String>) -> Self {
+        self.filter.error_pattern = Some(pattern.into());
         self
     }
 
-    /// Selects tasks that finished before this instant.
-    #[must_use]
-    pub fn finished_before(mut self, at: Timestamp) -> Self {
-        self.filter.finished_before = Some(at);
+    /// Selects tasks that were enqueued at this time or later. Pass an instant, or an age as a `Duration`.
+    pub fn enqueued_since(mut self, time: impl Into<TimeBound>) -> Self {
+        self.filter.enqueued_since = Some(time.into());
         self
     }
 
-    /// Selects tasks that were enqueued longer ago than this.
-    #[must_use]
-    pub fn older_than(mut self, age: Duration) -> Self {
-        self.filter.older_than = Some(age);
+    /// Selects tasks that were enqueued before this time. Pass an instant, or an age as a `Duration`.
+    pub fn enqueued_before(mut self, time: impl Into<TimeBound>) -> Self {
+        self.filter.enqueued_before = Some(time.into());
         self
     }
 
-    /// Lists the newest tasks first.
-    #[must_use]
+    /// Selects tasks that finished at this time or later. Pass an instant, or an age as a `Duration`.
+    pub fn finished_since(mut self, time: impl Into<TimeBound>) -> Self {
+        self.filter.finished_since = Some(time.into());
+        self
+    }
+
+    /// Selects tasks that finished before this time. Pass an instant, or an age as a `Duration`.
+    pub fn finished_before(mut self, time: impl Into<TimeBound>) -> Self {
+        self.filter.finished_before = Some(time.into());
+        self
+    }
+
+    /// Reverses the order within each status and queue, so that the newest tasks come first.
     pub fn newest_first(mut self) -> Self {
         self.order = ListOrder::NewestFirst;
         self
     }
 
-    /// Replaces the filter.
-    pub(crate) fn matching(self, filter: TaskFilter) -> Self {
-        Self { filter, ..self }
-    }
-
-    /// Returns the filter. The audit log shows it as text.
+    /// Returns the filter of this selection.
     pub fn filter(&self) -> &TaskFilter {
         &self.filter
     }
+}
 
-    /// Returns one page. A page with fewer than `limit` tasks is not necessarily the last one: the last page has no
-    /// [`TaskPage::next`]. Pass that value as `after` to read the next page.
-    ///
-    /// # Errors
-    /// Returns an error when the store fails, or when `after` is not a position in this list.
-    pub async fn page(&self, after: Option<String>, limit: usize) -> Result<TaskPage, StoreError> {
-        let (queue, statuses, filter) = (self.queue.name()?.clone(), self.statuses.clone(), self.filter.clone());
-        let query = TaskQuery { queue, statuses, filter, order: self.order, after, limit };
-        self.queue.client.store().list(query).await
-    }
-
-    /// Returns the first `limit` tasks.
-    ///
-    /// ```
-    /// # use dtq::types::Status;
-    /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// for task in client.queue("high").tasks().status(Status::Running).task("charge").list(50).await? {
-    ///     println!("{} attempt {} of {}", task.id, task.attempt, task.max_attempts);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn list(&self, limit: usize) -> Result<Vec<TaskSummary>, StoreError> {
-        let mut tasks = Vec::new();
-        let mut after = None;
-        while tasks.len() < limit {
-            let page = self.page(after, limit - tasks.len()).await?;
-            tasks.extend(page.tasks);
-            after = page.next;
-            if after.is_none() {
-                break;
-            }
-        }
-        Ok(tasks)
-    }
-
-    /// Returns the number of tasks. Reads all of them, page by page.
-    pub async fn count(&self) -> Result<usize, StoreError> {
-        let mut count = 0;
-        self.for_each_page(|tasks| count += tasks.len()).await?;
-        Ok(count)
-    }
-
-    /// Reads all tasks, the newest first.
-    async fn for_each_page(&self, mut visit: impl FnMut(Vec<TaskSummary>)) -> Result<(), StoreError> {
-        let walk = self.clone().newest_first();
-        let mut after = None;
-        loop {
-            let page = walk.page(after, PAGE).await?;
-            visit(page.tasks);
-            after = page.next;
-            if after.is_none() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Cancels the selected tasks that are not finished and were enqueued before this call. It works in batches, and
-    /// each batch is one entry of the audit log.
-    ///
-    /// If queued tasks are selected, it also requests the cancellation of `running` tasks that have the `batch` option,
-    /// because they may still wait for their batch. A batch that has started continues.
-    ///
-    /// A task whose status changed before its batch is skipped. A task can be missed when it moves to a status that was
-    /// already read, such as a running task that is retried. Call again until nothing is done.
-    ///
-    /// ```
-    /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let newsletters = client.queue("default").tasks().waiting().task("newsletter");
-    /// println!("{} tasks wait", newsletters.count().await?);
-    /// println!("{} tasks cancelled", newsletters.cancel("sent to the wrong list").await?.done);
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns an error when the store fails. What was done until then stays done, and the same call continues with the
-    /// rest.
-    pub async fn cancel(&self, reason: impl Into<String>) -> Result<BulkReport, StoreError> {
-        let now = self.queue.tasks().status(Status::Queued).page(None, 1).await?.now;
-        Ok(self.cancel_part(&reason.into(), BulkPart::whole(now)).await?.0)
-    }
-
-    /// Cancels a part of the tasks. Returns the position of the next part, if there is one.
-    pub(crate) async fn cancel_part(
-        &self,
-        reason: &str,
-        part: BulkPart,
-    ) -> Result<(BulkReport, Option<String>), StoreError> {
-        let statuses: Vec<Status> = UNFINISHED.into_iter().filter(|it| self.wants(*it)).collect();
-        if statuses.is_empty() {
-            return Ok((BulkReport::default(), None));
-        }
-        let as_of = part.as_of;
-        let (mut report, next) =
-            self.act_part(statuses.clone(), &TaskAction::Cancel { statuses }, reason, part).await?;
-        if next.is_some() {
-            return Ok((report, next));
-        }
-
-        let action = TaskAction::Cancel { statuses: UNFINISHED.to_vec() };
-        for tasks in self.in_batches().await? {
-            let (batched, _) = tasks.act_part(vec![Status::Running], &action, reason, BulkPart::whole(as_of)).await?;
-            report.done += batched.done;
-            report.requested += batched.requested;
-            report.left_alone += batched.left_alone;
-        }
-        Ok((report, None))
-    }
-
-    /// Returns the number of tasks that [`Tasks::cancel`] would reach, if only unfinished ones are selected.
-    #[cfg(any(feature = "cli", feature = "web"))]
-    pub(crate) async fn count_to_cancel(&self) -> Result<usize, StoreError> {
-        let mut count = self.count().await?;
-        for tasks in self.in_batches().await? {
-            count += tasks.count().await?;
-        }
-        Ok(count)
-    }
-
-    /// Returns the running tasks that may wait for their batch, by name, if queued tasks are selected and running ones
-    /// are not.
-    async fn in_batches(&self) -> Result<Vec<Self>, StoreError> {
-        if !self.wants(Status::Queued) || self.wants(Status::Running) {
-            return Ok(Vec::new());
-        }
-        let running = Self { statuses: vec![Status::Running], ..self.clone() };
-        let mut names = BTreeSet::new();
-        running.for_each_page(|tasks| names.extend(tasks.into_iter().map(|task| task.task))).await?;
-        if names.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        // On a cluster, the definitions are on another node, whose outage must not prevent the purge of this queue.
-        let definitions = self.queue.client.store().definitions(None).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "the task definitions cannot be read; tasks that wait for their batch are not cancelled");
-            Default::default()
-        });
-        let is_batch = |text: &String| serde_json::from_str::<Value>(text).is_ok_and(|def| def["batch"] == true);
-        let batches = names.into_iter().filter(|name| definitions.get(name).is_some_and(is_batch));
-        Ok(batches.map(|name| running.clone().task(name)).collect())
-    }
-
-    async fn act_part(
-        &self,
-        statuses: Vec<Status>,
-        action: &TaskAction,
-        reason: &str,
-        part: BulkPart,
-    ) -> Result<(BulkReport, Option<String>), StoreError> {
-        let (description, as_of) = (self.description(&statuses), part.as_of);
-        let walk = &Self { statuses, ..self.clone() }.matching(self.filter.as_of(as_of)).newest_first();
-        let page = |after| async move {
-            let page = walk.page(after, PAGE).await?;
-            let tasks = page.tasks.into_iter().filter(|task| walk.had(task, Since::new(as_of, page.now)));
-            Ok((tasks.map(|task| Target { id: task.id, finished_at: task.finished_at }).collect(), page.next))
-        };
-        self.queue.act_on_pages(action, (&description, reason), part, page).await
-    }
-
-    /// Applies an action to a part of the dead letters that match the filter. Returns the position of the next part.
-    #[cfg(feature = "web")]
-    pub(crate) async fn act_on_dead_letters(
-        &self,
-        action: &TaskAction,
-        reason: &str,
-        part: BulkPart,
-    ) -> Result<(BulkReport, Option<String>), StoreError> {
-        self.act_part(vec![Status::DeadLettered], action, reason, part).await
-    }
-
-    /// Returns false if a task has joined the selection since a bulk action began. Lists do not show since when a task is
-    /// running or retrying.
-    fn had(&self, task: &TaskSummary, since: Since) -> bool {
-        let status_before = if task.attempt > 1 { Status::Retrying } else { Status::Delayed };
-        let was_requeued = task.requeues > 0 && task.attempt == 1;
-        let waited_in_selection = self.wants(status_before) && !was_requeued;
-        !since.contains(task.enqueued_at)
-            && task.finished_at.is_none_or(|at| !since.contains(at))
-            && task
-                .status_since
-                .filter(|_| task.status == Status::Queued)
-                .is_none_or(|at| !since.contains(at) || waited_in_selection)
-    }
-
-    fn wants(&self, status: Status) -> bool {
-        self.statuses.is_empty() || self.statuses.contains(&status)
-    }
-
-    fn description(&self, statuses: &[Status]) -> String {
-        let names: Vec<_> = statuses.iter().map(|status| status.as_str()).collect();
-        format!("{} {}", names.join(" or "), self.filter)
+impl Client {
+    /// Selects the tasks that match a filter, such as one that was parsed from text.
+    pub fn tasks_matching(&self, filter: TaskFilter) -> Tasks {
+        Tasks { filter, ..self.tasks() }
     }
 }
 
-/// The statuses of unfinished tasks, in the order in which most tasks pass through them. Reading them in this order
-/// finds tasks whose status changes meanwhile.
-const UNFINISHED: [Status; 5] = [Status::Retrying, Status::Delayed, Status::Waiting, Status::Queued, Status::Running];
+/// Reading the selected tasks. Each method returns an error if the store fails or a queue name is invalid.
+impl Tasks {
+    /// Returns the first `limit` tasks, however long the search takes. [`Client::get`] returns the full record of one.
+    pub async fn list(&self, limit: usize) -> Result<Vec<TaskSummary>, StoreError> {
+        Scan::start(self, None).await?.take(limit).await
+    }
 
-/// Tasks read at once. Calls that cancel or count tasks read the newest first. Tasks that are enqueued meanwhile are
-/// then not in the remaining pages, so that the call ends.
-const PAGE: usize = 512;
+    /// Returns a page of up to `limit` tasks. Pass `None` for the first page, and [`TaskPage::next`] for the following one.
+    ///
+    /// A page is full unless it is the last one or is [incomplete](TaskPage::incomplete). A task whose status does not
+    /// change between the calls is on exactly one page.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::InvalidCursor`] if `after` is not from this listing.
+    pub async fn page(&self, after: Option<&str>, limit: usize) -> Result<TaskPage, StoreError> {
+        Scan::start(self, None).await?.resume(after)?.page(limit).await
+    }
+
+    /// Returns the number of tasks, by reading all of them. [`Queue::stats`] is cheaper if you only select by status.
+    pub async fn count(&self) -> Result<u64, StoreError> {
+        Scan::start(self, None).await?.count().await
+    }
+
+    /// Counts the tasks by queue, task name and last error, by reading all of them. Tasks without an error are left out.
+    pub async fn error_groups(&self) -> Result<ErrorGroups, StoreError> {
+        Scan::start(self, None).await?.error_groups().await
+    }
+}
+
+/// [Bulk actions](Tasks#bulk-actions). Each method returns [`BulkError::InvalidStatus`] if the selection names a status
+/// to which its action does not apply.
+impl Tasks {
+    /// Cancels the tasks, as [`Client::cancel`] does. Without a status, the selection is all unfinished tasks.
+    ///
+    /// Selecting queued tasks also reaches the `running` tasks that have the `batch` option, because they may still be
+    /// waiting for their batch. A batch that has started continues.
+    ///
+    /// A task is missed if it moves to a status that was already read, as when a running task fails and is retried. To be
+    /// sure, repeat the call until it changes nothing.
+    pub async fn cancel(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
+        self.apply(Action::Cancel, reason.into()).await
+    }
+
+    /// Queues delayed and retrying tasks now, as [`Client::run_now`] does. Without a status, the selection is both.
+    pub async fn run_now(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
+        self.apply(Action::RunNow, reason.into()).await
+    }
+
+    /// Requeues the tasks, as [`Client::requeue`] does. Select dead letters, or failed, cancelled or expired tasks.
+    ///
+    /// ```
+    /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let timeouts = client.queue("high").dead_letters().task("charge").error_contains("timed out");
+    /// println!("{} requeued", timeouts.requeue("deployed the fix").await?.done);
+    /// # Ok(()) }
+    /// ```
+    pub async fn requeue(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
+        self.apply(Action::Requeue, reason.into()).await
+    }
+
+    /// Removes the selected dead letters from their list, as [`Client::discard`] does.
+    pub async fn discard(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
+        self.apply(Action::Discard, reason.into()).await
+    }
+
+    /// Deletes the selected dead letters and their records, as [`Client::purge_dead_letter`] does.
+    pub async fn purge(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
+        self.apply(Action::Purge, reason.into()).await
+    }
+
+    async fn apply(&self, action: Action, reason: String) -> Result<BulkReport, BulkError> {
+        let bulk = BulkAction::begin(self.clone(), action, None).await?;
+        Ok(bulk.run(&reason).await?)
+    }
+}
+
+#[cfg(feature = "cli")]
+impl Tasks {
+    /// Returns the counters that scans and actions on this selection update.
+    pub(crate) fn progress(&self) -> Arc<Progress> {
+        self.progress.clone()
+    }
+}

@@ -6,6 +6,7 @@ mod confirm;
 mod failure;
 mod filter;
 mod output;
+mod progress;
 mod ready_file;
 mod session;
 mod set_up;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::failure::{Done, Failure};
 use super::output::{Output, note};
 use crate::admin::unavailable::{FLEET, Unavailable};
+use crate::admin::{TaskFilter, Tasks};
 use crate::client::Client;
 use crate::internal::suggest;
 use crate::registry::Registry;
@@ -41,6 +42,14 @@ impl Session {
     /// the list of queues.
     pub(super) async fn queues_to_list(&mut self, named: &[QueueName]) -> Done<Vec<QueueName>> {
         if named.is_empty() { Ok(self.unavailable.queues(&self.client).await?) } else { self.queues(named).await }
+    }
+
+    /// Returns the tasks that match a filter. A queue that does not exist is an error.
+    pub(super) async fn select(&self, filter: TaskFilter) -> Done<Tasks> {
+        if !filter.queue.is_empty() {
+            self.queues(&filter.queue).await?;
+        }
+        Ok(self.client.tasks_matching(filter))
     }
 
     /// Returns what a listing has read from a queue, or `None` if the queue's node is down.

@@ -13,7 +13,7 @@ use crate::types::{
 #[derive(Debug, Clone)]
 pub struct Queue {
     pub(crate) client: Client,
-    name: Result<QueueName, NameError>,
+    pub(crate) name: Result<QueueName, NameError>,
 }
 
 impl Client {

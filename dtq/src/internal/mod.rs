@@ -13,7 +13,6 @@ pub(crate) mod labels;
 pub(crate) mod phrases;
 pub(crate) mod signals;
 pub(crate) mod suggest;
-#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod times;
 #[cfg_attr(not(feature = "otel"), path = "no_traces.rs")]
 pub(crate) mod traces;

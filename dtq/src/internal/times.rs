@@ -46,19 +46,59 @@ pub(crate) fn span(duration: Duration) -> String {
     }
 }
 
-/// A time: an instant, or a duration before now.
+/// The start or the end of a time range: an instant, or an age that counts back from the time of the store.
+///
+/// As text, it is an instant in UTC such as `2026-11-30T13:22:16Z` or `2026-11-30`, or an age such as `2h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum When {
+#[non_exhaustive]
+pub enum TimeBound {
+    /// An instant.
     At(Timestamp),
+    /// This long ago.
     Ago(Duration),
 }
 
-impl When {
+impl TimeBound {
     /// Returns the instant. `now` is the time of the store's clock.
-    pub(crate) fn by(self, now: Timestamp) -> Timestamp {
+    pub(crate) fn resolve(self, now: Timestamp) -> Timestamp {
         match self {
             Self::At(at) => at,
-            Self::Ago(ago) => now.minus(ago),
+            Self::Ago(age) => now.minus(age),
+        }
+    }
+}
+
+impl From<Timestamp> for TimeBound {
+    fn from(at: Timestamp) -> Self {
+        Self::At(at)
+    }
+}
+
+impl From<SystemTime> for TimeBound {
+    fn from(at: SystemTime) -> Self {
+        Self::At(at.into())
+    }
+}
+
+impl From<Duration> for TimeBound {
+    fn from(age: Duration) -> Self {
+        Self::Ago(age)
+    }
+}
+
+impl std::str::FromStr for TimeBound {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        when(text)
+    }
+}
+
+impl std::fmt::Display for TimeBound {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::At(at) => at.fmt(f),
+            Self::Ago(age) => f.write_str(&humantime::format_duration(*age).to_string().replace(' ', "")),
         }
     }
 }
@@ -87,15 +127,15 @@ pub(crate) fn utc(text: &str) -> Result<Timestamp, String> {
 }
 
 /// Parses a duration such as `2h`, or an instant such as `2026-11-30T13:22:16Z` or a part of it.
-pub(crate) fn when(text: &str) -> Result<When, String> {
+fn when(text: &str) -> Result<TimeBound, String> {
     if let Ok(ago) = duration(text) {
-        return Ok(When::Ago(ago));
+        return Ok(TimeBound::Ago(ago));
     }
     let day = |text: &str| humantime::parse_rfc3339_weak(&format!("{text} 00:00:00"));
     let at: SystemTime = humantime::parse_rfc3339_weak(text)
         .or_else(|_| day(text))
         .map_err(|_| "write an instant such as 2026-11-30T13:22:16Z or 2026-11-30 (UTC), or a time ago such as 2h")?;
-    Ok(When::At(at.into()))
+    Ok(TimeBound::At(at.into()))
 }
 
 #[cfg(test)]
@@ -124,10 +164,10 @@ mod tests {
     #[test]
     fn an_instant_is_given_as_such_or_as_a_time_ago() {
         let noon = Timestamp::from_millis(1_733_000_000_000);
-        assert_eq!(when("2h").unwrap().by(noon).as_millis(), noon.as_millis() - 7_200_000);
-        assert_eq!(when("2024-11-30T20:53:20Z").unwrap().by(noon), noon);
-        assert_eq!(when("2024-11-30 20:53:20").unwrap().by(noon), noon);
-        assert_eq!(when("1970-01-02").unwrap().by(noon).as_millis(), 86_400_000);
+        assert_eq!(when("2h").unwrap().resolve(noon).as_millis(), noon.as_millis() - 7_200_000);
+        assert_eq!(when("2024-11-30T20:53:20Z").unwrap().resolve(noon), noon);
+        assert_eq!(when("2024-11-30 20:53:20").unwrap().resolve(noon), noon);
+        assert_eq!(when("1970-01-02").unwrap().resolve(noon).as_millis(), 86_400_000);
         assert!(when("yesterday").unwrap_err().contains("2h"));
     }
 

@@ -109,7 +109,7 @@ pub enum ActionOutcome {
     /// The task is running; its cancellation was requested.
     Requested,
     /// Nothing changed: the action does not apply to a task with this status.
-    Unfit(Status),
+    InvalidStatus(Status),
     /// Nothing changed: the task is a discarded dead letter.
     Discarded,
     /// Nothing changed: the task has finished again since the caller saw it.
@@ -124,12 +124,19 @@ pub enum ActionOutcome {
     NotFound,
 }
 
+impl ActionOutcome {
+    /// Returns true if the action was applied or requested.
+    pub const fn is_applied(&self) -> bool {
+        matches!(self, Self::Done | Self::Requested)
+    }
+}
+
 impl fmt::Display for ActionOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("done"),
-            Self::Requested => f.write_str("it is running; its cancellation was requested"),
-            Self::Unfit(status) => write!(f, "nothing changed: it is {status}"),
+            Self::Requested => f.write_str("cancellation requested"),
+            Self::InvalidStatus(status) => write!(f, "nothing changed: it is {status}"),
             Self::Discarded => f.write_str("nothing changed: its dead letter was discarded"),
             Self::Changed => f.write_str("nothing changed: it ran and finished again meanwhile"),
             Self::KeyHeld(holder) => {
@@ -140,7 +147,7 @@ impl fmt::Display for ActionOutcome {
             }
             Self::HasSteps => f.write_str("not requeued: some of its steps have not ended; try again when they have"),
             Self::Pruned => f.write_str("not requeued: its arguments were pruned; enqueue a new task with another key"),
-            Self::NotFound => f.write_str("nothing is known of it"),
+            Self::NotFound => f.write_str("task not found: it never existed, or its retention is over"),
         }
     }
 }

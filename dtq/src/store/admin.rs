@@ -6,9 +6,9 @@ use async_trait::async_trait;
 
 use super::actions::{ActionOutcome, ActionRequest, TaskAction};
 use super::errors::Result;
-use super::listing::{DeadLetterPage, DeadLetterQuery, TaskPage, TaskQuery};
+use super::listing::{ListedTasks, TaskQuery};
 #[cfg(doc)]
-use super::{LOOKED_AT, TaskStore, Transition};
+use super::{MAX_SCAN, StoreError, TaskStore, Transition};
 use crate::types::{AuditEntry, By, LimitChanges, QueueLimits, QueueName, Status, TaskId};
 
 /// The default size of the records of succeeded tasks in one queue, in bytes.
@@ -26,7 +26,7 @@ pub trait AdminStore: Send + Sync {
     /// Returns the names of all queues that ever held a task, or were paused or limited, sorted by name.
     async fn queues(&self) -> Result<Vec<QueueName>>;
 
-    /// Lists the tasks of a queue, one status after the other. The order within a status, which can be reversed, is:
+    /// Lists the tasks that have one queue and status. The order, which can be reversed, is:
     ///
     /// - queued: the order in which they will be claimed
     /// - running: enqueued or claimed first, depending on the store
@@ -35,19 +35,18 @@ pub trait AdminStore: Send + Sync {
     /// - other finished tasks: end of retention first
     ///
     /// A task whose status does not change between pages appears on exactly one page. One call examines at most
-    /// [`LOOKED_AT`] tasks. On Redis, a call for `succeeded`, `failed`, `cancelled` or `expired` tasks may scan all
-    /// keys of the server in small steps.
-    async fn list(&self, query: TaskQuery) -> Result<TaskPage>;
-
-    /// Returns a queue's dead letters by the time of their failure. They are kept for
-    /// [`Policy::DEAD_LETTER_RETENTION`](crate::types::Policy::DEAD_LETTER_RETENTION), unless they are requeued,
-    /// discarded or purged.
+    /// [`MAX_SCAN`] tasks, unless the status has no [index](AdminStore::has_index).
     ///
-    /// One call examines at most [`LOOKED_AT`] of them, so a page may be short. Continue until [`DeadLetterPage::next`]
-    /// is `None`.
-    async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage>;
+    /// # Errors
+    /// Returns [`StoreError::InvalidCursor`] if the store did not write [`TaskQuery::after`].
+    async fn list(&self, query: TaskQuery) -> Result<ListedTasks>;
 
-    /// Requeues, discards, purges or cancels tasks of one queue. Replies are in the order of the targets.
+    /// Returns false if each call that lists tasks with this status scans all keys of the server, in small steps.
+    fn has_index(&self, _status: Status) -> bool {
+        true
+    }
+
+    /// Applies a manual action to tasks of one queue. Replies are in the order of the targets.
     ///
     /// Each action applies to the task's status in this transition. If two concurrent actions exclude each other, one
     /// succeeds and the other gets the new status in its reply. A transition that changed something is one entry in the
@@ -64,23 +63,14 @@ pub trait AdminStore: Send + Sync {
     /// The default implementation calls [`AdminStore::act`] for one task. Stores do not override it.
     async fn cancel(&self, request: CancelRequest) -> Result<CancelOutcome> {
         let CancelRequest { id, by } = request;
-        let (queue, description, action) =
-            (id.queue().clone(), id.to_string(), TaskAction::Cancel { statuses: Vec::new() });
-        let outcomes = self.act(ActionRequest { queue, targets: vec![id.into()], action, description, by }).await?;
-        Ok(match outcomes.first() {
-            Some(ActionOutcome::Done) => CancelOutcome::Cancelled,
-            Some(ActionOutcome::Requested) => CancelOutcome::Requested,
-            Some(&ActionOutcome::Unfit(status)) => CancelOutcome::AlreadyFinished(status),
-            Some(
-                ActionOutcome::NotFound
-                | ActionOutcome::Discarded
-                | ActionOutcome::Changed
-                | ActionOutcome::KeyHeld(_)
-                | ActionOutcome::HasSteps
-                | ActionOutcome::Pruned,
-            )
-            | None => CancelOutcome::NotFound,
-        })
+        let request = ActionRequest {
+            queue: id.queue().clone(),
+            description: id.to_string(),
+            targets: vec![id.into()],
+            action: TaskAction::Cancel { statuses: Vec::new() },
+            by,
+        };
+        Ok(self.act(request).await?.first().map_or(CancelOutcome::NotFound, CancelOutcome::from))
     }
 
     /// Pauses or resumes a queue. Returns false if the queue is already in that state. Resuming notifies the workers
@@ -133,6 +123,18 @@ pub enum CancelOutcome {
     AlreadyFinished(Status),
     /// No such task.
     NotFound,
+}
+
+/// Converts the outcome of [`TaskAction::Cancel`] for any unfinished status.
+impl From<&ActionOutcome> for CancelOutcome {
+    fn from(outcome: &ActionOutcome) -> Self {
+        match outcome {
+            ActionOutcome::Done => Self::Cancelled,
+            ActionOutcome::Requested => Self::Requested,
+            ActionOutcome::InvalidStatus(status) => Self::AlreadyFinished(*status),
+            _ => Self::NotFound,
+        }
+    }
 }
 
 /// A request to pause or resume a queue.

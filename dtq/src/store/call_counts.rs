@@ -37,7 +37,7 @@ fn kind(error: &StoreError) -> &'static str {
         StoreError::Timeout { .. } => "timeout",
         StoreError::Refused { .. } => "refused",
         StoreError::Unusable { .. } => "unusable",
-        StoreError::Rejected { .. } | StoreError::Name(_) => "rejected",
+        StoreError::Rejected { .. } | StoreError::Name(_) | StoreError::InvalidCursor(_) => "rejected",
         StoreError::Corrupt { .. } => "corrupt",
         StoreError::PartiallyApplied(error) => kind(error),
     }

@@ -14,6 +14,9 @@ pub enum StoreError {
     /// The name of a queue or a task is invalid. Nothing was sent.
     #[error(transparent)]
     Name(#[from] NameError),
+    /// The cursor is not one that this listing or log has returned.
+    #[error("{0:?} is not a position in this list: pass one that its previous page returned")]
+    InvalidCursor(String),
     /// The store cannot be reached, or the connection broke.
     #[error("{operation}: the store at {store} cannot be reached: {detail}")]
     Unreachable {
@@ -100,7 +103,7 @@ impl StoreError {
     pub fn is_call_specific(&self) -> bool {
         match self {
             Self::PartiallyApplied(error) => error.is_call_specific(),
-            _ => matches!(self, Self::Name(_) | Self::Rejected { .. } | Self::Corrupt { .. }),
+            _ => matches!(self, Self::Name(_) | Self::InvalidCursor(_) | Self::Rejected { .. } | Self::Corrupt { .. }),
         }
     }
 }

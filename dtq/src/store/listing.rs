@@ -1,113 +1,55 @@
-//! Queries for pages of a queue's tasks and dead letters.
+//! Queries for pages of a queue's tasks.
 
-use crate::types::{DeadLetter, DeadLetterFilter, ListOrder, QueueName, Status, TaskFilter, TaskSummary, Timestamp};
+use std::sync::Arc;
 
-/// The maximum number of tasks that one call examines, whether or not they match the filter.
-pub const LOOKED_AT: usize = 1000;
+use crate::types::{QueueName, Status, TaskSummary, Timestamp};
 
-/// A query for a page of a queue's dead letters.
-#[derive(Debug, Clone)]
-pub struct DeadLetterQuery {
-    /// The queue.
-    pub queue: QueueName,
-    /// The dead letters to return.
-    pub filter: DeadLetterFilter,
-    /// The order.
-    pub order: ListOrder,
-    /// [`DeadLetterPage::next`], or the `position` of the last entry of the previous page.
-    pub after: Option<String>,
-    /// The maximum number of entries.
-    pub limit: usize,
-}
+/// The maximum number of tasks that one call examines, whether or not they match.
+pub const MAX_SCAN: usize = 1000;
 
-impl DeadLetterQuery {
-    /// Returns a query for the first `limit` dead letters of a queue.
-    pub fn first(queue: QueueName, limit: usize) -> Self {
-        Self { queue, filter: DeadLetterFilter::default(), order: ListOrder::default(), after: None, limit }
-    }
-}
+/// Decides whether a listing returns a task. The second argument is the time of the store.
+pub type TaskPredicate = Arc<dyn Fn(&TaskSummary, Timestamp) -> bool + Send + Sync>;
 
-/// A page of dead letters.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DeadLetterPage {
-    /// The matching dead letters; may be fewer than requested.
-    pub letters: Vec<DeadLetter>,
-    /// The value of [`DeadLetterQuery::after`] for the next page; `None` on the last page.
-    pub next: Option<String>,
-    /// The store's time.
-    pub now: Timestamp,
-}
-
-/// A query for a page of a queue's tasks.
-#[derive(Debug, Clone)]
+/// A query for a page of the tasks that have one queue and status.
+#[derive(Clone)]
 pub struct TaskQuery {
     /// The queue.
     pub queue: QueueName,
-    /// The statuses to return, in this order; empty for all.
-    pub statuses: Vec<Status>,
+    /// The status.
+    pub status: Status,
     /// The tasks to return.
-    pub filter: TaskFilter,
-    /// The order within each status.
+    pub predicate: TaskPredicate,
+    /// The order.
     pub order: ListOrder,
-    /// [`TaskPage::next`] of the previous page.
+    /// [`ListedTasks::next`] of the previous page.
     pub after: Option<String>,
-    /// The maximum number of tasks.
+    /// The maximum number of tasks, at least one.
     pub limit: usize,
 }
 
-/// A page of tasks.
+impl TaskQuery {
+    /// Returns a query for the first `limit` tasks.
+    pub fn new(queue: QueueName, status: Status, limit: usize) -> Self {
+        Self { queue, status, predicate: Arc::new(|_, _| true), order: ListOrder::OldestFirst, after: None, limit }
+    }
+}
+
+/// The order of a listing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListOrder {
+    /// Queued tasks in the order of their delivery, delayed ones by due time, finished ones by the end of their retention.
+    OldestFirst,
+    /// The reverse order.
+    NewestFirst,
+}
+
+/// The reply to a [`TaskQuery`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TaskPage {
+pub struct ListedTasks {
     /// The matching tasks; may be fewer than requested, or none.
     pub tasks: Vec<TaskSummary>,
     /// The value of [`TaskQuery::after`] for the next page; `None` on the last page.
     pub next: Option<String>,
     /// The store's time.
     pub now: Timestamp,
-}
-
-/// A position in a listing: a status, and a store-specific place among its tasks.
-#[cfg(any(feature = "redis", feature = "sqlite"))]
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::store) struct Position {
-    pub(in crate::store) status: Status,
-    pub(in crate::store) within: Option<String>,
-}
-
-#[cfg(any(feature = "redis", feature = "sqlite"))]
-impl Position {
-    /// Returns the position at which a query continues, or `None` if [`TaskQuery::after`] is invalid.
-    pub(in crate::store) fn of(query: &TaskQuery) -> Option<Self> {
-        let Some(after) = &query.after else {
-            let status = statuses(query).first().copied()?;
-            return Some(Self { status, within: None });
-        };
-        let (status, within) = after.split_once('/')?;
-        let within = (!within.is_empty()).then(|| within.to_owned());
-        Some(Self { status: status.parse().ok()?, within })
-    }
-
-    /// Returns the start of the next status.
-    pub(in crate::store) fn next(&self, query: &TaskQuery) -> Option<Self> {
-        let statuses = statuses(query);
-        let at = statuses.iter().position(|&status| status == self.status)?;
-        // A status that is named twice is listed once.
-        let new = |&after: &usize| !statuses[..after].contains(&statuses[after]);
-        let next = (at + 1..statuses.len()).find(new)?;
-        Some(Self { status: statuses[next], within: None })
-    }
-}
-
-#[cfg(any(feature = "redis", feature = "sqlite"))]
-impl std::fmt::Display for Position {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.status, self.within.as_deref().unwrap_or_default())
-    }
-}
-
-#[cfg(any(feature = "redis", feature = "sqlite"))]
-fn statuses(query: &TaskQuery) -> &[Status] {
-    if query.statuses.is_empty() { &Status::ALL } else { &query.statuses }
 }

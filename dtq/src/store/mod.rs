@@ -52,7 +52,7 @@ pub use admin::{
     PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
 };
 pub use errors::{Result, StoreError};
-pub use listing::{DeadLetterPage, DeadLetterQuery, LOOKED_AT, TaskPage, TaskQuery};
+pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
 pub use schedules::{
     DECLARATION_TTL, DeclareOutcome, DeclareReply, DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT,
     ScheduleAction, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,

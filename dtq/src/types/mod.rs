@@ -10,13 +10,11 @@
 
 mod audit;
 mod counts;
-mod dead_letter;
 pub mod event;
 mod id;
 mod keys;
 mod lease;
 pub mod limits;
-mod listing;
 #[cfg(feature = "subscribers")]
 mod message;
 pub mod metrics;
@@ -29,21 +27,21 @@ pub mod schedule;
 mod status;
 #[cfg(feature = "subscribers")]
 pub mod subscriber;
+mod summary;
 pub(crate) mod task_error;
 mod timestamp;
 pub mod worker;
 mod workflow;
 
 pub use audit::{AuditAction, AuditEntry, By};
-pub use dead_letter::{DeadLetter, DeadLetterFilter, ErrorGroup};
 pub use id::{ParseTaskIdError, TaskId};
 pub use keys::{Idempotency, MAX_KEY_LEN, OnConflict, Unique, Until};
-pub use listing::{ListOrder, TaskFilter, TaskSummary};
 pub use name::{NameError, Priority, PriorityError, QueueName};
 pub use options::{Backoff, Delay, NewTask, Policy};
 pub use progress::{Fraction, LogLine, Progress};
 pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, RequeueInfo};
 pub use status::Status;
+pub use summary::TaskSummary;
 pub use timestamp::Timestamp;
 
 // Inside the crate, all types have one path.

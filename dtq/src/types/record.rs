@@ -92,14 +92,14 @@ impl Serialize for ErrorKind {
     }
 }
 
-/// Parses user input. Unlike [`ErrorKind::from_name`] it rejects unknown names.
+/// Parses user input. Unlike [`ErrorKind::from_name`] it rejects unknown names. Dashes may stand for underscores.
 impl FromStr for ErrorKind {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let known = || Self::ALL.map(Self::as_str).join(", ");
         Self::ALL
             .into_iter()
-            .find(|kind| kind.as_str() == text)
+            .find(|kind| kind.as_str() == text.replace('-', "_"))
             .ok_or_else(|| format!("{text:?} is not a kind of error; the kinds are {}", known()))
     }
 }
@@ -283,6 +283,11 @@ impl QueueStats {
             Status::Cancelled => self.cancelled,
             Status::Expired => self.expired,
         }
+    }
+
+    /// Returns how many tasks with a status the store can have now. The number is exact for unfinished tasks.
+    pub(crate) const fn at_most(&self, status: Status) -> u64 {
+        if matches!(status, Status::DeadLettered) { self.dead_letters } else { self.of(status) }
     }
 
     /// Returns the number of tasks that are not finished.

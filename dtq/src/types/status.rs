@@ -94,13 +94,14 @@ impl Serialize for Status {
     }
 }
 
+/// Parses the name of a status. Dashes may stand for underscores.
 impl FromStr for Status {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let known = || Self::ALL.map(Self::as_str).join(", ");
         Self::ALL
             .into_iter()
-            .find(|status| status.as_str() == text)
+            .find(|status| status.as_str() == text.replace('-', "_"))
             .ok_or_else(|| format!("{text:?} is not a status; the statuses are {}", known()))
     }
 }

@@ -6,9 +6,10 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::admin::RequeueError;
 use crate::admin::enqueue_by_name::KeyError;
 use crate::admin::submission::SubmitError;
+use crate::admin::views::OutcomeName;
+use crate::admin::{BulkError, RequeueError};
 use crate::client::{EnqueueError, ScheduleError};
 use crate::registry::PayloadError;
 use crate::store::StoreError;
@@ -62,7 +63,7 @@ pub(super) struct Extensions {
     pub(super) task_status: Option<Status>,
     /// Why an action was not applied.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) outcome: Option<&'static str>,
+    pub(super) outcome: Option<OutcomeName>,
     /// The line of a syntax error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) line: Option<usize>,
@@ -182,10 +183,20 @@ impl HttpError {
     }
 }
 
+impl From<BulkError> for HttpError {
+    fn from(error: BulkError) -> Self {
+        match error {
+            BulkError::Store(error) => error.into(),
+            error => Self::invalid(format!("status: {error}")).at("status").at("filter"),
+        }
+    }
+}
+
 impl From<StoreError> for HttpError {
     /// The error may contain an address or a path, so that only the log has it.
     fn from(error: StoreError) -> Self {
         match error {
+            error @ StoreError::InvalidCursor(_) => Self::invalid(format!("after: {error}")).at("after"),
             StoreError::Name(error) => Self::invalid(error.to_string()),
             error @ StoreError::Refused { .. } => {
                 tracing::warn!(%error, "a request failed, because the store refused it");

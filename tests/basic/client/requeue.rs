@@ -50,7 +50,8 @@ async fn many_are_requeued_but_for_those_whose_key_is_held(w: &World) {
     assert_eq!(report.done, 1);
     assert_eq!(w.status(&held).await, Status::DeadLettered);
     assert_eq!((w.status(&first).await, w.status(&second).await), (Status::Queued, Status::DeadLettered));
-    assert_eq!(report.refused, [(held, holder), (second, first)]);
+    let conflicts: Vec<_> = report.key_conflicts.into_iter().map(|conflict| (conflict.id, conflict.holder)).collect();
+    assert_eq!(conflicts, [(held, holder), (second, first)]);
 }
 
 async fn a_requeued_task_leaves_its_idempotency_key_to_a_newer_task(w: &World) {

@@ -56,10 +56,9 @@ fn queues(queue: &dtq::Queue, span: SeriesSpan) {
     assert_send!(queue.series(span), queue.task_series("", span), queue.task_counts());
 }
 
-fn listings(tasks: &dtq::admin::Tasks, letters: &dtq::admin::DeadLetters) {
+fn listings(tasks: &dtq::admin::Tasks) {
     assert_send!(tasks.page(None, 1), tasks.list(1), tasks.count(), tasks.cancel(""));
-    assert_send!(letters.page(None, 1), letters.list(1), letters.groups());
-    assert_send!(letters.requeue(""), letters.discard(""), letters.purge(""));
+    assert_send!(tasks.error_groups(), tasks.run_now(""), tasks.requeue(""), tasks.discard(""), tasks.purge(""));
 }
 
 fn schedules(schedules: &dtq::Schedules, id: &ScheduleId, new: &NewSchedule) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, SettleOutcome, Settlement, TaskQuery, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::{Delay, Delivery, ListOrder, NewTask, Priority, Status, TaskFilter};
+use dtq::types::{Delay, Delivery, NewTask, Priority, Status};
 use dtq_tests::{DEFAULT, RETENTION, World, failure, on_both_stores, queue, task, want, worker};
 
 use super::batches::{RETENTIONS, ROW, ids, records, succeed_all};
@@ -179,9 +179,7 @@ async fn they_are_listed_by_their_status(w: &World) {
     w.retry(&held[1], MINUTE).await;
     w.cancel(&queued[5]).await;
     let list = async |status| {
-        let (queue, filter) = (queue(DEFAULT), TaskFilter::default());
-        let query =
-            TaskQuery { queue, statuses: vec![status], filter, order: ListOrder::OldestFirst, after: None, limit: 2 };
+        let query = TaskQuery::new(queue(DEFAULT), status, 2);
         w.list(query).await.into_iter().map(|task| task.id).collect::<Vec<_>>()
     };
     assert_eq!(list(Status::Queued).await, [queued[4].clone(), queued[6].clone()]);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use dtq::admin::{BulkReport, RequeueError};
+use dtq::admin::{BulkError, BulkReport, RequeueError};
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Transition};
 use dtq::types::{AuditAction, AuditEntry, ErrorKind, Failure, Status, TaskId};
 use dtq::{Client, ClientLimits};
-use dtq_tests::{DEFAULT, World, on_both_stores, queue, task, unknown_id, want};
+use dtq_tests::{DEFAULT, World, applied, on_both_stores, queue, task, unknown_id, want};
 
 fn client(w: &World) -> Client {
     Client::with_store(w.store()).acting_as("ann")
@@ -37,9 +37,9 @@ async fn all_that_match_are_requeued(w: &World) {
     let wanted = die(w, 300, "charge", "timed out after").await;
     die(w, 50, "charge", "refused").await;
     die(w, 50, "send", "timed out after").await;
-    let letters = client(w).queue(DEFAULT).dead_letters().task("charge").saying("timed out");
+    let letters = client(w).queue(DEFAULT).dead_letters().task("charge").error_contains("timed out");
     let report = letters.requeue("deployed the fix").await.expect("requeue");
-    assert_eq!(report, BulkReport { done: 300, ..BulkReport::default() });
+    assert_eq!(applied(&report), (300, 0));
     assert_eq!((w.dead_letters().await.len(), w.stats().await.queued), (100, 300));
     let again = w.drain(want(BATCH)).await;
     let mut got: Vec<_> = again.into_iter().map(|held| held.lease.task_id).collect();
@@ -52,7 +52,7 @@ async fn all_that_match_are_requeued(w: &World) {
 
 async fn an_action_is_audited_by_its_filter_and_what_it_reached(w: &World) {
     die(w, 300, "charge", "timed out after").await;
-    let letters = client(w).queue(DEFAULT).dead_letters().task("charge").older_than(Duration::from_secs(60));
+    let letters = client(w).queue(DEFAULT).dead_letters().task("charge").finished_before(Duration::from_secs(60));
     assert_eq!(letters.discard("too young").await.expect("discard"), BulkReport::default());
     assert!(log(w).await.is_empty(), "what changed nothing is not kept");
     w.advance(Duration::from_secs(61));
@@ -63,7 +63,7 @@ async fn an_action_is_audited_by_its_filter_and_what_it_reached(w: &World) {
         assert!(entry.tasks <= BATCH as u64, "a step is bounded");
         assert_eq!(
             (entry.action, entry.target.as_str()),
-            (AuditAction::Discard, "dead letters of task charge, older than 1m")
+            (AuditAction::Discard, "status:dead_lettered task:charge finished_before:1m")
         );
         assert_eq!((entry.by.actor.as_str(), entry.by.reason.as_str()), ("ann", "known"));
     }
@@ -89,7 +89,7 @@ async fn an_action_on_one_task_is_audited_by_its_id(w: &World) {
 async fn ten_thousand_are_purged_in_bounded_steps(w: &World) {
     let ids = die(w, 10_000, "t", "x").await;
     let report = client(w).queue(DEFAULT).dead_letters().purge("a clean sweep").await.expect("purge");
-    assert_eq!(report, BulkReport { done: 10_000, ..BulkReport::default() });
+    assert_eq!(applied(&report), (10_000, 0));
     assert_eq!(w.dead_letters().await, []);
     assert_eq!((w.get(&ids[0]).await, w.get(&ids[9_999]).await), (None, None));
     let steps = log(w).await;
@@ -118,7 +118,7 @@ async fn what_dies_again_meanwhile_is_left_for_the_next_time(w: &World) {
     let report = dtq_tests::promptly("it ends", letters.requeue("round")).await.expect("requeue");
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     worker.await.expect("it stops");
-    assert!(report.done >= 600 && report.left_alone == 0, "{report:?}");
+    assert!(report.done >= 600 && report.skipped == 0, "{report:?}");
 }
 
 async fn ids_of_several_queues_are_answered_in_order(w: &World) {
@@ -131,7 +131,7 @@ async fn ids_of_several_queues_are_answered_in_order(w: &World) {
     ids.insert(1, unknown_id("never"));
     ids.push(ids[0].clone());
     let reply = client(w).requeue(ids).send("again").await.expect("requeue");
-    assert_eq!((&reply[1], &reply[301]), (&ActionOutcome::NotFound, &ActionOutcome::Unfit(Status::Queued)));
+    assert_eq!((&reply[1], &reply[301]), (&ActionOutcome::NotFound, &ActionOutcome::InvalidStatus(Status::Queued)));
     assert_eq!(reply.iter().filter(|it| **it == ActionOutcome::Done).count(), 300);
     for name in ["a", "b", "c"] {
         assert_eq!(w.stats_of(name).await.queued, 100);
@@ -159,7 +159,7 @@ async fn a_succeeded_task_runs_again_only_when_that_is_insisted_on(w: &World) {
     let client = client(w);
     assert_eq!(
         client.requeue([id.clone()]).send("why").await.expect("requeue"),
-        [ActionOutcome::Unfit(Status::Succeeded)]
+        [ActionOutcome::InvalidStatus(Status::Succeeded)]
     );
     assert_eq!(
         client.requeue([id.clone()]).even_succeeded().send("yes").await.expect("requeue"),
@@ -175,8 +175,8 @@ async fn letters_are_grouped_by_what_they_share(w: &World) {
     die(w, 2, "send", "timed out after").await;
     die(w, 1, "charge", "refused").await;
     let client = client(w);
-    let found = client.queue(DEFAULT).dead_letters().groups().await.expect("groups");
-    let seen: Vec<_> = found.groups.iter().map(|it| (it.task.as_str(), it.message.as_str(), it.count)).collect();
+    let found = client.queue(DEFAULT).dead_letters().error_groups().await.expect("groups");
+    let seen: Vec<_> = found.groups.iter().map(|it| (it.task.as_str(), it.pattern.as_str(), it.count)).collect();
     assert_eq!(
         seen,
         [("charge", "timed out after #", 7), ("send", "timed out after #", 2), ("charge", "refused #", 1)]
@@ -186,13 +186,13 @@ async fn letters_are_grouped_by_what_they_share(w: &World) {
     assert_eq!((first.kind, &first.example), (ErrorKind::Error, &new[3]));
     assert_eq!(Some(first.first_at), w.record(&old[0]).await.finished_at);
     assert_eq!(Some(first.last_at), w.record(&new[3]).await.finished_at);
-    let one = client.queue(DEFAULT).dead_letters().task("send").groups().await.expect("groups");
+    let one = client.queue(DEFAULT).dead_letters().task("send").error_groups().await.expect("groups");
     assert_eq!(one.groups.len(), 1);
 }
 
 async fn groups_take_a_bounded_place(w: &World) {
     let surplus = 30;
-    let ids = w.enqueue_many(dtq::admin::DeadLetters::GROUPS + surplus, || task("t")).await;
+    let ids = w.enqueue_many(dtq::admin::ErrorGroups::MAX_GROUPS + surplus, || task("t")).await;
     let mut n = 0;
     while n < ids.len() {
         let held = w.claim(BATCH).await;
@@ -205,8 +205,8 @@ async fn groups_take_a_bounded_place(w: &World) {
         let settlements = held.into_iter().map(fail).collect();
         w.store().settle(settlements).await.expect("settle");
     }
-    let found = client(w).queue(DEFAULT).dead_letters().groups().await.expect("groups");
-    assert_eq!((found.groups.len(), found.others), (dtq::admin::DeadLetters::GROUPS, surplus as u64));
+    let found = client(w).queue(DEFAULT).dead_letters().error_groups().await.expect("groups");
+    assert_eq!((found.groups.len(), found.others), (dtq::admin::ErrorGroups::MAX_GROUPS, surplus as u64));
 }
 
 async fn a_step_returns_an_outcome_for_each_kind_of_target(w: &World) {
@@ -218,9 +218,41 @@ async fn a_step_returns_an_outcome_for_each_kind_of_target(w: &World) {
     let reply = w.act(targets, TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None }).await;
     assert_eq!(
         reply,
-        [ActionOutcome::Unfit(Status::Queued), ActionOutcome::Done, ActionOutcome::NotFound, ActionOutcome::Discarded]
+        [
+            ActionOutcome::InvalidStatus(Status::Queued),
+            ActionOutcome::Done,
+            ActionOutcome::NotFound,
+            ActionOutcome::Discarded
+        ]
     );
     assert_eq!(log(w).await[0].tasks, 1);
+}
+
+async fn an_action_on_finished_tasks_needs_their_status(w: &World) {
+    let dead = w.bring(Status::DeadLettered, task("a")).await.id;
+    let cancelled = w.bring(Status::Cancelled, task("a")).await.id;
+    for result in [w.tasks().requeue("").await, w.tasks().discard("").await, w.tasks().purge("").await] {
+        assert!(matches!(result, Err(BulkError::InvalidStatus { selected: None, .. })), "{result:?}");
+    }
+    let error = w.tasks().status(Status::DeadLettered).status(Status::Cancelled).purge("").await.unwrap_err();
+    assert_eq!(error.to_string(), "purge does not apply to cancelled tasks: select the status dead_lettered");
+
+    assert_eq!(applied(&w.tasks().status(Status::Cancelled).requeue("").await.unwrap()), (1, 0));
+    assert_eq!((w.status(&dead).await, w.status(&cancelled).await), (Status::DeadLettered, Status::Queued));
+}
+
+async fn requeued_dead_letters_keep_their_order(w: &World) {
+    let ids = die(w, 600, "a", "x").await;
+    client(w).queue(DEFAULT).dead_letters().requeue("").await.unwrap();
+    assert!(w.drain(want(BATCH)).await.iter().map(|delivery| &delivery.lease.task_id).eq(&ids));
+}
+
+async fn an_invalid_queue_name_selects_nothing(w: &World) {
+    let id = w.enqueue(task("a")).await;
+    for tasks in [client(w).queue("a b").tasks(), client(w).tasks().queue("a b")] {
+        assert!(tasks.list(1).await.is_err() && tasks.cancel("").await.is_err());
+    }
+    assert_eq!(w.status(&id).await, Status::Queued);
 }
 
 on_both_stores! {
@@ -235,4 +267,7 @@ on_both_stores! {
     letters_are_grouped_by_what_they_share,
     groups_take_a_bounded_place,
     a_step_returns_an_outcome_for_each_kind_of_target,
+    an_action_on_finished_tasks_needs_their_status,
+    requeued_dead_letters_keep_their_order,
+    an_invalid_queue_name_selects_nothing,
 }

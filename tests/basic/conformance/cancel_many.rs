@@ -7,7 +7,7 @@ use dtq::admin::BulkReport;
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RenewOutcome, TaskAction};
 use dtq::types::event::EventKind;
 use dtq::types::{AuditAction, Status, Timestamp};
-use dtq_tests::{DEFAULT, World, on_both_stores, queue, task};
+use dtq_tests::{DEFAULT, World, applied, on_both_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -31,11 +31,11 @@ async fn everything_unfinished_is_cancelled(w: &World) {
     one_of_each(w, "a").await;
     w.bring(Status::Delayed, task("b")).await;
     let report = client(w).queue(DEFAULT).tasks().cancel("moot").await.expect("cancel");
-    assert_eq!(report, BulkReport { done: 4, requested: 1, ..BulkReport::default() });
+    assert_eq!(applied(&report), (4, 1));
     let stats = w.stats().await;
     assert_eq!((stats.unfinished(), stats.running, stats.cancelled), (1, 1, 4));
     let again = client(w).queue(DEFAULT).tasks().cancel("moot").await.expect("cancel");
-    assert_eq!(again, BulkReport { requested: 1, ..BulkReport::default() });
+    assert_eq!(applied(&again), (0, 1));
 }
 
 async fn only_what_matches_is(w: &World) {
@@ -45,17 +45,16 @@ async fn only_what_matches_is(w: &World) {
     let report = tasks.clone().task("b").cancel("x").await.expect("cancel");
     assert_eq!((report.done, w.status(&queued).await), (1, Status::Cancelled));
     let report = tasks.clone().status(Status::Delayed).status(Status::Retrying).cancel("x").await.expect("cancel");
-    assert_eq!(report, BulkReport { done: 2, ..BulkReport::default() });
+    assert_eq!(applied(&report), (2, 0));
     let report = tasks.clone().status(Status::Running).cancel("x").await.expect("cancel");
-    assert_eq!(report, BulkReport { requested: 1, ..BulkReport::default() });
-    let report = tasks.clone().status(Status::Succeeded).cancel("x").await.expect("cancel");
-    assert_eq!(report, BulkReport::default(), "what is finished cannot be");
-    let report = tasks.clone().older_than(HOUR).cancel("x").await.expect("cancel");
+    assert_eq!(applied(&report), (0, 1));
+    assert!(tasks.clone().status(Status::Succeeded).cancel("x").await.is_err(), "finished tasks cannot be cancelled");
+    let report = tasks.clone().enqueued_before(HOUR).cancel("x").await.expect("cancel");
     assert_eq!(report, BulkReport::default());
     w.advance(HOUR / 2);
     let young = w.enqueue(task("a")).await;
-    let report = tasks.older_than(HOUR / 4).status(Status::Queued).cancel("x").await.expect("cancel");
-    assert_eq!(report, BulkReport { done: 1, ..BulkReport::default() });
+    let report = tasks.enqueued_before(HOUR / 4).status(Status::Queued).cancel("x").await.expect("cancel");
+    assert_eq!(applied(&report), (1, 0));
     assert_eq!(w.status(&young).await, Status::Queued);
 }
 
@@ -76,14 +75,14 @@ async fn many_are_cancelled_in_bounded_steps(w: &World) {
     let at = Timestamp::from_millis(w.now().as_millis() + 3_600_000);
     w.enqueue_many(600, || task("b").at(at)).await;
     let report = client(w).queue(DEFAULT).tasks().cancel("moot").await.expect("cancel");
-    assert_eq!(report, BulkReport { done: 1300, ..BulkReport::default() });
+    assert_eq!(applied(&report), (1300, 0));
     assert_eq!(w.status(&ids[699]).await, Status::Cancelled);
     assert_eq!(w.stats().await.unfinished(), 0);
     let entries = w.store().audit(AuditQuery { queue: queue(DEFAULT), before: None, limit: 100 }).await.expect("audit");
     assert_eq!(entries.iter().map(|entry| entry.tasks).sum::<u64>(), 1300);
     for entry in &entries {
         assert!(entry.tasks <= BATCH as u64 && entry.action == AuditAction::Cancel);
-        assert_eq!(entry.target, "retrying or delayed or waiting or queued or running tasks");
+        assert_eq!(entry.target, "status:retrying,delayed,waiting,queued,running");
     }
 }
 
@@ -92,12 +91,12 @@ async fn a_task_that_moved_on_is_left_alone(w: &World) {
     let id = held.lease.task_id.clone();
     let only = |status| TaskAction::Cancel { statuses: vec![status] };
     for status in [Status::Queued, Status::Delayed, Status::Retrying] {
-        assert_eq!(w.act_on(&id, only(status)).await, ActionOutcome::Unfit(Status::Running));
+        assert_eq!(w.act_on(&id, only(status)).await, ActionOutcome::InvalidStatus(Status::Running));
     }
     assert!(!w.record(&id).await.cancel_requested);
     assert_eq!(w.act_on(&id, only(Status::Running)).await, ActionOutcome::Requested);
     w.succeed(&held).await;
-    assert_eq!(w.act_on(&id, only(Status::Running)).await, ActionOutcome::Unfit(Status::Succeeded));
+    assert_eq!(w.act_on(&id, only(Status::Running)).await, ActionOutcome::InvalidStatus(Status::Succeeded));
 }
 
 on_both_stores! {

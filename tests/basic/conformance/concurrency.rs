@@ -112,7 +112,7 @@ async fn two_verdicts_on_one_lease_do_not_both_win(w: &World) {
         match (one.unwrap(), two.unwrap()) {
             (SettleOutcome::Applied(Status::Succeeded), SettleOutcome::Stale) => assert_eq!(status, Status::Succeeded),
             (SettleOutcome::Stale, SettleOutcome::Applied(Status::DeadLettered)) => {
-                assert_eq!(status, Status::DeadLettered)
+                assert_eq!(status, Status::DeadLettered);
             }
             other => panic!("{other:?}"),
         }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::store::{DeadLetterQuery, SettleOutcome, Transition};
+use dtq::store::{SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Failure, Policy, Status};
-use dtq_tests::{World, on_both_stores, queue, task};
+use dtq_tests::{World, all_pages, on_both_stores, queue, task};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -19,8 +19,8 @@ async fn a_task_that_failed_for_good_is_a_dead_letter(w: &World) {
     let letters = w.dead_letters().await;
     assert_eq!(letters.len(), 1);
     assert_eq!((&letters[0].id, letters[0].task.as_str()), (&delivery.lease.task_id, "billing::charge"));
-    assert_eq!((letters[0].attempt, &letters[0].failure), (1, &failure));
-    assert_eq!(Some(letters[0].at), record.finished_at);
+    assert_eq!((letters[0].attempt, &letters[0].failure), (1, &Some(failure)));
+    assert_eq!(letters[0].finished_at, record.finished_at);
 }
 
 async fn a_dead_letter_is_reported_and_counted(w: &World) {
@@ -67,16 +67,8 @@ async fn dead_letters_come_oldest_first_and_can_be_paged(w: &World) {
         w.fail(&delivery).await;
         failed.push(delivery.lease.task_id);
     }
-    let mut seen = Vec::new();
-    let mut after = None;
-    for expected in [3, 3, 1, 0] {
-        let query = DeadLetterQuery { after: after.clone(), ..DeadLetterQuery::first(queue("default"), 3) };
-        let page = w.store().dead_letters(query).await.unwrap().letters;
-        assert_eq!(page.len(), expected);
-        after = page.last().map(|letter| letter.position.clone()).or(after);
-        seen.extend(page.into_iter().map(|letter| letter.id));
-    }
-    assert_eq!(seen, failed);
+    let listed = all_pages(&w.tasks().status(Status::DeadLettered), 3).await;
+    assert!(listed.iter().map(|letter| &letter.id).eq(&failed));
 }
 
 async fn each_queue_has_its_own_dead_letters(w: &World) {

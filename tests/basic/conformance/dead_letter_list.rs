@@ -1,9 +1,11 @@
 //! The list of dead letters, by filters and pages.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::{DeadLetterQuery, LOOKED_AT, Settlement, TaskAction, Transition};
-use dtq::types::{DeadLetterFilter, ErrorKind, Failure, TaskId};
+use dtq::admin::Tasks;
+use dtq::store::{MAX_SCAN, Settlement, TaskAction, TaskQuery, Transition};
+use dtq::types::{ErrorKind, Failure, Status, TaskId};
 use dtq_tests::{DEFAULT, World, failure, on_both_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -11,7 +13,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn dead(w: &World, name: &str, kind: ErrorKind, message: &str) -> TaskId {
     let held = w.running(task(name)).await;
     let transition = Transition::Failed { failure: Failure::new(kind, message) };
-    w.settle_to(&held, transition, dtq::types::Status::DeadLettered).await;
+    w.settle_to(&held, transition, Status::DeadLettered).await;
     held.lease.task_id
 }
 
@@ -25,11 +27,8 @@ async fn many(w: &World, count: usize) -> Vec<TaskId> {
     ids
 }
 
-async fn found(w: &World, filter: DeadLetterFilter) -> Vec<TaskId> {
-    let query = DeadLetterQuery { filter, ..DeadLetterQuery::first(queue(DEFAULT), 100) };
-    let page = w.store().dead_letters(query).await.expect("dead_letters");
-    assert_eq!(page.next, None, "the list is short");
-    page.letters.into_iter().map(|letter| letter.id).collect()
+fn dead_letters(w: &World) -> Tasks {
+    w.tasks().status(Status::DeadLettered)
 }
 
 async fn each_condition_of_a_filter_counts(w: &World) {
@@ -37,39 +36,40 @@ async fn each_condition_of_a_filter_counts(w: &World) {
     let panic = dead(w, "charge", ErrorKind::Panic, "é\0\u{2028}line\ntwo").await;
     w.advance(2 * HOUR);
     let new = dead(w, "send", ErrorKind::Error, "timed out").await;
-    let all = DeadLetterFilter::default;
+    let all = || dead_letters(w);
     let [old, panic, new] = [&old, &panic, &new];
-    let cases: [(DeadLetterFilter, &[&TaskId]); 16] = [
+    let cases: [(Tasks, &[&TaskId]); 16] = [
         (all(), &[old, panic, new]),
-        (DeadLetterFilter { task: Some("charge".into()), ..all() }, &[old, panic]),
-        (DeadLetterFilter { task: Some("char".into()), ..all() }, &[]),
-        (DeadLetterFilter { task: Some("%".into()), ..all() }, &[]),
-        (DeadLetterFilter { kind: Some(ErrorKind::Panic), ..all() }, &[panic]),
-        (DeadLetterFilter { text: Some("imed out".into()), ..all() }, &[old, new]),
-        (DeadLetterFilter { text: Some("timed".into()), ..all() }, &[new]),
-        (DeadLetterFilter { text: Some("%".into()), ..all() }, &[old]),
-        (DeadLetterFilter { text: Some("\\ \"".into()), ..all() }, &[old]),
-        (DeadLetterFilter { text: Some("line\ntwo".into()), ..all() }, &[panic]),
-        (DeadLetterFilter { text: Some("\0\u{2028}".into()), ..all() }, &[panic]),
-        (DeadLetterFilter { text: Some(String::new()), ..all() }, &[old, panic, new]),
-        (DeadLetterFilter { older_than: Some(HOUR), ..all() }, &[old, panic]),
-        (DeadLetterFilter { newer_than: Some(HOUR), ..all() }, &[new]),
-        (DeadLetterFilter { older_than: Some(Duration::MAX), ..all() }, &[]),
-        (DeadLetterFilter { task: Some("charge".into()), kind: Some(ErrorKind::Error), ..all() }, &[old]),
+        (all().task("charge"), &[old, panic]),
+        (all().task("char"), &[]),
+        (all().task("%"), &[]),
+        (all().error_kind(ErrorKind::Panic), &[panic]),
+        (all().error_contains("imed out"), &[old, new]),
+        (all().error_contains("timed"), &[new]),
+        (all().error_contains("%"), &[old]),
+        (all().error_contains("\\ \""), &[old]),
+        (all().error_contains("line\ntwo"), &[panic]),
+        (all().error_contains("\0\u{2028}"), &[panic]),
+        (all().error_contains(String::new()), &[old, panic, new]),
+        (all().finished_before(HOUR), &[old, panic]),
+        (all().finished_since(HOUR), &[new]),
+        (all().finished_before(Duration::MAX), &[]),
+        (all().task("charge").error_kind(ErrorKind::Error), &[old]),
     ];
-    for (filter, expected) in cases {
-        let words = filter.to_string();
-        assert_eq!(found(w, filter).await, expected.iter().map(|&id| id.clone()).collect::<Vec<_>>(), "{words}");
+    for (tasks, expected) in cases {
+        let page = tasks.page(None, 100).await.unwrap();
+        assert!(page.tasks.iter().map(|letter| &letter.id).eq(expected.iter().copied()), "{}", tasks.filter());
+        assert_eq!(page.next, None, "the list is short");
     }
 }
 
 async fn pages_are_whole_while_letters_come_and_go(w: &World) {
     let ids = many(w, 200).await;
-    let (mut seen, mut after) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut after: Option<String> = None;
     for page in 0.. {
-        let query = DeadLetterQuery { after, ..DeadLetterQuery::first(queue(DEFAULT), 30) };
-        let found = w.store().dead_letters(query).await.expect("dead_letters");
-        seen.extend(found.letters.into_iter().map(|letter| letter.id));
+        let found = dead_letters(w).page(after.as_deref(), 30).await.unwrap();
+        seen.extend(found.tasks.into_iter().map(|letter| letter.id));
         after = found.next;
         if after.is_none() {
             break;
@@ -89,19 +89,18 @@ async fn pages_are_whole_while_letters_come_and_go(w: &World) {
 }
 
 async fn one_call_looks_at_a_bounded_number(w: &World) {
-    let ids = many(w, LOOKED_AT + 200).await;
-    let filter = DeadLetterFilter { task: Some("none".into()), ..DeadLetterFilter::default() };
-    let query = |after| DeadLetterQuery { filter: filter.clone(), after, ..DeadLetterQuery::first(queue(DEFAULT), 10) };
-    let page = w.store().dead_letters(query(None)).await.expect("dead_letters");
-    assert_eq!(page.letters, []);
-    let page = w.store().dead_letters(query(Some(page.next.expect("there is more")))).await.expect("dead_letters");
-    assert_eq!((page.letters, page.next), (vec![], None));
-    let all = DeadLetterQuery::first(queue(DEFAULT), usize::MAX);
-    let page = w.store().dead_letters(all.clone()).await.expect("dead_letters");
-    assert_eq!(page.letters.len(), LOOKED_AT);
-    let rest = DeadLetterQuery { after: page.next, ..all };
-    let rest = w.store().dead_letters(rest).await.expect("dead_letters");
-    assert_eq!((rest.letters.len(), rest.next), (ids.len() - LOOKED_AT, None));
+    let ids = many(w, MAX_SCAN + 200).await;
+    let all = TaskQuery::new(queue(DEFAULT), Status::DeadLettered, usize::MAX);
+    let none = |after| TaskQuery { predicate: Arc::new(|_, _| false), after, limit: 10, ..all.clone() };
+    let page = w.store().list(none(None)).await.expect("list");
+    assert_eq!(page.tasks, []);
+    let page = w.store().list(none(Some(page.next.expect("there is more")))).await.expect("list");
+    assert_eq!((page.tasks, page.next), (vec![], None));
+
+    let page = w.store().list(all.clone()).await.expect("list");
+    assert_eq!(page.tasks.len(), MAX_SCAN);
+    let rest = w.store().list(TaskQuery { after: page.next, ..all }).await.expect("list");
+    assert_eq!((rest.tasks.len(), rest.next), (ids.len() - MAX_SCAN, None));
 }
 
 async fn a_filter_fills_its_pages_and_continues_where_it_was(w: &World) {
@@ -112,13 +111,12 @@ async fn a_filter_fills_its_pages_and_continues_where_it_was(w: &World) {
             wanted.push(id);
         }
     }
-    let filter = DeadLetterFilter { task: Some("wanted".into()), ..DeadLetterFilter::default() };
-    let (mut seen, mut after) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut after: Option<String> = None;
     for expected in [4, 4, 2] {
-        let query = DeadLetterQuery { filter: filter.clone(), after, ..DeadLetterQuery::first(queue(DEFAULT), 4) };
-        let page = w.store().dead_letters(query).await.expect("dead_letters");
-        assert_eq!(page.letters.len(), expected);
-        seen.extend(page.letters.into_iter().map(|letter| letter.id));
+        let page = dead_letters(w).task("wanted").page(after.as_deref(), 4).await.unwrap();
+        assert_eq!(page.tasks.len(), expected);
+        seen.extend(page.tasks.into_iter().map(|letter| letter.id));
         after = page.next;
     }
     assert_eq!((seen, after), (wanted, None));
@@ -127,13 +125,13 @@ async fn a_filter_fills_its_pages_and_continues_where_it_was(w: &World) {
 async fn the_newest_come_first_down_to_the_end_of_the_retention(w: &World) {
     let mut ids = Vec::new();
     for _ in 0..4 {
-        ids.push(w.bring(dtq::types::Status::DeadLettered, task("a")).await.id);
+        ids.push(w.bring(Status::DeadLettered, task("a")).await.id);
         w.advance(Duration::from_secs(8 * 24 * 3600));
     }
     let newest = dtq::Client::with_store(w.store()).queue(DEFAULT).dead_letters().newest_first();
     let first = newest.page(None, 2).await.unwrap();
-    let second = newest.page(first.next, 2).await.unwrap();
-    assert!(first.letters.iter().chain(&second.letters).map(|letter| &letter.id).eq(ids[1..].iter().rev()));
+    let second = newest.page(first.next.as_deref(), 2).await.unwrap();
+    assert!(first.tasks.iter().chain(&second.tasks).map(|letter| &letter.id).eq(ids[1..].iter().rev()));
     assert_eq!(second.next, None);
 }
 

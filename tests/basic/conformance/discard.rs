@@ -82,7 +82,7 @@ async fn only_dead_letters_can_be_discarded_or_purged(w: &World) {
         let id = w.bring_to(status).await.id;
         let before = w.snapshot(&id).await;
         for action in [TaskAction::Discard, TaskAction::Purge] {
-            assert_eq!(w.act_on(&id, action).await, ActionOutcome::Unfit(status));
+            assert_eq!(w.act_on(&id, action).await, ActionOutcome::InvalidStatus(status));
         }
         assert_eq!(w.snapshot(&id).await, before, "{status}");
     }
@@ -122,7 +122,7 @@ async fn of_concurrent_actions_one_wins_and_the_others_report_the_new_status(w: 
         let expected = match actions[winners[0]] {
             TaskAction::Discard => ActionOutcome::Discarded,
             TaskAction::Purge => ActionOutcome::NotFound,
-            _ => ActionOutcome::Unfit(Status::Queued),
+            _ => ActionOutcome::InvalidStatus(Status::Queued),
         };
         let losers = outcomes.iter().filter(|it| **it != ActionOutcome::Done);
         assert!(losers.clone().all(|it| *it == expected), "{outcomes:?}");

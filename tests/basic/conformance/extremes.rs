@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, DeadLetterQuery, EventQuery, RenewOutcome, Renewal, Transition, WaitRequest};
+use dtq::store::{Claim, EventQuery, RenewOutcome, Renewal, TaskQuery, Transition, WaitRequest};
 use dtq::types::event::EventCursor;
 use dtq::types::worker::WorkerInfo;
 use dtq::types::{By, Status, Timestamp};
@@ -68,8 +68,8 @@ async fn a_claim_may_want_everything(w: &World) {
 async fn a_page_may_be_of_any_size(w: &World) {
     let delivery = w.running(task("a")).await;
     w.fail(&delivery).await;
-    let letters = DeadLetterQuery::first(queue("default"), usize::MAX);
-    assert_eq!(w.store().dead_letters(letters).await.unwrap().letters.len(), 1);
+    let letters = TaskQuery::new(queue("default"), Status::DeadLettered, usize::MAX);
+    assert_eq!(w.store().list(letters).await.unwrap().tasks.len(), 1);
     let events = EventQuery::new(vec![queue("default")], EventCursor::start()).limit(usize::MAX);
     assert_eq!(w.store().events(events).await.unwrap().events.len(), 3);
 }
@@ -77,8 +77,7 @@ async fn a_page_may_be_of_any_size(w: &World) {
 async fn a_page_of_none_is_empty(w: &World) {
     let delivery = w.running(task("a")).await;
     w.fail(&delivery).await;
-    let letters = DeadLetterQuery::first(queue("default"), 0);
-    assert_eq!(w.store().dead_letters(letters).await.unwrap().letters, []);
+    assert_eq!(w.tasks().status(Status::DeadLettered).list(0).await.unwrap(), []);
 }
 
 async fn an_endless_wait_ends_with_a_task(w: &World) {
@@ -121,9 +120,10 @@ async fn a_position_that_no_store_gave_is_no_panic(w: &World) {
     let delivery = w.running(task("a")).await;
     w.fail(&delivery).await;
     for text in ["garbage", "-1", "1-", "\0", "99999999999999999999999", "é", " ", "0-0 0-0", "{}"] {
-        let letters = DeadLetterQuery { after: Some(text.into()), ..DeadLetterQuery::first(queue("default"), 10) };
+        let letters =
+            TaskQuery { after: Some(text.into()), ..TaskQuery::new(queue("default"), Status::DeadLettered, 10) };
         // The store returns a result, or an error that is not retried.
-        if let Err(error) = w.store().dead_letters(letters).await {
+        if let Err(error) = w.store().list(letters).await {
             assert!(!error.is_transient(), "dead letters after {text:?}: {error:?}");
         }
         let events = EventQuery::new(vec![queue("default")], EventCursor::from_text(text)).limit(10);

@@ -98,7 +98,7 @@ async fn a_key_is_submitted_while_its_task_ends(w: &World) {
         let next = w.drain(want(10)).await;
         match answer {
             EnqueueOutcome::New(id) => {
-                assert!(next.len() == 1 && next[0].lease.task_id == id, "round {round}: {next:?}")
+                assert!(next.len() == 1 && next[0].lease.task_id == id, "round {round}: {next:?}");
             }
             other => assert!(other == existing(&held.lease.task_id) && next.is_empty(), "round {round}: {next:?}"),
         }

@@ -133,7 +133,7 @@ async fn last_attempt_lost_becomes_a_dead_letter(w: &World) {
     assert_eq!(record.last_failure().unwrap().kind, ErrorKind::WorkerLost);
     assert!(record.finished_at.is_some());
     let letters = w.dead_letters().await;
-    assert_eq!((letters[0].attempt, letters[0].failure.kind), (1, ErrorKind::WorkerLost));
+    assert_eq!((letters[0].attempt, letters[0].failure.as_ref().unwrap().kind), (1, ErrorKind::WorkerLost));
     assert_eq!(w.events_of(&lost.lease.task_id).await.last(), Some(&EventKind::DeadLettered));
     let stats = w.stats().await;
     assert_eq!((stats.running, stats.dead_lettered), (0, 1));

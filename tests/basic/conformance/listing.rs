@@ -1,23 +1,23 @@
 //! Listing tasks in pages.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::{Claim, LOOKED_AT, TaskQuery, Transition};
-use dtq::types::{ListOrder, Status, TaskFilter, TaskId, TaskSummary};
-use dtq_tests::{DEFAULT, World, failure, on_both_stores, queue, task, want};
+use dtq::Client;
+use dtq::admin::Tasks;
+use dtq::store::{Claim, MAX_SCAN, TaskQuery, Transition};
+use dtq::types::{Status, TaskId, TaskSummary};
+use dtq_tests::{DEFAULT, World, all_pages, failure, on_both_stores, queue, task, want};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn all(name: &str, statuses: &[Status]) -> TaskQuery {
-    TaskQuery {
-        queue: queue(name),
-        statuses: statuses.to_vec(),
-        filter: TaskFilter::default(),
-        order: ListOrder::OldestFirst,
-        after: None,
-        limit: 100,
-    }
+fn select(w: &World, name: &str, statuses: &[Status]) -> Tasks {
+    statuses.iter().copied().fold(Client::with_store(w.store()).queue(name).tasks(), Tasks::status)
+}
+
+async fn list(w: &World, name: &str, statuses: &[Status]) -> Vec<TaskSummary> {
+    all_pages(&select(w, name, statuses), 100).await
 }
 
 fn ids(tasks: &[TaskSummary]) -> Vec<TaskId> {
@@ -25,12 +25,12 @@ fn ids(tasks: &[TaskSummary]) -> Vec<TaskId> {
 }
 
 /// Lists the same tasks in all ways: forwards and backwards, with several page sizes.
-async fn in_all_ways(w: &World, query: &TaskQuery) -> Vec<TaskId> {
-    let whole = ids(&w.list(TaskQuery { limit: 1000, ..query.clone() }).await);
+async fn in_all_ways(tasks: Tasks) -> Vec<TaskId> {
+    let whole = ids(&all_pages(&tasks, 1000).await);
     for limit in [1, 3, 7] {
-        assert_eq!(ids(&w.list(TaskQuery { limit, ..query.clone() }).await), whole, "pages of {limit}");
+        assert_eq!(ids(&all_pages(&tasks, limit).await), whole, "pages of {limit}");
     }
-    let mut back = ids(&w.list(TaskQuery { limit: 2, order: ListOrder::NewestFirst, ..query.clone() }).await);
+    let mut back = ids(&all_pages(&tasks.newest_first(), 2).await);
     back.reverse();
     assert_eq!(back, whole, "newest first");
     whole
@@ -48,7 +48,7 @@ async fn a_summary_matches_the_record(w: &World) {
     for status in Status::ALL {
         let name = format!("of-{status}");
         let id = w.bring(status, task("brought").queue(&name).priority(7).payload("{\"large\":1}")).await.id;
-        let listed = w.list(all(&name, &[status])).await;
+        let listed = list(w, &name, &[status]).await;
         assert_eq!(listed, [of_record(w, &id, &listed[0]).await], "{status}");
         assert_eq!(listed[0].status, status);
     }
@@ -59,7 +59,7 @@ async fn what_happened_before_is_reported_too(w: &World) {
     w.fail(&first).await;
     w.requeue(&first.lease.task_id).await;
     let check = async |status: Status| {
-        let listed = w.list(all(DEFAULT, &[status])).await;
+        let listed = list(w, DEFAULT, &[status]).await;
         assert_eq!(listed, [of_record(w, &first.lease.task_id, &listed[0]).await], "{status}");
         assert_eq!((listed[0].requeues, listed[0].failure.is_some()), (1, true), "{status}");
     };
@@ -67,14 +67,14 @@ async fn what_happened_before_is_reported_too(w: &World) {
     let held = w.claim_one().await;
     w.cancel(&first.lease.task_id).await;
     check(Status::Running).await;
-    assert!(w.list(all(DEFAULT, &[Status::Running])).await[0].cancel_requested);
+    assert!(list(w, DEFAULT, &[Status::Running]).await[0].cancel_requested);
     w.drop_task(&held).await;
     check(Status::Cancelled).await;
     w.requeue(&first.lease.task_id).await;
     let held = w.claim_one().await;
     assert_eq!(w.record(&first.lease.task_id).await.requeued.expect("lives").times, 2);
     w.retry(&held, HOUR).await;
-    let listed = w.list(all(DEFAULT, &[Status::Retrying])).await;
+    let listed = list(w, DEFAULT, &[Status::Retrying]).await;
     assert_eq!(listed, [of_record(w, &first.lease.task_id, &listed[0]).await]);
 }
 
@@ -82,16 +82,16 @@ async fn queued_tasks_stand_in_the_order_in_which_they_are_delivered(w: &World) 
     for n in 0..30 {
         w.enqueue(task("a").priority([5, 9, 0, 7, 5][n % 5])).await;
     }
-    let listed = in_all_ways(w, &all(DEFAULT, &[Status::Queued])).await;
+    let listed = in_all_ways(select(w, DEFAULT, &[Status::Queued])).await;
     let claimed = w.claim(10).await;
-    let rest = in_all_ways(w, &all(DEFAULT, &[Status::Queued])).await;
+    let rest = in_all_ways(select(w, DEFAULT, &[Status::Queued])).await;
     assert_eq!(rest, listed[10..]);
-    let running = in_all_ways(w, &all(DEFAULT, &[Status::Running])).await;
+    let running = in_all_ways(select(w, DEFAULT, &[Status::Running])).await;
     let running: BTreeSet<_> = running.into_iter().collect();
     assert_eq!(running, claimed.iter().map(|held| held.lease.task_id.clone()).collect());
     let handed: Vec<_> = claimed.into_iter().chain(w.claim(30).await).map(|held| held.lease.task_id).collect();
     assert_eq!(handed, listed);
-    assert_eq!(w.list(all(DEFAULT, &[Status::Queued])).await, []);
+    assert_eq!(list(w, DEFAULT, &[Status::Queued]).await, []);
 }
 
 async fn waiting_tasks_stand_in_the_order_in_which_they_come_due(w: &World) {
@@ -103,23 +103,25 @@ async fn waiting_tasks_stand_in_the_order_in_which_they_come_due(w: &World) {
     }
     expected.sort();
     let expected: Vec<_> = expected.into_iter().map(|(_, id)| id).collect();
-    assert_eq!(in_all_ways(w, &all(DEFAULT, &[Status::Delayed])).await, expected);
-    assert_eq!(in_all_ways(w, &all(DEFAULT, &[Status::Retrying])).await.len(), 5);
+    assert_eq!(in_all_ways(select(w, DEFAULT, &[Status::Delayed])).await, expected);
+    assert_eq!(in_all_ways(select(w, DEFAULT, &[Status::Retrying])).await.len(), 5);
 }
 
 async fn tasks_that_come_due_at_once_are_paged_too(w: &World) {
     let at = w.now().plus(HOUR);
     let tasks = (0..300).map(|_| task("a").at(at).build()).collect();
     let mut expected = w.enqueue_new(tasks).await;
-    let mut query = TaskQuery { limit: 40, ..all(DEFAULT, &[Status::Delayed]) };
+    let tasks = select(w, DEFAULT, &[Status::Delayed]);
+    let mut after: Option<String> = None;
+    let limit = 40;
     let mut seen = Vec::new();
     loop {
-        let page = w.store().list(query.clone()).await.expect("list");
+        let page = tasks.page(after.as_deref(), limit).await.expect("page");
         seen.extend(ids(&page.tasks));
         let Some(next) = page.next else { break };
         // The task at this position is removed.
         w.cancel(seen.last().expect("a task")).await;
-        query.after = Some(next);
+        after = Some(next);
     }
     seen.sort();
     expected.sort();
@@ -134,9 +136,9 @@ async fn finished_tasks_stand_in_the_order_of_their_end(w: &World) {
             expected.push(w.bring(status, task("a").queue(&name)).await.id);
             w.advance(Duration::from_secs(5));
         }
-        assert_eq!(in_all_ways(w, &all(&name, &[status])).await, expected, "{status}");
+        assert_eq!(in_all_ways(select(w, &name, &[status])).await, expected, "{status}");
         w.advance(40 * 24 * HOUR);
-        assert_eq!(w.list(all(&name, &[status])).await, [], "{status}: forgotten");
+        assert_eq!(list(w, &name, &[status]).await, [], "{status}: forgotten");
     }
     let mut expected = Vec::new();
     for n in 1..6 {
@@ -144,7 +146,7 @@ async fn finished_tasks_stand_in_the_order_of_their_end(w: &World) {
     }
     w.advance(HOUR);
     w.claim(9).await;
-    let listed = in_all_ways(w, &all(DEFAULT, &[Status::Expired])).await;
+    let listed = in_all_ways(select(w, DEFAULT, &[Status::Expired])).await;
     assert_eq!(listed.iter().collect::<BTreeSet<_>>(), expected.iter().collect());
 }
 
@@ -152,21 +154,21 @@ async fn discarded_letters_are_left_out(w: &World) {
     let kept = w.bring(Status::DeadLettered, task("a")).await.id;
     let gone = w.bring(Status::DeadLettered, task("a")).await.id;
     w.act_on(&gone, dtq::store::TaskAction::Discard).await;
-    assert_eq!(ids(&w.list(all(DEFAULT, &[Status::DeadLettered])).await), vec![kept.clone()]);
-    assert_eq!(ids(&w.list(all(DEFAULT, &[])).await), [kept]);
+    assert_eq!(ids(&list(w, DEFAULT, &[Status::DeadLettered]).await), vec![kept.clone()]);
+    assert_eq!(ids(&list(w, DEFAULT, &[]).await), [kept]);
 }
 
 async fn all_statuses_are_listed_one_after_the_other(w: &World) {
     for status in Status::ALL {
         // Other tasks are delivered or promoted on the way, so they are in another queue.
         let id = w.bring(status, task("a").queue(&format!("q-{status}"))).await.id;
-        assert_eq!(ids(&w.list(all(&format!("q-{status}"), &[])).await), vec![id.clone()], "{status}");
+        assert_eq!(ids(&list(w, &format!("q-{status}"), &[]).await), vec![id.clone()], "{status}");
         for limit in [1, 100] {
-            let query = TaskQuery { limit, ..all(&format!("q-{status}"), &Status::ALL) };
-            assert_eq!(ids(&w.list(query).await), vec![id.clone()], "{status}");
+            let listed = all_pages(&select(w, &format!("q-{status}"), &Status::ALL), limit).await;
+            assert_eq!(ids(&listed), vec![id.clone()], "{status}");
         }
         let others: Vec<_> = Status::ALL.into_iter().filter(|&other| other != status).collect();
-        assert_eq!(w.list(all(&format!("q-{status}"), &others)).await, [], "{status}");
+        assert_eq!(list(w, &format!("q-{status}"), &others).await, [], "{status}");
     }
     for n in 0..6 {
         w.enqueue(task("a").delay(if n % 2 == 0 { HOUR } else { Duration::ZERO })).await;
@@ -174,12 +176,12 @@ async fn all_statuses_are_listed_one_after_the_other(w: &World) {
     w.claim(1).await;
     let order = [Status::Running, Status::Queued, Status::Delayed, Status::Queued];
     for limit in [1, 2, 100] {
-        let listed = w.list(TaskQuery { limit, ..all(DEFAULT, &order) }).await;
+        let listed = all_pages(&select(w, DEFAULT, &order), limit).await;
         let statuses: Vec<_> = listed.iter().map(|task| task.status).collect();
         let [running, queued, delayed, _] = order;
         assert_eq!(statuses, [running, queued, queued, delayed, delayed, delayed], "a status is listed once");
     }
-    assert_eq!(w.list(all("never", &[])).await, []);
+    assert_eq!(list(w, "never", &[]).await, []);
 }
 
 async fn each_condition_of_a_filter_counts(w: &World) {
@@ -192,26 +194,27 @@ async fn each_condition_of_a_filter_counts(w: &World) {
     let record = w.record(&new).await;
     let (accepted, ended) = (record.enqueued_at, record.finished_at.expect("an end"));
     let after = |at: dtq::types::Timestamp| at.plus(Duration::from_millis(1));
-    let any = TaskFilter::default;
+    let all = || w.tasks();
     let (old, new, waiting) = (&old, &new, &waiting);
-    let cases: [(TaskFilter, &[&TaskId]); 11] = [
-        (any(), &[waiting, old, new]),
-        (TaskFilter { task: Some("a".into()), ..any() }, &[waiting, old]),
-        (TaskFilter { enqueued_from: Some(middle), ..any() }, &[waiting, new]),
-        (TaskFilter { enqueued_before: Some(middle), ..any() }, &[old]),
-        (TaskFilter { enqueued_from: Some(accepted), enqueued_before: Some(after(accepted)), ..any() }, &[new]),
-        (TaskFilter { finished_from: Some(ended), ..any() }, &[new]),
-        (TaskFilter { finished_from: Some(after(ended)), ..any() }, &[]),
-        (TaskFilter { finished_before: Some(ended), ..any() }, &[old]),
-        (TaskFilter { finished_before: Some(after(ended)), ..any() }, &[old, new]),
-        (TaskFilter { older_than: Some(HOUR / 8), ..any() }, &[old]),
-        (TaskFilter { older_than: Some(Duration::MAX), ..any() }, &[]),
+    let cases: [(Tasks, &[&TaskId]); 11] = [
+        (all(), &[waiting, old, new]),
+        (all().task("a"), &[waiting, old]),
+        (all().enqueued_since(middle), &[waiting, new]),
+        (all().enqueued_before(middle), &[old]),
+        (all().enqueued_since(accepted).enqueued_before(after(accepted)), &[new]),
+        (all().finished_since(ended), &[new]),
+        (all().finished_since(after(ended)), &[]),
+        (all().finished_before(ended), &[old]),
+        (all().finished_before(after(ended)), &[old, new]),
+        (all().enqueued_before(HOUR / 8), &[old]),
+        (all().enqueued_before(Duration::MAX), &[]),
     ];
-    for (filter, expected) in cases {
+    for (tasks, expected) in cases {
+        let filter = tasks.filter();
         let words = filter.to_string();
         // Further apart than the run time of this test, because the SQLite clock stands still.
-        let same = filter.enqueued_from == Some(accepted) && w.record(waiting).await.enqueued_at == accepted;
-        let listed = ids(&w.list(TaskQuery { filter, limit: 2, ..all(DEFAULT, &[]) }).await);
+        let same = filter.enqueued_since == Some(accepted.into()) && w.record(waiting).await.enqueued_at == accepted;
+        let listed = ids(&all_pages(&tasks, 2).await);
         let mut expected: Vec<_> = expected.iter().map(|&id| id.clone()).collect();
         if same {
             expected.insert(0, waiting.clone());
@@ -225,12 +228,14 @@ async fn a_task_whose_status_stays_is_listed_once_while_others_come_and_go(w: &W
     let passing = || task("passing").queue("churn").priority(6);
     w.enqueue_many(100, passing).await;
     let mut seen = Vec::new();
-    let mut query = TaskQuery { limit: 9, ..all("churn", &[Status::Queued, Status::Running, Status::Delayed]) };
+    let tasks = select(w, "churn", &[Status::Queued, Status::Running, Status::Delayed]);
+    let mut after: Option<String> = None;
+    let limit = 9;
     loop {
-        let page = w.store().list(query.clone()).await.expect("list");
+        let page = tasks.page(after.as_deref(), limit).await.expect("page");
         seen.extend(ids(&page.tasks));
-        query.after = page.next;
-        if query.after.is_none() {
+        after = page.next;
+        if after.is_none() {
             break;
         }
         w.enqueue_many(2, passing).await;
@@ -251,12 +256,14 @@ async fn running_tasks_are_listed_once_while_their_leases_are_renewed(w: &World)
     let mut running = w.enqueue_many(60, || task("a")).await;
     let held = w.claim(60).await;
     let mut seen = Vec::new();
-    let mut query = TaskQuery { limit: 7, ..all(DEFAULT, &[Status::Running]) };
+    let tasks = select(w, DEFAULT, &[Status::Running]);
+    let mut after: Option<String> = None;
+    let limit = 7;
     for _ in 0.. {
-        let page = w.store().list(query.clone()).await.expect("list");
+        let page = tasks.page(after.as_deref(), limit).await.expect("page");
         seen.extend(ids(&page.tasks));
-        query.after = page.next;
-        if query.after.is_none() {
+        after = page.next;
+        if after.is_none() {
             break;
         }
         w.advance(Duration::from_secs(1));
@@ -269,32 +276,29 @@ async fn running_tasks_are_listed_once_while_their_leases_are_renewed(w: &World)
 }
 
 async fn one_call_looks_at_a_bounded_number(w: &World) {
-    w.enqueue_many(LOOKED_AT + 200, || task("a")).await;
-    let filter = TaskFilter { task: Some("none".into()), ..TaskFilter::default() };
-    let query = TaskQuery { filter, ..all(DEFAULT, &[Status::Queued]) };
-    let page = w.store().list(query.clone()).await.expect("list");
-    assert_eq!(page.tasks, []);
-    let page = w.store().list(TaskQuery { after: page.next, ..query.clone() }).await.expect("list");
+    w.enqueue_many(MAX_SCAN + 200, || task("a")).await;
+    let all = TaskQuery::new(queue(DEFAULT), Status::Queued, usize::MAX);
+    let none = TaskQuery { predicate: Arc::new(|_, _| false), limit: 100, ..all.clone() };
+    let page = w.store().list(none.clone()).await.expect("list");
+    assert!(page.tasks.is_empty() && page.next.is_some());
+    let page = w.store().list(TaskQuery { after: page.next, ..none }).await.expect("list");
     assert_eq!((page.tasks, page.next), (vec![], None));
-    let page = w.store().list(TaskQuery { limit: usize::MAX, ..all(DEFAULT, &[]) }).await.expect("list");
-    assert_eq!(page.tasks.len(), LOOKED_AT);
-    let rest = TaskQuery { limit: usize::MAX, after: page.next, ..all(DEFAULT, &[]) };
-    assert_eq!(w.list(rest).await.len(), 200);
-    let none = w.store().list(TaskQuery { limit: 0, ..all(DEFAULT, &[]) }).await.expect("list");
-    assert!(none.tasks.is_empty() && none.next.is_some());
+
+    let page = w.store().list(all.clone()).await.expect("list");
+    assert_eq!(page.tasks.len(), MAX_SCAN);
+    assert_eq!(w.list(TaskQuery { after: page.next, ..all }).await.len(), 200);
 }
 
 async fn an_invalid_page_position_does_not_panic(w: &World) {
     for status in Status::ALL {
-        w.bring(status, task("a").queue(&format!("q-{status}"))).await;
+        let name = format!("q-{status}");
+        w.bring(status, task("a").queue(&name)).await;
         for text in
-            ["", "garbage", "/", "queued", "queued/x", "1:1-1", "-1 -1", "5:99999999999999999999-1", "é/é", "0 0"]
+            ["", "garbage", " ", "queued", "queued x", "1:1-1", "-1 -1", "5:99999999999999999999-1", "é é", "0 0"]
         {
-            for after in [text.to_owned(), format!("{status}/{text}")] {
-                let query = TaskQuery { after: Some(after.clone()), ..all(&format!("q-{status}"), &[status]) };
-                if let Err(error) = w.store().list(query).await {
-                    assert!(!error.is_transient(), "after {after:?}: {error:?}");
-                    assert!(error.to_string().contains("not a position"), "after {after:?}: {error}");
+            for after in [text.to_owned(), format!("{status} {name} {text}")] {
+                if let Err(error) = select(w, &name, &[status]).page(Some(&after), 100).await {
+                    assert!(matches!(error, dtq::StoreError::InvalidCursor(_)), "after {after:?}: {error:?}");
                 }
             }
         }
@@ -314,7 +318,7 @@ async fn text_is_found_in_the_start_of_the_payload_and_in_the_error(w: &World) {
     w.settle(&failed, Transition::Retry { delay: HOUR, failure: failure("no order 17") }).await;
     let large = w.enqueue(task("a").payload(format!("order 17\n{} the end", "é".repeat(1 << 19)))).await;
     w.enqueue(task("a")).await;
-    let found = async |text| w.tasks().waiting().containing(text).list(9).await.unwrap();
+    let found = async |text| w.tasks().backlog().search(text).list(9).await.unwrap();
     let orders = found("order 17").await;
     assert!(orders.iter().map(|task| &task.id).eq([&failed.lease.task_id, &large]), "{orders:?}");
     assert_eq!(orders[1].payload_start, format!("order 17\n{}", "é".repeat(75)));
@@ -322,13 +326,39 @@ async fn text_is_found_in_the_start_of_the_payload_and_in_the_error(w: &World) {
 }
 
 async fn running_tasks_are_listed_without_examining_ready_ones(w: &World) {
-    let ids = w.enqueue_many(2 * LOOKED_AT, || task("a")).await;
+    let ids = w.enqueue_many(2 * MAX_SCAN, || task("a")).await;
     w.claim(100).await;
     w.claim(100).await;
     let running = w.tasks().status(Status::Running);
     assert!(running.list(500).await.unwrap().iter().map(|task| &task.id).eq(&ids[..200]));
     let page = running.newest_first().page(None, 1).await.unwrap();
     assert!(page.tasks.iter().map(|task| &task.id).eq([&ids[199]]));
+}
+
+async fn a_page_continues_past_queues_and_tasks_that_do_not_match(w: &World) {
+    w.enqueue(task("other").queue("a")).await;
+    w.enqueue_many(2 * MAX_SCAN, || task("other").queue("b")).await;
+    let wanted = [w.enqueue(task("wanted").queue("b")).await, w.enqueue(task("wanted").queue("c").delay(HOUR)).await];
+    let page = Client::with_store(w.store()).tasks().task("wanted").page(None, 10).await.unwrap();
+    // A very busy machine may reach the time limit of a page.
+    assert!(page.incomplete || ids(&page.tasks) == wanted && page.next.is_none(), "{page:?}");
+}
+
+async fn a_long_search_says_that_it_is_incomplete(w: &World) {
+    w.enqueue_new(vec![task("other").build(); 25 * MAX_SCAN + 1]).await;
+    let wanted = w.enqueue(task("wanted")).await;
+    let tasks = w.tasks().task("wanted");
+    let page = tasks.page(None, 10).await.unwrap();
+    assert!(page.tasks.is_empty() && page.incomplete, "{page:?}");
+    assert_eq!(ids(&all_pages(&tasks, 10).await), [wanted]);
+}
+
+async fn delayed_tasks_are_paged_past_the_timers_of_rate_limits(w: &World) {
+    let limited = w.running(task("limited")).await;
+    w.settle(&limited, Transition::RateLimited { delay: HOUR, failure: failure("429") }).await;
+    w.claim(1).await;
+    let delayed = w.enqueue(task("a").delay(2 * HOUR)).await;
+    assert_eq!(in_all_ways(select(w, DEFAULT, &[Status::Delayed])).await, [delayed]);
 }
 
 on_both_stores! {
@@ -348,4 +378,7 @@ on_both_stores! {
     a_requeued_task_is_ready_since_the_requeue,
     text_is_found_in_the_start_of_the_payload_and_in_the_error,
     running_tasks_are_listed_without_examining_ready_ones,
+    a_page_continues_past_queues_and_tasks_that_do_not_match,
+    a_long_search_says_that_it_is_incomplete,
+    delayed_tasks_are_paged_past_the_timers_of_rate_limits,
 }

@@ -93,7 +93,7 @@ async fn odd_error_texts_never_block_a_dead_letter(w: &World) {
         let delivery = w.running(task("a")).await;
         let failure = Failure::new(ErrorKind::Error, text);
         w.settle_to(&delivery, Transition::Failed { failure: failure.clone() }, Status::DeadLettered).await;
-        assert_eq!(w.dead_letters().await.last().unwrap().failure, failure);
+        assert_eq!(w.dead_letters().await.last().unwrap().failure.as_ref(), Some(&failure));
         assert_eq!(w.record(&delivery.lease.task_id).await.last_failure(), Some(&failure));
     }
 }
@@ -103,7 +103,7 @@ async fn the_longest_error_text_is_kept_whole(w: &World) {
     let failure = Failure::new(ErrorKind::Error, "é".repeat(4000));
     w.settle(&delivery, Transition::Failed { failure: failure.clone() }).await;
     assert_eq!(w.record(&delivery.lease.task_id).await.last_failure(), Some(&failure));
-    assert_eq!(w.dead_letters().await[0].failure, failure);
+    assert_eq!(w.dead_letters().await[0].failure, Some(failure));
 }
 
 async fn odd_reasons_never_block_a_cancellation(w: &World) {

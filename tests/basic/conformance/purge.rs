@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dtq::admin::BulkReport;
 use dtq::store::RenewOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, QueueStats, Status, TaskId};
-use dtq_tests::{DEFAULT, RETENTION, World, on_both_stores, promptly, task, want};
+use dtq_tests::{DEFAULT, RETENTION, World, applied, on_both_stores, promptly, task, want};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -25,7 +24,7 @@ async fn some_of_each(w: &World) -> [TaskId; 4] {
 
 async fn waiting_tasks_are_cancelled_and_running_ones_continue(w: &World) {
     let ids = some_of_each(w).await;
-    assert_eq!((w.tasks().waiting().count().await.unwrap(), w.tasks().count().await.unwrap()), (3, 4));
+    assert_eq!((w.tasks().backlog().count().await.unwrap(), w.tasks().count().await.unwrap()), (3, 4));
     assert_eq!(w.purge().await, 3);
     for id in &ids[..3] {
         let record = w.record(id).await;
@@ -48,7 +47,7 @@ async fn the_first_reason_stands(w: &World) {
     let asked = w.running(task("a")).await;
     w.cancel(&asked.lease.task_id).await;
     let report = w.tasks().status(Status::Running).cancel("not needed").await.unwrap();
-    assert_eq!(report, BulkReport { requested: 2, ..BulkReport::default() });
+    assert_eq!(applied(&report), (0, 2));
     assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::CancelRequested("not needed".into())]);
     assert_eq!(w.renew(&[&asked.lease]).await, [RenewOutcome::CancelRequested("withdrawn".into())]);
 }

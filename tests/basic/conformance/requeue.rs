@@ -55,7 +55,7 @@ async fn what_is_not_finished_is_left_alone(w: &World) {
         let id = w.bring_to(status).await.id;
         let before = w.snapshot(&id).await;
         for action in [from(RequeueFrom::Finished), TaskAction::Discard, TaskAction::Purge] {
-            assert_eq!(w.act_on(&id, action).await, ActionOutcome::Unfit(status));
+            assert_eq!(w.act_on(&id, action).await, ActionOutcome::InvalidStatus(status));
         }
         assert_eq!(w.snapshot(&id).await, before, "{status}");
     }
@@ -66,10 +66,11 @@ async fn which_finished_tasks_may_be_is_the_callers_choice(w: &World) {
         let id = w.bring_to(status).await.id;
         if status != Status::DeadLettered {
             let outcome = w.act_on(&id, from(RequeueFrom::DeadLetters)).await;
-            assert_eq!(outcome, ActionOutcome::Unfit(status), "only dead letters were meant");
+            assert_eq!(outcome, ActionOutcome::InvalidStatus(status), "only dead letters were meant");
         }
         let outcome = w.act_on(&id, from(RequeueFrom::Unsuccessful)).await;
-        let expected = if status == Status::Succeeded { ActionOutcome::Unfit(status) } else { ActionOutcome::Done };
+        let expected =
+            if status == Status::Succeeded { ActionOutcome::InvalidStatus(status) } else { ActionOutcome::Done };
         assert_eq!(outcome, expected, "{status}");
     }
 }
@@ -206,7 +207,7 @@ async fn twice_in_one_step_is_once(w: &World) {
     w.fail(&dead).await;
     let target = || Target::from(dead.lease.task_id.clone());
     let outcome = w.act(vec![target(), target()], from(RequeueFrom::DeadLetters)).await;
-    assert_eq!(outcome, [ActionOutcome::Done, ActionOutcome::Unfit(Status::Queued)]);
+    assert_eq!(outcome, [ActionOutcome::Done, ActionOutcome::InvalidStatus(Status::Queued)]);
     assert_eq!(w.claim(9).await.len(), 1);
 }
 

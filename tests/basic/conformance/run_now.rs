@@ -12,7 +12,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn a_delayed_task_is_queued_once(w: &World) {
     let id = w.enqueue(task("a").delay(HOUR)).await;
     assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::Done);
-    assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::Unfit(Status::Queued));
+    assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::InvalidStatus(Status::Queued));
     assert_eq!((w.stats().await.delayed, w.stats().await.queued), (0, 1));
     assert_eq!(w.store().next_due(&queue(DEFAULT)).await.unwrap(), None);
 
@@ -38,7 +38,7 @@ async fn tasks_with_another_status_are_unchanged(w: &World) {
     for status in Status::ALL.into_iter().filter(|status| !matches!(status, Status::Delayed | Status::Retrying)) {
         let id = w.bring_to(status).await.id;
         let before = w.snapshot(&id).await;
-        assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::Unfit(status));
+        assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::InvalidStatus(status));
         assert_eq!(w.snapshot(&id).await, before, "{status}");
     }
 }
@@ -47,7 +47,7 @@ async fn a_task_past_its_time_to_live_expires(w: &World) {
     let late = w.enqueue(task("a").delay(2 * HOUR).ttl(HOUR / 4)).await;
     let in_time = w.enqueue(task("a").delay(2 * HOUR).ttl(HOUR)).await;
     w.advance(HOUR / 2);
-    assert_eq!(w.act_on(&late, TaskAction::RunNow).await, ActionOutcome::Unfit(Status::Expired));
+    assert_eq!(w.act_on(&late, TaskAction::RunNow).await, ActionOutcome::InvalidStatus(Status::Expired));
     assert_eq!(w.act_on(&in_time, TaskAction::RunNow).await, ActionOutcome::Done);
     assert_eq!((w.status(&late).await, w.status(&in_time).await), (Status::Expired, Status::Queued));
 }

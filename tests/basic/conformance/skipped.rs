@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dtq::Client;
-use dtq::store::{ActionOutcome, Claim, EnqueueOutcome, Refusal, TaskAction, TaskQuery};
+use dtq::store::{ActionOutcome, Claim, EnqueueOutcome, ListOrder, Refusal, TaskAction, TaskQuery};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
-use dtq::types::{Delivery, ListOrder, OnConflict, Status, TaskFilter, TaskId, Unique, Until};
+use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique, Until};
 use dtq_tests::{
     DEFAULT, LEASE, NIGHTLY, TaskBuilder, World, due_run, every, existing, on_both_stores, queue, task, want, worker,
 };
@@ -50,7 +50,7 @@ async fn a_task_that_was_skipped_is_cancelled_with_many(w: &World) {
     let (held, [first, second, third]) = held_back(w, [task("a"), task("a"), task("a")]).await;
     let targets = vec![first.clone().into(), third.clone().into(), held.lease.task_id.clone().into()];
     let outcomes = w.act(targets, TaskAction::Cancel { statuses: vec![Status::Queued] }).await;
-    assert_eq!(outcomes, [ActionOutcome::Done, ActionOutcome::Done, ActionOutcome::Unfit(Status::Running)]);
+    assert_eq!(outcomes, [ActionOutcome::Done, ActionOutcome::Done, ActionOutcome::InvalidStatus(Status::Running)]);
     assert_eq!(counts(w).await, (1, 1));
     assert_continues(w, &held, &[&second]).await;
     for id in [&first, &third] {
@@ -64,7 +64,7 @@ async fn all_that_were_skipped_are_cancelled_by_a_filter(w: &World) {
     let other = w.enqueue(task("b")).await;
     let tasks = Client::with_store(w.store()).queue(DEFAULT).tasks().status(Status::Queued).task("a");
     let report = tasks.cancel("moot").await.expect("cancel");
-    assert_eq!((report.done, report.requested, report.left_alone), (2, 0, 0));
+    assert_eq!((report.done, report.requested, report.skipped), (2, 0, 0));
     assert_eq!(counts(w).await, (1, 0));
     assert_eq!(w.claim_one().await.lease.task_id, other);
     w.succeed(&held).await;
@@ -116,8 +116,7 @@ async fn a_key_until_the_start_is_held_until_a_skipped_task_starts(w: &World) {
 }
 
 fn listing(status: Status, order: ListOrder, limit: usize) -> TaskQuery {
-    let (queue, filter) = (queue(DEFAULT), TaskFilter::default());
-    TaskQuery { queue, statuses: vec![status], filter, order, after: None, limit }
+    TaskQuery { order, ..TaskQuery::new(queue(DEFAULT), status, limit) }
 }
 
 /// All tasks of a status. The result must not depend on the page size or the direction.

@@ -195,7 +195,7 @@ async fn a_purge_reaches_a_batch_that_is_collected_and_no_running_task(w: &World
     let is_defined = || async { w.store().definitions(Some("collects_a_pair")).await.unwrap().pop_first() };
     eventually("the worker has stored its definitions", is_defined).await;
 
-    let report = w.tasks().waiting().cancel("not needed").await.unwrap();
+    let report = w.tasks().backlog().cancel("not needed").await.unwrap();
     assert_eq!((report.done, report.requested), (0, 1));
     b.reaches(&first, Status::Cancelled).await;
     b.probe.open(1);

@@ -80,7 +80,7 @@ async fn the_last_attempt_ends_among_the_dead_letters_with_the_errors_text(w: &W
     assert_eq!(texts, [1, 2, 3].map(|n| (n, format!("attempt {n} fails on purpose"))));
     let dead = w.dead_letters().await;
     assert_eq!((dead.len(), &dead[0].id, dead[0].attempt), (1, handle.id(), 3));
-    assert_eq!(dead[0].failure.message, "attempt 3 fails on purpose");
+    assert_eq!(dead[0].failure.as_ref().unwrap().message, "attempt 3 fails on purpose");
     assert_eq!(w.events_of(handle.id()).await.last(), Some(&EventKind::DeadLettered));
     let error = handle.result(PATIENCE).await.unwrap_err().to_string();
     assert!(error.contains("dead_lettered: error: attempt 3 fails on purpose"), "{error}");

@@ -275,7 +275,7 @@ async fn commands_on_a_healthy_queue_do_not_need_the_node_of_the_fleet() {
         &["schedule", "list", "--queue", name],
         &["audit", "--queue", name],
         &["cancel", &id, "--yes"],
-        &["retry", &id],
+        &["requeue", &id],
         &["queue", "prune", name, "--yes"],
         &["queue", "purge", name, "--yes"],
     ] {

@@ -11,7 +11,7 @@ async fn without_a_yes_and_without_a_terminal_nothing_is_done(w: &World) {
     let ended = desk.dtq(&["cancel", &id.to_string()]);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
     let words = format!(
-        "dtq: This cancels the task\ndtq:   {id}  charge  queued\ndtq: Nothing was done: a confirmation needs a terminal. \
+        "dtq: 1 task will be cancelled:\ndtq:   {id}  charge  queued\ndtq: Nothing was done: a confirmation needs a terminal. \
          Use --yes to skip it\n"
     );
     assert_eq!(ended.err, words);
@@ -29,8 +29,11 @@ async fn after_a_yes_they_are_cancelled_and_each_outcome_is_printed(w: &World) {
     let ended = desk.dtq(&arguments);
     assert_eq!(ended.code, Some(1), "one is not known: {ended:?}");
     let output =
-        format!("{waiting}: cancelled\n{running}: cancellation requested\n{done}: nothing to do: succeeded already\n");
-    assert_eq!((ended.out, ended.err), (output, format!("{unknown}: unknown task\n")));
+        format!("{waiting}: cancelled\n{running}: cancellation requested\n{done}: nothing changed: it is succeeded\n");
+    assert_eq!(
+        (ended.out, ended.err),
+        (output, format!("{unknown}: task not found: it never existed, or its retention is over\n"))
+    );
     assert_eq!(w.status(&waiting).await, Status::Cancelled);
     assert!(w.record(&running).await.cancel_requested);
     assert_eq!(w.record(&waiting).await.last_failure().unwrap().message, "not needed");
@@ -94,19 +97,16 @@ async fn all_that_fit_are_cancelled(w: &World) {
     let arguments = ["cancel", "--queue", "high", "--queue", "busy", "--task", "charge"];
     let ended = desk.dtq(&arguments);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
-    let question = "dtq: This cancels unfinished tasks:\ndtq:   3 of queue \"high\" (tasks named charge)\n\
-                    dtq:   1 of queue \"busy\" (tasks named charge)\n";
+    let question = "dtq: 4 tasks will be cancelled (queue:high,busy status:retrying,delayed,waiting,queued,running task:charge):\n\
+                    dtq:        1  in busy\ndtq:        3  in high\n";
     assert!(ended.err.starts_with(question), "{ended:?}");
-    let output = "high: 3 cancelled, cancellation requested for 0 running\nbusy: 0 cancelled, cancellation requested for 1 running\n";
+    let output = "3 cancelled, cancellation requested for 1\n";
     assert_eq!(desk.answer(&[&arguments[..], &["--yes"]].concat()), output);
     assert_eq!(w.status(&other).await, Status::Queued);
     let ended = desk.dtq(&["cancel", "--queue", "high", "--task", "charge"]);
-    assert_eq!((ended.code, ended.err.as_str()), (Some(0), "no unfinished task matches\n"));
+    assert_eq!((ended.code, ended.err.as_str()), (Some(0), "no task matches\n"));
     let ended = desk.dtq(&["cancel", "--queue", "high", "--status", "succeeded", "--yes"]);
-    assert_eq!(
-        (ended.code, ended.err.as_str()),
-        (Some(2), "dtq: tasks with the status succeeded are finished and cannot be cancelled\n")
-    );
+    assert!(ended.code == Some(2) && ended.err.contains("cancel does not apply to succeeded tasks"), "{ended:?}");
     assert_eq!(desk.dtq(&["cancel", "--task", "charge", "--yes"]).code, Some(2), "of which queue?");
 }
 

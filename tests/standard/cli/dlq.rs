@@ -1,4 +1,4 @@
-//! `retry`, and `dlq` with all its commands.
+//! `requeue`, `run-now`, and `dlq` with all its commands.
 
 use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
@@ -23,18 +23,18 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
     let other = dead(w, "report", "low", "no paper").await.to_string();
     let shown = lines(
         "
-        id task attempt failed error
-        high:ID charge 1 SPAN ago error: order 0 is gone
-        high:ID charge 1 SPAN ago error: order 1 is gone
-        high:ID charge 1 SPAN ago error: order 2 is gone
-        low:ID report 1 SPAN ago error: no paper
+        id task status attempts enqueued next error
+        high:ID charge dead_lettered 1 of 5 SPAN ago ended SPAN ago error: order 0 is gone
+        high:ID charge dead_lettered 1 of 5 SPAN ago ended SPAN ago error: order 1 is gone
+        high:ID charge dead_lettered 1 of 5 SPAN ago ended SPAN ago error: order 2 is gone
+        low:ID report dead_lettered 1 of 5 SPAN ago ended SPAN ago error: no paper
         ",
     );
     assert_eq!(tidy(&desk.answer(&["dlq", "list"])), shown);
     same_in_a_users_program(&desk, &["dlq", "list"]);
     let shown = lines(
         "
-        count queue task kind latest example error
+        count queue task kind latest example pattern
             3 high charge error SPAN ago high:ID order # is gone
             1 low report error SPAN ago low:ID no paper
         ",
@@ -42,11 +42,11 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
     assert_eq!(tidy(&desk.answer(&["dlq", "group"])), shown);
     assert!(desk.answer(&["dlq", "show", &other]).contains("status:     dead_lettered"));
     let group = desk.json(&["dlq", "group", "--queue", "high"]).remove(0);
-    assert_eq!((&group["count"], &group["message"]), (&3.into(), &"order # is gone".into()));
+    assert_eq!((&group["count"], &group["pattern"]), (&3.into(), &"order # is gone".into()));
     let count = |arguments: &[&str]| desk.json(&[&["dlq", "list"], arguments].concat()).len();
-    assert_eq!(count(&["--saying", "order 1"]), 1);
-    assert_eq!(count(&["--task", "charge", "--kind", "error", "--newer-than", "1h"]), 3);
-    assert_eq!(count(&["--kind", "panic"]), 0);
+    assert_eq!(count(&["--error-contains", "order 1"]), 1);
+    assert_eq!(count(&["--task", "charge", "--error-kind", "error", "--finished-since", "1h"]), 3);
+    assert_eq!(count(&["--error-kind", "panic"]), 0);
     assert_eq!(
         desk.dtq(&["dlq", "list", "--limit", "2"]).err,
         "only the first 2 are shown: raise --limit to see more\n"
@@ -58,13 +58,13 @@ async fn some_run_again_by_id(w: &World) {
     let letter = dead(w, "quick", "default", "no way").await;
     let done = w.bring(Status::Succeeded, task("quick").queue("done")).await.id;
     let ids = [letter.to_string(), done.to_string()];
-    let ended = desk.dtq(&["retry", &ids[0], &ids[1], "--arguments", r#"{"n":17}"#]);
+    let ended = desk.dtq(&["requeue", &ids[0], &ids[1], "--arguments", r#"{"n":17}"#]);
     assert_eq!((ended.code, ended.out), (Some(1), format!("{letter}: requeued\n")), "{}", ended.err);
     assert!(ended.err.contains(&format!("{done}: nothing changed: it is succeeded")), "{}", ended.err);
     assert!(ended.err.contains("dtq does not have the task \"quick\": its arguments are not checked"), "{}", ended.err);
     let record = w.record(&letter).await;
     assert_eq!((record.status, record.payload.as_ref()), (Status::Queued, &br#"{"n":17}"#[..]));
-    let answer = desk.json(&["retry", &ids[1], "--even-succeeded"]).remove(0);
+    let answer = desk.json(&["requeue", &ids[1], "--even-succeeded"]).remove(0);
     assert_eq!((&answer["id"], &answer["outcome"]), (&ids[1].as_str().into(), &"done".into()));
     assert_eq!(w.status(&done).await, Status::Queued);
 }
@@ -72,7 +72,7 @@ async fn some_run_again_by_id(w: &World) {
 async fn new_arguments_are_held_against_the_task(w: &World) {
     let desk = Desk::new(w);
     let letter = dead(w, "quick", "default", "no way").await;
-    let arguments = ["retry", &letter.to_string(), "--arguments", r#"{"m":17}"#];
+    let arguments = ["requeue", &letter.to_string(), "--arguments", r#"{"m":17}"#];
     let ended = run(Program::command(&arguments).env("DTQ_URL", &desk.url));
     assert_eq!(ended.code, Some(2), "{ended:?}");
     assert!(ended.err.contains("task \"quick\"") && ended.err.contains("`m`"), "{ended:?}");
@@ -82,7 +82,7 @@ async fn new_arguments_are_held_against_the_task(w: &World) {
 async fn all_that_fit_are_requeued_discarded_and_removed(w: &World) {
     let desk = Desk::new(w);
     for (verb, done, task, left) in
-        [("requeue", "requeued", "a", 4), ("discard", "discarded", "b", 2), ("purge", "deleted", "c", 0)]
+        [("requeue", "requeued", "a", 4), ("discard", "discarded", "b", 2), ("purge", "purged", "c", 0)]
     {
         if left == 4 {
             for name in ["a", "b", "c"] {
@@ -93,22 +93,24 @@ async fn all_that_fit_are_requeued_discarded_and_removed(w: &World) {
         let arguments = ["dlq", verb, "--queue", "high", "--task", task, "--reason", "tested"];
         let ended = desk.dtq(&arguments);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{verb}: {ended:?}");
-        let question =
-            format!("2 of queue \"high\" (dead letters of task {task})\ndtq:        2  {task}  error: first #\n");
+        let question = format!(
+            "2 tasks will be {done} (queue:high status:dead_lettered task:{task}):\ndtq:        2  in high\n\
+             dtq: The most common errors:\ndtq:        2  {task}  error: first #\n"
+        );
         assert!(ended.err.contains(&question) && ended.err.contains("--yes"), "{verb}: {}", ended.err);
         let ended = desk.dtq(&[&arguments[..], &["--yes"]].concat());
-        assert_eq!((ended.code, ended.out), (Some(0), format!("high: 2 {done}\n")), "{}", ended.err);
+        assert_eq!((ended.code, ended.out), (Some(0), format!("2 {done}\n")), "{}", ended.err);
         assert_eq!(desk.json(&["dlq", "list"]).len(), left, "{verb}");
         let entry = desk.json(&["audit", "--limit", "1"]).remove(0);
         assert_eq!((&entry["tasks"], &entry["reason"]), (&2.into(), &"tested".into()), "{entry}");
     }
     let ended = desk.dtq(&["dlq", "purge", "--queue", "high"]);
-    assert_eq!((ended.code, ended.err.as_str()), (Some(0), "no dead letter matches\n"), "nothing to ask: {ended:?}");
+    assert_eq!((ended.code, ended.err.as_str()), (Some(0), "no task matches\n"), "nothing to ask: {ended:?}");
 }
 
 async fn single_ones_are_dealt_with_by_id(w: &World) {
     let desk = Desk::new(w);
-    for (verb, done) in [("requeue", "requeued"), ("discard", "discarded"), ("purge", "deleted")] {
+    for (verb, done) in [("requeue", "requeued"), ("discard", "discarded"), ("purge", "purged")] {
         let id = dead(w, "a", verb, "no way").await.to_string();
         if verb != "requeue" {
             let ended = desk.dtq(&["dlq", verb, &id]);
@@ -130,13 +132,44 @@ async fn a_requeue_names_the_tasks_whose_key_is_held(w: &World) {
     let letter = w.bring(Status::DeadLettered, task("quick").unique("k")).await.id;
     let other = w.bring(Status::DeadLettered, task("quick").unique("other")).await.id;
     let holder = w.enqueue(task("quick").unique("k")).await.to_string();
-    let ended = program(&["retry", &letter.to_string()]);
+    let ended = program(&["requeue", &letter.to_string()]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(ended.err.contains(&holder), "{ended:?}");
     let ended = program(&["dlq", "requeue", "--queue", DEFAULT, "--yes"]);
-    assert_eq!((ended.code, ended.out.as_str()), (Some(1), "default: 1 requeued; 1 refused\n"), "{ended:?}");
+    assert_eq!(
+        (ended.code, ended.out.as_str()),
+        (Some(1), "1 requeued, 1 skipped because their unique key is in use\n"),
+        "{ended:?}"
+    );
     assert!(ended.err.contains(&format!("{letter}: ")) && ended.err.contains(&holder), "{ended:?}");
     assert_eq!((w.status(&letter).await, w.status(&other).await), (Status::DeadLettered, Status::Queued));
+}
+
+async fn a_task_that_an_action_does_not_apply_to_gets_a_remedy(w: &World) {
+    let desk = Desk::new(w);
+    for (command, status, remedy) in [
+        ("run-now", Status::Waiting, "after its step, signal or timer"),
+        ("run-now", Status::DeadLettered, "use requeue"),
+        ("requeue", Status::Retrying, "use run-now"),
+    ] {
+        let id = w.bring_to(status).await.id;
+        let ended = desk.dtq(&[command, &id.to_string()]);
+        assert!(ended.code == Some(1) && ended.err.contains(remedy), "{ended:?}");
+    }
+    for (arguments, remedy) in [
+        (&["requeue", "--queue", "at-retrying"][..], "needs a status"),
+        (&["requeue", "--queue", "at-retrying", "--arguments", "{}"], "give ids or --key"),
+        (&["dlq", "list", "--status", "queued"], "leave out the status"),
+    ] {
+        let ended = desk.dtq(arguments);
+        assert!(ended.code == Some(2) && ended.err.contains(remedy), "{ended:?}");
+    }
+}
+
+async fn a_task_is_run_now_by_its_key(w: &World) {
+    let id = w.bring(Status::Retrying, task("charge").key("order-17")).await.id;
+    assert_eq!(Desk::new(w).answer(&["run-now", "--key", "order-17"]), format!("{id}: queued\n"));
+    assert_eq!(w.status(&id).await, Status::Queued);
 }
 
 on_both_stores! {
@@ -146,4 +179,6 @@ on_both_stores! {
     all_that_fit_are_requeued_discarded_and_removed,
     single_ones_are_dealt_with_by_id,
     a_requeue_names_the_tasks_whose_key_is_held,
+    a_task_that_an_action_does_not_apply_to_gets_a_remedy,
+    a_task_is_run_now_by_its_key,
 }

@@ -3,12 +3,13 @@
 use super::*;
 
 /// All commands of both.
-const VERBS: [&[&str]; 33] = [
+const VERBS: [&[&str]; 34] = [
     &["enqueue"],
     &["get"],
     &["list"],
     &["cancel"],
-    &["retry"],
+    &["run-now"],
+    &["requeue"],
     &["dlq"],
     &["dlq", "list"],
     &["dlq", "group"],

@@ -13,16 +13,16 @@ async fn tasks_are_listed_with_where_they_are(w: &World) {
     let shown = lines(
         "
         id task status attempts enqueued next error
-        default:ID charge queued 0 of 5 SPAN ago
         later:ID report retrying 1 of 5 SPAN ago due in SPAN error: not yet
+        default:ID charge queued 0 of 5 SPAN ago
         ",
     );
     assert_eq!(tidy(&desk.answer(&["list"])), shown);
     same_in_a_users_program(&desk, &["list"]);
     let listed = desk.json(&["list"]);
-    assert_eq!((&listed[1]["status"], &listed[1]["error"]["message"]), (&"retrying".into(), &"not yet".into()));
+    assert_eq!((&listed[0]["status"], &listed[0]["error"]["message"]), (&"retrying".into(), &"not yet".into()));
     assert_eq!(
-        (&listed[0]["error"], &listed[0]["due_at"], &listed[0]["requeues"]),
+        (&listed[1]["error"], &listed[1]["due_at"], &listed[1]["requeues"]),
         (&Value::Null, &Value::Null, &0.into())
     );
 }
@@ -36,16 +36,16 @@ async fn they_are_narrowed_down(w: &World) {
         let listed = desk.json(&[&["list"], arguments].concat());
         listed.iter().map(|task| task["queue"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    assert_eq!(tasks(&[]), ["dead", "default", "later"]);
-    assert_eq!(tasks(&["--status", "delayed", "--status", "dead-lettered"]), ["dead", "later"]);
+    assert_eq!(tasks(&[]), ["default", "later", "dead"]);
+    assert_eq!(tasks(&["--status", "delayed", "--status", "dead-lettered"]), ["later", "dead"]);
     assert_eq!(tasks(&["--queue", "later", "--queue", "dead"]), ["later", "dead"]);
     assert_eq!(tasks(&["--task", "charge"]), ["default", "later"]);
-    assert_eq!(tasks(&["--enqueued-from", "1h"]), ["dead", "default", "later"]);
+    assert_eq!(tasks(&["--enqueued-since", "1h"]), ["default", "later", "dead"]);
     assert_eq!(tasks(&["--enqueued-before", "1h"]), [""; 0]);
-    assert_eq!(tasks(&["--enqueued-before", "2999-01-01", "--finished-from", "1h"]), ["dead"]);
+    assert_eq!(tasks(&["--enqueued-before", "2999-01-01", "--finished-since", "1h"]), ["dead"]);
     for (arguments, words) in [
         (["--status", "done"], "the statuses are"),
-        (["--enqueued-from", "soon"], "2h"),
+        (["--enqueued-since", "soon"], "2h"),
         (["--queue", "lader"], "did you mean \"later\"?"),
     ] {
         let ended = desk.dtq(&[&["list"], &arguments[..]].concat());

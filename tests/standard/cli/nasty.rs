@@ -111,7 +111,7 @@ async fn a_question_is_asked_at_a_terminal(w: &World) {
     let id = w.enqueue(task("charge")).await;
     for (answer, code, status) in [("n\n", Some(1), Status::Queued), ("y\n", Some(0), Status::Cancelled)] {
         let ended = at_a_terminal(&desk, &["cancel", &id.to_string()], answer);
-        assert!(ended.out.contains("This cancels the task") && ended.out.contains("Continue? [y/N]"), "{ended:?}");
+        assert!(ended.out.contains("1 task will be cancelled:") && ended.out.contains("Continue? [y/N]"), "{ended:?}");
         assert_eq!((ended.code, w.status(&id).await), (code, status), "{ended:?}");
     }
 }

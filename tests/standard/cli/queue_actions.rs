@@ -49,23 +49,22 @@ async fn a_queue_is_purged_after_a_question(w: &World) {
     let other = w.enqueue(task("report").queue("high")).await;
     let running = w.bring(Status::Running, task("charge").queue("busy")).await.id;
     let arguments = ["queue", "purge", "high", "--task", "charge"];
-    assert_eq!(desk.answer(&[&arguments[..], &["--dry-run"]].concat()), "high: 3 would be cancelled\n");
+    assert_eq!(desk.answer(&[&arguments[..], &["--dry-run"]].concat()), "3 would be cancelled\n");
     let ended = desk.dtq(&arguments);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
     assert!(
-        ended.err.starts_with("dtq: This cancels unfinished tasks:\ndtq:   3 of queue \"high\" (tasks named charge)\n"),
+        ended.err.starts_with(
+            "dtq: 3 tasks will be cancelled (queue:high status:retrying,delayed,waiting,queued task:charge)"
+        ),
         "{ended:?}"
     );
-    assert_eq!(
-        desk.answer(&[&arguments[..], &["--yes"]].concat()),
-        "high: 3 cancelled, cancellation requested for 0 running\n"
-    );
+    assert_eq!(desk.answer(&[&arguments[..], &["--yes"]].concat()), "3 cancelled\n");
     assert_eq!(w.status(&other).await, Status::Queued);
     let report = desk.json(&["queue", "purge", "busy", "--stop-running", "--yes"]).remove(0);
     assert_eq!((&report["done"], &report["requested"]), (&0.into(), &1.into()));
     assert!(w.record(&running).await.cancel_requested);
     let ended = desk.dtq(&["queue", "purge", "busy"]);
-    let none = "no unfinished task matches\n";
+    let none = "no task matches\n";
     assert_eq!((ended.code, ended.err.as_str()), (Some(0), none), "nothing to ask: {ended:?}");
 }
 

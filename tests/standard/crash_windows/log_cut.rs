@@ -6,9 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{
-    AdminStore, DeadLetterQuery, EventQuery, SettleOutcome, Settlement, TaskStore, TelemetryStore, Transition,
-};
+use dtq::store::{AdminStore, EventQuery, SettleOutcome, Settlement, TaskQuery, TaskStore, TelemetryStore, Transition};
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{Attempt, QueueStats, Status, TaskId};
 use dtq_tests::{DEFAULT, RedisServer, Reply, failure, queue, task, want};
@@ -33,14 +31,14 @@ struct Seen {
 async fn look(server: &RedisServer, id: &TaskId) -> Seen {
     let store = RedisStore::connect(&server.url(), RedisOptions::default()).unwrap();
     let record = store.get(id).await.unwrap().unwrap();
-    let letters = DeadLetterQuery::first(queue(DEFAULT), 10);
+    let letters = TaskQuery::new(queue(DEFAULT), Status::DeadLettered, 10);
     let events = EventQuery::new(vec![queue(DEFAULT)], EventCursor::start()).limit(100);
     Seen {
         status: record.status,
         attempts: record.attempts,
         result: record.result,
         stats: store.stats(&queue(DEFAULT)).await.unwrap(),
-        letters: store.dead_letters(letters).await.unwrap().letters.len(),
+        letters: store.list(letters).await.unwrap().tasks.len(),
         events: store.events(events).await.unwrap().events.into_iter().map(|event| event.kind).collect(),
     }
 }

@@ -28,12 +28,12 @@ fn client(w: &World) -> Client {
 }
 
 /// Returns a new dashboard, which has nothing in its caches.
-fn site(w: &World, role: Role) -> Router {
+pub(crate) fn site(w: &World, role: Role) -> Router {
     Site::new(client(w), move |_| Some(Access::new("ann", role))).router()
 }
 
 /// Opens a page with the role `operate`.
-async fn open(w: &World, path: &str) -> Page {
+pub(crate) async fn open(w: &World, path: &str) -> Page {
     get(&site(w, Role::Operate), path).await
 }
 
@@ -42,7 +42,7 @@ async fn get(site: &Router, path: &str) -> Page {
 }
 
 /// Sends a request, and follows redirects.
-async fn send(site: &Router, request: request::Builder, body: String) -> Page {
+pub(crate) async fn send(site: &Router, request: request::Builder, body: String) -> Page {
     let request = request.header("host", "example.com").body(Body::from(body)).unwrap();
     let path = request.uri().to_string();
     let (head, body) = site.clone().oneshot(request).await.unwrap().into_parts();
@@ -54,7 +54,7 @@ async fn send(site: &Router, request: request::Builder, body: String) -> Page {
     }
 }
 
-fn encode(text: &str) -> String {
+pub(crate) fn encode(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
 
@@ -63,7 +63,7 @@ fn unescape(html: &str) -> String {
 }
 
 /// Returns all texts between a start and an end.
-fn between<'a>(html: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Item = &'a str> {
+pub(crate) fn between<'a>(html: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Item = &'a str> {
     html.split(start).skip(1).filter_map(move |rest| Some(rest.split_once(end)?.0))
 }
 
@@ -75,12 +75,12 @@ fn text(html: &str) -> String {
     unescape(&http::without_tags(html))
 }
 
-struct Page {
+pub(crate) struct Page {
     site: Router,
     path: String,
-    status: u16,
+    pub(crate) status: u16,
     headers: HeaderMap,
-    html: String,
+    pub(crate) html: String,
 }
 
 impl Page {
@@ -107,7 +107,7 @@ impl Page {
             .map(|it| self.resolve(&unescape(it)))
     }
 
-    async fn follow(&self, label: &str) -> Self {
+    pub(crate) async fn follow(&self, label: &str) -> Self {
         let link = between(&self.html, "<a", "</a>").find(|link| link.ends_with(&format!(">{label}")));
         get(&self.site, &self.resolve(&attribute(link.unwrap_or_else(|| panic!("no link {label}")), "href"))).await
     }
@@ -128,7 +128,7 @@ impl Page {
     }
 
     /// Presses a button, and `Continue` until a bulk action has ended.
-    async fn press(&self, label: &str, typed: &[(&str, &str)]) -> Self {
+    pub(crate) async fn press(&self, label: &str, typed: &[(&str, &str)]) -> Self {
         let mut form = self.form(label, typed);
         loop {
             let page = send(&self.site, Request::post(form.0).header("origin", "http://example.com"), form.1).await;

@@ -25,7 +25,7 @@ impl Model {
         match hand {
             Hand::Requeue(_) => self.requeue(number),
             Hand::RunNow if !self.promote_task(number) => {
-                return Answer::ActionOutcome(ActionOutcome::Unfit(Status::Expired));
+                return Answer::ActionOutcome(ActionOutcome::InvalidStatus(Status::Expired));
             }
             Hand::RunNow => {}
             Hand::Discard => self.task(number).discarded = true,
@@ -66,7 +66,7 @@ fn refusal(task: &Task, hand: Hand) -> Option<ActionOutcome> {
     };
     let undone_by_id = matches!(hand, Hand::Requeue(RequeueFrom::Finished | RequeueFrom::Unsuccessful));
     match fits {
-        false => Some(ActionOutcome::Unfit(task.status)),
+        false => Some(ActionOutcome::InvalidStatus(task.status)),
         true => (task.discarded && !undone_by_id).then_some(ActionOutcome::Discarded),
     }
 }

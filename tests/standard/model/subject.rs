@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::{
-    ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, Claim, DeadLetterQuery, EnqueueOutcome,
-    EventQuery, PauseRequest, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, Signal, StoreError,
-    Suspension, TaskAction, Transition,
+    ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, Claim, EnqueueOutcome, EventQuery,
+    PauseRequest, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, Signal, StoreError, Suspension,
+    TaskAction, TaskQuery, Transition,
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
@@ -148,8 +148,8 @@ impl<'r> Store<'r> {
                 Answer::Paused(store.pause(PauseRequest { queue: queue(QUEUES[number]), pause, by }).await?)
             }
             Step::Purge(number) => {
-                let waiting = dtq::Client::with_store(store).queue(QUEUES[*number]).tasks().waiting();
-                Answer::Purged(waiting.cancel(WITHDRAWN.1).await?.done)
+                let waiting = dtq::Client::with_store(store).queue(QUEUES[*number]).tasks().backlog();
+                Answer::Purged(waiting.cancel(WITHDRAWN.1).await.unwrap().done)
             }
             Step::TaskAction(number, hand) => {
                 let id = self.ids[*number].clone();
@@ -289,7 +289,8 @@ impl<'r> Store<'r> {
     async fn see(&mut self, tasks: &[usize]) -> Result<Seen, StoreError> {
         let store = self.world().store();
         let queues = QUEUES.map(queue);
-        let letters_of = |queue: &QueueName| store.dead_letters(DeadLetterQuery::first(queue.clone(), 1000));
+        let letters_of =
+            |queue: &QueueName| store.list(TaskQuery::new(queue.clone(), dtq::types::Status::DeadLettered, 1000));
         // All at once, which is faster.
         let (records, mut stats, letters) = try_join3(
             try_join_all(tasks.iter().map(|&number| self.see_task(&self.ids[number]))),
@@ -299,11 +300,14 @@ impl<'r> Store<'r> {
         .await?;
         for (stats, page) in stats.iter_mut().zip(&letters) {
             // A store may still count dead letters whose retention is over.
-            stats.dead_letters = stats.dead_letters.min(page.letters.len() as u64);
+            stats.dead_letters = stats.dead_letters.min(page.tasks.len() as u64);
         }
         let dead_letters = letters.into_iter().map(|letters| {
-            let mut letters: Vec<_> =
-                letters.letters.into_iter().map(|it| (self.number(&it.id), it.attempt, it.failure.kind)).collect();
+            let mut letters: Vec<_> = letters
+                .tasks
+                .into_iter()
+                .map(|it| (self.number(&it.id), it.attempt, it.failure.unwrap().kind))
+                .collect();
             letters.sort_by_key(|&(task, attempt, _)| (task, attempt));
             letters
         });

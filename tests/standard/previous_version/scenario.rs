@@ -5,13 +5,11 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::store::{
     AdvanceRequest, AuditQuery, BeginOnceRequest, Claim, DeclaredLimits, EndOnceRequest, LimitsDeclaration,
-    Measurement, OnceState, Report, Signal, Suspension, TaskQuery, Transition,
+    Measurement, OnceState, Report, Signal, Suspension, Transition,
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
-use dtq::types::{
-    Delivery, Fraction, ListOrder, NewTask, Status, TaskFilter, TaskId, TaskSummary, Timestamp, WorkflowStep,
-};
+use dtq::types::{Delivery, Fraction, NewTask, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, info, queue, task, want, worker};
 use futures_util::future::LocalBoxFuture;
 
@@ -51,8 +49,8 @@ async fn claim<const N: usize>(w: &World, from: &str, by: &str, names: [&str; N]
 }
 
 async fn list(w: &World, from: &str) -> Vec<TaskSummary> {
-    let (statuses, filter, order) = (Status::ALL.to_vec(), TaskFilter::default(), ListOrder::OldestFirst);
-    w.list(TaskQuery { queue: queue(from), statuses, filter, order, after: None, limit: 100 }).await
+    let tasks = Client::with_store(w.store()).queue(from).tasks();
+    dtq_tests::all_pages(&Status::ALL.into_iter().fold(tasks, dtq::admin::Tasks::status), 100).await
 }
 
 async fn id_of(w: &World, from: &str, key: &str) -> TaskId {

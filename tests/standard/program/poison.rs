@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::Handle;
 use dtq::store::ActionOutcome;
 use dtq::types::event::EventKind::{DeadLettered, Queued, Started};
-use dtq::types::{DeadLetter, ErrorKind, Status};
+use dtq::types::{ErrorKind, Status, TaskSummary};
 use dtq_tests::{Desk, PATIENCE, World, eventually, on_both_stores, task};
 
 use super::SHORT;
@@ -27,11 +27,11 @@ async fn supervised_until_dead<T>(desk: &Desk, poison: &Handle<T>) {
 }
 
 /// The dead letter. Its message must help a person on call: the kind, and what it means.
-async fn the_letter_says_that_its_worker_was_lost(desk: &Desk) -> DeadLetter {
+async fn the_letter_says_that_its_worker_was_lost(desk: &Desk) -> TaskSummary {
     let letters = desk.client.queue("default").dead_letters().list(10).await.unwrap();
     assert_eq!(letters.len(), 1, "{letters:?}");
-    let reason = letters[0].failure.to_string();
-    assert_eq!(letters[0].failure.kind, ErrorKind::WorkerLost);
+    let reason = letters[0].failure.as_ref().unwrap().to_string();
+    assert_eq!(letters[0].failure.as_ref().unwrap().kind, ErrorKind::WorkerLost);
     let says = |words| reason.contains(words);
     assert!(says("worker_lost: ") && says("worker") && says("died or was "), "{reason}");
     letters[0].clone()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{ActionOutcome, RequeueFrom, Settlement, TaskAction, TaskQuery, Transition};
-use dtq::types::{ListOrder, Status, TaskFilter, TaskId};
+use dtq::types::{Status, TaskId};
 use dtq_tests::{DEFAULT, Monitor, World, failure, queue, task, want};
 
 fn requeue() -> TaskAction {
@@ -97,10 +97,9 @@ async fn raw_keys_a_listing_writes_nothing() {
     let writes =
         ["SET", "XADD", "XDEL", "DEL", "XACK", "ZADD", "ZREM", "HSET", "EXPIRE", "PERSIST", "APPEND", "XCLAIM"];
     let steps = touched(&w, &writes, async || {
-        for order in [ListOrder::OldestFirst, ListOrder::NewestFirst] {
-            let (statuses, filter) = (Vec::new(), TaskFilter::default());
-            let query = TaskQuery { queue: queue("all"), statuses, filter, order, after: None, limit: 2 };
-            assert_eq!(w.list(query).await.len(), Status::ALL.len());
+        let tasks = dtq::Client::with_store(w.store()).queue("all").tasks();
+        for tasks in [tasks.clone(), tasks.newest_first()] {
+            assert_eq!(dtq_tests::all_pages(&tasks, 2).await.len(), Status::ALL.len());
         }
     })
     .await;
@@ -115,14 +114,7 @@ async fn raw_keys_a_listing_of_finished_tasks_sees_no_other_queues_and_no_other_
         w.succeed(&held).await;
     }
     let _: String = w.server().command(&["SET", "other:{a}:done:5-1796025140123-7", "of another program"]);
-    let query = TaskQuery {
-        queue: queue("a"),
-        statuses: vec![Status::Succeeded],
-        filter: TaskFilter::default(),
-        order: ListOrder::OldestFirst,
-        after: None,
-        limit: 10,
-    };
+    let query = TaskQuery::new(queue("a"), Status::Succeeded, 10);
     assert_eq!(w.list(query).await.len(), 1);
 }
 

@@ -1,7 +1,7 @@
 //! People and other programs write to the streams of a queue on Redis, too. What they break ends visibly, and blocks nothing.
 
 use dtq::store::TaskQuery;
-use dtq::types::{ListOrder, Status, TaskFilter, TaskId};
+use dtq::types::{Status, TaskId};
 use dtq_tests::{LEASE, World, queue, task};
 
 const STREAM: &str = "dtq:{default}:p5";
@@ -55,14 +55,7 @@ async fn a_task_name_that_is_not_utf_8_harms_no_other_task() {
     add.exec(&mut w.server().connection().unwrap()).unwrap();
     w.enqueue_many(5, || task("a")).await;
 
-    let queued = TaskQuery {
-        queue: queue("default"),
-        statuses: vec![Status::Queued],
-        filter: TaskFilter::default(),
-        order: ListOrder::OldestFirst,
-        after: None,
-        limit: 100,
-    };
+    let queued = TaskQuery::new(queue("default"), Status::Queued, 100);
     assert_eq!(w.list(queued).await.len(), 11);
 
     let deliveries = w.claim(20).await;
@@ -73,7 +66,7 @@ async fn a_task_name_that_is_not_utf_8_harms_no_other_task() {
 
     let letters = w.dead_letters().await;
     assert_eq!(letters.len(), 1);
-    assert!(letters[0].failure.message.contains("invalid task name"), "{letters:?}");
+    assert!(letters[0].failure.as_ref().unwrap().message.contains("invalid task name"), "{letters:?}");
     assert_eq!(w.record(&letters[0].id).await.task, "caf\u{fffd}");
 }
 

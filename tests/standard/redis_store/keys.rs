@@ -236,7 +236,7 @@ async fn raw_keys_an_entry_that_another_program_wrote_is_not_lost() {
     assert_eq!(letters.len(), 1, "{letters:?}");
     let record = w.record(&letters[0].id).await;
     assert_eq!((record.task.as_str(), record.payload.as_ref()), ("made by hand", &b"not json"[..]));
-    assert!(letters[0].failure.message.contains("{broken"), "{letters:?}");
+    assert!(letters[0].failure.as_ref().unwrap().message.contains("{broken"), "{letters:?}");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, RequeueFrom, TaskAction, TaskQuery, Transition};
-use dtq::types::{ListOrder, Status, TaskFilter, TaskId};
+use dtq::types::{Status, TaskId};
 use dtq_tests::{LEASE, World, failure, queue, task, want, worker};
 
 const TASKS: usize = 60;
@@ -26,8 +26,7 @@ async fn in_many_calls<T>(w: &World, what: &str, operation: impl Future<Output =
 }
 
 async fn assert_listed(w: &World, status: Status) {
-    let (queue, statuses, filter) = (queue("default"), vec![status], TaskFilter::default());
-    let query = TaskQuery { queue, statuses, filter, order: ListOrder::OldestFirst, after: None, limit: 100 };
+    let query = TaskQuery::new(queue("default"), status, 100);
     assert_eq!(in_many_calls(w, &format!("list {status}"), w.list(query)).await.len(), TASKS);
 }
 
@@ -55,7 +54,8 @@ async fn each_call_handles_few_tasks_when_they_are_large() {
     for delivery in w.drain(want(100)).await {
         w.fail(&delivery).await;
     }
-    assert_listed(w, Status::DeadLettered).await;
+    // The list of dead letters has their summaries, so it reads no payloads.
+    assert_eq!(w.dead_letters().await.len(), TASKS);
 
     let all = |ids: &[TaskId]| ids.iter().cloned().map(Into::into).collect::<Vec<_>>();
     let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None };

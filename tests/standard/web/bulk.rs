@@ -22,16 +22,17 @@ async fn tasks_that_fail_again_are_requeued_once_although_replies_are_lost(w: &W
     let api = Api::new(w).await;
     let mut ids = w.enqueue_many(1300, || task("x")).await;
     fail_all(w, "down").await;
-    let mut request = json!({ "queue": "default", "time": "0s", "as_of": api.get("/dead-letters").await["now"] });
+    let mut request =
+        json!({ "filter": { "queue": "default" }, "time_limit": "0s", "as_of": api.get("/dead-letters").await["now"] });
     w.advance(HOUR);
     let (mut requeued, mut parts) = (Vec::new(), 0);
-    while parts == 0 || !request["next"].is_null() {
+    while parts == 0 || !request["after"].is_null() {
         let mut cut =
             http::begin(&api.address, "POST /dtq/api/v1/dead-letters/requeue", &OPERATOR, &request.to_string()).await;
         http::read_until(&mut cut, "200 OK").await;
         drop(cut);
         requeued.extend(fail_all(w, "down").await);
-        request["next"] = api.expect(200, "POST /dead-letters/requeue", request.clone()).await["next"].take();
+        request["after"] = api.expect(200, "POST /dead-letters/requeue", request.clone()).await["next"].take();
         requeued.extend(fail_all(w, "down").await);
         parts += 1;
         assert!(requeued.len() <= ids.len());
@@ -49,8 +50,8 @@ async fn dead_letters_are_matched_as_of_an_instant(w: &World) {
     w.advance(2 * HOUR);
     let later = w.bring(Status::DeadLettered, task("x")).await.id;
     assert_eq!(id_of(&api.get("/dead-letters").await["items"][0]), later);
-    for (action, filter) in [("purge", "older_than"), ("discard", "newer_than")] {
-        let request = json!({ "queue": "default", "as_of": as_of, "filter": { filter: "1h" } });
+    for (action, filter) in [("purge", "finished_before"), ("discard", "finished_since")] {
+        let request = json!({ "as_of": as_of, "filter": { "queue": "default", filter: "1h" } });
         assert_eq!(api.expect(200, &format!("POST /dead-letters/{action}"), request).await["done"], 1, "{action}");
     }
     assert!(w.get(&old).await.is_none() && w.record(&recent).await.discarded_at.is_some());
@@ -65,15 +66,15 @@ async fn tasks_are_matched_as_of_an_instant(w: &World) {
     let as_of = w.now();
     w.advance(2 * HOUR);
     let later = w.enqueue(task("x")).await;
-    let request = json!({ "queue": "default", "as_of": as_of, "filter": { "older_than": "1h" } });
+    let request = json!({ "as_of": as_of, "filter": { "queue": "default", "enqueued_before": "1h" } });
     assert_eq!(api.expect(200, "POST /tasks/cancel", request).await["done"], 1);
     assert_eq!(w.status(&old).await, Status::Cancelled);
     let running = w.claim_one().await.lease.task_id;
-    let first = api.expect(200, "POST /queues/default/purge", json!({ "as_of": as_of, "time": "0s" })).await;
+    let first = api.expect(200, "POST /queues/default/purge", json!({ "as_of": as_of, "time_limit": "0s" })).await;
     let mut next = first["next"].clone();
     assert!(next.is_string(), "{first}");
     while !next.is_null() {
-        next = api.expect(200, "POST /queues/default/purge", json!({ "as_of": first["as_of"], "next": next })).await["next"].take();
+        next = api.expect(200, "POST /queues/default/purge", json!({ "as_of": first["as_of"], "after": next })).await["next"].take();
     }
     assert_eq!((w.stats().await.queued, w.status(&later).await), (1, Status::Queued));
     assert!(!w.record(&running).await.cancel_requested);
@@ -87,10 +88,10 @@ async fn a_group_is_requeued_by_its_pattern(w: &World) {
         w.advance(HOUR);
     }
     let group = &api.get("/dead-letters/groups").await["items"][0];
-    assert_eq!(json!([group["message"], group["count"]]), json!(["late by # s", 2]));
-    let request = json!({ "queue": "default", "filter": { "pattern": group["message"] } });
+    assert_eq!(json!([group["pattern"], group["count"]]), json!(["late by # s", 2]));
+    let request = json!({ "filter": { "queue": "default", "error_pattern": group["pattern"] } });
     assert_eq!(api.expect(200, "POST /dead-letters/requeue", request).await["done"], 2);
-    assert_eq!(api.get("/audit").await["items"][0]["target"], "dead letters with the error \"late by # s\"");
+    assert_eq!(api.get("/audit").await["items"][0]["target"], "status:dead_lettered error_pattern:\"late by # s\"");
 }
 
 async fn a_doubtful_request_changes_nothing(w: &World) {
@@ -99,19 +100,44 @@ async fn a_doubtful_request_changes_nothing(w: &World) {
     let id = w.enqueue(task("x")).await;
     for route in ["POST /dead-letters/purge", "POST /tasks/cancel"] {
         for (request, pointer, words) in [
-            (json!({}), "/queue", "required"),
-            (json!({ "queue": "default", "task": "y" }), "/task", "unknown field"),
-            (json!({ "queue": "default", "filter": { "tsak": "y" } }), "/filter/tsak", "`task`"),
-            (json!({ "queue": "default", "filter": { "status": "failed" } }), "/filter/status", "status"),
-            (json!({ "queue": "default", "next": "1" }), "/as_of", "send the `as_of`"),
-            (json!({ "queue": "default", "next": "x", "as_of": w.now() }), "/next", "next: "),
-            (json!({ "queue": "default", "as_of": w.now().plus(HOUR) }), "/as_of", "the time of the store"),
+            (json!({}), "/filter/queue", "required"),
+            (json!({ "filter": { "queue": "default" }, "task": "y" }), "/task", "unknown field"),
+            (json!({ "filter": { "queue": "default", "tsak": "y" } }), "/filter/tsak", "`task`"),
+            (json!({ "filter": { "queue": "default", "status": "failed" } }), "/filter/status", "status"),
+            (json!({ "filter": { "queue": "default" }, "after": "1" }), "/as_of", "send the `as_of`"),
+            (json!({ "filter": { "queue": "default" }, "after": "x", "as_of": w.now() }), "/after", "after: "),
+            (
+                json!({ "filter": { "queue": "default" }, "as_of": w.now().plus(HOUR) }),
+                "/as_of",
+                "the time of the store",
+            ),
         ] {
             api.refuses(route, request, pointer, words).await;
         }
-        api.expect(404, route, json!({ "queue": "defualt" })).await;
+        api.expect(404, route, json!({ "filter": { "queue": "defualt" } })).await;
     }
     assert_eq!((w.dead_letters().await.len(), w.status(&id).await), (1, Status::Queued));
+}
+
+async fn a_task_that_fails_again_is_run_now_only_once(w: &World) {
+    let api = Api::new(w).await;
+    let retried = w.bring(Status::Retrying, task("x")).await.id;
+    let snoozed = w.bring(Status::Delayed, task("x")).await.id;
+    let request = json!({ "filter": { "queue": "default" }, "as_of": api.get("/tasks").await["now"] });
+    w.advance(Duration::from_secs(1));
+    assert_eq!(api.expect(200, "POST /tasks/run-now", request.clone()).await["done"], 2);
+
+    w.retry(&w.claim_one().await, HOUR).await;
+    w.snooze(&w.claim_one().await, HOUR).await;
+    assert_eq!(api.expect(200, "POST /tasks/run-now", request).await["done"], 0);
+    assert_eq!((w.status(&retried).await, w.status(&snoozed).await), (Status::Retrying, Status::Delayed));
+}
+
+async fn the_first_page_of_dead_letters_skips_queues_without_any(w: &World) {
+    w.enqueue(task("x").queue("a")).await;
+    let id = w.bring(Status::DeadLettered, task("x").queue("b")).await.id;
+    let page = Api::new(w).await.get("/dead-letters").await;
+    assert_eq!((id_of(&page["items"][0]), &page["incomplete"], &page["next"]), (id, &json!(false), &Value::Null));
 }
 
 on_both_stores!(
@@ -120,4 +146,6 @@ on_both_stores!(
     tasks_are_matched_as_of_an_instant,
     a_group_is_requeued_by_its_pattern,
     a_doubtful_request_changes_nothing,
+    a_task_that_fails_again_is_run_now_only_once,
+    the_first_page_of_dead_letters_skips_queues_without_any,
 );

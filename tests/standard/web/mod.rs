@@ -113,7 +113,7 @@ async fn the_state_of_the_store_is_shown(w: &World) {
     assert_eq!(read(&address, "/queues").await["items"].as_array().unwrap().len(), 2);
     let status = read(&address, "/status").await;
     assert_eq!(status["workers"][0]["id"], read(&address, "/workers").await["items"][0]["id"]);
-    let letters = read(&address, "/dead-letters?kind=error&newer_than=1h&saying=zero").await;
+    let letters = read(&address, "/dead-letters?error_kind=error&finished_since=1h&error_contains=zero").await;
     assert_eq!(letters["items"][0]["id"], bad.id().to_string());
     assert_eq!(read(&address, "/audit").await["items"][0]["reason"], "a test");
     assert_eq!(read(&address, "/schedules").await["items"], json!([]));
@@ -147,7 +147,7 @@ async fn pages_show_each_task_once(w: &World) {
         next = format!("&after={}", after.replace(' ', "%20"));
     }
     assert_eq!((found.len(), found.into_iter().collect()), (15, ids));
-    let one = read(&address, "/tasks?queue=b&newest_first=true&enqueued_from=1h").await;
+    let one = read(&address, "/tasks?queue=b&newest_first=true&enqueued_since=1h").await;
     assert_eq!(one["items"].as_array().unwrap().len(), 5);
 }
 
@@ -161,13 +161,13 @@ async fn errors_name_the_parameter_and_the_remedy(w: &World) {
         ("/tasks?sort=age", 422, "unknown field `sort`"),
         ("/tasks?status=done", 422, "status: "),
         ("/tasks?queue=a%20b", 422, "queue: "),
-        ("/tasks?after=17", 422, "after: send the `next` of the page before"),
-        ("/tasks?after=default%2017", 422, "after: "),
-        ("/dead-letters?after=default%20x", 422, "after: "),
+        ("/tasks?after=17", 422, "that its previous page returned"),
+        ("/tasks?after=queued%20default%2017", 422, "after: "),
+        ("/dead-letters?after=dead_lettered%20default%20x", 422, "after: "),
         ("/events?after=x", 422, "after: "),
-        ("/tasks?enqueued_from=soon", 422, "enqueued_from: write an instant"),
-        ("/dead-letters?kind=bad", 422, "kind: "),
-        ("/dead-letters?older_than=10", 422, "older_than: it has no unit"),
+        ("/tasks?enqueued_since=soon", 422, "enqueued_since: write an instant"),
+        ("/dead-letters?error_kind=bad", 422, "error_kind: "),
+        ("/dead-letters?finished_before=10", 422, "finished_before: write an instant"),
         ("/tasks/17", 422, "\"17\" is not a task id"),
         ("/tasks/default:5-1796025140123-7", 404, "its retention is over"),
         ("/tasks/default:5-1796025140123-7?wait=soon", 422, "wait: "),
@@ -192,7 +192,7 @@ async fn a_role_permits_what_it_says(w: &World) {
     let waits = w.enqueue(task("x")).await;
     let (task, result) = (format!("/tasks/{}", good.id()), format!("/tasks/{}/result", good.id()));
     for (path, [none, read, submit, operate]) in [
-        ("/tasks?text=7", [401, 403, 403, 200]),
+        ("/tasks?search=7", [401, 403, 403, 200]),
         ("/tasks?idempotency_key=7", [401, 403, 403, 200]),
         (&task, [401, 200, 404, 200]),
         (&result, [401, 403, 404, 200]),

@@ -53,7 +53,7 @@ async fn only_the_poison_is_dead(run: &Run) -> anyhow::Result<anyhow::Result<()>
     let (poison, others): (Vec<_>, Vec<_>) = letters.into_iter().partition(|letter| letter.task == "poison");
     if let Some(first) = others.first() {
         let (count, id, task, failure) = (others.len(), &first.id, &first.task, &first.failure);
-        return Ok(Err(anyhow::anyhow!("{count} good tasks are dead letters, such as {task} {id}: {failure}")));
+        return Ok(Err(anyhow::anyhow!("{count} good tasks are dead letters, such as {task} {id}: {failure:?}")));
     }
     ensure!(poison.len() == usize::from(run.plan.has_poison()), "the poison task is not a dead letter");
     Ok(Ok(()))

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::admin::ErrorGroup;
 use crate::admin::overview::{Overview, QueueState};
 use crate::client::{Client, Queue};
 use crate::internal::phrases::{count, duration, percent};
 use crate::store::StoreError;
 use crate::types::{
-    AttemptCounts, DeadLetter, ErrorGroup, ErrorKind, Failure, SeriesPoint, SeriesSpan, Status, TaskId, Timestamp,
+    AttemptCounts, ErrorKind, Failure, SeriesPoint, SeriesSpan, Status, TaskId, TaskSummary, Timestamp,
 };
 
 /// A queue fails if, within `WINDOW`, `FAILURES` attempts and `SHARE` percent of all attempts fail.
@@ -100,13 +101,13 @@ pub(super) async fn find(
     let Some(period) = latest_period(&queue, state).await? else { return Ok(None) };
     let Period { start, end, lasts, counts, .. } = extend_start(&queue, period).await?;
     let from = start.minus(COUNTED_WITHIN);
-    let mut letters = queue.dead_letters().newest_first().page(None, EXAMINED).await?.letters;
-    letters.retain(|letter| letter.at >= from);
+    let mut letters = queue.dead_letters().newest_first().list(EXAMINED).await?;
+    letters.retain(|letter| letter.finished_at >= Some(from));
     let dead_letters = match letters.len() {
         EXAMINED => many_dead_letters(&queue, state, from, &counts).await?,
         all => all as u64,
     };
-    letters.retain(|letter| lasts || letter.at <= end.plus(WINDOW));
+    letters.retain(|letter| lasts || letter.finished_at <= Some(end.plus(WINDOW)));
     if !lasts && letters.is_empty() {
         return Ok(None);
     }
@@ -123,22 +124,20 @@ async fn many_dead_letters(
     from: Timestamp,
     counts: &AttemptCounts,
 ) -> Result<u64, StoreError> {
-    let oldest = queue.dead_letters().page(None, EXAMINED).await?.letters;
-    let older = oldest.iter().filter(|letter| letter.at < from).count();
+    let oldest = queue.dead_letters().list(EXAMINED).await?;
+    let older = oldest.iter().filter(|letter| letter.finished_at < Some(from)).count();
     let others = state.stats.dead_letters.saturating_sub(older as u64);
     Ok(if older < EXAMINED { others } else { others.min(counts.failed) })
 }
 
 /// Returns the tasks that show the cause: dead letters, and while there are few of them, retries.
-async fn failed_tasks(queue: &Queue, letters: Vec<DeadLetter>, lasts: bool) -> Result<Vec<FailedTask>, StoreError> {
-    let mut failed: Vec<_> = letters.into_iter().map(|letter| (letter.id, letter.task, letter.failure)).collect();
-    if lasts && failed.len() < RETRIES {
+async fn failed_tasks(queue: &Queue, mut tasks: Vec<TaskSummary>, lasts: bool) -> Result<Vec<FailedTask>, StoreError> {
+    if lasts && tasks.len() < RETRIES {
         // Retries that are due wait at the end of the queue.
         let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
-        let tasks = retries.page(None, RETRIES).await?.tasks;
-        failed.extend(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.failure?))));
+        tasks.extend(retries.list(RETRIES).await?);
     }
-    Ok(failed)
+    Ok(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.failure?))).collect())
 }
 
 /// The failing points of one series.
@@ -213,7 +212,7 @@ fn latest_run(points: &[SeriesPoint], step: Duration) -> Option<RangeInclusive<u
 
 /// Returns the most frequent error. `failed` has the latest task first.
 fn cause(failed: &[FailedTask]) -> Option<Cause> {
-    let errors: Vec<_> = failed.iter().map(|(.., failure)| ErrorGroup::shared(&failure.message)).collect();
+    let errors: Vec<_> = failed.iter().map(|(.., failure)| ErrorGroup::pattern_of(&failure.message)).collect();
     let (error, with_error) = *by_frequency(&errors).first()?;
     let mut alike = failed.iter().zip(&errors).filter(|(_, its)| *its == error).map(|(task, _)| task).peekable();
     let latest = alike.peek()?.0.clone();

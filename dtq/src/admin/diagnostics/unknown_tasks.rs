@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::admin::Tasks;
 use crate::client::Client;
 use crate::internal::times::span;
 use crate::store::StoreError;
@@ -53,9 +52,8 @@ pub(crate) async fn find(
     if stats.unfinished() == stats.running || !is_unknown(workers, queue, "") {
         return Ok(Vec::new());
     }
-    let waiting = [Status::Queued, Status::Retrying, Status::Delayed, Status::Waiting];
-    let waiting = waiting.into_iter().fold(client.queue(queue).tasks(), Tasks::status).list(most).await?;
-    Ok(by_name(waiting.into_iter().filter(|task| is_unknown(workers, queue, &task.task))))
+    let backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(most).await?;
+    Ok(by_name(backlog.into_iter().filter(|task| is_unknown(workers, queue, &task.task))))
 }
 
 fn by_name(tasks: impl Iterator<Item = TaskSummary>) -> Vec<UnknownTasks> {

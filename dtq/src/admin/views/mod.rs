@@ -3,6 +3,8 @@
 //! The doc comments of the views are the descriptions in the OpenAPI document.
 
 #[cfg(any(feature = "cli", feature = "web"))]
+mod actions;
+#[cfg(any(feature = "cli", feature = "web"))]
 mod fleet;
 #[cfg(any(feature = "cli", feature = "web"))]
 mod queues;
@@ -17,7 +19,7 @@ mod tasks;
 #[cfg(feature = "web")]
 pub(crate) use series::*;
 #[cfg(any(feature = "cli", feature = "web"))]
-pub(crate) use {fleet::*, queues::*, record::*, schedules::*, tasks::*};
+pub(crate) use {actions::*, fleet::*, queues::*, record::*, schedules::*, tasks::*};
 
 use std::time::Duration;
 

@@ -1,13 +1,11 @@
-//! Views of listed tasks and dead letters, and of the outcomes of actions on one task.
+//! Views of listed, enqueued and cancelled tasks, and of error groups.
 
 use serde::Serialize;
 
+use crate::admin::ErrorGroup;
 use crate::client::Handle;
-use crate::store::{ActionOutcome, CancelOutcome};
-use crate::types::{
-    DeadLetter, ErrorGroup, ErrorKind, Failure, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp,
-    attempt_limit,
-};
+use crate::store::CancelOutcome;
+use crate::types::{ErrorKind, Failure, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp, attempt_limit};
 
 /// A task in a listing.
 #[derive(Serialize)]
@@ -56,33 +54,6 @@ impl TaskView {
     }
 }
 
-/// A dead letter in a listing.
-#[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
-pub(crate) struct DeadLetterView {
-    id: TaskId,
-    task: String,
-    queue: QueueName,
-    attempt: u32,
-    at: Timestamp,
-    kind: ErrorKind,
-    message: String,
-}
-
-impl DeadLetterView {
-    pub(crate) fn new(letter: &DeadLetter) -> Self {
-        Self {
-            id: letter.id.clone(),
-            task: letter.task.clone(),
-            queue: letter.id.queue().clone(),
-            attempt: letter.attempt,
-            at: letter.at,
-            kind: letter.failure.kind,
-            message: letter.failure.message.clone(),
-        }
-    }
-}
-
 /// Dead letters with the same error.
 #[derive(Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
@@ -90,7 +61,8 @@ pub(crate) struct ErrorGroupView {
     queue: QueueName,
     task: String,
     kind: ErrorKind,
-    message: String,
+    /// What the error messages have in common. The filter `error_pattern` selects the tasks of the group.
+    pattern: String,
     count: u64,
     first_at: Timestamp,
     last_at: Timestamp,
@@ -98,12 +70,12 @@ pub(crate) struct ErrorGroupView {
 }
 
 impl ErrorGroupView {
-    pub(crate) fn new(queue: &QueueName, group: &ErrorGroup) -> Self {
+    pub(crate) fn new(group: &ErrorGroup) -> Self {
         Self {
-            queue: queue.clone(),
+            queue: group.queue.clone(),
             task: group.task.clone(),
             kind: group.kind,
-            message: group.message.clone(),
+            pattern: group.pattern.clone(),
             count: group.count,
             first_at: group.first_at,
             last_at: group.last_at,
@@ -162,20 +134,5 @@ impl CancellationView {
             CancelOutcome::NotFound => ("not_found", None),
         };
         Self { id: id.clone(), outcome, status }
-    }
-}
-
-/// Returns the name of an outcome in JSON.
-pub(crate) fn outcome(outcome: &ActionOutcome) -> &'static str {
-    match outcome {
-        ActionOutcome::Done => "done",
-        ActionOutcome::Requested => "requested",
-        ActionOutcome::Unfit(_) => "unfit",
-        ActionOutcome::Discarded => "discarded",
-        ActionOutcome::Changed => "changed",
-        ActionOutcome::KeyHeld(_) => "key_held",
-        ActionOutcome::HasSteps => "has_steps",
-        ActionOutcome::Pruned => "pruned",
-        ActionOutcome::NotFound => "not_found",
     }
 }

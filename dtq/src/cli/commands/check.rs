@@ -73,7 +73,7 @@ async fn check_queue(
     let unfinished = UNFINISHED.into_iter().fold(client.queue(queue).tasks(), Tasks::status);
     let mut after = None;
     loop {
-        let page = unfinished.page(after, PAGE).await?;
+        let page = unfinished.page(after.as_deref(), PAGE).await?;
         let reasons = stream::iter(page.tasks).map(|task| async move {
             let reason = undecodable_message(client, registry, &task).await?;
             Ok::<_, StoreError>(reason.map(|reason| (task, reason)))

@@ -1,22 +1,22 @@
-//! The command `list`: lists tasks by status, queue, name and time.
+//! The command `list`: lists the tasks that match a filter.
 
 use clap::Args;
 
 use super::get::{of_most, paint, precedes_attempt};
+use crate::admin::TaskFilter;
 use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
+use crate::admin::scan::Scan;
 use crate::admin::views;
-use crate::cli::failure::Done;
-use crate::cli::filter::TaskArgs;
+use crate::cli::failure::{Done, Failure};
+use crate::cli::filter::FilterArgs;
 use crate::cli::output::{Cell, Table, ago, note, prose, relative, word};
+use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
 use crate::types::{Status, TaskSummary, Timestamp};
 
 /// The tasks to list.
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct List {
-    #[command(flatten)]
-    filter: TaskArgs,
-
     /// List the newest tasks first
     #[arg(long)]
     newest_first: bool,
@@ -28,32 +28,42 @@ pub(in crate::cli) struct List {
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
+
+    #[command(flatten)]
+    filter: FilterArgs,
 }
 
 impl List {
-    /// Lists the tasks queue by queue.
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let now = session.now().await?;
-        let mut tasks: Vec<TaskSummary> = Vec::new();
-        for queue in session.queues_to_list(&self.filter.queue).await? {
-            let wanted = self.filter.tasks(&session.client, &queue, now);
-            let wanted = if self.newest_first { wanted.newest_first() } else { wanted };
-            // Reads one more than it shows, to find out whether there are more.
-            let found = wanted.list(self.limit.saturating_add(1) - tasks.len()).await;
-            tasks.extend(session.unless_down(&queue, found)?.unwrap_or_default());
-            if tasks.len() > self.limit {
-                break;
-            }
+        self.print(session, self.filter.0.clone(), "no task matches").await
+    }
+
+    pub(super) async fn run_on_dead_letters(&self, session: &mut Session) -> Done {
+        let filter = self.filter.0.clone().for_dead_letters().map_err(Failure::usage)?;
+        self.print(session, filter, "no dead letter matches").await
+    }
+
+    async fn print(&self, session: &mut Session, filter: TaskFilter, if_empty: &str) -> Done {
+        let mut selected = session.select(filter).await?;
+        if self.newest_first {
+            selected = selected.newest_first();
         }
+        let scan = Scan::start(&selected, Some(&mut session.unavailable)).await?;
+        // Reads one more than it shows, to find out whether there are more.
+        let mut tasks = with_progress(&selected, scan.take(self.limit.saturating_add(1))).await?;
         let more = tasks.len() > self.limit;
         tasks.truncate(self.limit);
+
         let workers = session.client.workers_if_available().await?;
         let unknown = |task: &TaskSummary| waits_for_worker(&workers, task);
-        match self.json {
-            true => tasks.iter().try_for_each(|task| session.out.json(&views::TaskView::new(task, unknown(task))))?,
-            false => session.out.table(&table(&tasks, now, unknown), "no task matches")?,
+        if self.json {
+            tasks.iter().try_for_each(|task| session.out.json(&views::TaskView::new(task, unknown(task))))?;
+        } else {
+            let now = session.now().await?;
+            session.out.table(&table(&tasks, now, unknown), if_empty)?;
         }
-        if let (true, Some(name)) = (tasks.is_empty(), &self.filter.task) {
+
+        if let Some(name) = selected.filter().task.as_ref().filter(|_| tasks.is_empty()) {
             session.warn_about_task(name).await?;
         }
         if more {

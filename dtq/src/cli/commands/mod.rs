@@ -1,8 +1,8 @@
 //! The commands, one file each. A command reads its options, calls the client, and prints a table, or with `--json` one
 //! JSON object per line.
 
+mod actions;
 mod audit;
-mod cancel;
 mod check;
 pub(super) mod completions;
 mod dlq;
@@ -12,7 +12,6 @@ mod events;
 mod get;
 mod list;
 mod queue;
-mod retry;
 mod schedule;
 mod signal;
 mod status;
@@ -23,6 +22,7 @@ use clap::Subcommand;
 
 use super::failure::Done;
 use super::session::Session;
+use crate::admin::bulk::Action;
 
 /// The commands that use a store.
 #[derive(Debug, Subcommand)]
@@ -31,15 +31,17 @@ pub(super) enum Verb {
     Enqueue(enqueue::Enqueue),
     /// Show the records of tasks: status, arguments, result, failed attempts
     Get(get::Get),
-    /// List tasks by status, queue, name and time
+    /// List the tasks that match a filter
     List(list::List),
     /// Cancel tasks: some by id, or all that match
-    Cancel(cancel::Cancel),
+    Cancel(actions::Selection),
+    /// Queue delayed and retrying tasks now, instead of at their due time
+    RunNow(actions::Selection),
     /// Requeue finished tasks; their attempts start again at 1
-    Retry(retry::Retry),
+    Requeue(actions::Requeue),
     /// List, requeue, discard and delete dead letters
     #[command(subcommand)]
-    Dlq(dlq::DlqVerb),
+    Dlq(dlq::DlqCommand),
     /// List, pause, purge and limit queues
     #[command(subcommand)]
     Queue(queue::QueueVerb),
@@ -83,8 +85,9 @@ impl Verb {
             Self::Enqueue(verb) => verb.run(session).await,
             Self::Get(verb) => verb.run(session).await,
             Self::List(verb) => verb.run(session).await,
-            Self::Cancel(verb) => verb.run(session).await,
-            Self::Retry(verb) => verb.run(session).await,
+            Self::Cancel(selection) => selection.run(session, Action::Cancel).await,
+            Self::RunNow(selection) => selection.run(session, Action::RunNow).await,
+            Self::Requeue(verb) => verb.run(session).await,
             Self::Dlq(verb) => verb.run(session).await,
             Self::Queue(verb) => verb.run(session).await,
             Self::Schedule(verb) => verb.run(session).await,

@@ -3,7 +3,6 @@
 mod limits;
 mod pause;
 mod prune;
-mod purge;
 
 use clap::{Args, Subcommand};
 
@@ -25,7 +24,7 @@ pub(in crate::cli) enum QueueVerb {
     /// Resume paused queues
     Resume(pause::Pause),
     /// Cancel the waiting tasks of a queue, after a confirmation
-    Purge(purge::Purge),
+    Purge(super::actions::PurgeQueue),
     /// Delete the records of succeeded tasks to free space, after a confirmation
     Prune(prune::Prune),
     /// Show or change the limits of a queue

@@ -11,7 +11,7 @@ use super::failure::{Done, Failure};
 
 pub(super) use crate::internal::times::{ago, instant, relative, span};
 pub(super) use escape::escape;
-pub(super) use table::{Cell, Column, Paint, Table, number, prose, word};
+pub(super) use table::{Cell, Paint, Table, number, prose, word};
 
 /// Standard output. Each write is flushed at once, because a program may read the output while it is written.
 pub(super) struct Output {

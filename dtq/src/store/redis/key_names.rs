@@ -68,11 +68,6 @@ impl Keys {
         self.root(queue) + "next"
     }
 
-    /// Returns the key of the queue's dead letters.
-    pub(crate) fn dead(&self, queue: &QueueName) -> String {
-        self.root(queue) + "dead"
-    }
-
     /// Returns the key of the notification for idle workers of a queue.
     pub(crate) fn wake(&self, queue: &QueueName) -> String {
         self.root(queue) + "wake"

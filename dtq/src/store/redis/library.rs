@@ -20,7 +20,7 @@ pub(crate) struct Function {
 }
 
 /// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 25] = [
+const MODULES: [(&str, &str); 24] = [
     ("parse_options", include_str!("lua/parse_options.lua")),
     ("trim_before", include_str!("lua/trim_before.lua")),
     ("queue", include_str!("lua/queue.lua")),
@@ -45,7 +45,6 @@ const MODULES: [(&str, &str); 25] = [
     ("dead", include_str!("lua/dead.lua")),
     ("steps", include_str!("lua/steps.lua")),
     ("series", include_str!("lua/series.lua")),
-    ("summary", include_str!("lua/summary.lua")),
 ];
 
 /// Operations that a server without free memory rejects. All others stay available, so that workers can finish tasks

@@ -61,6 +61,8 @@ pub struct RedisStore {
     /// The queues that this handle has added to the set of queues.
     listed: Mutex<HashSet<QueueName>>,
     senders: enqueue::Senders,
+    /// Held during a scan of all keys, so that concurrent listings cannot keep the server busy.
+    keyspace_scan: tokio::sync::Mutex<()>,
 }
 
 impl RedisStore {
@@ -98,7 +100,16 @@ impl RedisStore {
         };
         let waiting = wait::Waiting::new(router.clone(), keys.clone());
         let exchanges = exchange::Exchanges::new(router.clone(), keys.clone());
-        Self { router, replicated, exchanges, keys, waiting, listed: Mutex::default(), senders: Default::default() }
+        Self {
+            router,
+            replicated,
+            exchanges,
+            keys,
+            waiting,
+            listed: Mutex::default(),
+            senders: Default::default(),
+            keyspace_scan: Default::default(),
+        }
     }
 }
 

@@ -275,11 +275,6 @@ impl From<Ended> for Attempt {
     }
 }
 
-/// Parses a failed attempt.
-pub(crate) fn failure(text: &str) -> Option<Attempt> {
-    serde_json::from_str::<Ended>(text).ok().map(Attempt::from)
-}
-
 /// The fields of a record that Rust reads.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -354,7 +349,7 @@ pub(crate) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> O
     Some(parts.record(id, payload, values.next().and_then(reply::bytes)))
 }
 
-/// A task in a list, see `lua/summary.lua`.
+/// A task in a list, see `task.summary` in `lua/task.lua`.
 #[derive(Deserialize)]
 struct Listed {
     status: String,

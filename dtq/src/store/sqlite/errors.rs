@@ -11,6 +11,8 @@ pub(crate) enum Fault {
     Sql(Error),
     /// Stored data that this version never writes.
     Data(String),
+    /// The cursor of a listing is invalid.
+    InvalidCursor(String),
     /// The file is no longer at its path, so other processes would not see new data.
     Moved,
 }
@@ -32,6 +34,7 @@ impl Fault {
         match self {
             Self::Sql(error) => from_sqlite(error, operation, store),
             Self::Data(detail) => corrupt(operation, store, detail.clone()),
+            Self::InvalidCursor(cursor) => StoreError::InvalidCursor(cursor.clone()),
             Self::Moved => unusable(store, format!("{operation}: {MOVED}")),
         }
     }
@@ -52,7 +55,7 @@ impl Fault {
     fn words(&self) -> String {
         match self {
             Self::Sql(error) => error.to_string(),
-            Self::Data(detail) => detail.clone(),
+            Self::Data(detail) | Self::InvalidCursor(detail) => detail.clone(),
             Self::Moved => MOVED.into(),
         }
     }

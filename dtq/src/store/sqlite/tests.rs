@@ -13,8 +13,8 @@ use super::operations::enqueue;
 use super::*;
 use crate::internal::clock::{Clock, ManualClock};
 use crate::store::{
-    AdminStore, Claim, DeadLetterQuery, EnqueueOutcome, EventQuery, SettleOutcome, Settlement, TaskStore,
-    TelemetryStore, WaitRequest,
+    AdminStore, Claim, EnqueueOutcome, EventQuery, SettleOutcome, Settlement, TaskQuery, TaskStore, TelemetryStore,
+    WaitRequest,
 };
 use crate::store::{CancelOutcome, CancelRequest, Transition};
 use crate::types::{By, Delivery, ErrorKind, EventCursor, EventKind, Failure, Policy, Priority, Status, Timestamp};
@@ -304,11 +304,9 @@ async fn a_lost_worker_s_task_is_taken_over_until_its_attempts_are_used_up() {
     assert_eq!(settle(&store, &first, Transition::Release).await, SettleOutcome::Stale);
     clock.advance(Duration::from_secs(30));
     assert!(store.claim(claim(1)).await.unwrap().deliveries.is_empty());
-    let letters = store.dead_letters(DeadLetterQuery::first(queue(), 9)).await.unwrap().letters;
-    assert_eq!((letters.len(), letters[0].failure.kind, letters[0].attempt), (1, ErrorKind::WorkerLost, 2));
-    let after = Some(letters[0].position.clone());
-    let rest = DeadLetterQuery { after, ..DeadLetterQuery::first(queue(), 9) };
-    assert!(store.dead_letters(rest).await.unwrap().letters.is_empty());
+    let letters = store.list(TaskQuery::new(queue(), Status::DeadLettered, 9)).await.unwrap().tasks;
+    let kind = letters[0].failure.as_ref().unwrap().kind;
+    assert_eq!((letters.len(), kind, letters[0].attempt), (1, ErrorKind::WorkerLost, 2));
     let stats = store.stats(&queue()).await.unwrap();
     assert_eq!((stats.unfinished(), stats.dead_lettered), (0, 1));
 }

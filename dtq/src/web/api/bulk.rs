@@ -1,63 +1,103 @@
-//! Routes that act on many tasks. Each request does a part of the action, and returns the position of the next part.
+//! Routes that act on many tasks. Each request applies a part of the action, and returns the cursor of the next part.
 
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::body::Body;
-use super::fields::{Fields, invalid};
-use super::{filters, queues};
-use crate::admin::{BulkPart, BulkReport, Tasks};
-use crate::client::Queue;
+use super::fields::{invalid, parse_field};
+use super::filters::{FilterField, for_dead_letters};
+use super::queues;
+use super::request::request_body;
+use crate::admin::TaskFilter;
+use crate::admin::bulk::{Action, BulkAction};
+use crate::admin::views::BulkReportView;
 use crate::internal::times::{duration, utc};
-use crate::store::{RequeueFrom, StoreError, TaskAction};
-use crate::types::QueueName;
+use crate::types::{Status, Timestamp};
 use crate::web::errors::HttpError;
 use crate::web::extract::{OneQueue, Part, Reply, Shared};
 use crate::web::{Access, Site};
 
 /// After this time, a request begins no further page.
-const LONGEST_PART: Duration = Duration::from_secs(5);
+const MAX_TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Cancels the tasks that match a filter.
+request_body! {
+    struct BulkRequest { filter: FilterField, part: PartFields }
+}
+
+request_body! {
+    struct PurgeRequest { name: TaskNameField, part: PartFields }
+}
+
+/// The fields that all bulk actions have.
+#[derive(Deserialize, ToSchema)]
+struct PartFields {
+    /// For the audit log.
+    reason: Option<String>,
+    /// The action applies to the tasks that matched at this instant, by default now. With it, a request is safe to repeat.
+    #[schema(value_type = Option<Timestamp>)]
+    as_of: Option<String>,
+    /// The `next` of the previous reply.
+    after: Option<String>,
+    /// How long the request may work: a duration of at most `5s`, which is the default.
+    time_limit: Option<String>,
+}
+
+#[derive(Deserialize, ToSchema)]
+struct TaskNameField {
+    /// Only tasks with this name.
+    task: Option<String>,
+}
+
+/// The result of one part of a bulk action.
+#[derive(Serialize, ToSchema)]
+struct BulkReply {
+    #[serde(flatten)]
+    report: BulkReportView,
+    /// The `as_of` of the next part.
+    as_of: Timestamp,
+    /// The `after` of the next part; `null` if the action is complete.
+    next: Option<String>,
+}
+
+/// Cancels the unfinished tasks that match a filter.
 #[utoipa::path(
     post,
     path = "/tasks/cancel",
     operation_id = "cancelTasks",
-    request_body = Object,
-    responses((status = 200, body = Object))
+    request_body = BulkRequest,
+    responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn cancel(State(site): Shared, Extension(access): Extension<Access>, Body(mut body): Body) -> Reply {
-    let bulk = Bulk::read(&site, &access, body.require("queue", QueueName::new)?, &mut body).await?;
-    let filter = |it: &mut Fields| Ok((filters::statuses(it)?, filters::tasks(it, bulk.part.as_of)?));
-    let (statuses, filter) = body.read(|it| it.object("filter", filter))?;
-    if let Some(status) = statuses.iter().find(|status| status.is_terminal()) {
-        return Err(invalid("status", format!("{status} tasks are finished and cannot be cancelled")).at("filter"));
-    }
-    bulk.cancel(statuses.into_iter().fold(bulk.queue.tasks().matching(filter), Tasks::status)).await
+pub(super) async fn cancel(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+    on_tasks(&site, &access, Action::Cancel, body.into_request()?).await
 }
 
-/// Cancels the waiting tasks of a queue.
+/// Queues the delayed and retrying tasks that match a filter now.
 #[utoipa::path(
     post,
-    path = "/queues/{queue}/purge",
-    operation_id = "purgeQueue",
-    params(OneQueue),
-    request_body = Option<Object>,
-    responses((status = 200, body = Object))
+    path = "/tasks/run-now",
+    operation_id = "runTasksNow",
+    request_body = BulkRequest,
+    responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn purge_queue(
-    State(site): Shared,
-    Extension(access): Extension<Access>,
-    Part(it): Part<OneQueue>,
-    Body(mut body): Body,
-) -> Reply {
-    let bulk = Bulk::read(&site, &access, it.name()?, &mut body).await?;
-    let task: Option<String> = body.read(|it| it.take("task"))?;
-    bulk.cancel(task.into_iter().fold(bulk.queue.tasks().waiting(), Tasks::task)).await
+pub(super) async fn run_now(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+    on_tasks(&site, &access, Action::RunNow, body.into_request()?).await
+}
+
+/// Requeues the finished tasks that match a filter. The filter must name their status.
+#[utoipa::path(
+    post,
+    path = "/tasks/requeue",
+    operation_id = "requeueTasks",
+    request_body = BulkRequest,
+    responses((status = 200, body = BulkReply))
+)]
+pub(super) async fn requeue(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+    on_tasks(&site, &access, Action::Requeue, body.into_request()?).await
 }
 
 /// Requeues the dead letters that match a filter.
@@ -65,11 +105,15 @@ pub(super) async fn purge_queue(
     post,
     path = "/dead-letters/requeue",
     operation_id = "requeueDeadLetters",
-    request_body = Object,
-    responses((status = 200, body = Object))
+    request_body = BulkRequest,
+    responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn requeue(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
-    dead_letters(&site, &access, body, &TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None }).await
+pub(super) async fn requeue_dead_letters(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> Reply {
+    on_dead_letters(&site, &access, Action::Requeue, body.into_request()?).await
 }
 
 /// Discards the dead letters that match a filter.
@@ -77,69 +121,74 @@ pub(super) async fn requeue(State(site): Shared, Extension(access): Extension<Ac
     post,
     path = "/dead-letters/discard",
     operation_id = "discardDeadLetters",
-    request_body = Object,
-    responses((status = 200, body = Object))
+    request_body = BulkRequest,
+    responses((status = 200, body = BulkReply))
 )]
 pub(super) async fn discard(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
-    dead_letters(&site, &access, body, &TaskAction::Discard).await
+    on_dead_letters(&site, &access, Action::Discard, body.into_request()?).await
 }
 
-/// Purges the dead letters that match a filter.
+/// Deletes the dead letters that match a filter, and their records.
 #[utoipa::path(
     post,
     path = "/dead-letters/purge",
     operation_id = "purgeDeadLetters",
-    request_body = Object,
-    responses((status = 200, body = Object))
+    request_body = BulkRequest,
+    responses((status = 200, body = BulkReply))
 )]
 pub(super) async fn purge(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
-    dead_letters(&site, &access, body, &TaskAction::Purge).await
+    on_dead_letters(&site, &access, Action::Purge, body.into_request()?).await
 }
 
-async fn dead_letters(site: &Site, access: &Access, mut body: Fields, action: &TaskAction) -> Reply {
-    let bulk = Bulk::read(site, access, body.require("queue", QueueName::new)?, &mut body).await?;
-    let letters = bulk.queue.dead_letters().matching(body.read(|it| it.object("filter", filters::dead_letters))?);
-    bulk.reply(letters.act_part(action, &bulk.reason, bulk.part.clone()).await)
+/// Cancels the backlog of a queue.
+#[utoipa::path(
+    post,
+    path = "/queues/{queue}/purge",
+    operation_id = "purgeQueue",
+    params(OneQueue),
+    request_body = Option<PurgeRequest>,
+    responses((status = 200, body = BulkReply))
+)]
+pub(super) async fn purge_queue(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    Part(path): Part<OneQueue>,
+    Body(body): Body,
+) -> Reply {
+    let PurgeRequest { name, part } = body.into_request()?;
+    let filter = TaskFilter {
+        queue: vec![path.name()?],
+        status: Status::BACKLOG.to_vec(),
+        task: name.task,
+        ..TaskFilter::default()
+    };
+    apply(&site, &access, Action::Cancel, filter, part).await
 }
 
-/// The fields that all bulk actions have.
-struct Bulk {
-    queue: Queue,
-    reason: String,
-    part: BulkPart,
+async fn on_tasks(site: &Site, access: &Access, action: Action, request: BulkRequest) -> Reply {
+    apply(site, access, action, request.filter.0, request.part).await
 }
 
-impl Bulk {
-    async fn read(site: &Site, access: &Access, queue: QueueName, it: &mut Fields) -> Result<Self, HttpError> {
-        let (reason, next) = (it.reason()?, it.take("next")?);
-        let time = it.parse("time", duration)?.map_or(LONGEST_PART, |time| time.min(LONGEST_PART));
-        let as_of = it.parse("as_of", utc)?;
-        if as_of.is_none() && next.is_some() {
-            return Err(invalid("as_of", "send the `as_of` of the reply that had this `next`"));
-        }
-        let as_of = site.as_of(as_of).await?;
-        queues::must_exist(site, &queue).await?;
-        Ok(Self { queue: site.acting(access).queue(queue), reason, part: BulkPart { as_of, next, time } })
+async fn on_dead_letters(site: &Site, access: &Access, action: Action, request: BulkRequest) -> Reply {
+    let filter = for_dead_letters(request.filter.0).map_err(|error| error.at("filter"))?;
+    apply(site, access, action, filter, request.part).await
+}
+
+/// Applies one part of a bulk action.
+async fn apply(site: &Site, access: &Access, action: Action, filter: TaskFilter, part: PartFields) -> Reply {
+    let time_limit = parse_field("time_limit", part.time_limit.as_deref(), duration)?;
+    let time_limit = time_limit.map_or(MAX_TIME_LIMIT, |limit| limit.min(MAX_TIME_LIMIT));
+    let as_of = parse_field("as_of", part.as_of.as_deref(), utc)?;
+    if as_of.is_none() && part.after.is_some() {
+        return Err(invalid("as_of", "send the `as_of` of the previous reply together with `after`"));
+    }
+    for queue in &filter.queue {
+        queues::must_exist(site, queue).await?;
     }
 
-    async fn cancel(&self, tasks: Tasks) -> Reply {
-        self.reply(tasks.cancel_part(&self.reason, self.part.clone()).await)
-    }
-
-    fn reply(&self, acted: Result<(BulkReport, Option<String>), StoreError>) -> Reply {
-        let (report, next) = acted.map_err(|error| match error {
-            StoreError::Corrupt { detail, .. } if self.part.next.is_some() => invalid("next", detail),
-            error => HttpError::from(error).with(|problem| problem.as_of = Some(self.part.as_of)),
-        })?;
-        let refused: Vec<_> = report.refused.iter().map(|(id, holder)| json!({ "id": id, "holder": holder })).collect();
-        let object = json!({
-            "done": report.done,
-            "requested": report.requested,
-            "left_alone": report.left_alone,
-            "refused": refused,
-            "as_of": self.part.as_of,
-            "next": next,
-        });
-        Ok(Json(object).into_response())
-    }
+    let as_of = site.as_of(as_of).await?;
+    let bulk = BulkAction::begin(site.acting(access).tasks_matching(filter), action, Some(as_of)).await?;
+    let applied = bulk.run_part(&part.reason.unwrap_or_default(), part.after.as_deref(), time_limit).await;
+    let (report, next) = applied.map_err(|error| HttpError::from(error).with(|problem| problem.as_of = Some(as_of)))?;
+    Ok(Json(BulkReply { report: report.into(), as_of, next }).into_response())
 }

@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::lists::{chosen, limit, of_list};
+use super::lists::{chosen, limit};
 use crate::admin::views::EventView;
 use crate::client::Client;
 use crate::store::{EventQuery, StoreError};
@@ -74,7 +74,7 @@ pub(super) async fn list(
     let permit = if is_stream || !query.wait.is_zero() { Some(site.wait_permits.try_acquire(&access)?) } else { None };
     let mut reader =
         Reader { client: site.client.clone(), query, has_all_queues: params.queue.is_none(), _permit: permit };
-    let first = reader.read().await.map_err(|error| of_list(error, given.as_ref()))?;
+    let first = reader.read().await?;
     if is_stream {
         // Without the last header, nginx would buffer the events.
         let headers = [("content-type", STREAM), ("cache-control", "no-store"), ("x-accel-buffering", "no")];

@@ -49,20 +49,6 @@ impl Fields {
         parse_field(name, self.take::<String>(name)?.as_deref(), parse)
     }
 
-    /// Takes a text that must be there, and parses it.
-    pub(super) fn require<T, E: Display>(
-        &mut self,
-        name: &'static str,
-        parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<T, HttpError> {
-        self.parse(name, parse)?.ok_or_else(|| missing(name))
-    }
-
-    /// Takes the reason for the audit log.
-    pub(super) fn reason(&mut self) -> Result<String, HttpError> {
-        Ok(self.take("reason")?.unwrap_or_default())
-    }
-
     /// Takes an object and reads all its fields.
     pub(super) fn object<T>(
         &mut self,
@@ -171,6 +157,6 @@ pub(super) fn invalid(name: &str, error: impl Display) -> HttpError {
     HttpError::invalid(format!("{name}: {error}")).at(name)
 }
 
-fn missing(name: &str) -> HttpError {
+pub(super) fn missing(name: &str) -> HttpError {
     invalid(name, "this field is required")
 }

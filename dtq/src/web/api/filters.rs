@@ -1,37 +1,71 @@
-//! Filters of tasks and dead letters. A list and a bulk action take the same fields.
+//! The task filter in a query and in a JSON body. Both have the [`FIELDS`] of the filter, with texts as values.
 
-use super::fields::Fields;
-use crate::internal::times::{duration, when};
-use crate::types::{DeadLetterFilter, Status, TaskFilter, Timestamp};
+use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
+use utoipa::openapi::schema::{AdditionalProperties, ObjectBuilder, Type};
+use utoipa::openapi::{RefOr, Required, Schema};
+use utoipa::{IntoParams, PartialSchema, ToSchema};
+
+use super::fields::{Fields, invalid, missing};
+use super::request::FromFields;
+use crate::admin::TaskFilter;
+use crate::admin::filter::FIELDS;
 use crate::web::errors::HttpError;
 
-/// Takes statuses that are separated by commas. The default is those of unfinished tasks.
-pub(super) fn statuses(it: &mut Fields) -> Result<Vec<Status>, HttpError> {
-    let given = it.parse("status", |text| text.split(',').map(str::parse::<Status>).collect())?;
-    Ok(given.unwrap_or_else(|| Status::UNFINISHED.to_vec()))
+/// The filter of a listing.
+pub(super) struct FilterParams(pub(super) TaskFilter);
+
+impl FromFields for FilterParams {
+    fn from_fields(fields: &mut Fields) -> Result<Self, HttpError> {
+        let mut filter = TaskFilter::default();
+        for field in FIELDS {
+            fields.parse(field.name, |text| (field.set)(&mut filter, text))?;
+        }
+        Ok(Self(filter))
+    }
 }
 
-/// Reads a filter of tasks. A time such as `2h` counts back from `now`.
-pub(super) fn tasks(it: &mut Fields, now: Timestamp) -> Result<TaskFilter, HttpError> {
-    let time = |text: &str| when(text).map(|when| when.by(now));
-    Ok(TaskFilter {
-        task: it.take("task")?,
-        text: it.take("text")?,
-        enqueued_from: it.parse("enqueued_from", time)?,
-        enqueued_before: it.parse("enqueued_before", time)?,
-        finished_from: it.parse("finished_from", time)?,
-        finished_before: it.parse("finished_before", time)?,
-        older_than: it.parse("older_than", duration)?,
-    })
+impl IntoParams for FilterParams {
+    fn into_params(_location: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
+        let parameter = ParameterBuilder::new;
+        FIELDS
+            .iter()
+            .map(|field| parameter().name(field.name).description(Some(field.help)))
+            .map(|parameter| parameter.parameter_in(ParameterIn::Query).required(Required::False))
+            .map(|parameter| parameter.schema(Some(text())).build())
+            .collect()
+    }
 }
 
-pub(super) fn dead_letters(it: &mut Fields) -> Result<DeadLetterFilter, HttpError> {
-    Ok(DeadLetterFilter {
-        task: it.take("task")?,
-        kind: it.parse("kind", str::parse)?,
-        text: it.take("saying")?,
-        pattern: it.take("pattern")?,
-        older_than: it.parse("older_than", duration)?,
-        newer_than: it.parse("newer_than", duration)?,
-    })
+/// The field `filter` of a bulk action. It must name queues, so that a request without a filter does not affect all tasks.
+pub(super) struct FilterField(pub(super) TaskFilter);
+
+impl FromFields for FilterField {
+    fn from_fields(fields: &mut Fields) -> Result<Self, HttpError> {
+        let FilterParams(filter) = fields.object("filter", FilterParams::from_fields)?;
+        if filter.queue.is_empty() {
+            return Err(missing("queue").at("filter"));
+        }
+        Ok(Self(filter))
+    }
+}
+
+impl PartialSchema for FilterField {
+    fn schema() -> RefOr<Schema> {
+        let mut filter = ObjectBuilder::new().additional_properties(Some(AdditionalProperties::FreeForm(false)));
+        for field in FIELDS {
+            filter = filter.property(field.name, text().description(Some(field.help)));
+        }
+        ObjectBuilder::new().property("filter", filter.required("queue")).required("filter").into()
+    }
+}
+
+impl ToSchema for FilterField {}
+
+fn text() -> ObjectBuilder {
+    ObjectBuilder::new().schema_type(Type::String)
+}
+
+/// Restricts a filter to dead letters.
+pub(super) fn for_dead_letters(filter: TaskFilter) -> Result<TaskFilter, HttpError> {
+    filter.for_dead_letters().map_err(|error| invalid("status", error))
 }

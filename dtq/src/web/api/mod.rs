@@ -8,13 +8,13 @@
 mod body;
 mod bulk;
 mod calls;
-mod dead_letters;
 mod enqueue;
 mod events;
 mod fields;
 mod filters;
 mod fleet;
-pub(super) mod lists;
+mod listing;
+mod lists;
 mod openapi;
 mod queues;
 mod request;
@@ -48,9 +48,9 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .routes(routes!(queues::one))
         .routes(routes!(series::points))
         .routes(routes!(series::scale))
-        .routes(routes!(tasks::list))
-        .routes(routes!(dead_letters::list))
-        .routes(routes!(dead_letters::groups))
+        .routes(routes!(listing::tasks))
+        .routes(routes!(listing::dead_letters))
+        .routes(routes!(listing::error_groups))
         .routes(routes!(schedules::list))
         .routes(routes!(schedules::one))
         .routes(routes!(events::list));
@@ -61,9 +61,14 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .routes(routes!(task_actions::signal));
     let for_operators = OpenApiRouter::new()
         .routes(routes!(task_actions::cancel))
+        .routes(routes!(task_actions::run_now))
         .routes(routes!(task_actions::requeue))
+        .routes(routes!(task_actions::discard))
+        .routes(routes!(task_actions::purge))
         .routes(routes!(bulk::cancel))
+        .routes(routes!(bulk::run_now))
         .routes(routes!(bulk::requeue))
+        .routes(routes!(bulk::requeue_dead_letters))
         .routes(routes!(bulk::discard))
         .routes(routes!(bulk::purge))
         .routes(routes!(bulk::purge_queue))

@@ -1,23 +1,22 @@
-//! Routes that change one task: cancel, requeue and signal.
+//! Routes that change one task: cancel, run now, requeue, discard, purge and signal.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 
 use super::body::{self, Body};
-use super::fields::Fields;
 use super::request::Reason;
-use crate::admin::views::{self, CancellationView, RawJson};
+use crate::admin::bulk::Action;
+use crate::admin::views::{ActionView, CancellationView, RawJson};
 use crate::store::{ActionOutcome, CancelOutcome};
-use crate::types::TaskId;
-use crate::web::Access;
+use crate::types::{Status, TaskId};
 use crate::web::errors::HttpError;
 use crate::web::extract::{OneTask, Part, Reply, Shared};
+use crate::web::{Access, Site};
 
 /// Cancels a task.
 #[utoipa::path(
@@ -34,11 +33,11 @@ use crate::web::extract::{OneTask, Part, Reply, Shared};
 pub(super) async fn cancel(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneTask>,
+    Part(path): Part<OneTask>,
     Body(body): Body,
 ) -> Reply {
-    let id = it.id()?;
-    let outcome = site.acting(&access).cancel(&id, body.read(Fields::reason)?).await?;
+    let id = path.id()?;
+    let outcome = site.acting(&access).cancel(&id, body.into_request::<Reason>()?).await?;
     let status = match outcome {
         CancelOutcome::NotFound => return Err(HttpError::task_not_found()),
         CancelOutcome::Requested => StatusCode::ACCEPTED,
@@ -47,48 +46,121 @@ pub(super) async fn cancel(
     Ok((status, Json(CancellationView::new(&id, outcome))).into_response())
 }
 
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RequeueRequest {
+    /// For the audit log.
+    reason: Option<String>,
+    /// New arguments, by name.
+    #[schema(value_type = Option<RawJson>)]
+    payload: Option<Box<RawValue>>,
+    /// Also requeue the task if it succeeded. Its result is then deleted.
+    even_succeeded: Option<bool>,
+}
+
 /// Requeues a finished task.
 #[utoipa::path(
     post,
     path = "/tasks/{id}/requeue",
     operation_id = "requeueTask",
     params(OneTask),
-    request_body = Option<Object>,
-    responses((status = 200, body = Object), (status = 409, description = "The task cannot be requeued now."))
+    request_body = Option<RequeueRequest>,
+    responses((status = 200, body = ActionView), (status = 409, description = "The task cannot be requeued now."))
 )]
 pub(super) async fn requeue(
     State(site): Shared,
     Extension(access): Extension<Access>,
-    Part(it): Part<OneTask>,
+    Part(path): Part<OneTask>,
     Body(body): Body,
 ) -> Reply {
-    let id = it.id()?;
-    let (reason, payload, even_succeeded) = body.read(|it| {
-        Ok((
-            it.reason()?,
-            it.take::<Box<RawValue>>("payload")?.map(|json| json.get().to_owned()),
-            it.take("even_succeeded")?,
-        ))
-    })?;
+    let id = path.id()?;
+    let request: RequeueRequest = body.into_request()?;
     let record = site.client.get(&id).await?.ok_or_else(HttpError::task_not_found)?;
+
     let mut requeue = site.acting(&access).requeue([id.clone()]);
-    if let Some(payload) = payload {
-        site.check_payload(&record.task, payload.as_bytes()).await?;
-        requeue = requeue.arguments(payload);
+    if let Some(payload) = request.payload {
+        site.check_payload(&record.task, payload.get().as_bytes()).await?;
+        requeue = requeue.arguments(payload.get().to_owned());
     }
-    if even_succeeded == Some(true) {
+    if request.even_succeeded == Some(true) {
         requeue = requeue.even_succeeded();
     }
-    let outcome = requeue.send(reason).await?.pop().unwrap_or(ActionOutcome::NotFound);
-    let name = views::outcome(&outcome);
+    let outcome = requeue.send(request.reason.unwrap_or_default()).await?.pop().unwrap_or(ActionOutcome::NotFound);
+    reply(&id, Action::Requeue, &outcome, record.status)
+}
+
+/// Queues a delayed or retrying task now, instead of at its due time.
+#[utoipa::path(
+    post,
+    path = "/tasks/{id}/run-now",
+    operation_id = "runTaskNow",
+    params(OneTask),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ActionView), (status = 409, description = "The task has another status."))
+)]
+pub(super) async fn run_now(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    Part(path): Part<OneTask>,
+    Body(body): Body,
+) -> Reply {
+    apply(&site, &access, Action::RunNow, &path.id()?, body.into_request()?).await
+}
+
+/// Removes a dead letter from its list, and keeps its record.
+#[utoipa::path(
+    post,
+    path = "/tasks/{id}/discard",
+    operation_id = "discardTask",
+    params(OneTask),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ActionView), (status = 409, description = "The task has another status."))
+)]
+pub(super) async fn discard(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    Part(path): Part<OneTask>,
+    Body(body): Body,
+) -> Reply {
+    apply(&site, &access, Action::Discard, &path.id()?, body.into_request()?).await
+}
+
+/// Deletes a dead letter and its record.
+#[utoipa::path(
+    post,
+    path = "/tasks/{id}/purge",
+    operation_id = "purgeTask",
+    params(OneTask),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ActionView), (status = 409, description = "The task has another status."))
+)]
+pub(super) async fn purge(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    Part(path): Part<OneTask>,
+    Body(body): Body,
+) -> Reply {
+    apply(&site, &access, Action::Purge, &path.id()?, body.into_request()?).await
+}
+
+/// Applies an action that takes only a reason.
+async fn apply(site: &Site, access: &Access, action: Action, id: &TaskId, reason: Reason) -> Reply {
+    let status = site.client.get(id).await?.ok_or_else(HttpError::task_not_found)?.status;
+    let outcome = site.acting(access).act_on(id, action.by_id(), reason).await?;
+    reply(id, action, &outcome, status)
+}
+
+/// Returns the outcome, or a conflict if nothing changed. `status_before` is the status of the task before the action.
+fn reply(id: &TaskId, action: Action, outcome: &ActionOutcome, status_before: Status) -> Reply {
+    let view = ActionView::new(id, action, outcome);
     let status = match outcome {
-        ActionOutcome::Done => return Ok(Json(json!({ "id": id, "outcome": name })).into_response()),
+        ActionOutcome::Done => return Ok(Json(view).into_response()),
         ActionOutcome::NotFound => return Err(HttpError::task_not_found()),
-        ActionOutcome::Unfit(status) => status,
-        _ => record.status,
+        ActionOutcome::InvalidStatus(status) => *status,
+        _ => status_before,
     };
-    Err(HttpError::conflict(outcome.to_string()).with(|problem| {
-        problem.outcome = Some(name);
+    Err(HttpError::conflict(view.message).with(|problem| {
+        problem.outcome = Some(view.outcome);
         problem.task_status = Some(status);
     }))
 }

@@ -5,10 +5,11 @@ use axum::response::{IntoResponse, Redirect, Response};
 use super::bulk::Progress;
 use super::fields::{Fields, task_link};
 use super::visit::Visit;
+use crate::admin::ActionOutcome;
+use crate::admin::bulk::Action;
 use crate::client::{NewSchedule, ScheduleError};
 use crate::internal::times::duration;
 use crate::schedule::Recurrence;
-use crate::store::{ActionOutcome, RequeueFrom, TaskAction};
 use crate::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
 use crate::web::errors::HttpError;
 
@@ -26,35 +27,30 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "pause-schedule" => schedules.pause(&schedule()?).await?,
         "resume-schedule" => schedules.resume(&schedule()?).await?,
         "change-schedule" => schedules.change(changed_schedule(&visit, schedule()?).await?).await?,
-        "cancel" => return on_tasks(&visit, TaskAction::Cancel { statuses: Vec::new() }).await,
-        "discard" => return on_tasks(&visit, TaskAction::Discard).await,
-        "requeue" => {
-            return on_tasks(&visit, TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None }).await;
-        }
         "requeue-changed" => requeue_changed(&visit).await?,
-        other => return Err(HttpError::invalid(format!("{other:?} is no action"))),
+        _ => return on_tasks(&visit, fields.action()?).await,
     }
     Ok(Redirect::to(&back).into_response())
 }
 
 /// Applies an action to the tasks in the fields `id`.
-async fn on_tasks(visit: &Visit, action: TaskAction) -> Result<Response, HttpError> {
+async fn on_tasks(visit: &Visit, action: Action) -> Result<Response, HttpError> {
     let ids: Vec<TaskId> = visit.fields.all("id")?;
-    match visit.client().act_on_ids(&ids, &action, visit.fields.text("reason")).await?.as_slice() {
+    match visit.client().act_on_ids(&ids, &action.by_id(), visit.fields.text("reason")).await?.as_slice() {
         [] => Err(HttpError::invalid("select at least one task")),
-        [outcome] => applied(outcome).map(|()| Redirect::to(&visit.here).into_response()),
+        [outcome] => check_applied(action, outcome).map(|()| Redirect::to(&visit.here).into_response()),
         outcomes => {
-            let done = outcomes.iter().filter(|outcome| applied(outcome).is_ok()).count() as u64;
-            Ok(Progress { done, unchanged: outcomes.len() as u64 - done }.finished(visit))
+            let done = outcomes.iter().filter(|outcome| outcome.is_applied()).count() as u64;
+            Ok(Progress { action, done, skipped: outcomes.len() as u64 - done }.finished(visit))
         }
     }
 }
 
-fn applied(outcome: &ActionOutcome) -> Result<(), HttpError> {
+fn check_applied(action: Action, outcome: &ActionOutcome) -> Result<(), HttpError> {
     match outcome {
         ActionOutcome::Done | ActionOutcome::Requested => Ok(()),
         ActionOutcome::NotFound => Err(HttpError::task_not_found()),
-        outcome => Err(HttpError::conflict(outcome.to_string())),
+        outcome => Err(HttpError::conflict(action.describe(outcome))),
     }
 }
 
@@ -63,7 +59,11 @@ async fn requeue_changed(visit: &Visit) -> Result<(), HttpError> {
     let (record, payload) = (super::pages::task::requested(visit).await?, visit.fields.text("payload"));
     visit.site.check_payload(&record.task, payload.as_bytes()).await?;
     let requeue = visit.client().requeue([record.id]).arguments(payload.to_owned());
-    requeue.send(visit.fields.text("reason")).await?.iter().try_for_each(applied)
+    requeue
+        .send(visit.fields.text("reason"))
+        .await?
+        .iter()
+        .try_for_each(|outcome| check_applied(Action::Requeue, outcome))
 }
 
 /// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile.

@@ -4,6 +4,8 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::admin::bulk::Action;
+use crate::admin::{ParseFilterError, TaskFilter};
 use crate::types::{QueueName, ScheduleId, TaskId};
 use crate::web::errors::HttpError;
 
@@ -43,6 +45,12 @@ impl Fields {
         self.iter().filter(|(key, _)| *key == name).map(|(_, value)| parse(name, value)).collect()
     }
 
+    /// Parses the field `action` of a form for tasks.
+    pub(super) fn action(&self) -> Result<Action, HttpError> {
+        let name = self.text("action");
+        Action::from_name(name).ok_or_else(|| HttpError::invalid(format!("unknown action {name:?}")))
+    }
+
     /// Returns the page to show after a form. It is always a page of the dashboard.
     pub(super) fn back(&self) -> String {
         let (page, query) = self.text("back").split_once('?').unwrap_or((self.text("back"), ""));
@@ -55,6 +63,10 @@ impl Fields {
 
 pub(super) fn parse<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, HttpError> {
     text.parse().map_err(|error| HttpError::invalid(format!("{name}: {error}")))
+}
+
+pub(super) fn parse_filter(text: &str) -> Result<TaskFilter, HttpError> {
+    text.parse().map_err(|error: ParseFilterError| HttpError::invalid(error.to_string()))
 }
 
 /// Returns the link to a page with these fields.

@@ -80,7 +80,7 @@ pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
         },
         (Kind::UnknownTask | Kind::FailingTask | Kind::StuckWorkflow, Some(queue), _) => {
             let task = finding.task.as_ref().map(|name| format!(" task:{name}")).unwrap_or_default();
-            let status = if finding.kind == Kind::UnknownTask { "" } else { " status:retrying,dead-letter" };
+            let status = if finding.kind == Kind::UnknownTask { "" } else { " status:retrying,dead_lettered" };
             open(&tasks_link(&format!("queue:{}{task}{status}", queue.name)), "Open tasks")
         }
         (

@@ -117,7 +117,7 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
 /// Returns the button that requeues or discards the dead letters since the start of an incident.
 pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, incident: &Incident) -> Markup {
     let (from, until) = (minute(incident.start, visit.now()), time_of_day(visit.now()));
-    let filter = format!("queue:{queue} finished:{}ms", incident.age.as_millis());
+    let filter = format!("queue:{queue} status:dead_lettered finished_since:{}ms", incident.age.as_millis());
     let form = Form::bulk(visit, &filter, incident.dead_letters, queue.as_str());
     requeue_or_discard(
         form,
@@ -127,6 +127,8 @@ pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, incident: &Incident)
 }
 
 pub(super) fn requeue_or_discard(form: Form<'_>, letters: &str, effect: &str) -> Markup {
-    let (requeue, discard) = (format!("Requeue {letters}"), format!("Discard {letters}"));
-    form.ask(&requeue, effect, &[("requeue", &requeue), ("discard", &discard)])
+    let requeue = format!("Requeue {letters}");
+    let discard = format!("Discard {letters}");
+    let purge = format!("Purge {letters}");
+    form.ask(&requeue, effect, &[("requeue", &requeue), ("discard", &discard), ("purge", &purge)])
 }

@@ -9,7 +9,6 @@ mod actions;
 mod bulk;
 mod charts;
 mod fields;
-mod filter;
 mod findings;
 mod forms;
 mod layout;

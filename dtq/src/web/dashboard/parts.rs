@@ -53,17 +53,9 @@ pub(super) fn or_notice(what: &str, part: Result<Markup, StoreError>) -> Markup 
     part.unwrap_or_else(|error| html! { p.more.bad { (what) " cannot be shown: " (HttpError::from(error).detail()) } })
 }
 
-/// Returns the word that pages and filters use for a status.
-pub(super) fn status_word(status: Status) -> &'static str {
-    match status {
-        Status::DeadLettered => "dead-letter",
-        status => status.as_str(),
-    }
-}
-
 /// Returns a status with its shape.
 pub(super) fn status(status: Status) -> Markup {
-    html! { span.status.(status_word(status)) { (status_word(status).replace('-', " ")) } }
+    html! { span.status.(status.as_str()) { (status) } }
 }
 
 /// Returns the heads of columns with numbers.

@@ -89,10 +89,11 @@ impl Visit {
         self.snapshot.findings.iter().filter(move |finding| finding.queue.as_ref() == Some(queue))
     }
 
-    /// Returns the link to this page with another value of one field.
-    pub(super) fn link_with(&self, name: &str, value: &str) -> String {
+    /// Returns the link to this page with other values of some fields.
+    pub(super) fn link_with(&self, changes: &[(&str, &str)]) -> String {
         let page = self.here.split('?').next().unwrap_or_default();
-        link(page, self.fields.iter().filter(|(key, _)| *key != name).chain([(name, value)]))
+        let unchanged = self.fields.iter().filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
+        link(page, unchanged.chain(changes.iter().copied()))
     }
 
     pub(super) fn render(&self, page: Page) -> (StatusCode, Html<Bytes>) {

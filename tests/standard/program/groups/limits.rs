@@ -122,7 +122,7 @@ async fn cancelled_expired_and_purged_tasks_leave_nothing_of_their_groups(w: &Wo
     groups_wait(&desk, &[("1", 1), ("3", 1), ("4", 1)]).await;
     assert_ne!(stored_of_groups(w, &desk), [""; 0]);
     tasks[3].cancel("not needed").await.unwrap();
-    assert_eq!(desk.client.queue(QUEUE).tasks().waiting().cancel("purged").await.unwrap().done, 2);
+    assert_eq!(desk.client.queue(QUEUE).tasks().backlog().cancel("purged").await.unwrap().done, 2);
     let expires = call(5).ttl(TTL).on(&desk.client).await.unwrap();
     in_turn::enqueue(0).delay(TTL).on(&desk.client).await.unwrap().result(PATIENCE).await.unwrap();
     desk.release();

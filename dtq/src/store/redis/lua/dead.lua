@@ -1,7 +1,7 @@
 -- dead.lua: manual actions on finished tasks, mainly on dead letters.
 --
---   dead   stream: an entry for each dead letter, with `id`, `name` and `failure`. The record of the task contains
---          the id of the entry.
+--   dead   stream: an entry for each dead letter, with `id` and `summary` (see task.lua). The record of the task
+--          contains the id of the entry.
 
 local flow = require('flow')
 local keys = require('keys')

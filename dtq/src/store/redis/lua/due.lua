@@ -81,6 +81,8 @@ end
 -- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(it)` for tasks whose time to live has
 -- ended, `schedule(name)` for schedules, and `reached(name)` for task names.
 function due.promote(q, expire, schedule, reached)
+  -- All tasks are read first, because the expiry of a step changes the record of its workflow.
+  local tasks = {}
   local bytes = 0
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
     local kind, name = string.match(member, '^([@~])(.*)$')
@@ -88,12 +90,17 @@ function due.promote(q, expire, schedule, reached)
     if kind ~= '@' then redis.call('ZREM', q.root .. 'due', member) end
     if kind == '@' then schedule(name) elseif kind == '~' then reached(name) end
     if it and it.record.due then
-      due.promote_task(q, it, expire)
+      tasks[#tasks + 1] = it
       bytes = bytes + #it.payload
       if bytes >= ready.BYTES then break end
     elseif not name then
       queue.event(q, 'duplicate_absorbed', member, it and it.attempt or 1)
     end
+  end
+
+  for _, it in ipairs(tasks) do
+    if it.status == 'waiting' and q.due then due.remove(q, it.id) end -- Such an expiry may have resumed it.
+    due.promote_task(q, it, expire)
   end
   due.refresh(q)
 end

@@ -43,6 +43,9 @@ local reports = require('reports')
 
 local task = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
 
+-- As `TaskSummary::PAYLOAD_START`.
+local PAYLOAD_START = 160
+
 -- Returns the options of a new task from their JSON text.
 function task.decode(text)
   return text ~= '' and cjson.decode(text) or {}
@@ -274,10 +277,29 @@ function task.make_ready(q, it, priority, time)
   return entry
 end
 
--- Adds a dead letter to the list, and returns the id of its entry there.
-local function bury(q, it)
-  local latest = cjson.encode(it.record.failures[#it.record.failures])
-  return redis.call('XADD', q.root .. 'dead', '*', 'id', it.id, 'name', it.name, 'failure', latest)
+-- Returns a task as listings show it: JSON with its status, name, options and record, of whose failures only the latest is
+-- kept, and the time at which it got its status. Then follow a line break and the start of the payload.
+function task.summary(it)
+  local record = it.record
+  local failures = record.failures
+  return cjson.encode({
+    status = it.status, name = it.name, options = it.options,
+    since = it.status == 'queued' and task.ready_since(it) or record.since or record.ended,
+    record = {
+      due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended,
+      failures = failures and { failures[#failures] },
+    },
+  }) .. '\n' .. string.sub(it.payload, 1, PAYLOAD_START)
+end
+
+-- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing reads
+-- no payloads.
+local function add_dead_letter(q, it)
+  local summary = task.summary({
+    status = 'dead_lettered', name = it.name, options = own_options(it) or {}, payload = it.payload,
+    record = { ended = q.now, failures = it.record.failures },
+  })
+  return redis.call('XADD', q.root .. 'dead', '*', 'id', it.id, 'summary', summary)
 end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
@@ -289,7 +311,7 @@ function task.write_finished(q, it, status, result)
   local text = cjson.encode({
     status = status, name = it.name, options = own_options(it), ended = q.now, from = it.from,
     failures = record.failures, reports = record.reports, cancel = status ~= 'succeeded' and record.cancel or nil,
-    dead = status == 'dead_lettered' and bury(q, it) or nil, result = result and #result,
+    dead = status == 'dead_lettered' and add_dead_letter(q, it) or nil, result = result and #result,
   }) .. '\n' .. it.payload .. (result or '')
   if retention ~= task.RETENTION then
     redis.call('SET', q.root .. 'done:' .. it.id, text, 'PX', retention)

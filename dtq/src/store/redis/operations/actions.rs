@@ -88,6 +88,6 @@ fn outcome(queue: &QueueName, answer: &str) -> Option<ActionOutcome> {
         "discarded" => ActionOutcome::Discarded,
         "pruned" => ActionOutcome::Pruned,
         "steps" => ActionOutcome::HasSteps,
-        status => ActionOutcome::Unfit(task_format::status(status)?),
+        status => ActionOutcome::InvalidStatus(task_format::status(status)?),
     })
 }

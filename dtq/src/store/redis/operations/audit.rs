@@ -15,7 +15,7 @@ pub(super) async fn audit(store: &RedisStore, query: &AuditQuery) -> Result<Vec<
         None => "+".to_owned(),
         Some(position) if task_format::entry_time(position).is_some() => format!("({position}"),
         Some(position) => {
-            return Err(store.router.corrupt(OPERATION, format!("{position:?} is not a position of this log")));
+            return Err(crate::store::StoreError::InvalidCursor(position.to_owned()));
         }
     };
     let mut command = redis::cmd("XREVRANGE");

@@ -21,7 +21,7 @@ const PAGE: usize = 256;
 const FLEET: &str = "@";
 
 pub(super) async fn events(store: &RedisStore, query: &EventQuery) -> Result<EventPage> {
-    let mut cursor = cursor(store, query)?;
+    let mut cursor = cursor(query)?;
     let logs = logs(store, &query.queues);
     resolve_end(store, &logs, &mut cursor).await?;
     let Some(server) = store.router.only_server() else {
@@ -36,7 +36,7 @@ pub(super) async fn events(store: &RedisStore, query: &EventQuery) -> Result<Eve
 }
 
 pub(super) async fn has_gap(store: &RedisStore, query: &EventQuery) -> Result<bool> {
-    let (cursor, mut commands) = (cursor(store, query)?, redis::pipe());
+    let (cursor, mut commands) = (cursor(query)?, redis::pipe());
     for log in logs(store, &query.queues) {
         // `0-0` is the position in an empty log.
         if let Some(id) = cursor.of(&log).filter(|id| id != "0-0") {
@@ -50,9 +50,8 @@ pub(super) async fn has_gap(store: &RedisStore, query: &EventQuery) -> Result<bo
     Ok(answers.into_iter().filter_map(reply::list_or_nil).any(|entries| entries.is_empty()))
 }
 
-fn cursor(store: &RedisStore, query: &EventQuery) -> Result<Cursor> {
-    Cursor::read(&query.after)
-        .ok_or_else(|| store.router.corrupt(OPERATION, format!("{:?} is not an event cursor", query.after.as_str())))
+fn cursor(query: &EventQuery) -> Result<Cursor> {
+    Cursor::read(&query.after).ok_or_else(|| crate::store::StoreError::InvalidCursor(query.after.as_str().to_owned()))
 }
 
 /// An event log: of a queue, or of the workers.

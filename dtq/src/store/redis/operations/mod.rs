@@ -5,7 +5,6 @@ mod audit;
 mod calls;
 mod cancellations;
 mod claim;
-mod dead_letters;
 mod definitions;
 pub(super) mod enqueue;
 mod events;
@@ -36,16 +35,16 @@ use tokio::runtime::Handle;
 use super::RedisStore;
 use crate::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancellationQuery,
-    Cancellations, Claim, ClaimReply, ClusterStore, DeadLetterPage, DeadLetterQuery, DeclareReply, EndOnceRequest,
-    EnqueueOutcome, EventQuery, Heartbeat, HeartbeatScope, History, LimitsDeclaration, LimitsRequest, Measurement,
-    OnceState, PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome,
-    ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery,
-    SettleOutcome, Settlement, Signal, Store, StoreInfo, StoreWarning, StoredPoints, TaskPage, TaskQuery, TaskStore,
-    TelemetryStore, WaitRequest, WorkerStore, WorkflowStore,
+    Cancellations, Claim, ClaimReply, ClusterStore, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery,
+    Heartbeat, HeartbeatScope, History, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
+    PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration,
+    ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement,
+    Signal, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest,
+    WorkerStore, WorkflowStore,
 };
 use crate::types::{
-    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
-    Timestamp, WorkerId, WorkerInfo,
+    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, Status,
+    TaskId, Timestamp, WorkerId, WorkerInfo,
 };
 
 #[async_trait]
@@ -221,12 +220,12 @@ impl AdminStore for RedisStore {
         inspect::queues(self).await
     }
 
-    async fn list(&self, query: TaskQuery) -> Result<TaskPage> {
+    async fn list(&self, query: TaskQuery) -> Result<ListedTasks> {
         listing::list(self, &query).await
     }
 
-    async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage> {
-        dead_letters::dead_letters(self, &query).await
+    fn has_index(&self, status: Status) -> bool {
+        listing::has_index(status)
     }
 
     async fn act(&self, request: ActionRequest) -> Result<Vec<ActionOutcome>> {

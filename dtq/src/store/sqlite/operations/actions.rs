@@ -51,19 +51,19 @@ fn one(step: &mut Step<'_>, request: &ActionRequest, target: &Target) -> Outcome
 /// Promotes a delayed or retrying task before it is due.
 fn run_now(step: &mut Step<'_>, head: &Head) -> Outcome<Reply> {
     if !matches!(head.status, Status::Delayed | Status::Retrying) {
-        return Ok((ActionOutcome::Unfit(head.status), false));
+        return Ok((ActionOutcome::InvalidStatus(head.status), false));
     }
     if super::claim::promote_task(step, head)? {
         Ok((ActionOutcome::Done, true))
     } else {
-        Ok((ActionOutcome::Unfit(Status::Expired), false))
+        Ok((ActionOutcome::InvalidStatus(Status::Expired), false))
     }
 }
 
 /// Cancels a waiting task, or requests the cancellation of a running one. The record keeps the reason.
 fn cancel(step: &mut Step<'_>, head: &Head, statuses: &[Status], reason: &str) -> Outcome<Reply> {
     if head.status.is_terminal() || !(statuses.is_empty() || statuses.contains(&head.status)) {
-        return Ok((ActionOutcome::Unfit(head.status), false));
+        return Ok((ActionOutcome::InvalidStatus(head.status), false));
     }
     let reason = Failure::new(ErrorKind::Cancelled, reason);
     if head.status == Status::Running || step.has_called(head)? {
@@ -88,7 +88,7 @@ fn request_cancellation(step: &mut Step<'_>, head: &Head, reason: &Failure) -> O
 /// Returns why the action does not apply to this task, or `None` if it applies.
 fn refusal(step: &Step<'_>, head: &Head, action: &TaskAction, target: &Target) -> Outcome<Option<ActionOutcome>> {
     if !head.status.is_terminal() {
-        return Ok(Some(ActionOutcome::Unfit(head.status)));
+        return Ok(Some(ActionOutcome::InvalidStatus(head.status)));
     }
     if let Some(seen) = target.finished_at
         && finished_at(step, head)? != seen
@@ -97,7 +97,11 @@ fn refusal(step: &Step<'_>, head: &Head, action: &TaskAction, target: &Target) -
     }
     let from = if let TaskAction::Requeue { from, .. } = action { *from } else { RequeueFrom::DeadLetters };
     if !from.allows(head.status, head.discarded) {
-        return Ok(Some(if head.discarded { ActionOutcome::Discarded } else { ActionOutcome::Unfit(head.status) }));
+        return Ok(Some(if head.discarded {
+            ActionOutcome::Discarded
+        } else {
+            ActionOutcome::InvalidStatus(head.status)
+        }));
     }
     let TaskAction::Requeue { .. } = action else { return Ok(None) };
     if step.is_pruned(head.seq)? {

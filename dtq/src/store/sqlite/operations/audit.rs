@@ -41,9 +41,7 @@ pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> Outcome<Vec<AuditEntr
                WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND seq < ?2 ORDER BY seq DESC LIMIT ?3";
     let before = match &query.before {
         None => i64::MAX,
-        Some(position) => {
-            position.parse().map_err(|_| Fault::Data(format!("{position:?} is not a position of this log")))?
-        }
+        Some(position) => position.parse().map_err(|_| Fault::InvalidCursor(position.clone()))?,
     };
     let read = |row: &rusqlite::Row<'_>| {
         Ok(AuditEntry {

@@ -75,7 +75,7 @@ fn position(view: &View<'_>, cursor: &EventCursor) -> Outcome<i64> {
     match cursor.as_str() {
         "" => Ok(0),
         EventCursor::END => Ok(view.conn.query_row("SELECT ifnull(max(upto), 0) FROM events", [], |row| row.get(0))?),
-        text => text.parse().map_err(|_| Fault::Data(format!("{text:?} is not an event cursor of this store"))),
+        text => text.parse().map_err(|_| Fault::InvalidCursor(text.to_owned())),
     }
 }
 

@@ -1,103 +1,78 @@
-//! `list`: lists tasks, one status after the other.
+//! `list`: lists the tasks that have one queue and status.
 
 use rusqlite::{OptionalExtension, Row, params};
 
 use super::inspect::read_failure;
 use super::workflows;
-use crate::store::listing::Position;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::task_format::{HEAD, Head, PARKED, head, status_code};
-use crate::store::{LOOKED_AT, TaskPage, TaskQuery};
-use crate::types::{Failure, ListOrder, Status, TaskSummary, Timestamp};
+use crate::store::{ListOrder, ListedTasks, MAX_SCAN, TaskQuery};
+use crate::types::{Failure, Status, TaskSummary, Timestamp};
 
 /// A payload of this size counts as another examined task, because SQLite reads all of it.
 const BYTES_PER_TASK: usize = 64 << 10;
 
-pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> Outcome<TaskPage> {
-    let mut place = Some(Position::of(query).ok_or_else(|| no_place(query))?);
-    let mut page = TaskPage { tasks: Vec::new(), next: None, now: view.now };
-    let mut budget = LOOKED_AT;
-    while let Some(at) = place {
-        if page.tasks.len() >= query.limit || budget == 0 {
-            page.next = Some(at.to_string());
-            break;
-        }
-        place = match walk(view, query, &at, &mut page, &mut budget)? {
-            Some(within) => Some(Position { status: at.status, within: Some(within.to_string()) }),
-            None => at.next(query),
-        };
-    }
-    Ok(page)
-}
-
-fn no_place(query: &TaskQuery) -> Fault {
-    Fault::Data(format!("{:?} is not a position of this listing", query.after))
-}
-
 /// A position among the tasks of one status.
 #[derive(Clone, Copy)]
-struct Within {
+struct Cursor {
     key: i64,
     seq: i64,
 }
 
-impl Within {
+impl Cursor {
     fn read(text: &str) -> Option<Self> {
         let (key, seq) = text.split_once(' ')?;
         Some(Self { key: key.parse().ok()?, seq: seq.parse().ok()? })
     }
 }
 
-impl std::fmt::Display for Within {
+impl std::fmt::Display for Cursor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.key, self.seq)
     }
 }
 
-/// Reads tasks of one status until the page is full. Returns the position to continue from.
-fn walk(
-    view: &View<'_>,
-    query: &TaskQuery,
-    place: &Position,
-    page: &mut TaskPage,
-    budget: &mut usize,
-) -> Outcome<Option<Within>> {
+/// Reads tasks until the page is full or [`MAX_SCAN`] were examined.
+pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> Outcome<ListedTasks> {
     let newest = query.order == ListOrder::NewestFirst;
     let first = if newest { i64::MAX } else { i64::MIN };
-    let mut last = match &place.within {
-        Some(within) => Within::read(within).ok_or_else(|| no_place(query))?,
-        None => Within { key: first, seq: first },
+    let mut last = match &query.after {
+        Some(cursor) => Cursor::read(cursor).ok_or_else(|| Fault::InvalidCursor(cursor.clone()))?,
+        None => Cursor { key: first, seq: first },
     };
-    let sql = statement(place.status, newest);
-    let mut statement = view.conn.prepare_cached(&sql)?;
+
+    let mut index = view.conn.prepare_cached(&statement(query.status, newest))?;
     let mut by_seq = view.conn.prepare_cached(concat!(
         "SELECT ",
         head!(),
         ", name, finished_at, requeues, payload FROM tasks WHERE seq = ?1"
     ))?;
-    let code = status_code(place.status);
     // One more than the limit, to find out whether there are more.
-    let limit = i64::try_from(*budget + 1).unwrap_or(i64::MAX);
-    let mut rows = statement.query(params![query.queue.as_str(), code, last.key, last.seq, limit])?;
+    let limit = i64::try_from(MAX_SCAN + 1).unwrap_or(i64::MAX);
+    let mut rows = index.query(params![query.queue.as_str(), status_code(query.status), last.key, last.seq, limit])?;
+
+    let mut page = ListedTasks { tasks: Vec::new(), next: None, now: view.now };
+    let mut examined = 0;
     while let Some(row) = rows.next()? {
-        if *budget == 0 || page.tasks.len() == query.limit {
-            return Ok(Some(last));
+        if examined >= MAX_SCAN || page.tasks.len() >= query.limit {
+            page.next = Some(last.to_string());
+            break;
         }
         let mut found = by_seq.query([row.get::<_, i64>(0)?])?;
         let Some(row) = found.next()? else { continue };
         let head = Head::read(row)?;
-        *budget = budget.saturating_sub(1 + payload(row)?.len() / BYTES_PER_TASK);
-        last = Within { key: head.place(), seq: head.seq };
+        examined += 1 + payload(row)?.len() / BYTES_PER_TASK;
+        last = Cursor { key: head.place(), seq: head.seq };
         if head.is_forgotten(view.now) {
             continue;
         }
         let task = summary(view, query, row, head)?;
-        if query.filter.fits(&task, view.now) {
+        if (query.predicate)(&task, view.now) {
             page.tasks.push(task);
         }
     }
-    Ok(None)
+    Ok(page)
 }
 
 /// Returns the query for one status. It reads only the index, and tasks are ordered by key.
@@ -120,9 +95,10 @@ fn statement(status: Status, newest: bool) -> String {
         Status::Running => part(&format!("seq {sign} ?4"), &format!("seq{order}")),
         Status::Queued => {
             // One bound of each part is the position itself, limited to that part. The index then serves both bounds.
-            let (ready_too, parked_too) = match newest {
-                true => (String::new(), format!("key >= {PARKED} AND ")),
-                false => (format!("key < {PARKED} AND "), String::new()),
+            let (ready_too, parked_too) = if newest {
+                (String::new(), format!("key >= {PARKED} AND "))
+            } else {
+                (format!("key < {PARKED} AND "), String::new())
             };
             let ready = part(&format!("{ready_too}(key, seq) {sign} (min(?3, {PARKED} - 1), ?4)"), &by);
             let parked = part(&format!("{parked_too}(key, seq) {sign} (max(?3, 0) | {PARKED}, ?4)"), &by);

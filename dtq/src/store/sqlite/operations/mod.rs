@@ -6,7 +6,6 @@ mod cancellations;
 mod claim;
 mod cleanup;
 pub(super) mod clock_steps;
-mod dead_letters;
 mod definitions;
 pub(super) mod deliveries;
 pub(super) mod enqueue;
@@ -43,12 +42,11 @@ use async_trait::async_trait;
 use super::SqliteStore;
 use crate::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancellationQuery,
-    Cancellations, Claim, ClaimReply, DeadLetterPage, DeadLetterQuery, DeclareReply, EndOnceRequest, EnqueueOutcome,
-    EventQuery, Heartbeat, History, LimitsDeclaration, LimitsRequest, Measurement, OnceState, PauseRequest,
-    PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome,
-    ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement, Signal, Store,
-    StoreInfo, StoreWarning, StoredPoints, TaskPage, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkerStore,
-    WorkflowStore,
+    Cancellations, Claim, ClaimReply, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery, Heartbeat, History,
+    LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState, PauseRequest, PruneReport, PruneRequest,
+    RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest,
+    ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement, Signal, Store, StoreInfo,
+    StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkerStore, WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
@@ -218,12 +216,8 @@ impl AdminStore for SqliteStore {
         self.read("queues", inspect::queues).await
     }
 
-    async fn list(&self, query: TaskQuery) -> Result<TaskPage> {
+    async fn list(&self, query: TaskQuery) -> Result<ListedTasks> {
         self.read("list", move |view| listing::list(view, &query)).await
-    }
-
-    async fn dead_letters(&self, query: DeadLetterQuery) -> Result<DeadLetterPage> {
-        self.read("dead_letters", move |view| dead_letters::list(view, &query)).await
     }
 
     async fn act(&self, mut request: ActionRequest) -> Result<Vec<ActionOutcome>> {

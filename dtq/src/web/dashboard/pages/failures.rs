@@ -8,9 +8,10 @@ use maud::{Markup, html};
 
 use crate::admin::diagnostics::Kind;
 use crate::admin::overview::{QueueState, read_each};
+use crate::admin::{ErrorGroup, TaskFilter};
 use crate::internal::phrases::{count, minute, number, percent, time_of_day};
 use crate::store::StoreError;
-use crate::types::{DeadLetter, ErrorGroup, SeriesSpan, Timestamp};
+use crate::types::{ErrorKind, SeriesSpan, Status, TaskSummary, Timestamp};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::forms::{Form, requeue_or_discard};
@@ -33,7 +34,8 @@ struct SameError<'a> {
     queue: &'a QueueState,
     /// The message, with `#` for each number.
     pattern: String,
-    latest: DeadLetter,
+    kind: ErrorKind,
+    latest: TaskSummary,
     /// When they failed, newest first.
     times: Vec<Timestamp>,
     last_hour: u64,
@@ -61,7 +63,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         @if shown < total {
             p.more {
                 "These rows have " (number(shown)) " of the newest dead letters. "
-                a href="tasks?filter=status:dead-letter" { "All " (number(total)) }
+                a href="tasks?filter=status:dead_lettered" { "All " (number(total)) }
             }
         }
     };
@@ -85,14 +87,23 @@ async fn errors_of<'a>(visit: &Visit, queue: &'a QueueState, most: usize) -> Res
     let mut letters = visit.client().queue(&queue.name).dead_letters().newest_first().list(most).await?;
     let is_all = letters.len() < most;
     // The buttons act on the dead letters until the time of the page.
-    letters.retain(|letter| letter.at <= visit.now());
+    letters.retain(|letter| letter.finished_at <= Some(visit.now()));
     let unread = if is_all { 0 } else { queue.stats.dead_letters.saturating_sub(letters.len() as u64) };
     let mut errors = BTreeMap::new();
     for letter in letters {
-        let (at, pattern) = (letter.at, ErrorGroup::shared(&letter.failure.message));
-        let error = errors.entry((letter.task.clone(), letter.failure.kind.as_str(), pattern.clone()));
-        let error =
-            error.or_insert(SameError { queue, pattern, latest: letter, times: Vec::new(), last_hour: 0, unread });
+        let (Some(at), Some(failure)) = (letter.finished_at, &letter.failure) else { continue };
+        let kind = failure.kind;
+        let pattern = ErrorGroup::pattern_of(&failure.message);
+        let error = errors.entry((letter.task.clone(), kind.as_str(), pattern.clone()));
+        let error = error.or_insert(SameError {
+            queue,
+            pattern,
+            kind,
+            latest: letter,
+            times: Vec::new(),
+            last_hour: 0,
+            unread,
+        });
         error.times.push(at);
         error.last_hour += u64::from(visit.now().since(at) <= HOUR);
     }
@@ -101,21 +112,22 @@ async fn errors_of<'a>(visit: &Visit, queue: &'a QueueState, most: usize) -> Res
 
 fn head(visit: &Visit, errors: &[SameError<'_>], total: u64) -> Markup {
     let recent: u64 = errors.iter().map(|error| error.last_hour).sum();
-    let (tone, headline, detail) = match errors.first().zip(errors.iter().map(|error| error.latest.at).max()) {
-        None if total == 0 => (Tone::Plain, "No dead letters.".into(), "They are kept for 30 days.".into()),
-        None => (Tone::Plain, format!("{}.", count(total, "dead letter")), String::new()),
-        Some((_, latest)) if recent == 0 => {
-            let older = format!("The latest of {} is from {}.", number(total), minute(latest, visit.now()));
-            (Tone::Plain, "No dead letters in the last hour.".into(), older)
-        }
-        Some((first, _)) => {
-            let alike = errors.iter().filter(|it| it.pattern == first.pattern && it.queue.name == first.queue.name);
-            let share = percent(alike.map(|error| error.last_hour).sum(), recent);
-            let at_least = if errors.iter().any(SameError::may_have_more_recent) { "At least " } else { "" };
-            let headline = format!("{at_least}{} in the last hour.", count(recent, "dead letter"));
-            (Tone::Bad, headline, format!("{share} % have the same error in {}.", first.queue.name))
-        }
-    };
+    let (tone, headline, detail) =
+        match errors.first().zip(errors.iter().filter_map(|error| error.latest.finished_at).max()) {
+            None if total == 0 => (Tone::Plain, "No dead letters.".into(), "They are kept for 30 days.".into()),
+            None => (Tone::Plain, format!("{}.", count(total, "dead letter")), String::new()),
+            Some((_, latest)) if recent == 0 => {
+                let older = format!("The latest of {} is from {}.", number(total), minute(latest, visit.now()));
+                (Tone::Plain, "No dead letters in the last hour.".into(), older)
+            }
+            Some((first, _)) => {
+                let alike = errors.iter().filter(|it| it.pattern == first.pattern && it.queue.name == first.queue.name);
+                let share = percent(alike.map(|error| error.last_hour).sum(), recent);
+                let at_least = if errors.iter().any(SameError::may_have_more_recent) { "At least " } else { "" };
+                let headline = format!("{at_least}{} in the last hour.", count(recent, "dead letter"));
+                (Tone::Bad, headline, format!("{share} % have the same error in {}.", first.queue.name))
+            }
+        };
     sentence(tone, &headline, &detail, html! {})
 }
 
@@ -148,10 +160,10 @@ impl SameError<'_> {
             (Cell::text(&letters).on_phones(""))
             (Cell::text(at_least(self.last_hour, self.may_have_more_recent())))
             (Cell::time(self.times.last().copied().filter(|_| self.unread == 0), visit.now()))
-            (Cell::time(Some(self.latest.at), visit.now()))
+            (Cell::time(self.latest.finished_at, visit.now()))
             td.n.key colspan="2" { (self.form(visit, &letters)) }
         };
-        let text = if self.pattern.is_empty() { self.latest.failure.kind.as_str() } else { &self.pattern };
+        let text = if self.pattern.is_empty() { self.kind.as_str() } else { &self.pattern };
         let error = html! { a.error href=(link) title=(text) { code { (text) } } (chart) };
         row(Row::TEXT, html! { a href=(link) { (self.latest.task) } small { (self.queue.name) } }, error, cells)
     }
@@ -165,9 +177,16 @@ impl SameError<'_> {
         if visit.findings_of(queue).any(|finding| finding.kind == Kind::Failing) {
             effect += &format!(" {queue} is still failing.");
         }
-        let form = Form::bulk(visit, &format!("queue:{queue} task:{task}"), most, queue.as_str()).class("plain");
+        let filter = TaskFilter {
+            queue: vec![queue.clone()],
+            status: vec![Status::DeadLettered],
+            task: Some(task.clone()),
+            error_kind: Some(self.kind),
+            error_pattern: Some(self.pattern.clone()),
+            ..TaskFilter::default()
+        };
         requeue_or_discard(
-            form.hidden("kind", self.latest.failure.kind).hidden("pattern", &self.pattern),
+            Form::bulk(visit, &filter.to_string(), most, queue.as_str()).class("plain"),
             letters,
             &effect,
         )

@@ -44,7 +44,7 @@ fn problems(visit: &Visit) -> Markup {
             @if index == 0 { (findings::headline(visit, finding, buttons)) } @else { (findings::line(visit, finding, buttons)) }
         }
         @if shown < all.len() {
-            p.more { a href=(visit.link_with("problems", "all")) { (count((all.len() - shown) as u64, "more problem")) } }
+            p.more { a href=(visit.link_with(&[("problems", "all")])) { (count((all.len() - shown) as u64, "more problem")) } }
         }
     }
 }
@@ -89,7 +89,7 @@ async fn queues(visit: &Visit, span: SeriesSpan) -> Result<Markup, StoreError> {
     Ok(html! {
         (timeline.table("Queue", heads(&["Per min", "Queued", "Oldest", "Running", "Retrying", "Dead letters"]), rows))
         @if hidden > 0 {
-            p.more { a href=(visit.link_with("queues", "all")) { (count(hidden as u64, "more queue")) } }
+            p.more { a href=(visit.link_with(&[("queues", "all")])) { (count(hidden as u64, "more queue")) } }
         }
     })
 }

@@ -93,8 +93,7 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
 fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {
     let (name, tasks) = (queue.name.as_str(), count(queue.stats.backlog(), "task"));
     let effect = format!("Cancels {tasks}, enqueued until {}. Running tasks continue.", time_of_day(visit.now()));
-    let form =
-        Form::bulk(visit, &format!("queue:{name} status:queued,delayed,retrying,waiting"), queue.stats.backlog(), name);
+    let form = Form::bulk(visit, &format!("queue:{name} status:backlog"), queue.stats.backlog(), name);
     form.ask("Purge", &effect, &[("cancel", &format!("Purge {name}"))])
 }
 
@@ -167,7 +166,7 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
     let down = Series::counts("failed for good", timeline.values(points, |point| point.counts.failed));
     let dead_letters = Chart {
         unit: &per_step,
-        status: Some("dead-letter"),
+        status: Some("dead_lettered"),
         note: format!("{} in total", count(stats.dead_letters, "dead letter")),
         ..Chart::new(Row::DEEP, "Failed for good", Bars { down, ..Bars::default() }, last.failed)
     };

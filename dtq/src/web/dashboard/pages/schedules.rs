@@ -42,7 +42,7 @@ pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, Ht
     let main = html! {
         (head(&visit))
         @if !schedules.is_empty() { (table) }
-        @if end < schedules.len() { p.more { a href=(visit.link_with("after", &end.to_string())) { "Next " (ROWS) } } }
+        @if end < schedules.len() { p.more { a href=(visit.link_with(&[("after", &end.to_string())])) { "Next " (ROWS) } } }
     };
     Ok(Page::new("Schedules", "Schedules", main))
 }

@@ -3,10 +3,10 @@
 use axum::response::{IntoResponse, Redirect, Response};
 
 use super::tasks::table;
+use crate::admin::TaskFilter;
 use crate::admin::overview::read_each;
 use crate::types::{MAX_KEY_LEN, TaskId, TaskSummary};
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
-use crate::web::dashboard::filter::Filter;
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
@@ -40,7 +40,7 @@ fn link_by_name(visit: &Visit, text: &str) -> Option<String> {
 
 /// Returns the tasks of all queues that have this text as their idempotency key.
 async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
-    let is_filter = Filter::parse(text, visit.now()).is_ok_and(|filter| filter.tasks.text.is_none());
+    let is_filter = text.parse::<TaskFilter>().is_ok_and(|filter| !filter.reveals_payloads());
     // Keys are built from arguments, which a reader could guess.
     if !visit.operates() || is_filter || text.len() > MAX_KEY_LEN {
         return Ok(Vec::new());
@@ -57,5 +57,5 @@ async fn list(visit: &Visit, ids: &[TaskId]) -> Result<Page, HttpError> {
     for id in ids {
         tasks.extend(client.get(id).await?.as_ref().map(TaskSummary::from));
     }
-    Ok(Page { is_live: false, ..Page::new("Tasks", "Tasks with this key", table(visit, &tasks, None)) })
+    Ok(Page { is_live: false, ..Page::new("Tasks", "Tasks with this key", table(visit, &tasks)) })
 }

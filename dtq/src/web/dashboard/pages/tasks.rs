@@ -1,22 +1,30 @@
 //! Tasks: which tasks match a filter?
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 
+use crate::admin::bulk::Action;
+use crate::admin::overview::QueueState;
+use crate::admin::scan::Scan;
+use crate::admin::{TaskFilter, TaskPage};
 use crate::internal::phrases::{count, minute, number, time_of_day};
-use crate::types::{QueueName, Status, TaskFilter, TaskSummary, attempt_limit};
-use crate::web::api::lists::of_list;
-use crate::web::dashboard::fields::{parse, queue_link, task_link, tasks_link};
-use crate::web::dashboard::filter::{COUNTED, Filter, tasks_with};
+use crate::types::{QueueName, Status, TaskSummary, attempt_limit};
+use crate::web::dashboard::fields::{parse_filter, queue_link, task_link, tasks_link};
 use crate::web::dashboard::forms::{Form, requeue_or_discard};
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, excerpt, heads, status, status_word};
+use crate::web::dashboard::parts::{Cell, excerpt, heads, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
 const ROWS: usize = 50;
 
-/// The number of store calls for one page. Each examines up to 1,000 tasks.
-const CALLS: usize = 25;
+/// The filter of the page when the visitor has not given one.
+const DEFAULT_FILTER: &str = "status:unfinished,dead_lettered";
+
+/// The statuses whose current numbers the store knows.
+const COUNTED: [Status; 6] =
+    [Status::Running, Status::Retrying, Status::Queued, Status::Delayed, Status::Waiting, Status::DeadLettered];
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     matching(&visit).await.or_else(|error| {
@@ -26,59 +34,54 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     })
 }
 
-async fn matching(visit: &Visit) -> Result<Page, HttpError> {
-    let filter = Filter::parse(visit.fields.text("filter"), visit.now())?;
-    if filter.tasks.text.is_some() && !visit.operates() {
-        return Err(HttpError::forbidden("A search in payloads needs the role operate. Use queue:, status: or task:."));
-    }
-    if let Some(queue) = filter.queues.iter().find(|name| visit.queue(name).is_none()) {
-        return Err(HttpError::not_found(format!("there is no readable queue {queue}")));
-    }
-    let scans = visit.overview().store.product != "SQLite" && filter.statuses.iter().any(|it| !COUNTED.contains(it));
-    let found = if scans && visit.fields.get("scan").is_none() {
-        let link = visit.link_with("scan", "yes");
-        html! { p.more { "The server has no list of finished tasks. " a href=(link) { "Search all keys" } } }
-    } else {
-        let _alone = if scans { Some(visit.site.reads_much.lock().await) } else { None };
-        let (tasks, next) = list(visit, &filter).await?;
-        table(visit, &tasks, next)
-    };
-    let main = html! { (filter_form(visit, html! { (buttons(visit, &filter)) (counts(visit, &filter)) })) (found) };
-    // A search runs only when a person asks for it.
-    Ok(Page { is_live: !scans && filter.tasks == TaskFilter::default(), ..Page::new("Tasks", "Tasks", main) })
+fn filter_text(visit: &Visit) -> &str {
+    visit.fields.get("filter").unwrap_or(DEFAULT_FILTER)
 }
 
-/// Lists one status after the other, queue by queue. Also returns the field `after` of the next page: the index of the status,
-/// the queue, and the position in its list.
-async fn list(visit: &Visit, filter: &Filter) -> Result<(Vec<TaskSummary>, Option<String>), HttpError> {
-    let mut after = visit.fields.get("after").unwrap_or("0").splitn(3, ' ');
-    let start: (usize, &str) = (parse("after", after.next().unwrap_or_default())?, after.next().unwrap_or_default());
-    let position_at_start = after.next().filter(|position| !position.is_empty());
-    let (mut tasks, mut calls) = (Vec::new(), 0);
-    for (index, &status) in filter.statuses.iter().enumerate() {
-        for queue in filter.select(visit.overview()) {
-            let reached = (index, queue.name.as_str());
-            if reached < start || tasks_with(status, &queue.stats) == 0 {
-                continue;
-            }
-            let list = visit.client().queue(&queue.name).tasks().status(status).matching(filter.tasks.clone());
-            let list = if status.is_terminal() { list.newest_first() } else { list };
-            let mut position = position_at_start.filter(|_| reached == start).map(str::to_owned);
-            loop {
-                if tasks.len() >= ROWS || calls == CALLS {
-                    return Ok((tasks, Some(format!("{index} {} {}", queue.name, position.unwrap_or_default()))));
-                }
-                let page = list.page(position.clone(), ROWS - tasks.len()).await;
-                let page = page.map_err(|error| of_list(error, position.as_ref()))?;
-                tasks.extend(page.tasks);
-                (position, calls) = (page.next, calls + 1);
-                if position.is_none() {
-                    break;
-                }
-            }
-        }
+async fn matching(visit: &Visit) -> Result<Page, HttpError> {
+    let filter = parse_filter(filter_text(visit))?;
+    if filter.reveals_payloads() && !visit.operates() {
+        let remedy = "Use error_contains: or task: instead.";
+        return Err(HttpError::forbidden(format!("A search in payloads needs the operate role. {remedy}")));
     }
-    Ok((tasks, None))
+    if let Some(queue) = filter.queue.iter().find(|name| visit.queue(name).is_none()) {
+        return Err(HttpError::not_found(format!("there is no readable queue {queue}")));
+    }
+
+    let may_scan = visit.fields.get("scan").is_some();
+    let page = list(visit, &filter, may_scan).await?;
+    let main = html! {
+        (filter_form(visit, html! { (buttons(visit, &filter)) (counts(visit, &filter)) }))
+        (table(visit, &page.tasks))
+        (footer(visit, &page))
+    };
+    // A search runs only when a person asks for it.
+    Ok(Page { is_live: !may_scan && !has_conditions(&filter), ..Page::new("Tasks", "Tasks", main) })
+}
+
+/// Returns true if the filter selects by more than queue and status.
+fn has_conditions(filter: &TaskFilter) -> bool {
+    TaskFilter { queue: Vec::new(), status: Vec::new(), ..filter.clone() } != TaskFilter::default()
+}
+
+/// Returns the readable queues that the filter selects.
+fn queues<'a>(visit: &'a Visit, filter: &'a TaskFilter) -> impl Iterator<Item = &'a QueueState> {
+    visit.overview().queues.iter().filter(|queue| filter.queue.is_empty() || filter.queue.contains(&queue.name))
+}
+
+/// Reads a page of tasks. Unless `may_scan` is set, it ends where Redis would have to scan all of its keys.
+async fn list(visit: &Visit, filter: &TaskFilter, may_scan: bool) -> Result<TaskPage, HttpError> {
+    let counts: BTreeMap<_, _> = queues(visit, filter).map(|queue| (queue.name.clone(), queue.stats)).collect();
+    if counts.is_empty() {
+        return Ok(TaskPage { tasks: Vec::new(), next: None, incomplete: false });
+    }
+
+    let tasks = visit.client().tasks_matching(TaskFilter { queue: counts.keys().cloned().collect(), ..filter.clone() });
+    let mut scan = Scan::start(&tasks, None).await?.with_counts(counts).latest_finished_first();
+    if !may_scan {
+        scan = scan.index_only();
+    }
+    Ok(scan.resume(visit.fields.get("after"))?.page(ROWS).await?)
 }
 
 fn filter_form(visit: &Visit, rest: Markup) -> Markup {
@@ -86,57 +89,73 @@ fn filter_form(visit: &Visit, rest: Markup) -> Markup {
         div.filter {
             label for="filter" { "Filter" }
             form action="search" {
-                input #filter name="q" value=(visit.fields.text("filter")) autocomplete="off" autocapitalize="off"
-                    placeholder="such as: queue:high status:running task:charge older:1h";
+                input #filter name="q" value=(filter_text(visit)) autocomplete="off" autocapitalize="off"
+                    placeholder="such as: queue:high status:running task:charge enqueued_before:1h";
             }
             (rest)
         }
     }
 }
 
-fn total(visit: &Visit, filter: &Filter, status: Status) -> u64 {
-    filter.select(visit.overview()).iter().map(|queue| tasks_with(status, &queue.stats)).sum()
+/// Returns how many tasks with these statuses the selected queues have at most.
+fn total(visit: &Visit, filter: &TaskFilter, statuses: &[Status]) -> u64 {
+    queues(visit, filter).flat_map(|queue| statuses.iter().map(|&status| queue.stats.at_most(status))).sum()
 }
 
-fn buttons(visit: &Visit, filter: &Filter) -> Markup {
-    let most = |fits: fn(Status) -> bool| -> u64 {
-        filter.statuses.iter().filter(|status| fits(**status)).map(|status| total(visit, filter, *status)).sum()
-    };
-    let (unfinished, dead) = (most(|status| !status.is_terminal()), most(|status| status == Status::DeadLettered));
-    let queues = filter.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
-    let queues = if queues.is_empty() { "all queues" } else { &queues };
-    let form = |tasks| Form::bulk(visit, visit.fields.text("filter"), tasks, queues);
-    let effect = |tasks, noun| {
-        let which = if filter.tasks == TaskFilter::default() { "" } else { "Those that match the filter, of " };
-        format!("{which}{} in {queues}, until {}.", count(tasks, noun), time_of_day(visit.now()))
-    };
-    let on_selected = [("requeue", "Requeue selected"), ("cancel", "Cancel selected")];
+fn buttons(visit: &Visit, filter: &TaskFilter) -> Markup {
+    let on_selected = [("requeue", "Requeue selected"), ("run-now", "Run selected now"), ("cancel", "Cancel selected")];
     html! {
         div.actions {
-            @if unfinished > 0 {
-                (form(unfinished).ask("Cancel all", &effect(unfinished, "unfinished task"), &[("cancel", "Cancel all")]))
-            }
-            @if dead > 0 { (requeue_or_discard(form(dead), "all", &effect(dead, "dead letter"))) }
+            @for action in [Action::Cancel, Action::RunNow, Action::Requeue] { (bulk_button(visit, filter, action)) }
             (Form::new(visit).id("selected").ask("Selected", "The tasks that are selected in the list.", &on_selected))
         }
     }
 }
 
+/// Returns the button that applies an action to the matching tasks, unless none of them has a suitable status.
+fn bulk_button(visit: &Visit, filter: &TaskFilter, action: Action) -> Markup {
+    // Cancelled, expired and failed tasks are requeued only if the filter names them.
+    let selected = if filter.status.is_empty() { &COUNTED[..] } else { &filter.status };
+    let status: Vec<_> = selected.iter().copied().filter(|status| action.statuses().contains(status)).collect();
+    let tasks = total(visit, filter, &status);
+    if tasks == 0 {
+        return html! {};
+    }
+
+    let names = filter.queue.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
+    let names = if names.is_empty() { "all queues" } else { &names };
+    let effect = |noun| {
+        let which = if has_conditions(filter) { "Those that match the filter, of " } else { "" };
+        format!("{which}{} in {names}, until {}.", count(tasks, noun), time_of_day(visit.now()))
+    };
+    let is_dead_letters = status == [Status::DeadLettered];
+    let form = Form::bulk(visit, &TaskFilter { status, ..filter.clone() }.to_string(), tasks, names);
+    let (label, effect) = match action {
+        Action::Cancel => ("Cancel all", effect("unfinished task")),
+        Action::RunNow => ("Run all now", effect("delayed or retrying task")),
+        _ if is_dead_letters => return requeue_or_discard(form, "all", &effect("dead letter")),
+        _ => {
+            ("Requeue all", format!("All matching tasks in {names} that finished until {}.", time_of_day(visit.now())))
+        }
+    };
+    form.ask(label, &effect, &[(action.name(), label)])
+}
+
 /// Returns the numbers of tasks by status. Each is a link that narrows the filter.
-fn counts(visit: &Visit, filter: &Filter) -> Markup {
-    let words = visit.fields.text("filter").split_whitespace().filter(|word| !word.starts_with("status:"));
-    let rest: String = words.map(|word| format!("{word} ")).collect();
-    let link = |status| tasks_link(&format!("{rest}status:{}", status_word(status)));
+fn counts(visit: &Visit, filter: &TaskFilter) -> Markup {
+    let link = |status| tasks_link(&TaskFilter { status: vec![status], ..filter.clone() }.to_string());
     html! {
-        span { @if filter.queues.is_empty() { "In all queues" } @else { "In these queues" } }
+        span { @if filter.queue.is_empty() { "In all queues" } @else { "In these queues" } }
         p {
-            @for it in COUNTED { a href=(link(it)) { (status(it)) " " (number(total(visit, filter, it))) } }
-            @for it in [Status::Succeeded, Status::Cancelled] { a href=(link(it)) { (status(it)) } }
+            @for counted in COUNTED {
+                a href=(link(counted)) { (status(counted)) " " (number(total(visit, filter, &[counted]))) }
+            }
+            @for finished in [Status::Succeeded, Status::Cancelled] { a href=(link(finished)) { (status(finished)) } }
         }
     }
 }
 
-pub(super) fn table(visit: &Visit, tasks: &[TaskSummary], next: Option<String>) -> Markup {
+pub(super) fn table(visit: &Visit, tasks: &[TaskSummary]) -> Markup {
     html! {
         @if !tasks.is_empty() {
             table.tasks {
@@ -144,11 +163,20 @@ pub(super) fn table(visit: &Visit, tasks: &[TaskSummary], next: Option<String>) 
                 tbody { @for task in tasks { (task_row(visit, task)) } }
             }
         }
+    }
+}
+
+/// Returns the link to the next page, or says why there is none.
+fn footer(visit: &Visit, page: &TaskPage) -> Markup {
+    html! {
         p.more {
-            @match next.map(|next| visit.link_with("after", &next)) {
-                Some(link) if tasks.len() >= ROWS => a href=(link) { "Next " (ROWS) },
-                Some(link) => { "Not all tasks were examined. " a href=(link) { "Continue the search" } },
-                None if tasks.is_empty() => "No task matches. Succeeded and cancelled tasks are listed only with their status.",
+            @match &page.next {
+                Some(next) if page.incomplete => {
+                    "The search is incomplete, and more tasks may match. "
+                    a href=(visit.link_with(&[("after", next), ("scan", "yes")])) { "Continue the search" }
+                },
+                Some(next) => a href=(visit.link_with(&[("after", next)])) { "Next " (ROWS) },
+                None if page.tasks.is_empty() => "No task matches.",
                 None => {},
             }
         }
@@ -156,7 +184,8 @@ pub(super) fn table(visit: &Visit, tasks: &[TaskSummary], next: Option<String>) 
 }
 
 fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
-    let has_started = task.attempt > 1 || !matches!(task.status, Status::Queued | Status::Delayed | Status::Expired);
+    let has_started = task.attempt > 1
+        || !matches!(task.status, Status::Queued | Status::Delayed | Status::Waiting | Status::Expired);
     let limit = attempt_limit(task.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
     html! {
         tr {

@@ -3,13 +3,12 @@
 -- ARGV   1 status: queued, running, delayed, retrying, waiting or dead_lettered, 2 the position in the last reply, or empty,
 --        3 maximum number of tasks to examine, 4 `newest` to start with the newest
 -- Reply  time of the store, position to continue from (empty at the end), then for each task: id, its position,
---        summary (see summary.lua)
+--        summary (see ../task.lua)
 --
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
 
 local queue = require('queue')
 local ready = require('ready')
-local summary = require('summary')
 local task = require('task')
 
 -- Reads the entries of a stream between two ids, in growing pages. Stops if `visit` returns nil or too many bytes were
@@ -55,33 +54,33 @@ local function each_running(stream, low, high, is_newest, visit)
 end
 
 -- Lists ready or running tasks of one stream.
-local function list_stream(q, c, priority, from)
+local function list_stream(q, listing, priority, from)
   local stream = q.root .. 'p' .. priority
   local low, high = '-', '+'
-  if from and c.is_newest then high = '(' .. from elseif from then low = '(' .. from end
-  local each = c.status == 'running' and each_running or each_entry
-  return each(stream, low, high, c.is_newest, function(id, fields)
-    if c.left == 0 then return nil end
+  if from and listing.is_newest then high = '(' .. from elseif from then low = '(' .. from end
+  local each = listing.status == 'running' and each_running or each_entry
+  return each(stream, low, high, listing.is_newest, function(id, fields)
+    if listing.left == 0 then return nil end
     local entry = priority .. '-' .. id
-    c.left, c.reached = c.left - 1, entry
+    listing.left, listing.reached = listing.left - 1, entry
     if not fields then return 0 end -- The entry was deleted by hand.
-    if c.status == 'running' or not ready.holder(q, entry) then
+    if listing.status == 'running' or not ready.holder(q, entry) then
       local it = task.load(q, entry, fields)
-      it.status = c.status
-      c.add(it)
+      it.status = listing.status
+      listing.add(it.id, task.summary(it))
     end
     return #fields[2]
   end)
 end
 
-local function list_streams(q, c, cursor)
+local function list_streams(q, listing, cursor)
   local priority, from = string.match(cursor, '^(%d+)%-(.+)$')
   local first, last, step = ready.SUSPECTS, 0, -1
-  if c.is_newest then first, last, step = 0, ready.SUSPECTS, 1 end
+  if listing.is_newest then first, last, step = 0, ready.SUSPECTS, 1 end
   local existing = redis.call('GET', q.root .. 'priorities')
   for p = tonumber(priority) or first, last, step do
     local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. p .. ' ', 1, true)
-    if may_exist and not list_stream(q, c, p, tostring(p) == priority and from or nil) then return false end
+    if may_exist and not list_stream(q, listing, p, tostring(p) == priority and from or nil) then return false end
   end
   return true
 end
@@ -98,47 +97,54 @@ local function rank(q, time, member, after)
   return low
 end
 
-local function list_due(q, c, cursor)
+local function list_due(q, listing, cursor)
   local time, member = string.match(cursor, '^(%S+) (%S+)$')
   local total, at, bytes = redis.call('ZCARD', q.root .. 'due'), 0, 0
-  if c.is_newest then at = total - 1 end
-  if time then at = c.is_newest and rank(q, time, member, false) - 1 or rank(q, time, member, true) end
+  if listing.is_newest then at = total - 1 end
+  if time then at = listing.is_newest and rank(q, time, member, false) - 1 or rank(q, time, member, true) end
   while at >= 0 and at < total do
-    if c.left == 0 or bytes > ready.BYTES then return false end
+    if listing.left == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
-    c.left, c.reached = c.left - 1, found[2] .. ' ' .. found[1]
+    listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
     local it = not string.find(found[1], '^[@~]') and task.find_unfinished(q, found[1])
     if it then bytes = bytes + #it.payload end
-    if it and it.status == c.status then c.add(it) end
-    at = at + (c.is_newest and -1 or 1)
+    if it and it.status == listing.status then listing.add(it.id, task.summary(it)) end
+    at = at + (listing.is_newest and -1 or 1)
   end
   return true
 end
 
-local function list_dead(q, c, cursor)
-  local low, high = '-', '+'
-  if cursor ~= '' and c.is_newest then high = '(' .. cursor elseif cursor ~= '' then low = '(' .. cursor end
-  return each_entry(q.root .. 'dead', low, high, c.is_newest, function(place, fields)
-    if c.left == 0 then return nil end
-    local it = task.find(q, fields[2])
-    c.left, c.reached = c.left - 1, place
-    if it and it.record.dead == place then c.add(it) end
-    return it and #it.payload or 0
+-- Lists dead letters. Those whose retention is over remain in the stream until a claim trims it.
+local function list_dead(q, listing, cursor)
+  local oldest = math.max(0, q.now - task.DEAD_LETTER_RETENTION + 1)
+  local low = string.format('%d', oldest)
+  local high = '+'
+  if cursor ~= '' and listing.is_newest then
+    high = '(' .. cursor
+  elseif cursor ~= '' and tonumber(string.match(cursor, '^%d+')) >= oldest then
+    low = '(' .. cursor
+  end
+
+  return each_entry(q.root .. 'dead', low, high, listing.is_newest, function(entry, fields)
+    if listing.left == 0 then return nil end
+    listing.left, listing.reached = listing.left - 1, entry
+    listing.add(fields[2], fields[4])
+    return #fields[4]
   end)
 end
 
 return function(KEYS, ARGV)
   local q, status, cursor = queue.open(KEYS[1]), ARGV[1], ARGV[2]
   local reply = { q.now, '' }
-  local c = { status = status, left = tonumber(ARGV[3]), is_newest = ARGV[4] == 'newest', reached = cursor }
-  function c.add(it)
-    reply[#reply + 1] = it.id
-    reply[#reply + 1] = c.reached
-    reply[#reply + 1] = summary(it)
+  local listing = { status = status, left = tonumber(ARGV[3]), is_newest = ARGV[4] == 'newest', reached = cursor }
+  function listing.add(id, summary)
+    reply[#reply + 1] = id
+    reply[#reply + 1] = listing.reached
+    reply[#reply + 1] = summary
   end
   local list = list_streams
   if status == 'dead_lettered' then list = list_dead end
   if status == 'delayed' or status == 'retrying' or status == 'waiting' then list = list_due end
-  if not list(q, c, cursor) then reply[2] = c.reached end
+  if not list(q, listing, cursor) then reply[2] = listing.reached end
   return reply
 end

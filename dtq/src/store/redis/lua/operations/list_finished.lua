@@ -1,11 +1,10 @@
 -- list_finished.lua: lists finished tasks of one key.
 -- KEYS   1 root
 -- ARGV   1 status, 2 key (`done:..`, see task.lua), 3 cursor of HSCAN
--- Reply  time of the store, next cursor, then for each task: id, empty, summary (see summary.lua)
+-- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../task.lua)
 
 local queue = require('queue')
 local ready = require('ready')
-local summary = require('summary')
 local task = require('task')
 
 return function(KEYS, ARGV)
@@ -18,7 +17,7 @@ return function(KEYS, ARGV)
     if not it or it.status ~= status then return end
     reply[#reply + 1] = id
     reply[#reply + 1] = ''
-    reply[#reply + 1] = summary(it)
+    reply[#reply + 1] = task.summary(it)
   end
 
   local id = string.match(key, ':done:(%d%-%d+%-%d+)$')

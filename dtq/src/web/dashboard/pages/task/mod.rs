@@ -10,6 +10,7 @@ use bytes::Bytes;
 use maud::{Markup, html};
 
 use super::activity::describe;
+use crate::admin::bulk::Action;
 use crate::internal::phrases::{count, duration, minute, number, time_of_day};
 use crate::internal::times::absolute;
 use crate::store::StoreError;
@@ -110,6 +111,7 @@ fn buttons(visit: &Visit, task: &Record) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
     html! {
         @if !task.status.is_terminal() {
+            @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
             (form().ask("Cancel", "The task does not start again. A running attempt is asked to end.", &[("cancel", "Cancel task")]))
         } @else if task.status != Status::Succeeded {
             (form().button("requeue", "Requeue"))

@@ -1,0 +1,186 @@
+//! Actions on tasks that are selected by id.
+
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+
+use super::key_arguments;
+use crate::client::Client;
+use crate::client::validation::{TOO_DEEP, is_too_deep};
+use crate::store::{ActionOutcome, ActionRequest, RequeueFrom, StoreError, TaskAction};
+use crate::types::TaskId;
+
+/// An error of a requeue by id. What was done before the error stays done and is in the audit log.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequeueError {
+    /// The new arguments are not JSON.
+    #[error("the new arguments are not JSON: {0}")]
+    NotJson(String),
+    /// The new arguments are too large.
+    #[error("the new arguments take {size} bytes, the limit is {limit} (ClientLimits::max_payload)")]
+    TooLarge {
+        /// Bytes.
+        size: usize,
+        /// Bytes.
+        limit: usize,
+    },
+    /// The new arguments cannot be decoded.
+    #[error("the new arguments cannot be used: {TOO_DEEP}")]
+    TooDeep,
+    /// The new arguments would give the task another idempotency key, unique key or group.
+    #[error(
+        "task {id} was not requeued: its {part} is built from the argument `{argument}`, so that argument cannot change; \
+         enqueue a new task with these arguments instead"
+    )]
+    ChangesKey {
+        /// The task.
+        id: TaskId,
+        /// What would change: `idempotency key`, `unique key` or `group`.
+        part: &'static str,
+        /// The name of the argument that differs.
+        argument: String,
+    },
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// A request to requeue finished tasks: see [`Client::requeue`].
+#[derive(Debug, Clone)]
+#[must_use = "nothing is requeued before `send`"]
+pub struct Requeue {
+    client: Client,
+    ids: Vec<TaskId>,
+    from: RequeueFrom,
+    payload: Option<Bytes>,
+}
+
+impl Requeue {
+    /// Replaces the arguments with a JSON object by argument name, which is stored byte for byte. Only the worker
+    /// checks whether the arguments fit the task function. The command `requeue ID --arguments` of a program
+    /// that has the task function checks them first.
+    ///
+    /// The task keeps its keys and its group, so the arguments in their templates must stay the same:
+    /// [`RequeueError::ChangesKey`].
+    pub fn arguments(mut self, json: impl Into<Bytes>) -> Self {
+        self.payload = Some(json.into());
+        self
+    }
+
+    /// Also requeues tasks that succeeded. They run again, and their result is deleted.
+    pub fn even_succeeded(mut self) -> Self {
+        self.from = RequeueFrom::Finished;
+        self
+    }
+
+    /// Requeues the tasks, and returns the outcome of each in the order of the ids.
+    ///
+    /// # Errors
+    /// Returns an error when the new arguments are invalid (then nothing is requeued), or when the store fails.
+    pub async fn send(self, reason: impl Into<String>) -> Result<Vec<ActionOutcome>, RequeueError> {
+        if let Some(payload) = &self.payload {
+            self.client.check_arguments(payload)?;
+            for id in &self.ids {
+                if let Some(task) = self.client.get(id).await? {
+                    key_arguments::check_unchanged(&self.client, &task, payload).await?;
+                }
+            }
+        }
+        let action = TaskAction::Requeue { from: self.from, payload: self.payload };
+        Ok(self.client.act_on_ids(&self.ids, &action, &reason.into()).await?)
+    }
+}
+
+impl Client {
+    /// Requeues finished tasks that did not succeed: dead letters, discarded ones included, and failed, cancelled and
+    /// expired tasks whose record is still kept.
+    ///
+    /// Each task goes to the end of its priority and starts again with attempt 1, all its attempts and its full time to
+    /// live. It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose
+    /// unique key another task holds is not requeued: [`ActionOutcome::KeyHeld`] names the other task.
+    ///
+    /// ```
+    /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
+    /// let outcomes = client.requeue([id]).arguments(r#"{"order": 17, "cents": 500}"#).send("amount corrected").await?;
+    /// println!("{}", outcomes[0]);
+    /// # Ok(()) }
+    /// ```
+    pub fn requeue(&self, ids: impl IntoIterator<Item = TaskId>) -> Requeue {
+        let ids = ids.into_iter().collect();
+        Requeue { client: self.clone(), ids, from: RequeueFrom::Unsuccessful, payload: None }
+    }
+
+    /// Queues a delayed or retrying task now, instead of at its due time. A retrying task starts its next attempt.
+    ///
+    /// Pauses and limits still apply. For any other status the outcome is [`ActionOutcome::InvalidStatus`]: send a waiting
+    /// workflow a signal instead, and [requeue](Client::requeue) a finished task.
+    pub async fn run_now(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
+        self.act_on(id, TaskAction::RunNow, reason).await
+    }
+
+    /// Removes a dead letter from the list of dead letters. The record is kept until the retention of the dead letter
+    /// ends, with [`discarded_at`](crate::types::Record::discarded_at). [`Client::requeue`] still works.
+    pub async fn discard(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
+        self.act_on(id, TaskAction::Discard, reason).await
+    }
+
+    /// Deletes a dead letter and its record.
+    pub async fn purge_dead_letter(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
+        self.act_on(id, TaskAction::Purge, reason).await
+    }
+
+    pub(crate) async fn act_on(
+        &self,
+        id: &TaskId,
+        action: TaskAction,
+        reason: impl Into<String>,
+    ) -> Result<ActionOutcome, StoreError> {
+        let outcomes = self.act_on_ids(std::slice::from_ref(id), &action, &reason.into()).await?;
+        Ok(outcomes.into_iter().next().unwrap_or(ActionOutcome::NotFound))
+    }
+
+    /// Applies an action to tasks, queue by queue. Returns the outcomes in the order of the ids.
+    pub(crate) async fn act_on_ids(
+        &self,
+        ids: &[TaskId],
+        action: &TaskAction,
+        reason: &str,
+    ) -> Result<Vec<ActionOutcome>, StoreError> {
+        let mut outcomes = vec![ActionOutcome::NotFound; ids.len()];
+        let mut indexes: Vec<usize> = (0..ids.len()).collect();
+        indexes.sort_by_key(|&index| ids[index].queue());
+        for indexes in indexes.chunk_by(|&a, &b| ids[a].queue() == ids[b].queue()) {
+            let first = &ids[indexes[0]];
+            let request = ActionRequest {
+                queue: first.queue().clone(),
+                targets: indexes.iter().map(|&index| ids[index].clone().into()).collect(),
+                action: action.clone(),
+                description: if indexes.len() == 1 {
+                    first.to_string()
+                } else {
+                    format!("{} tasks by id", indexes.len())
+                },
+                by: self.by(reason),
+            };
+            for (&index, outcome) in indexes.iter().zip(self.store().act(request).await?) {
+                outcomes[index] = outcome;
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Checks arguments that were given as JSON text.
+    fn check_arguments(&self, payload: &Bytes) -> Result<(), RequeueError> {
+        let limit = self.limits().max_payload;
+        if payload.len() > limit {
+            return Err(RequeueError::TooLarge { size: payload.len(), limit });
+        }
+        if is_too_deep(payload) {
+            return Err(RequeueError::TooDeep);
+        }
+        match serde_json::from_slice::<IgnoredAny>(payload) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(RequeueError::NotJson(error.to_string())),
+        }
+    }
+}

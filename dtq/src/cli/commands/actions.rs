@@ -1,0 +1,308 @@
+//! The commands that apply an action to tasks: `cancel`, `run-now`, `requeue`, `queue purge`, and those of `dlq`.
+
+use clap::{ArgGroup, Args};
+use serde::Serialize;
+
+use crate::admin::bulk::{Action, BulkAction, Preview};
+use crate::admin::views::{self, ActionView, BulkReportView};
+use crate::admin::{ActionOutcome, BulkError, BulkReport, RequeueError, TaskFilter};
+use crate::cli::confirm::Consent;
+use crate::cli::failure::{Done, Failure, exit};
+use crate::cli::filter::FilterArgs;
+use crate::cli::output::note;
+use crate::cli::progress::with_progress;
+use crate::cli::session::Session;
+use crate::internal::phrases::count;
+use crate::types::{QueueName, Status, TaskId};
+
+/// The number of error groups that a confirmation shows.
+const SHOWN_ERRORS: usize = 5;
+
+/// The tasks to act on: by id, by idempotency key, or by a filter that names their queues.
+#[derive(Debug, Clone, Args)]
+#[command(group = ArgGroup::new("which").args(["ids", "key", "queue"]).required(true).multiple(true))]
+pub(in crate::cli) struct Selection {
+    /// Task ids, such as default:5-1796025140123-7; or use --key, or --queue for all tasks that match a filter
+    #[arg(conflicts_with_all = FilterArgs::ids_except(&[]), conflicts_with = "key", value_name = "ID")]
+    ids: Vec<TaskId>,
+
+    /// Select the task with this idempotency key; --queue and --task narrow the search
+    #[arg(long, value_name = "KEY", conflicts_with_all = FilterArgs::ids_except(&["queue", "task"]))]
+    key: Option<String>,
+
+    #[command(flatten)]
+    options: ActionOptions,
+
+    #[command(flatten)]
+    filter: FilterArgs,
+}
+
+/// The options of all actions.
+#[derive(Debug, Clone, Args)]
+struct ActionOptions {
+    /// The reason, for the audit log
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    reason: String,
+
+    /// Only count the selected tasks
+    #[arg(long)]
+    dry_run: bool,
+
+    #[command(flatten)]
+    consent: Consent,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    /// Print only errors
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+impl Selection {
+    pub(super) async fn run(&self, session: &mut Session, action: Action) -> Done {
+        self.run_with(session, action, self.filter.0.clone()).await
+    }
+
+    /// Applies the action, and lets the filter select only dead letters.
+    pub(super) async fn run_on_dead_letters(&self, session: &mut Session, action: Action) -> Done {
+        let filter = self.filter.0.clone().for_dead_letters().map_err(Failure::usage)?;
+        self.run_with(session, action, filter).await
+    }
+
+    async fn run_with(&self, session: &mut Session, action: Action, filter: TaskFilter) -> Done {
+        let ids = self.ids(session).await?;
+        let options = &self.options;
+        if ids.is_empty() {
+            return options.apply_to_matching(session, action, filter).await;
+        }
+        if options.dry_run {
+            return options.print_dry_run(session, action, ids.len() as u64);
+        }
+
+        if !matches!(action, Action::Requeue | Action::RunNow) {
+            options.consent.ask(&describe_ids(session, action, &ids).await?)?;
+        }
+        let outcomes = session.acting().act_on_ids(&ids, &action.by_id(), &options.reason).await?;
+        options.print_outcomes(session, action, &ids, &outcomes)
+    }
+
+    /// Returns the selected ids, or none if the tasks are selected by a filter.
+    async fn ids(&self, session: &Session) -> Done<Vec<TaskId>> {
+        let filter = &self.filter.0;
+        match &self.key {
+            Some(key) => Ok(vec![session.id_by_key(key, &filter.queue, filter.task.as_deref()).await?]),
+            None => Ok(self.ids.clone()),
+        }
+    }
+}
+
+impl ActionOptions {
+    /// Shows what a bulk action would change, asks for confirmation, and applies it to those tasks.
+    async fn apply_to_matching(&self, session: &mut Session, action: Action, filter: TaskFilter) -> Done {
+        session.queues(&filter.queue).await?;
+        let bulk = BulkAction::begin(session.acting().tasks_matching(filter), action, None).await?;
+        let preview = with_progress(bulk.tasks(), bulk.preview()).await?;
+        if self.dry_run {
+            return self.print_dry_run(session, action, preview.counts.values().sum());
+        }
+        if preview.counts.is_empty() {
+            note("no task matches");
+            return if self.json { self.print_report(session, action, BulkReport::default()) } else { Ok(()) };
+        }
+
+        self.consent.ask(&describe_preview(action, bulk.tasks().filter(), &preview))?;
+        let report = with_progress(bulk.tasks(), bulk.run(&self.reason)).await?;
+        self.print_report(session, action, report)
+    }
+
+    fn print_dry_run(&self, session: &mut Session, action: Action, selected: u64) -> Done {
+        #[derive(Serialize)]
+        struct DryRun {
+            selected: u64,
+        }
+
+        if self.json {
+            return session.out.json(&DryRun { selected });
+        }
+        session.out.line(&format!("{selected} would be {}", action.past_participle()))
+    }
+
+    /// Prints the result of a bulk action. The exit code is 1 if a task could not be requeued.
+    fn print_report(&self, session: &mut Session, action: Action, report: BulkReport) -> Done {
+        let has_conflicts = !report.key_conflicts.is_empty();
+        if self.json {
+            session.out.json(&BulkReportView::from(report))?;
+        } else {
+            for conflict in &report.key_conflicts {
+                note(&format!("{}: {}", conflict.id, ActionOutcome::KeyHeld(conflict.holder.clone())));
+            }
+            if !self.quiet {
+                session.out.line(&report.summary(action))?;
+            }
+        }
+        if has_conflicts { Err(Failure::silent(exit::FAILURE)) } else { Ok(()) }
+    }
+
+    /// Prints the outcome for each task. The exit code is 1 if the action did not apply to one. Cancelling a finished task
+    /// counts as a success.
+    fn print_outcomes(
+        &self,
+        session: &mut Session,
+        action: Action,
+        ids: &[TaskId],
+        outcomes: &[ActionOutcome],
+    ) -> Done {
+        let mut all_succeeded = true;
+        for (id, outcome) in ids.iter().zip(outcomes) {
+            let view = ActionView::new(id, action, outcome);
+            let succeeded = outcome.is_applied() || action == Action::Cancel && *outcome != ActionOutcome::NotFound;
+            all_succeeded &= succeeded;
+
+            if self.json && action == Action::Cancel {
+                session.out.json(&views::CancellationView::new(id, outcome.into()))?;
+            } else if self.json {
+                session.out.json(&view)?;
+            } else if !succeeded {
+                note(&format!("{id}: {}", view.message));
+            } else if !self.quiet {
+                session.out.line(&format!("{id}: {}", view.message))?;
+            }
+        }
+        if all_succeeded { Ok(()) } else { Err(Failure::silent(exit::FAILURE)) }
+    }
+}
+
+/// Describes tasks for a confirmation.
+async fn describe_ids(session: &Session, action: Action, ids: &[TaskId]) -> Done<String> {
+    let mut lines = vec![format!("{} will be {}:", count(ids.len() as u64, "task"), action.past_participle())];
+    for id in ids {
+        lines.push(match session.client.get(id).await? {
+            Some(record) => format!("  {id}  {}  {}", record.task, record.status),
+            None => format!("  {id}  (not found)"),
+        });
+    }
+    Ok(lines.join("\n"))
+}
+
+/// Describes a bulk action for a confirmation: the number of tasks in each queue, and their most common errors.
+fn describe_preview(action: Action, filter: &TaskFilter, preview: &Preview) -> String {
+    let tasks = count(preview.counts.values().sum(), "task");
+    let mut lines = vec![format!("{tasks} will be {} ({filter}):", action.past_participle())];
+    for (queue, tasks) in &preview.counts {
+        lines.push(format!("  {tasks:>6}  in {queue}"));
+    }
+    if !preview.errors.groups.is_empty() {
+        lines.push("The most common errors:".to_owned());
+    }
+    for group in preview.errors.groups.iter().take(SHOWN_ERRORS) {
+        lines.push(format!("  {:>6}  {}  {}: {}", group.count, group.task, group.kind, group.pattern));
+    }
+    lines.join("\n")
+}
+
+/// The finished tasks to run again.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Requeue {
+    /// Replace the arguments with this JSON object; needs ids or --key
+    #[arg(long, value_name = "JSON", conflicts_with = "dry_run")]
+    arguments: Option<String>,
+
+    /// Also requeue tasks that succeeded, and delete their results; needs ids or --key
+    #[arg(long, conflicts_with = "dry_run")]
+    even_succeeded: bool,
+
+    #[command(flatten)]
+    selection: Selection,
+}
+
+impl Requeue {
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        if self.arguments.is_none() && !self.even_succeeded {
+            return self.selection.run(session, Action::Requeue).await;
+        }
+        let ids = self.selection.ids(session).await?;
+        if ids.is_empty() {
+            return Err(Failure::usage("--arguments and --even-succeeded apply to single tasks: give ids or --key"));
+        }
+
+        let mut requeue = session.acting().requeue(ids.clone());
+        if let Some(arguments) = &self.arguments {
+            check_arguments(session, &ids, arguments).await?;
+            requeue = requeue.arguments(arguments.clone());
+        }
+        if self.even_succeeded {
+            requeue = requeue.even_succeeded();
+        }
+        let options = &self.selection.options;
+        let outcomes = requeue.send(&*options.reason).await?;
+        options.print_outcomes(session, Action::Requeue, &ids, &outcomes)
+    }
+}
+
+/// Checks new arguments against the task functions of the given tasks, if this program has them.
+async fn check_arguments(session: &Session, ids: &[TaskId], arguments: &str) -> Done {
+    for id in ids {
+        let Some(record) = session.client.get(id).await? else { continue };
+        match session.registry.as_ref().and_then(|registry| registry.get(&record.task)) {
+            Some(task) => task
+                .check_payload(arguments.as_bytes())
+                .map_err(|error| Failure::usage(format!("task {:?}: {error}", record.task)))?,
+            None => note(&format!(
+                "{id}: {} does not have the task {:?}: its arguments are not checked",
+                session.program, record.task
+            )),
+        }
+    }
+    Ok(())
+}
+
+/// The queue whose backlog to cancel.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct PurgeQueue {
+    /// The queue
+    #[arg(value_name = "QUEUE")]
+    queue: QueueName,
+
+    /// Only tasks with this name
+    #[arg(long, value_name = "NAME")]
+    task: Option<String>,
+
+    /// Cancel running tasks, too
+    #[arg(long)]
+    stop_running: bool,
+
+    #[command(flatten)]
+    options: ActionOptions,
+}
+
+impl PurgeQueue {
+    pub(super) async fn run(&self, session: &mut Session) -> Done {
+        let filter = TaskFilter {
+            queue: vec![self.queue.clone()],
+            status: if self.stop_running { Status::UNFINISHED.to_vec() } else { Status::BACKLOG.to_vec() },
+            task: self.task.clone(),
+            ..TaskFilter::default()
+        };
+        self.options.apply_to_matching(session, Action::Cancel, filter).await
+    }
+}
+
+impl From<BulkError> for Failure {
+    fn from(error: BulkError) -> Self {
+        match error {
+            BulkError::Store(error) => error.into(),
+            error => Self::usage(format!("{error} with --status")),
+        }
+    }
+}
+
+impl From<RequeueError> for Failure {
+    fn from(error: RequeueError) -> Self {
+        match error {
+            RequeueError::Store(error) => error.into(),
+            error => Self::usage(error),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! A task in a listing.
+
+use super::id::TaskId;
+use super::name::Priority;
+use super::record::{Failure, Record};
+use super::status::Status;
+use super::timestamp::Timestamp;
+
+/// A task in a listing: its record without the parts that can be large.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TaskSummary {
+    /// The task's id, which contains its queue.
+    pub id: TaskId,
+    /// The task's name.
+    pub task: String,
+    /// The status.
+    pub status: Status,
+    /// The current or last attempt. It is 1 before the task starts.
+    pub attempt: u32,
+    /// The maximum number of attempts.
+    pub max_attempts: u32,
+    /// The priority.
+    pub priority: Priority,
+    /// When it was enqueued.
+    pub enqueued_at: Timestamp,
+    /// When the task got its status. `None` for a running task, and in a summary that was made from a [`Record`].
+    pub status_since: Option<Timestamp>,
+    /// The first [`TaskSummary::PAYLOAD_START`] bytes of the payload.
+    pub payload_start: String,
+    /// When a delayed, retrying or waiting task becomes ready.
+    pub due_at: Option<Timestamp>,
+    /// The steps and signals that a suspended [workflow](crate::Flow) waits for, for people. Empty if it only waits for a time.
+    pub waits_for: Option<String>,
+    /// When it finished.
+    pub finished_at: Option<Timestamp>,
+    /// The last failure.
+    pub failure: Option<Failure>,
+    /// How often it was requeued by hand.
+    pub requeues: u32,
+    /// True when the cancellation of a running task was requested.
+    pub cancel_requested: bool,
+}
+
+impl TaskSummary {
+    /// The maximum length of [`TaskSummary::payload_start`] in bytes.
+    pub const PAYLOAD_START: usize = 160;
+
+    /// Returns the start of a payload, up to the last whole character.
+    pub(crate) fn start_of(payload: &[u8]) -> String {
+        let start = &payload[..payload.len().min(Self::PAYLOAD_START)];
+        start.utf8_chunks().next().map_or("", |chunk| chunk.valid()).to_owned()
+    }
+}
+
+impl From<&Record> for TaskSummary {
+    fn from(record: &Record) -> Self {
+        Self {
+            id: record.id.clone(),
+            task: record.task.clone(),
+            status: record.status,
+            attempt: record.attempt,
+            max_attempts: record.policy.max_attempts,
+            priority: record.priority,
+            enqueued_at: record.enqueued_at,
+            status_since: None,
+            payload_start: Self::start_of(&record.payload),
+            due_at: record.due_at,
+            waits_for: record.waits_for.clone(),
+            finished_at: record.finished_at,
+            failure: record.last_failure().cloned(),
+            requeues: record.requeued.as_ref().map_or(0, |requeued| requeued.times),
+            cancel_requested: record.cancel_requested,
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Routes that list tasks and dead letters.
+
+use std::cmp::Reverse;
+
+use axum::extract::State;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::fields::{Fields, parse_field};
+use super::filters::{FilterParams, for_dead_letters};
+use super::lists::{Page, chosen, limit};
+use super::request::FromFields;
+use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
+use crate::admin::scan::Scan;
+use crate::admin::unavailable::Unavailable;
+use crate::admin::views::{ErrorGroupView, TaskView};
+use crate::admin::{TaskFilter, TaskPage, Tasks};
+use crate::client::Client;
+use crate::types::{TaskSummary, Timestamp};
+use crate::web::errors::HttpError;
+use crate::web::extract::{Reply, Shared};
+use crate::web::{Access, Role, Site};
+
+/// The parameters that select a page.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Paging {
+    /// The `next` of the previous page.
+    after: Option<String>,
+    #[param(value_type = Option<usize>, minimum = 1, maximum = 500, default = 50)]
+    limit: Option<String>,
+    /// The order within each status and queue. The default is false for tasks, and true for dead letters.
+    #[param(value_type = Option<bool>)]
+    newest_first: Option<String>,
+}
+
+/// A page of tasks.
+#[derive(Serialize, ToSchema)]
+struct TaskList {
+    #[serde(flatten)]
+    page: Page<TaskView>,
+    /// True if the search stopped before the page was full. More tasks may match even if this page is empty.
+    incomplete: bool,
+}
+
+/// Dead letters, counted by their error.
+#[derive(Serialize, ToSchema)]
+struct ErrorGroupList {
+    #[serde(flatten)]
+    page: Page<ErrorGroupView>,
+    /// The number of dead letters that are in none of these groups.
+    others: u64,
+}
+
+/// Lists the tasks that match a filter, one status after the other.
+#[utoipa::path(
+    get,
+    path = "/tasks",
+    operation_id = "listTasks",
+    params(
+        FilterParams,
+        Paging,
+        ("idempotency_key" = Option<String>, Query, description = "Finds tasks by their key. Only `queue` may accompany it."),
+    ),
+    responses((status = 200, body = TaskList))
+)]
+pub(super) async fn tasks(State(site): Shared, Extension(access): Extension<Access>, mut params: Fields) -> Reply {
+    if let Some(key) = params.take::<String>("idempotency_key")? {
+        // Keys are built from arguments, which a reader could guess.
+        access.needs(&[Role::Operate])?;
+        let now = site.as_of(None).await?;
+        let tasks = with_key(&site.client, params.read(|params| params.take("queue"))?, &key).await?;
+        let page = TaskPage { tasks, next: None, incomplete: false };
+        return reply(&site.client, page, now, &Unavailable::default()).await;
+    }
+
+    let paging = Paging::from_fields(&mut params)?;
+    let FilterParams(filter) = params.into_request()?;
+    page(&site, select(&site, &access, filter)?, paging, false).await
+}
+
+/// Lists the dead letters that match a filter.
+#[utoipa::path(
+    get,
+    path = "/dead-letters",
+    operation_id = "listDeadLetters",
+    params(FilterParams, Paging),
+    responses((status = 200, body = TaskList))
+)]
+pub(super) async fn dead_letters(
+    State(site): Shared,
+    Extension(access): Extension<Access>,
+    mut params: Fields,
+) -> Reply {
+    let paging = Paging::from_fields(&mut params)?;
+    let FilterParams(filter) = params.into_request()?;
+    page(&site, select(&site, &access, for_dead_letters(filter)?)?, paging, true).await
+}
+
+/// Counts the dead letters that match a filter by their error. The group with the latest one is first.
+#[utoipa::path(
+    get,
+    path = "/dead-letters/groups",
+    operation_id = "groupDeadLetters",
+    params(FilterParams),
+    responses((status = 200, body = ErrorGroupList))
+)]
+pub(super) async fn error_groups(State(site): Shared, Extension(access): Extension<Access>, params: Fields) -> Reply {
+    let FilterParams(filter) = params.into_request()?;
+    let tasks = select(&site, &access, for_dead_letters(filter)?)?;
+    let _alone = site.reads_much.lock().await;
+    let now = site.as_of(None).await?;
+    let mut unavailable = Unavailable::default();
+    let mut errors = Scan::start(&tasks, Some(&mut unavailable)).await?.error_groups().await?;
+
+    errors.groups.sort_by_key(|group| Reverse(group.last_at));
+    let page = Page::new(errors.groups.iter().map(ErrorGroupView::new)).at(None, now).without(&unavailable);
+    Ok(Json(ErrorGroupList { page, others: errors.others }).into_response())
+}
+
+/// Returns the matching tasks, if the caller may use this filter.
+fn select(site: &Site, access: &Access, filter: TaskFilter) -> Result<Tasks, HttpError> {
+    if filter.reveals_payloads() {
+        access.needs(&[Role::Operate])?;
+    }
+    Ok(site.client.tasks_matching(filter))
+}
+
+async fn page(site: &Site, mut tasks: Tasks, paging: Paging, newest_first_by_default: bool) -> Reply {
+    let limit = limit(parse_field("limit", paging.limit.as_deref(), str::parse)?)?;
+    if parse_field("newest_first", paging.newest_first.as_deref(), str::parse)?.unwrap_or(newest_first_by_default) {
+        tasks = tasks.newest_first();
+    }
+
+    // A bulk action with this `as_of` reaches no task that is newer than the listing.
+    let now = site.as_of(None).await?;
+    let mut unavailable = Unavailable::default();
+    let scan = Scan::start(&tasks, Some(&mut unavailable)).await?;
+    let page = scan.resume(paging.after.as_deref())?.page(limit).await?;
+    reply(&site.client, page, now, &unavailable).await
+}
+
+async fn reply(client: &Client, listed: TaskPage, now: Timestamp, unavailable: &Unavailable) -> Reply {
+    let workers = client.workers_if_available().await?;
+    let items = listed.tasks.iter().map(|task| TaskView::new(task, waits_for_worker(&workers, task)));
+    let page = Page::new(items).at(listed.next, now).without(unavailable);
+    Ok(Json(TaskList { page, incomplete: listed.incomplete }).into_response())
+}
+
+/// Returns the tasks with an idempotency key, in one queue or in all.
+async fn with_key(client: &Client, queue: Option<String>, key: &str) -> Result<Vec<TaskSummary>, HttpError> {
+    let mut tasks = Vec::new();
+    for queue in chosen(client, queue.as_ref()).await? {
+        for id in client.queue(queue).find_by_key(key).await? {
+            tasks.extend(client.get(&id).await?.as_ref().map(TaskSummary::from));
+        }
+    }
+    Ok(tasks)
+}
