@@ -8,7 +8,7 @@ use dtq_tests::{DEFAULT, Monitor, RETENTION, World, task, want, worker};
 
 /// Keys of limits.
 fn of_limits(w: &World) -> Vec<String> {
-    let parts = [":limits", ":groups:", ":turns:", ":permits:", ":waiting:", ":free"];
+    let parts = [":limits", ":groups:", ":round_robin:", ":permits:", ":waiting:", ":eligible"];
     w.server().keys().into_iter().filter(|key| parts.iter().any(|part| key.contains(part))).collect()
 }
 
@@ -58,7 +58,7 @@ async fn raw_keys_a_queue_without_limits_pays_nothing_for_them() {
     let (reads, rest): (Vec<_>, Vec<_>) = seen.iter().partition(|line| line.starts_with("\"MGET\""));
     assert_eq!(reads.len(), 2, "{reads:?}");
     let speaks =
-        |line: &&&String| [":limits", ":permits:", ":waiting:", ":free"].iter().any(|part| line.contains(part));
+        |line: &&&String| [":limits", ":permits:", ":waiting:", ":eligible"].iter().any(|part| line.contains(part));
     assert_eq!(rest.iter().find(speaks), None);
 }
 

@@ -8,7 +8,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use redis::{Arg, Cmd};
 
-use super::script::Script;
+use super::script::{Script};
 
 /// An operation of the library.
 pub(crate) struct Function {
@@ -19,32 +19,46 @@ pub(crate) struct Function {
     script: OnceLock<Script>,
 }
 
-/// The modules that operations use, in the order of their dependencies.
-const MODULES: [(&str, &str); 24] = [
-    ("parse_options", include_str!("lua/parse_options.lua")),
-    ("trim_before", include_str!("lua/trim_before.lua")),
-    ("queue", include_str!("lua/queue.lua")),
-    ("ready", include_str!("lua/ready.lua")),
-    ("reports", include_str!("lua/reports.lua")),
-    ("task", include_str!("lua/task.lua")),
-    ("retained", include_str!("lua/retained.lua")),
-    ("suspects", include_str!("lua/suspects.lua")),
-    ("workers", include_str!("lua/workers.lua")),
-    ("due", include_str!("lua/due.lua")),
-    ("keys", include_str!("lua/keys.lua")),
-    ("limits", include_str!("lua/limits.lua")),
-    ("create", include_str!("lua/create.lua")),
-    ("outbox", include_str!("lua/outbox.lua")),
-    ("flow", include_str!("lua/flow.lua")),
-    ("attempt", include_str!("lua/attempt.lua")),
-    ("reclaim", include_str!("lua/reclaim.lua")),
-    ("schedules", include_str!("lua/schedules.lua")),
-    ("clock_steps", include_str!("lua/clock_steps.lua")),
-    ("once", include_str!("lua/once.lua")),
-    ("actions", include_str!("lua/actions.lua")),
-    ("dead", include_str!("lua/dead.lua")),
-    ("steps", include_str!("lua/steps.lua")),
-    ("series", include_str!("lua/series.lua")),
+macro_rules! modules {
+    ($($name:literal,)+) => {
+        &[$(($name, include_str!(concat!("lua/", $name, ".lua"))),)+]
+    };
+}
+
+/// The modules that operations use, each with its code, in the order of their dependencies.
+const MODULES: &[(&str, &str)] = modules![
+    "parse_options",
+    "trim_before",
+    "queue",
+    "ready",
+    "reports",
+    "tasks",
+    "retained",
+    "suspects",
+    "workers",
+    "due",
+    "keys",
+    "limits/config",
+    "limits/rate",
+    "limits/holds",
+    "limits/permits",
+    "limits/waiting",
+    "limits/round_robin",
+    "limits/eligible",
+    "limits",
+    "create",
+    "transfers",
+    "workflows",
+    "attempt",
+    "delivery",
+    "reclaim",
+    "schedules",
+    "clock_steps",
+    "once",
+    "actions",
+    "dead",
+    "steps",
+    "series",
 ];
 
 /// Operations that a server without free memory rejects. All others stay available, so that workers can finish tasks
@@ -250,12 +264,34 @@ mod tests {
         let text = &LIBRARY.text;
         let line = text.code.lines().position(|line| line == "function queue.open(root, max_events)").unwrap() + 1;
         let own =
-            include_str!("lua/queue.lua").lines().position(|it| it.starts_with("function queue.open")).unwrap() + 1;
+            include_str!("lua/queue.lua").lines().position(|line| line.starts_with("function queue.open")).unwrap() + 1;
         let message =
             format!("ERR user_function:{line}: attempt to index a nil value script: x, on @user_function:{line}.");
         let named = format!("ERR queue.lua:{own}: attempt to index a nil value script: x, on @queue.lua:{own}.");
         assert_eq!(LIBRARY.name_lines(&message), named);
         assert_eq!(LIBRARY.name_lines("ERR user_function:"), "ERR ");
+    }
+
+    /// Lua would report these mistakes only when a call reaches them.
+    #[test]
+    fn each_file_requires_earlier_modules_and_uses_only_what_they_define() {
+        for (position, (file, code)) in MODULES.iter().chain(OPERATIONS).enumerate() {
+            let requires = code.lines().filter_map(|line| line.strip_prefix("local ")?.split_once(" = require('"));
+            for (alias, name) in requires {
+                let name = name.trim_end_matches("')");
+                let module = MODULES.iter().take(position).find(|(other, _)| *other == name);
+                let (_, module) = module.unwrap_or_else(|| panic!("{file} is loaded before {name}"));
+
+                let statements = code.lines().filter_map(|line| line.split("--").next());
+                let paths = statements
+                    .flat_map(|line| line.split(|char: char| !char.is_alphanumeric() && !"_.".contains(char)));
+                for member in paths.filter_map(|path| path.strip_prefix(alias)?.strip_prefix('.')) {
+                    let is_defined =
+                        module.contains(&format!(".{member}(")) || module.contains(&format!("{member} = "));
+                    assert!(is_defined, "{file} uses {alias}.{member}");
+                }
+            }
+        }
     }
 
     #[test]

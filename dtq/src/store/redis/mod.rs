@@ -32,21 +32,21 @@ mod reply;
 mod script;
 mod task_format;
 
-use std::collections::HashSet;
+use std::collections::{HashSet};
 use std::sync::{Arc, Mutex};
 
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle};
 
-use self::connection::router::Router;
-use self::connection::server::Settings;
-use self::connection::url::Url;
+use self::connection::router::{Router};
+use self::connection::server::{Settings};
+use self::connection::url::{Url};
 pub use self::credentials::{Credentials, CredentialsProvider};
-use self::key_names::Keys;
-use self::operations::{enqueue, exchange, wait};
-use self::options::DEFAULT_PREFIX;
-pub use self::options::RedisOptions;
-use super::StoreError;
-use crate::types::QueueName;
+use self::key_names::{Keys};
+use self::operations::{enqueue, transfers, wait};
+use self::options::{DEFAULT_PREFIX};
+pub use self::options::{RedisOptions};
+use super::{StoreError};
+use crate::types::{QueueName};
 
 /// A store that keeps tasks in Redis or Valkey: one server, the primary that Sentinel names, or a cluster.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub struct RedisStore {
     /// The router for enqueues and signals. If they wait for replicas, they have their own connections, because WAIT
     /// delays all later commands of a connection.
     replicated: Arc<Router>,
-    exchanges: Arc<exchange::Exchanges>,
+    exchanges: Arc<transfers::Exchanges>,
     keys: Keys,
     waiting: wait::Waiting,
     /// The queues that this handle has added to the set of queues.
@@ -99,7 +99,7 @@ impl RedisStore {
             replicas => Router::new(url, Settings { replicas, ..settings }),
         };
         let waiting = wait::Waiting::new(router.clone(), keys.clone());
-        let exchanges = exchange::Exchanges::new(router.clone(), keys.clone());
+        let exchanges = transfers::Exchanges::new(router.clone(), keys.clone());
         Self {
             router,
             replicated,

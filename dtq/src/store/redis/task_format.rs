@@ -1,4 +1,4 @@
-//! The stored format of tasks, described in `lua/task.lua`. Only this file parses records and ids.
+//! The stored format of tasks, described in `lua/tasks.lua`. Only this file parses records and ids.
 
 use std::time::Duration;
 
@@ -349,7 +349,7 @@ pub(crate) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> O
     Some(parts.record(id, payload, values.next().and_then(reply::bytes)))
 }
 
-/// A task in a list, see `task.summary` in `lua/task.lua`.
+/// A task in a list, see `task.summary` in `lua/tasks.lua`.
 #[derive(Deserialize)]
 struct Listed {
     status: String,

@@ -145,7 +145,7 @@ fn stored_of_groups(w: &World, desk: &Desk) -> Vec<String> {
         let mut rows = file.prepare("SELECT lane FROM parked UNION ALL SELECT grp FROM turns").unwrap();
         return rows.query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect();
     }
-    let parts = ["}:groups:", "}:turns:", "}:permits:", "}:waiting:", "}:free"];
+    let parts = ["}:groups:", "}:round_robin:", "}:permits:", "}:waiting:", "}:eligible"];
     w.server().keys().into_iter().filter(|key| parts.iter().any(|part| key.contains(part))).collect()
 }
 

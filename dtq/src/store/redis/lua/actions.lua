@@ -5,29 +5,29 @@
 
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
 local actions = {}
 
 -- Returns the reply for one task.
-local function apply_to(it, finished, act)
-  if not it then return 'not_found' end
-  if it.ended and finished ~= '' and tonumber(finished) ~= it.ended then return 'changed' end
-  return act(it)
+local function apply_to(task, finished, act)
+  if not task then return 'not_found' end
+  if task.ended and finished ~= '' and tonumber(finished) ~= task.ended then return 'changed' end
+  return act(task)
 end
 
--- Calls `act(it)` for the tasks from `ARGV[first]` on, writes the audit log, and returns the replies of `act`. A task has
+-- Calls `act(task)` for the tasks from `ARGV[first]` on, writes the audit log, and returns the replies of `act`. A task has
 -- changed if its reply is `done` or `requested`. Returns fewer replies than tasks if the payloads are large.
 function actions.apply(q, name, ARGV, first, act)
   local reply = {}
   local changed = 0
   local bytes = 0
   for i = first, #ARGV, 2 do
-    local it = task.find(q, ARGV[i])
-    local outcome = apply_to(it, ARGV[i + 1], act)
+    local task = tasks.find(q, ARGV[i])
+    local outcome = apply_to(task, ARGV[i + 1], act)
     if outcome == 'done' or outcome == 'requested' then changed = changed + 1 end
     reply[#reply + 1] = outcome
-    bytes = bytes + (it and #it.payload or 0)
+    bytes = bytes + (task and #task.payload or 0)
     if bytes >= ready.BYTES then break end
   end
 

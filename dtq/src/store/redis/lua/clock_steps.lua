@@ -11,13 +11,13 @@ local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local schedules = require('schedules')
-local task = require('task')
+local tasks = require('tasks')
 local workers = require('workers')
 
 local clock_steps = {}
 
 -- Keys that only space out periodic work. Without them, that work is due.
-local TIMERS = { 'sweep', 'tidy', 'watch', 'alerted', 'exchanged', 'reclaimed' }
+local TIMERS = { 'sweep', 'cleanup', 'watch', 'alerted', 'exchanged', 'reclaimed' }
 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16
@@ -55,12 +55,12 @@ end
 
 -- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
 local function restart_delay(q, id)
-  local text = task.text(q, id)
+  local text = tasks.text(q, id)
   if not text then return 0 end
   local record, payload = queue.decode(text)
   if record.delay and record.due > q.now + record.delay then
     record.due = q.now + record.delay
-    task.write(q, id, record, payload)
+    tasks.write(q, id, record, payload)
     redis.call('ZADD', q.root .. 'due', record.due, id)
   end
   return #text

@@ -6,7 +6,7 @@ local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
 
 local create = {}
 
@@ -20,8 +20,8 @@ end
 local function merge_lifetime(q, holder, options)
   local own = holder.options
   own.ttl, own.merged_at = options.ttl, options.ttl and q.now
-  local retention = math.max(own.retention or task.RETENTION, options.retention or task.RETENTION)
-  own.retention = retention ~= task.RETENTION and retention or nil
+  local retention = math.max(own.retention or tasks.RETENTION, options.retention or tasks.RETENTION)
+  own.retention = retention ~= tasks.RETENTION and retention or nil
 end
 
 -- Merges a call into a waiting task. `changes`: its new `payload` and `group` if `replaces` is set, and if `reschedules`
@@ -36,22 +36,22 @@ local function merge(q, holder, options, changes)
 
   merge_lifetime(q, holder, options)
   if changes.replaces then
-    ready.note_size(q, changes.payload)
+    ready.record_size(q, changes.payload)
     holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
   end
 
   if not is_queued then
     local time = changes.reschedules and (changes.time or q.now) or holder.record.due
     if changes.reschedules then holder.record.delay = not changes.time and 0 or changes.delay end
-    holder.record.due = math.min(time, task.deadline(holder) or time)
-    task.write(q, holder.id, holder.record, holder.payload)
+    holder.record.due = math.min(time, tasks.deadline(holder) or time)
+    tasks.write(q, holder.id, holder.record, holder.payload)
     due.set(q, holder.id, holder.record.due)
   elseif changes.time then
     due.add(q, holder, 'delayed', changes.time, changes.delay)
   elseif moves then
-    task.make_ready(q, holder, task.priority(holder))
+    tasks.make_ready(q, holder, tasks.priority(holder))
   else
-    task.update_lifetime(q, holder)
+    tasks.update_lifetime(q, holder)
   end
   if changes.reschedules and (changes.time or not is_queued) then
     queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
@@ -60,14 +60,14 @@ end
 
 -- Returns the reply for an existing task. `word` is changed if that task has another payload.
 local function existing(word, holder, payload, id)
-  local is_other = holder and not task.has_payload(holder, payload)
+  local is_other = holder and not tasks.has_payload(holder, payload)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
 -- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
 local function resolve(q, name, payload, options, how, holder, id)
   local rule = how.on_conflict
-  if not rule then return existing('existing', holder or task.find(q, id), payload, id) end
+  if not rule then return existing('existing', holder or tasks.find(q, id), payload, id) end
   -- A workflow that has begun is like a running task.
   local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
@@ -75,7 +75,7 @@ local function resolve(q, name, payload, options, how, holder, id)
   if options.step or holder.options.step or holder.options.was_step then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.
-  local would_expire = holder.record.due and holder.record.due == task.deadline(holder)
+  local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
   local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
   local time = changes.reschedules and due_time(q, how)
   if time and rule == 'debounce' then time = math.min(time, ready.time(holder.id) + how.max_wait) end
@@ -88,8 +88,8 @@ end
 -- Returns the reply if another task has a key of the new task; nil otherwise.
 local function conflict(q, name, payload, options, how)
   if options.idempotency_key then
-    local it = keys.owner(q, name, options)
-    if it then return existing(it.ended and 'existing' or 'in_progress', it, payload, it.id) end
+    local task = keys.owner(q, name, options)
+    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, task.id) end
   end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
@@ -100,7 +100,7 @@ end
 -- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
 -- JSON. Returns the reply; for a new task the reply is its id, followed by `true` and its due time if it is delayed.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  how = task.decode(how)
+  how = tasks.decode(how)
   local answer = conflict(q, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)
@@ -110,8 +110,8 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     -- The delay counts from the time in the id, which readers show as the time of the enqueue. That is much later than
     -- now if the clock went back.
     time = due_time(q, how, math.min(ready.time(id), q.now + 1))
-    local it = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
-    due.add(q, it, 'delayed', time, how.delay)
+    local task = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
+    due.add(q, task, 'delayed', time, how.delay)
   else
     id = ready.add(q, priority, name, payload, text ~= '' and text or nil)
   end

@@ -1,13 +1,13 @@
 -- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
 --
 --   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
---          that wait for a time, or `~` for a queue that does (see limits.lua)
+--          that wait for a time, or `~` for a queue that does (see limits/eligible.lua)
 --   next   the first of these times. A claim reads only this string while nothing is due.
 
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
 
 local due = {}
 
@@ -27,9 +27,9 @@ function due.set(q, member, time)
   if not q.due then
     q.due = {}
     queue.record_time(q)
-    queue.afterwards(q, function()
+    queue.defer(q, function()
       redis.call('ZADD', q.root .. 'due', unpack(q.due))
-      q.due = nil -- A later step may set other times.
+      q.due = nil -- A later deferred function may set other times.
       due.refresh(q)
     end)
   end
@@ -45,7 +45,7 @@ end
 
 -- Removes tasks or schedules, at the end of the call.
 function due.remove(q, member)
-  queue.afterwards(q, function()
+  queue.defer(q, function()
     redis.call('ZREM', q.root .. 'due', member)
     due.refresh(q)
   end)
@@ -53,54 +53,54 @@ end
 
 -- Stores a task until it is due. A task that expires before it is due is checked when it expires.
 -- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an instant.
-function due.add(q, it, status, time, delay)
-  time = math.min(time, task.deadline(it) or time)
-  task.write_delayed(q, it, status, time, delay)
-  due.set(q, it.id, time)
+function due.add(q, task, status, time, delay)
+  time = math.min(time, tasks.deadline(task) or time)
+  tasks.write_delayed(q, task, status, time, delay)
+  due.set(q, task.id, time)
   queue.count(q, status, 1)
 end
 
--- Makes a task ready, or calls `expire(it)` if its time to live has ended. The caller removes the task from `due`.
+-- Makes a task ready, or calls `expire(task)` if its time to live has ended. The caller removes the task from `due`.
 -- Returns whether it is ready.
-function due.promote_task(q, it, expire)
-  queue.count(q, it.status, -1)
-  if (task.deadline(it) or math.huge) <= q.now then
-    expire(it)
+function due.promote_task(q, task, expire)
+  queue.count(q, task.status, -1)
+  if (tasks.deadline(task) or math.huge) <= q.now then
+    expire(task)
     return false
   end
 
-  local is_retry = it.status == 'retrying'
-  if is_retry then it.attempt = it.attempt + 1 end
-  if it.record.suspended then redis.call('RPUSH', q.root .. 'messages:' .. it.id, q.now .. ' "timer"') end
-  if is_retry or reports.has(it, 'f') then it.from = it.record.from end
-  task.make_ready(q, it, task.priority(it))
-  queue.event(q, is_retry and 'retried' or 'queued', it.id, it.attempt)
+  local is_retry = task.status == 'retrying'
+  if is_retry then task.attempt = task.attempt + 1 end
+  if task.record.suspended then redis.call('RPUSH', q.root .. 'messages:' .. task.id, q.now .. ' "timer"') end
+  if is_retry or reports.has(task, 'f') then task.from = task.record.from end
+  tasks.make_ready(q, task, tasks.priority(task))
+  queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
   return true
 end
 
--- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(it)` for tasks whose time to live has
+-- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
 -- ended, `schedule(name)` for schedules, and `reached(name)` for task names.
 function due.promote(q, expire, schedule, reached)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
-  local tasks = {}
+  local found = {}
   local bytes = 0
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
     local kind, name = string.match(member, '^([@~])(.*)$')
-    local it = not name and task.find_unfinished(q, member)
+    local task = not name and tasks.find_unfinished(q, member)
     if kind ~= '@' then redis.call('ZREM', q.root .. 'due', member) end
     if kind == '@' then schedule(name) elseif kind == '~' then reached(name) end
-    if it and it.record.due then
-      tasks[#tasks + 1] = it
-      bytes = bytes + #it.payload
+    if task and task.record.due then
+      found[#found + 1] = task
+      bytes = bytes + #task.payload
       if bytes >= ready.BYTES then break end
     elseif not name then
-      queue.event(q, 'duplicate_absorbed', member, it and it.attempt or 1)
+      queue.event(q, 'duplicate_absorbed', member, task and task.attempt or 1)
     end
   end
 
-  for _, it in ipairs(tasks) do
-    if it.status == 'waiting' and q.due then due.remove(q, it.id) end -- Such an expiry may have resumed it.
-    due.promote_task(q, it, expire)
+  for _, task in ipairs(found) do
+    if task.status == 'waiting' and q.due then due.remove(q, task.id) end -- Such an expiry may have resumed it.
+    due.promote_task(q, task, expire)
   end
   due.refresh(q)
 end

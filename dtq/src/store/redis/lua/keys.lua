@@ -10,7 +10,7 @@
 -- that hold its own id.
 
 local queue = require('queue')
-local task = require('task')
+local tasks = require('tasks')
 
 local keys = {}
 
@@ -25,15 +25,15 @@ local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' ..
 function keys.find(q, name, key)
   local stored = idempotency(q, name, key)
   local id = redis.call('GET', stored)
-  local it = id and task.find(q, id)
-  if it and (it.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return it end
+  local task = id and tasks.find(q, id)
+  if task and (task.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return task end
 end
 
 -- Returns the task with the idempotency key of these options; nil if the key is free.
 function keys.owner(q, name, options)
   for _, one in ipairs(names_of(name, options)) do
-    local it = keys.find(q, one, options.idempotency_key)
-    if it then return it end
+    local task = keys.find(q, one, options.idempotency_key)
+    if task then return task end
   end
 end
 
@@ -43,8 +43,8 @@ function keys.holder(q, name, options)
   for _, one in ipairs(names_of(name, options)) do
     local key = unique(q, one, options.unique_key)
     local id = redis.call('GET', key)
-    local it = id and task.find_unfinished(q, id)
-    if it and it.options.unique_key == options.unique_key then return it, id end
+    local task = id and tasks.find_unfinished(q, id)
+    if task and task.options.unique_key == options.unique_key then return task, id end
     if id and redis.call('PTTL', key) > 0 then return nil, id end
   end
 end
@@ -74,34 +74,34 @@ function keys.merge(q, id, name, options)
   take_idempotency(q, id, name, options, 'PX', options.key_retention)
 end
 
-local function release_unique(q, it)
-  for _, name in ipairs(names_of(it.name, it.options)) do
-    local key = unique(q, name, it.options.unique_key)
-    if redis.call('GET', key) == it.id then redis.call('DEL', key) end
+local function release_unique(q, task)
+  for _, name in ipairs(names_of(task.name, task.options)) do
+    local key = unique(q, name, task.options.unique_key)
+    if redis.call('GET', key) == task.id then redis.call('DEL', key) end
   end
 end
 
-local function expire_idempotency(q, it, retention)
-  for _, name in ipairs(names_of(it.name, it.options)) do
-    local key = idempotency(q, name, it.options.idempotency_key)
-    if redis.call('GET', key) == it.id then
-      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, it.options.key_retention) end
+local function expire_idempotency(q, task, retention)
+  for _, name in ipairs(names_of(task.name, task.options)) do
+    local key = idempotency(q, name, task.options.idempotency_key)
+    if redis.call('GET', key) == task.id then
+      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, task.options.key_retention) end
     end
   end
 end
 
 -- Called when a task starts.
-function keys.start(q, it)
-  if it.options.unique_until == 'started' then release_unique(q, it) end
+function keys.start(q, task)
+  if task.options.unique_until == 'started' then release_unique(q, task) end
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept.
-function keys.finish(q, it, status, retention)
-  local options = it.options
+function keys.finish(q, task, status, retention)
+  local options = task.options
   if not options.idempotency_key and not options.unique_key then return end
-  queue.afterwards(q, function()
-    if options.unique_key and not (options.unique_period and status == 'succeeded') then release_unique(q, it) end
-    if options.idempotency_key then expire_idempotency(q, it, retention) end
+  queue.defer(q, function()
+    if options.unique_key and not (options.unique_period and status == 'succeeded') then release_unique(q, task) end
+    if options.idempotency_key then expire_idempotency(q, task, retention) end
   end)
 end
 

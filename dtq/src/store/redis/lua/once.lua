@@ -7,7 +7,7 @@ local queue = require('queue')
 local ready = require('ready')
 local workers = require('workers')
 
-local once = { IN_PROGRESS = 7 * 86400000 }
+local once = { IN_PROGRESS_TTL = 7 * 86400000 }
 
 -- Returns the record of a key and its result; nil if there is none.
 function once.read(q, key)
@@ -18,7 +18,7 @@ end
 
 function once.write(q, key, entry, run, result, retention)
   local line = cjson.encode({ entry = entry, run = run, done = result and true })
-  redis.call('SET', q.root .. 'once:' .. key, line .. '\n' .. (result or ''), 'PX', retention or once.IN_PROGRESS)
+  redis.call('SET', q.root .. 'once:' .. key, line .. '\n' .. (result or ''), 'PX', retention or once.IN_PROGRESS_TTL)
 end
 
 -- Returns whether an attempt holds its lease. `worker`: the worker of the attempt, if it is known. After a server lost

@@ -1,5 +1,5 @@
 -- parse_options.lua: parses the options of a stream entry, which another program may have written. A value of the wrong
--- type would raise an error in the middle of a call, and harm the other tasks in it. task.lua describes the options.
+-- type would raise an error in the middle of a call, and harm the other tasks in it. tasks.lua describes the options.
 
 local function is_text(value) return type(value) == 'string' end
 

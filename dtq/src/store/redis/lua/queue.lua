@@ -12,8 +12,8 @@
 --   audit      stream of manual actions
 --   clock      the time of a recent call that may have started a wait: see clock_steps.lua
 
--- BATCH: how many tasks a call promotes, reclaims or skips at most.
-local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000 }
+-- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
+local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
 
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
@@ -43,7 +43,7 @@ function queue.open(root, max_events)
     finished = {}, -- records of finished tasks: fields by key
     events = {}, -- kind, list of ids, kind, list of ids, ..
     counters = {},
-    steps = {}, -- functions that run after the events
+    deferred = {}, -- functions that run after the events
     ended = {}, -- entries to acknowledge and delete: lists of ids by stream
   }, clock)
 end
@@ -78,8 +78,8 @@ function queue.count(q, name, by)
 end
 
 -- Runs a function after the events are written.
-function queue.afterwards(q, step)
-  q.steps[#q.steps + 1] = step
+function queue.defer(q, callback)
+  q.deferred[#q.deferred + 1] = callback
 end
 
 -- Notifies one idle worker at the end of the call.
@@ -118,7 +118,7 @@ function queue.close(q)
   for name, by in pairs(q.counters) do
     if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, by) end
   end
-  for _, step in ipairs(q.steps) do step() end
+  for _, callback in ipairs(q.deferred) do callback() end
   local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', 0, 'claim') == 0
   for stream, ids in pairs(q.ended) do
     redis.call('XACK', stream, queue.GROUP, unpack(ids))

@@ -8,7 +8,7 @@
 --                one.
 --
 -- An entry is named after its priority and its id in the stream, such as `5-1796025140123-7`. Its fields are the task
--- name with the payload, and `options` with a JSON object if there are options (see task.lua).
+-- name with the payload, and `options` with a JSON object if there are options (see tasks.lua).
 
 local queue = require('queue')
 
@@ -50,13 +50,13 @@ local function append(q, priority, ...)
 end
 
 -- Notes that there may be a large payload.
-function ready.note_size(q, payload)
+function ready.record_size(q, payload)
   if #payload > ready.LARGE then redis.call('SET', q.root .. 'large', 1) end
 end
 
 -- Adds a task, and returns the name of its entry. `options`: JSON, or nil.
 function ready.add(q, priority, name, payload, options)
-  ready.note_size(q, payload)
+  ready.record_size(q, payload)
   if options then return priority .. '-' .. append(q, priority, name, payload, 'options', options) end
   return priority .. '-' .. append(q, priority, name, payload)
 end
@@ -83,7 +83,8 @@ end
 -- Returns the fields of entries in the given order, and false for deleted ones. Consecutive entries are read with one
 -- command.
 function ready.read_many(q, entries)
-  local found, i = {}, 1
+  local found = {}
+  local i = 1
   while i <= #entries do
     local stream, first = ready.locate(q, entries[i])
     local prefix, number = string.match(entries[i], '^(.*%-)(%d+)$')
@@ -123,7 +124,8 @@ end
 
 -- Returns the numbers of ready and of running tasks.
 function ready.count(q, priorities)
-  local total, running = 0, 0
+  local total = 0
+  local running = 0
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     total = total + redis.call('XLEN', stream)

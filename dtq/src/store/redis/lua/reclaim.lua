@@ -1,56 +1,58 @@
 -- reclaim.lua: reclaims tasks of workers that are gone, and removes old data.
 --
---   sweep   when a claim checks for lost attempts next
---   tidy    when a claim removes old dead letters and the names of old workers next
+--   sweep     when a claim checks for lost attempts next
+--   cleanup   when a claim removes old dead letters and the names of old workers next
 
 local attempt = require('attempt')
 local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local retained = require('retained')
-local task = require('task')
+local tasks = require('tasks')
 local trim_before = require('trim_before')
 local workers = require('workers')
 
 local DELETED = 'payload missing: the entry of the task was deleted from its stream'
 
-local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, TIDY_INTERVAL = 60000 }
+local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, CLEANUP_INTERVAL = 60000 }
 
 -- Ends a lost attempt, and adds it to `lost`. Returns the size of the payload.
 local function close(q, entry, reason, idle, lost)
   local fields = ready.read(q, entry)
-  local it = task.load(q, entry, fields or { '', '' })
-  local number, status = it.attempt, nil
+  local task = tasks.load(q, entry, fields or { '', '' })
+  local number = task.attempt
+  local status
   if not fields then
-    limits.release(q, it)
+    limits.release(q, task)
     ready.remove(q, entry)
-    task.add_failure(q, it, q.now - idle, 'undecodable', DELETED)
-    status, reason = attempt.fail(q, it), DELETED
-  elseif it.options.id and it.record.entry ~= entry then
+    tasks.add_failure(q, task, q.now - idle, 'undecodable', DELETED)
+    status, reason = attempt.fail(q, task), DELETED
+  elseif task.options.id and task.record.entry ~= entry then
     ready.remove(q, entry)
-    queue.event(q, 'duplicate_absorbed', it.id, it.attempt)
+    queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   else
-    status = attempt.close(q, it, 'lost', it.record.started or q.now - idle, nil, 'worker_lost', reason)
+    status = attempt.close(q, task, 'lost', task.record.started or q.now - idle, nil, 'worker_lost', reason)
   end
   if status then
-    for _, value in ipairs({ it.id, it.name, number, status, reason }) do lost[#lost + 1] = value end
+    for _, value in ipairs({ task.id, task.name, number, status, reason }) do lost[#lost + 1] = value end
   end
-  return #it.payload
+  return #task.payload
 end
 
 -- Ends the lost attempts of one stream. `budget`: remaining tasks and bytes.
-local function sweep_stream(q, priority, lease, silent, budget, lost)
+local function sweep_stream(q, priority, lease, timed_out, budget, lost)
   local stream = q.root .. 'p' .. priority
   local summary = redis.pcall('XPENDING', stream, ready.GROUP)
   for _, consumer in ipairs(not summary.err and summary[4] or {}) do
     local worker, own_lease = workers.parse(consumer[1])
-    local idle, why = own_lease or lease, 'died or was paused longer than its lease'
-    if silent[worker] then idle, why = 0, 'died or was cut off: its heartbeats stopped' end
+    local idle = own_lease or lease
+    local cause = 'died or was paused longer than its lease'
+    if timed_out[worker] then idle, cause = 0, 'died or was cut off: its heartbeats stopped' end
     if budget.tasks == 0 then return end
     local page = redis.call('XPENDING', stream, ready.GROUP, 'IDLE', idle, '-', '+', budget.tasks, consumer[1])
     for _, pending in ipairs(page) do
       if budget.bytes <= 0 then return end
-      local reason = 'worker ' .. worker .. ' ' .. why
+      local reason = 'worker ' .. worker .. ' ' .. cause
       budget.bytes = budget.bytes - close(q, priority .. '-' .. pending[1], reason, pending[3], lost)
       budget.tasks = budget.tasks - 1
     end
@@ -59,37 +61,37 @@ end
 
 -- Removes old dead letters, the sizes of expired records, and the names of workers that own nothing and have been gone for
 -- long. Their names are never used again.
-local function tidy(q, priorities, consumer)
-  trim_before(q.root .. 'dead', (q.now - task.DEAD_LETTER_RETENTION) .. '-0')
-  local _, has_more = retained.forget_expired(q)
+local function clean_up(q, priorities, consumer)
+  trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
+  local _, has_more = retained.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
     for _, fields in ipairs(found.err and {} or found) do
-      local it = {}
-      for i = 1, #fields, 2 do it[fields[i]] = fields[i + 1] end
-      if it.pending == 0 and it.idle > reclaim.CONSUMER_RETENTION and it.name ~= consumer then
-        redis.call('XGROUP', 'DELCONSUMER', stream, ready.GROUP, it.name)
+      local info = {}
+      for i = 1, #fields, 2 do info[fields[i]] = fields[i + 1] end
+      if info.pending == 0 and info.idle > reclaim.CONSUMER_RETENTION and info.name ~= consumer then
+        redis.call('XGROUP', 'DELCONSUMER', stream, ready.GROUP, info.name)
       end
     end
   end
-  redis.call('SET', q.root .. 'tidy', has_more and q.now or q.now + reclaim.TIDY_INTERVAL)
+  redis.call('SET', q.root .. 'cleanup', has_more and q.now or q.now + reclaim.CLEANUP_INTERVAL)
 end
 
 -- Ends lost attempts. Their tasks are ready or finished afterwards. Adds to `lost`, for each: task id, task name, attempt,
 -- new status, reason. Returns when a claim must check next, and whether this one changed anything.
-function reclaim.run(q, consumer, priorities, tidy_at, lost)
+function reclaim.run(q, consumer, priorities, cleanup_at, lost)
   local worker, lease = workers.parse(consumer)
-  local list, silent = workers.silent(q, worker)
+  local list, timed_out = workers.timed_out(q, worker)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }
-  for priority in string.gmatch(priorities, '%d+') do sweep_stream(q, priority, lease, silent, budget, lost) end
+  for priority in string.gmatch(priorities, '%d+') do sweep_stream(q, priority, lease, timed_out, budget, lost) end
   local is_complete = budget.tasks > 0 and budget.bytes > 0
   if is_complete and list[1] then workers.remove(q, list) end
   local pause = is_complete and reclaim.INTERVAL or 0
   redis.call('SET', q.root .. 'sweep', q.now + pause)
-  local is_untidy = q.now >= tonumber(tidy_at or 0)
-  if is_untidy then tidy(q, ready.refresh(q), consumer) end
-  return q.now + pause, is_untidy or budget.tasks < queue.BATCH
+  local is_cleanup_due = q.now >= tonumber(cleanup_at or 0)
+  if is_cleanup_due then clean_up(q, ready.refresh(q), consumer) end
+  return q.now + pause, is_cleanup_due or budget.tasks < queue.BATCH
 end
 
 return reclaim

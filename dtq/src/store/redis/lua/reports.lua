@@ -5,37 +5,37 @@
 --                  wrote)
 --   log:<id>       `l`. list of log lines
 --
--- The letter `c` means that there is a checkpoint, `f` that there are the keys of a workflow (see flow.lua). The keys
+-- The letter `c` means that there is a checkpoint, `f` that there are the keys of a workflow (see workflows.lua). The keys
 -- expire if and only if the task is finished.
 
 local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'entries:', 'messages:', 'steps:' } }
 
 -- Returns whether the record of a task has a letter.
-function reports.has(it, letter)
-  return it.record.reports ~= nil and string.find(it.record.reports, letter, 1, true) ~= nil
+function reports.has(task, letter)
+  return task.record.reports ~= nil and string.find(task.record.reports, letter, 1, true) ~= nil
 end
 
-local function each(q, it, command, ...)
-  if not it.record.reports then return end
-  redis.call(command, q.root .. 'reports:' .. it.id, ...)
-  if reports.has(it, 'l') then redis.call(command, q.root .. 'log:' .. it.id, ...) end
-  if not reports.has(it, 'f') then return end
-  for _, name in ipairs(reports.OF_WORKFLOWS) do redis.call(command, q.root .. name .. it.id, ...) end
+local function each(q, task, command, ...)
+  if not task.record.reports then return end
+  redis.call(command, q.root .. 'reports:' .. task.id, ...)
+  if reports.has(task, 'l') then redis.call(command, q.root .. 'log:' .. task.id, ...) end
+  if not reports.has(task, 'f') then return end
+  for _, name in ipairs(reports.OF_WORKFLOWS) do redis.call(command, q.root .. name .. task.id, ...) end
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept.
-function reports.finish(q, it, retention)
-  if retention == 0 then each(q, it, 'DEL') else each(q, it, 'PEXPIRE', retention) end
+function reports.finish(q, task, retention)
+  if retention == 0 then each(q, task, 'DEL') else each(q, task, 'PEXPIRE', retention) end
 end
 
 -- Called when a finished task is requeued.
-function reports.keep(q, it)
-  each(q, it, 'PERSIST')
+function reports.keep(q, task)
+  each(q, task, 'PERSIST')
 end
 
 -- Called when a finished task is deleted.
-function reports.delete(q, it)
-  each(q, it, 'DEL')
+function reports.delete(q, task)
+  each(q, task, 'DEL')
 end
 
 return reports

@@ -6,10 +6,11 @@
 
 local queue = require('queue')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
 
 -- The approximate number of tasks and of bytes after which a call stops pruning.
-local MOST_TASKS, MOST_BYTES = 1024, 4194304
+local MAX_TASKS = 1024
+local MAX_BYTES = 4194304
 
 -- The storage overhead of a record, in bytes.
 local OVERHEAD = 64
@@ -19,11 +20,11 @@ local SMALL_PAYLOAD = 256
 
 local retained = {}
 
-local function has_key(it) return it.options.idempotency_key or it.options.unique_key end
+local function has_key(task) return task.options.idempotency_key or task.options.unique_key end
 
 -- A workflow may need the record of a task that was requeued.
-local function is_prunable(it, status)
-  return status == 'succeeded' and not it.options.requeued and (not has_key(it) or #it.payload > SMALL_PAYLOAD)
+local function is_prunable(task, status)
+  return status == 'succeeded' and not task.options.requeued and (not has_key(task) or #task.payload > SMALL_PAYLOAD)
 end
 
 local function write(q)
@@ -35,15 +36,15 @@ local function write(q)
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
-function retained.add(q, it, status, retention, size)
-  if retention == 0 or not is_prunable(it, status) then return end
+function retained.add(q, task, status, retention, size)
+  if retention == 0 or not is_prunable(task, status) then return end
   if not q.retained then
     q.retained = {}
-    queue.afterwards(q, function() write(q) end)
+    queue.defer(q, function() write(q) end)
   end
   local batch = q.retained[retention] or { bytes = 0 }
-  local bytes = has_key(it) and #it.payload or size + OVERHEAD
-  batch[#batch + 1], batch.bytes = it.id, batch.bytes + bytes
+  local bytes = has_key(task) and #task.payload or size + OVERHEAD
+  batch[#batch + 1], batch.bytes = task.id, batch.bytes + bytes
   q.retained[retention] = batch
   queue.count(q, 'retained', bytes)
 end
@@ -57,19 +58,20 @@ local function remove(q, member)
 end
 
 -- Removes some members whose records have expired by themselves. Returns their size in bytes, and whether more are left.
-function retained.forget_expired(q)
-  local expired, bytes = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MOST_TASKS), 0
+function retained.remove_expired(q)
+  local expired = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
+  local bytes = 0
   for _, member in ipairs(expired) do bytes = bytes + remove(q, member) end
-  return bytes, #expired == MOST_TASKS
+  return bytes, #expired == MAX_TASKS
 end
 
-local function prune_record(q, it)
-  if has_key(it) then
-    it.payload = task.pruned_payload(it.payload)
-    task.rewrite_finished(q, it)
+local function prune_record(q, task)
+  if has_key(task) then
+    task.payload = tasks.pruned_payload(task.payload)
+    tasks.rewrite_finished(q, task)
   else
-    task.forget(q, it)
-    reports.delete(q, it)
+    tasks.delete_finished(q, task)
+    reports.delete(q, task)
   end
 end
 
@@ -77,9 +79,9 @@ end
 local function prune_member(q, member)
   local count = 0
   for id in string.gmatch(member, ' (%S+)') do
-    local it = task.find_finished(q, id)
-    if it and is_prunable(it, it.status) then
-      prune_record(q, it)
+    local task = tasks.find_finished(q, id)
+    if task and is_prunable(task, task.status) then
+      prune_record(q, task)
       count = count + 1
     end
   end
@@ -90,24 +92,26 @@ end
 -- their size, and the size of the others.
 function retained.prune(q, keep, min_age)
   local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0)
-  local expired, has_more = retained.forget_expired(q)
-  local tasks, freed, skipped = 0, 0, 0
-  while not has_more and total - expired - freed > keep and tasks < MOST_TASKS and freed < MOST_BYTES do
+  local expired, has_more = retained.remove_expired(q)
+  local count = 0
+  local freed = 0
+  local skipped = 0
+  while not has_more and total - expired - freed > keep and count < MAX_TASKS and freed < MAX_BYTES do
     local member = redis.call('ZRANGE', q.root .. 'retained', skipped, skipped)[1]
     if not member and skipped == 0 then
       -- Another program has deleted the set.
       queue.count(q, 'retained', expired + freed - total)
-      return tasks, expired + freed, 0
+      return count, expired + freed, 0
     end
     if not member then break end
     local age = q.now - string.match(member, '@(%d+)') -- It is negative after the clock was set back.
     if age >= 0 and age < min_age then
       skipped = skipped + 1
     else
-      tasks, freed = tasks + prune_member(q, member), freed + remove(q, member)
+      count, freed = count + prune_member(q, member), freed + remove(q, member)
     end
   end
-  return tasks, expired + freed, math.max(0, total - expired - freed)
+  return count, expired + freed, math.max(0, total - expired - freed)
 end
 
 return retained

@@ -16,22 +16,22 @@
 local due = require('due')
 local queue = require('queue')
 
-local schedules = { MAX = 1000, DECLARATION_TTL = 60000, LEFT_RETENTION = 30 * 86400000, CLAIMED_FOR = 2000 }
+local schedules = { MAX = 1000, DECLARATION_TTL = 60000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
 
 -- Returns a schedule, and its text; nil if there is none of this name.
 function schedules.read(q, name)
   local text = redis.call('HGET', q.root .. 'schedules', name)
   if not text then return nil end
-  local it, definition = queue.decode(text)
-  it.definition = definition
-  return it, text
+  local schedule, definition = queue.decode(text)
+  schedule.definition = definition
+  return schedule, text
 end
 
-function schedules.write(q, name, it)
-  local definition = it.definition
-  it.definition = nil
-  redis.call('HSET', q.root .. 'schedules', name, cjson.encode(it) .. '\n' .. definition)
-  it.definition = definition
+function schedules.write(q, name, schedule)
+  local definition = schedule.definition
+  schedule.definition = nil
+  redis.call('HSET', q.root .. 'schedules', name, cjson.encode(schedule) .. '\n' .. definition)
+  schedule.definition = definition
 end
 
 function schedules.remove(q, name)
@@ -44,7 +44,7 @@ function schedules.is_full(q)
 end
 
 -- Sets when a worker checks the schedule next, or never if `time` is nil.
-function schedules.look_at(q, name, time)
+function schedules.set_next_check(q, name, time)
   if time then due.set(q, '@' .. name, time) else due.remove(q, '@' .. name) end
 end
 
@@ -58,25 +58,25 @@ function schedules.new(q, origin, skips_overlaps, definition)
 end
 
 -- Makes the next claim compute the next run.
-function schedules.restart(q, name, it)
-  it.revision, it.since, it.next = it.revision + 1, q.now, nil
-  schedules.look_at(q, name, not it.paused and q.now or nil)
+function schedules.restart(q, name, schedule)
+  schedule.revision, schedule.since, schedule.next = schedule.revision + 1, q.now, nil
+  schedules.set_next_check(q, name, not schedule.paused and q.now or nil)
 end
 
 -- Checks a schedule that is due. Adds its name and text to `found` if a worker must compute its next run.
 function schedules.claim(q, name, found)
-  local it, text = schedules.read(q, name)
-  if not it or it.paused and not it.left then
+  local schedule, text = schedules.read(q, name)
+  if not schedule or schedule.paused and not schedule.left then
     redis.call('ZREM', q.root .. 'due', '@' .. name)
-  elseif it.origin == 'client' or q.now < it.declared_until then
+  elseif schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
     found[#found + 1] = text
     -- Hidden from other workers in the meantime.
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.CLAIMED_FOR, '@' .. name)
-  elseif not it.left then
-    it.left = true
-    schedules.write(q, name, it)
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.LEFT_RETENTION, '@' .. name)
+    redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, '@' .. name)
+  elseif not schedule.left then
+    schedule.left = true
+    schedules.write(q, name, schedule)
+    redis.call('ZADD', q.root .. 'due', q.now + schedules.UNDECLARED_RETENTION, '@' .. name)
   else
     redis.call('HDEL', q.root .. 'schedules', name)
     redis.call('ZREM', q.root .. 'due', '@' .. name)

@@ -9,9 +9,10 @@
 
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
-local CURSOR_RETENTION, PRECEDENCE = 60000, 60000
+local CURSOR_RETENTION = 60000
+local PRECEDENCE = 60000
 
 local suspects = {}
 
@@ -29,7 +30,7 @@ function suspects.any_waiting(q)
 end
 
 -- Called when a task is reclaimed that is no suspect.
-function suspects.note_reclaimed(q)
+function suspects.record_reclaim(q)
   redis.call('SET', q.root .. 'reclaimed', 1, 'PX', PRECEDENCE)
 end
 
@@ -44,18 +45,20 @@ end
 function suspects.take(q, consumer, may_start)
   if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
   local cursor = q.root .. 'suspects_from'
-  local from, left, bytes = redis.call('GETDEL', cursor) or '-', queue.BATCH, ready.BYTES
+  local from = redis.call('GETDEL', cursor) or '-'
+  local left = queue.BATCH
+  local bytes = ready.BYTES
   while left > 0 and bytes > 0 do
     local found = redis.call('XRANGE', stream(q), from, '+', 'COUNT', 1)[1]
     if not found then return nil end
     local id, fields = unpack(found)
-    local it = task.open(ready.SUSPECTS .. '-' .. id, fields)
-    if not ready.holder(q, it.entry) then
-      if may_start(it) then
+    local task = tasks.open(ready.SUSPECTS .. '-' .. id, fields)
+    if not ready.holder(q, task.entry) then
+      if may_start(task) then
         redis.call('XCLAIM', stream(q), ready.GROUP, consumer, '0', id, 'FORCE', 'JUSTID')
-        return it, fields
+        return task, fields
       end
-      left, bytes = left - 1, bytes - #it.payload
+      left, bytes = left - 1, bytes - #task.payload
     end
     from = '(' .. id
   end

@@ -8,7 +8,8 @@
 
 local queue = require('queue')
 
-local ALERT_PERIOD, MOST_ALERTED = 500, 100
+local ALERT_PERIOD = 500
+local MAX_ALERTED = 100
 
 local workers = {}
 
@@ -20,7 +21,7 @@ end
 
 -- Restarts the heartbeat timeout of a worker. `current`: the present end of the timeout, if known. Does nothing if the
 -- timeout has just begun.
-function workers.beat(q, worker, timeout, current)
+function workers.heartbeat(q, worker, timeout, current)
   if current and current > q.now + timeout * 0.95 then return end
   queue.record_time(q)
   local is_new = redis.call('ZADD', q.root .. 'owners', q.now + timeout, worker) == 1
@@ -40,8 +41,9 @@ function workers.restart_timeouts(q)
 end
 
 -- Returns the workers whose timeout has ended, except for one: as a list and as a set.
-function workers.silent(q, except)
-  local list, set = {}, {}
+function workers.timed_out(q, except)
+  local list = {}
+  local set = {}
   for _, worker in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'owners', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
     if worker ~= except then
       list[#list + 1] = worker
@@ -53,7 +55,7 @@ end
 
 -- Returns the ms until the timeout of another worker ends; nil if there is none. Also returns the end of this worker's
 -- timeout if it is one of the first two.
-function workers.next_silent(q, worker)
+function workers.next_timeout(q, worker)
   local first = redis.call('ZRANGE', q.root .. 'owners', 0, 1, 'WITHSCORES')
   local other = first[1] == worker and 4 or 2
   local own = first[1] == worker and first[2] or first[3] == worker and first[4]
@@ -62,11 +64,11 @@ end
 
 -- Returns whether an idle worker claims again when a timeout ends in `left` ms. In a large fleet one is always about to end,
 -- because a worker stays in `owners` after its last task. Only some of the idle workers claim then.
-function workers.alert(q, left, timeout)
+function workers.should_watch(q, left, timeout)
   if left > timeout / 2 then return true end
   local alerted = redis.call('INCR', q.root .. 'alerted')
   if alerted == 1 then redis.call('PEXPIRE', q.root .. 'alerted', ALERT_PERIOD) end
-  return alerted <= MOST_ALERTED
+  return alerted <= MAX_ALERTED
 end
 
 return workers

@@ -95,7 +95,7 @@ pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<Queu
     Ok(limits)
 }
 
-/// The stored limits, see `lua/limits.lua`.
+/// The stored limits, see `lua/limits/config.lua`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Stored {

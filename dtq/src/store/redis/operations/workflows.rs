@@ -6,7 +6,7 @@ use bytes::Bytes;
 use redis::Value;
 
 use super::enqueue;
-use super::exchange::Left;
+use super::transfers::Left;
 use crate::store::redis::RedisStore;
 use crate::store::redis::lease_token::Token;
 use crate::store::redis::library::LIBRARY;

@@ -5,35 +5,39 @@
 --        enqueue.lua)
 -- Reply  1 if the attempt holds its lease and the known entries exist, else 0, and then nothing changes
 
-local flow = require('flow')
-local outbox = require('outbox')
 local queue = require('queue')
 local ready = require('ready')
 local steps = require('steps')
-local task = require('task')
+local tasks = require('tasks')
+local transfers = require('transfers')
+local workflows = require('workflows')
 
 local function enqueue(q, name, priority, task_name, payload, text, how)
   local step, place, ended
-  if task.decode(how).transfer then
-    local transfer = outbox.add(q, name, { 'enqueue', priority, task_name, text, how }, payload)
-    step, place = task.decode(text).step, name .. ' - ' .. transfer
+  if tasks.decode(how).transfer then
+    local transfer = transfers.add(q, name, { 'enqueue', priority, task_name, text, how }, payload)
+    step, place = tasks.decode(text).step, name .. ' - ' .. transfer
   else
     step, place, ended = steps.enqueue(q, name, priority, task_name, payload, text, how)
   end
-  if ended then return flow.end_step(q, step, ended) end
-  if step then flow.set_place(q, step, place) end
+  if ended then return workflows.end_step(q, step, ended) end
+  if step then workflows.set_location(q, step, place) end
 end
 
 return function(KEYS, ARGV)
-  local q, entry, id, known, count = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
+  local q = queue.open(KEYS[1], ARGV[1])
+  local entry = ARGV[2]
+  local id = ARGV[3]
+  local known = tonumber(ARGV[4])
+  local count = tonumber(ARGV[5])
   if not ready.holder(q, entry) then return 0 end
   local entries = q.root .. 'entries:' .. id
   local stored = redis.call('LLEN', entries)
   if stored < known then return 0 end -- A failover has lost an earlier call.
   if stored > known then return 1 end -- This is a repeated call.
-  local it = { id = id, entry = entry, record = {} }
-  task.attach(it, task.text(q, id))
-  flow.begin(q, it)
+  local task = { id = id, entry = entry, record = {} }
+  tasks.attach(task, tasks.text(q, id))
+  workflows.begin(q, task)
   redis.call('RPUSH', entries, unpack(ARGV, 6, 5 + count))
   for i = 6 + count, #ARGV, 6 do enqueue(q, unpack(ARGV, i, i + 5)) end
   queue.close(q)

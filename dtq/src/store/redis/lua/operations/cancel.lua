@@ -11,38 +11,38 @@
 local actions = require('actions')
 local attempt = require('attempt')
 local due = require('due')
-local flow = require('flow')
 local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
+local workflows = require('workflows')
 
 local REQUESTS, REQUEST_RETENTION = 1024, 3600000
 
-local function request(q, it, reason)
-  if it.record.cancel then return 'requested_before' end -- The first reason is kept.
-  it.record.cancel = reason
-  if it.entry then task.update(q, it) else flow.resume(q, it) end -- A workflow cancels its steps first.
-  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', REQUESTS, '*', 'id', it.id)
+local function request(q, task, reason)
+  if task.record.cancel then return 'requested_before' end -- The first reason is kept.
+  task.record.cancel = reason
+  if task.entry then tasks.update(q, task) else workflows.resume(q, task) end -- A workflow cancels its steps first.
+  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', REQUESTS, '*', 'id', task.id)
   redis.call('PEXPIRE', q.root .. 'cancelled', REQUEST_RETENTION)
   return 'requested'
 end
 
-local function cancel(q, it, reason, statuses)
-  if it.ended or statuses ~= '' and not string.find(statuses, it.status .. ' ', 1, true) then return it.status end
-  if it.status == 'running' or flow.has_called(q, it) then return request(q, it, reason) end
-  if it.status == 'queued' then
-    limits.withdraw(q, it)
-    ready.remove(q, it.entry)
+local function cancel(q, task, reason, statuses)
+  if task.ended or statuses ~= '' and not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
+  if task.status == 'running' or workflows.has_history(q, task) then return request(q, task, reason) end
+  if task.status == 'queued' then
+    limits.withdraw(q, task)
+    ready.remove(q, task.entry)
   else
-    due.remove(q, it.id)
-    queue.count(q, it.status, -1)
+    due.remove(q, task.id)
+    queue.count(q, task.status, -1)
   end
-  attempt.cancel(q, it, reason)
+  attempt.cancel(q, task, reason)
   return 'done'
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  return actions.apply(q, 'cancel', ARGV, 7, function(it) return cancel(q, it, ARGV[5], ARGV[6]) end)
+  return actions.apply(q, 'cancel', ARGV, 7, function(task) return cancel(q, task, ARGV[5], ARGV[6]) end)
 end

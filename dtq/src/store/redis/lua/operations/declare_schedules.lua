@@ -9,25 +9,25 @@ local queue = require('queue')
 local schedules = require('schedules')
 
 local function declare(q, stamp, name, skips_overlaps, definition)
-  local it = schedules.read(q, name)
-  if not it and schedules.is_full(q) then return 'full' end
-  if it and it.origin ~= 'code' then return 'taken' end
-  local differs = it and (it.definition ~= definition or it.skips_overlaps ~= skips_overlaps)
-  if differs and stamp <= it.stamp and q.now < it.declared_until then return 'outdated' end
-  local answer = it and 'current' or 'new'
-  if not it then
-    it = schedules.new(q, 'code', skips_overlaps, definition)
-    schedules.restart(q, name, it)
+  local schedule = schedules.read(q, name)
+  if not schedule and schedules.is_full(q) then return 'full' end
+  if schedule and schedule.origin ~= 'code' then return 'taken' end
+  local differs = schedule and (schedule.definition ~= definition or schedule.skips_overlaps ~= skips_overlaps)
+  if differs and stamp <= schedule.stamp and q.now < schedule.declared_until then return 'outdated' end
+  local answer = schedule and 'current' or 'new'
+  if not schedule then
+    schedule = schedules.new(q, 'code', skips_overlaps, definition)
+    schedules.restart(q, name, schedule)
   elseif differs then
-    it.skips_overlaps, it.definition = skips_overlaps, definition
-    schedules.restart(q, name, it)
-  elseif it.left then
-    schedules.look_at(q, name, not it.paused and (it.next or q.now) or nil) -- Runs since then were missed.
+    schedule.skips_overlaps, schedule.definition = skips_overlaps, definition
+    schedules.restart(q, name, schedule)
+  elseif schedule.left then
+    schedules.set_next_check(q, name, not schedule.paused and (schedule.next or q.now) or nil) -- Runs since then were missed.
   end
-  it.left = nil
-  it.stamp = math.max(it.stamp or 0, stamp)
-  it.declared_until = math.max(it.declared_until or 0, q.now + schedules.DECLARATION_TTL)
-  schedules.write(q, name, it)
+  schedule.left = nil
+  schedule.stamp = math.max(schedule.stamp or 0, stamp)
+  schedule.declared_until = math.max(schedule.declared_until or 0, q.now + schedules.DECLARATION_TTL)
+  schedules.write(q, name, schedule)
   return answer
 end
 

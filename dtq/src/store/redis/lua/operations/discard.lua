@@ -7,22 +7,22 @@
 local actions = require('actions')
 local dead = require('dead')
 local queue = require('queue')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local is_deleted = ARGV[5] == '1'
 
-  local function discard(it)
-    local refusal = dead.refusal(it, 'dead_lettered ', false)
+  local function discard(task)
+    local refusal = dead.refusal(task, 'dead_lettered ', false)
     if refusal then return refusal end
 
-    dead.unlist(q, it)
+    dead.unlist(q, task)
     if is_deleted then
-      dead.delete(q, it)
+      dead.delete(q, task)
     else
-      it.record.discarded = q.now
-      task.rewrite_finished(q, it)
+      task.record.discarded = q.now
+      tasks.rewrite_finished(q, task)
     end
     return 'done'
   end

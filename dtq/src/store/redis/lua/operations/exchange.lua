@@ -1,4 +1,4 @@
--- exchange.lua: applies the transfers of a peer, and returns those for it. See outbox.lua.
+-- exchange.lua: applies the transfers of a peer, and returns those for it. See transfers.lua.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 peer, then this queue's part of the peer's reply to this operation, if there is one
 -- Reply  1 the errors of transfers that failed, one on each line. Then the part for the peer: 2 last transfer of the peer
@@ -6,15 +6,15 @@
 --        transfer for the peer. That part is empty if the peer's transfers are not the next ones: another process was
 --        faster, or there was a failover.
 
-local flow = require('flow')
-local outbox = require('outbox')
 local queue = require('queue')
 local steps = require('steps')
-local task = require('task')
+local tasks = require('tasks')
+local transfers = require('transfers')
+local workflows = require('workflows')
 
 -- Returns whether a workflow waits for this task or transfer. After a failover it may have called the step again.
 local function is_awaited(q, peer, step, id)
-  local name, task_id, transfer = string.match(flow.place(q, step) or '', '^(%S+) (%S+) (%S+)$')
+  local name, task_id, transfer = string.match(workflows.location(q, step) or '', '^(%S+) (%S+) (%S+)$')
   return name == peer and (id == task_id or id == transfer)
 end
 
@@ -25,15 +25,15 @@ function apply.rewind() end
 
 function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
   local step, place, ended = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
-  if step then outbox.add(q, peer, { ended and 'ended' or 'enqueued', step, id }, ended or place) end
+  if step then transfers.add(q, peer, { ended and 'ended' or 'enqueued', step, id }, ended or place) end
 end
 
 function apply.enqueued(q, peer, _, place, step, transfer)
-  if is_awaited(q, peer, step, transfer) then flow.set_place(q, step, place .. ' ' .. transfer) end
+  if is_awaited(q, peer, step, transfer) then workflows.set_location(q, step, place .. ' ' .. transfer) end
 end
 
 function apply.ended(q, peer, _, message, step, task_or_transfer)
-  if is_awaited(q, peer, step, task_or_transfer) then flow.end_step(q, step, message) end
+  if is_awaited(q, peer, step, task_or_transfer) then workflows.end_step(q, step, message) end
 end
 
 local function apply_text(q, peer, id, text)
@@ -44,11 +44,11 @@ end
 -- Ends the step of an `enqueue` transfer as failed, so that its workflow can react. Returns false for other transfers.
 local function fail_step(q, peer, id, text, reason)
   local transfer = queue.decode(text)
-  local step = transfer[1] == 'enqueue' and task.decode(transfer[4]).step
+  local step = transfer[1] == 'enqueue' and tasks.decode(transfer[4]).step
   if not step then return false end
   -- The step has no task, so the message names the workflow.
-  local message = flow.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
-  outbox.add(q, peer, { 'ended', step, id }, message)
+  local message = workflows.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
+  transfers.add(q, peer, { 'ended', step, id }, message)
   return true
 end
 
@@ -70,7 +70,10 @@ local function repeat_failed(q, peer)
 end
 
 return function(KEYS, ARGV)
-  local q, peer, applied_there, read_after = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3], ARGV[4]
+  local q = queue.open(KEYS[1], ARGV[1])
+  local peer = ARGV[2]
+  local applied_there = ARGV[3]
+  local read_after = ARGV[4]
   local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
   if ARGV[5] and read_after ~= applied then return { '' } end
 
@@ -78,11 +81,11 @@ return function(KEYS, ARGV)
   local errors = {}
   for i = 5, #ARGV, 2 do
     applied = ARGV[i]
-    if outbox.receive(q, peer, applied, ARGV[i + 1]) then errors[#errors + 1] = try_apply(q, peer, applied, ARGV[i + 1]) end
+    if transfers.receive(q, peer, applied, ARGV[i + 1]) then errors[#errors + 1] = try_apply(q, peer, applied, ARGV[i + 1]) end
   end
   queue.close(q)
 
   local reply = { table.concat(errors, '\n'), applied, applied_there or '' }
-  if applied_there then outbox.read(q, peer, applied_there, reply) end
+  if applied_there then transfers.read(q, peer, applied_there, reply) end
   return reply
 end

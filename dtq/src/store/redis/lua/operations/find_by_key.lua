@@ -7,12 +7,13 @@ local keys = require('keys')
 local queue = require('queue')
 
 return function(KEYS, ARGV)
-  local q, reply = queue.open(KEYS[1]), {}
+  local q = queue.open(KEYS[1])
+  local reply = {}
   for _, name in ipairs(redis.call('SMEMBERS', q.root .. 'keyed')) do
-    local it = keys.find(q, name, ARGV[1])
-    if it then
+    local task = keys.find(q, name, ARGV[1])
+    if task then
       reply[#reply + 1] = name
-      reply[#reply + 1] = it.id
+      reply[#reply + 1] = task.id
     end
   end
   return reply

@@ -1,37 +1,43 @@
 -- limits.lua: returns the limits of a queue and whether it is paused.
 -- KEYS   1 root
 -- ARGV   1 number of groups to return for each name
--- Reply  the limits (JSON, see ../limits.lua), then for each limited name: the name, the number of running tasks, the
---        number of skipped tasks without a group, the number of groups with waiting tasks, and those of them with the most:
---        group, number of waiting tasks, and the time until which none starts, since a service refused a call, or 0
+-- Reply  the configuration (JSON, see ../limits/config.lua), then for each limited name: the name, the number of running
+--        tasks, the number of parked tasks without a group, the number of groups with parked tasks, and a list of the largest
+--        groups: group, number of parked tasks, and the end of its hold or 0
 
-local limits = require('limits')
+local config = require('limits/config')
+local eligible = require('limits/eligible')
+local holds = require('limits/holds')
+local permits = require('limits/permits')
 local queue = require('queue')
+local round_robin = require('limits/round_robin')
+local waiting = require('limits/waiting')
 
-local function groups(q, name, most)
-  local key, found = q.root .. 'groups:' .. name, {}
-  local first = redis.call('ZREVRANGE', key, 0, most - 1, 'WITHSCORES')
-  for i = 1, #first, 2 do
-    local held = tonumber(redis.call('ZSCORE', q.root .. 'held:' .. name, first[i]) or 0)
-    for _, value in ipairs({ first[i], tonumber(first[i + 1]), held > q.now and held or 0 }) do found[#found + 1] = value end
+local function largest_groups(q, name, count)
+  local largest = round_robin.largest(q, name, count)
+  local list = {}
+  for i = 1, #largest, 2 do
+    local held_until = holds.group_until(q, name, largest[i])
+    table.insert(list, largest[i])
+    table.insert(list, tonumber(largest[i + 1]))
+    table.insert(list, held_until > q.now and held_until or 0)
   end
-  return redis.call('ZCARD', key), found
+  return list
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
-  local all, names = limits.read(q), {}
-  limits.is_held(q)
-  for _, field in ipairs(limits.BY_NAME) do
-    for name in pairs(all[field] or {}) do names[name] = true end
-  end
-  for _, name in ipairs(redis.call('ZRANGE', q.root .. 'free', 0, -1)) do names[name] = true end
-  local reply = { cjson.encode(all) }
+  holds.drop_ended(q)
+  local names = config.names(q)
+  for _, name in ipairs(eligible.names(q)) do names[name] = true end
+
+  local reply = { cjson.encode(config.read(q)) }
   for name in pairs(names) do
-    reply[#reply + 1] = name
-    reply[#reply + 1] = redis.call('SCARD', q.root .. 'permits:' .. name)
-    reply[#reply + 1] = redis.call('ZCARD', q.root .. 'waiting:' .. name)
-    reply[#reply + 1], reply[#reply + 2] = groups(q, name, ARGV[1])
+    table.insert(reply, name)
+    table.insert(reply, permits.count(q, name))
+    table.insert(reply, waiting.count(q, name))
+    table.insert(reply, round_robin.count(q, name))
+    table.insert(reply, largest_groups(q, name, ARGV[1]))
   end
   return reply
 end

@@ -3,13 +3,13 @@
 -- ARGV   1 status: queued, running, delayed, retrying, waiting or dead_lettered, 2 the position in the last reply, or empty,
 --        3 maximum number of tasks to examine, 4 `newest` to start with the newest
 -- Reply  time of the store, position to continue from (empty at the end), then for each task: id, its position,
---        summary (see ../task.lua)
+--        summary (see ../tasks.lua)
 --
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
 
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
 -- Reads the entries of a stream between two ids, in growing pages. Stops if `visit` returns nil or too many bytes were
 -- read. Returns whether it reached the end.
@@ -65,9 +65,9 @@ local function list_stream(q, listing, priority, from)
     listing.left, listing.reached = listing.left - 1, entry
     if not fields then return 0 end -- The entry was deleted by hand.
     if listing.status == 'running' or not ready.holder(q, entry) then
-      local it = task.load(q, entry, fields)
-      it.status = listing.status
-      listing.add(it.id, task.summary(it))
+      local task = tasks.load(q, entry, fields)
+      task.status = listing.status
+      listing.add(task.id, tasks.summary(task))
     end
     return #fields[2]
   end)
@@ -106,9 +106,9 @@ local function list_due(q, listing, cursor)
     if listing.left == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
     listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
-    local it = not string.find(found[1], '^[@~]') and task.find_unfinished(q, found[1])
-    if it then bytes = bytes + #it.payload end
-    if it and it.status == listing.status then listing.add(it.id, task.summary(it)) end
+    local task = not string.find(found[1], '^[@~]') and tasks.find_unfinished(q, found[1])
+    if task then bytes = bytes + #task.payload end
+    if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
     at = at + (listing.is_newest and -1 or 1)
   end
   return true
@@ -116,7 +116,7 @@ end
 
 -- Lists dead letters. Those whose retention is over remain in the stream until a claim trims it.
 local function list_dead(q, listing, cursor)
-  local oldest = math.max(0, q.now - task.DEAD_LETTER_RETENTION + 1)
+  local oldest = math.max(0, q.now - tasks.DEAD_LETTER_RETENTION + 1)
   local low = string.format('%d', oldest)
   local high = '+'
   if cursor ~= '' and listing.is_newest then

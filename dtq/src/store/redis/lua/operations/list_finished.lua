@@ -1,23 +1,23 @@
 -- list_finished.lua: lists finished tasks of one key.
 -- KEYS   1 root
--- ARGV   1 status, 2 key (`done:..`, see task.lua), 3 cursor of HSCAN
--- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../task.lua)
+-- ARGV   1 status, 2 key (`done:..`, see tasks.lua), 3 cursor of HSCAN
+-- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../tasks.lua)
 
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q, status, key, cursor = queue.open(KEYS[1]), ARGV[1], ARGV[2], ARGV[3]
   local reply, bytes = { q.now, '0' }, 0
 
   local function add(id, text)
-    local it = task.open_finished(q, id, text)
+    local task = tasks.open_finished(q, id, text)
     bytes = bytes + #text
-    if not it or it.status ~= status then return end
+    if not task or task.status ~= status then return end
     reply[#reply + 1] = id
     reply[#reply + 1] = ''
-    reply[#reply + 1] = task.summary(it)
+    reply[#reply + 1] = tasks.summary(task)
   end
 
   local id = string.match(key, ':done:(%d%-%d+%-%d+)$')

@@ -6,20 +6,24 @@
 local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
-  local q, entries, ids, reply = queue.open(KEYS[1]), {}, {}, {}
+  local q = queue.open(KEYS[1])
+  local entries = {}
+  local ids = {}
+  local reply = {}
   for i = 1, #ARGV, 2 do
     entries[#entries + 1] = ARGV[i]
     ids[#ids + 1] = ARGV[i + 1]
   end
-  local found, records = ready.read_many(q, entries), task.records(q, ids)
+  local found = ready.read_many(q, entries)
+  local records = tasks.records(q, ids)
   for n, entry in ipairs(entries) do
     -- A lease is current as long as its entry exists, see settle.lua.
-    local it = found[n] and task.open(entry, found[n])
-    if it then task.attach(it, records[n]) end
-    local is_refused = not it or it.record.cancel or task.is_late(q, it) or limits.is_stopped(q, it)
+    local task = found[n] and tasks.open(entry, found[n])
+    if task then tasks.attach(task, records[n]) end
+    local is_refused = not task or task.record.cancel or tasks.is_expired(q, task) or limits.is_stopped(q, task)
     reply[n] = is_refused and 'no' or 'yes'
   end
   return reply

@@ -2,13 +2,13 @@
 -- KEYS   1 root
 -- Reply  time in ms, or nil
 
-local limits = require('limits')
+local config = require('limits/config')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
 -- How many running tasks of a stream are examined. Skipped tasks behind more of them are not found.
-local RUNNING = 512
+local MAX_RUNNING = 512
 
 local function first_between(stream, low, high)
   return redis.call('XRANGE', stream, low, high, 'COUNT', 1)[1]
@@ -20,25 +20,26 @@ local function first_ready(q, priority)
   local group = ready.group(stream)
   if not group then return first_between(stream, '-', '+') end
   if redis.call('XLEN', stream) == group.pending then return nil end
-  if limits.is_by_name(q) or tonumber(priority) == ready.SUSPECTS then
+  if config.is_by_name(q) or tonumber(priority) == ready.SUSPECTS then
     -- Skipped tasks are in the gaps between the running ones.
     local low = '-'
-    for _, running in ipairs(redis.call('XPENDING', stream, ready.GROUP, '-', '+', RUNNING)) do
+    for _, running in ipairs(redis.call('XPENDING', stream, ready.GROUP, '-', '+', MAX_RUNNING)) do
       local skipped = first_between(stream, low, '(' .. running[1])
       if skipped then return skipped end
       low = '(' .. running[1]
     end
-    if group.pending <= RUNNING then return first_between(stream, low, '+') end
+    if group.pending <= MAX_RUNNING then return first_between(stream, low, '+') end
   end
   return first_between(stream, '(' .. group['last-delivered-id'], '+')
 end
 
 return function(KEYS)
-  local q, oldest = queue.open(KEYS[1]), nil
+  local q = queue.open(KEYS[1])
+  local oldest
   for priority in string.gmatch(redis.call('GET', q.root .. 'priorities') or '', '%d+') do
     local first = first_ready(q, priority)
     if first then
-      oldest = math.min(oldest or math.huge, task.ready_since(task.open(priority .. '-' .. first[1], first[2])))
+      oldest = math.min(oldest or math.huge, tasks.ready_since(tasks.open(priority .. '-' .. first[1], first[2])))
     end
   end
   return oldest

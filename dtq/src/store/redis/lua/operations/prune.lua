@@ -8,8 +8,8 @@ local retained = require('retained')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
-  local tasks, freed, kept = retained.prune(q, tonumber(ARGV[1]), tonumber(ARGV[2]))
-  if tasks > 0 and ARGV[3] then queue.audit(q, 'prune', ARGV[3], tasks, { ARGV[4], ARGV[5] }) end
+  local count, freed, kept = retained.prune(q, tonumber(ARGV[1]), tonumber(ARGV[2]))
+  if count > 0 and ARGV[3] then queue.audit(q, 'prune', ARGV[3], count, { ARGV[4], ARGV[5] }) end
   queue.close(q)
-  return { tasks, freed, kept }
+  return { count, freed, kept }
 end

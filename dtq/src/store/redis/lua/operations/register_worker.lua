@@ -12,7 +12,7 @@
 local queue = require('queue')
 
 -- Removes workers whose heartbeat expired.
-local function remove_gone(q)
+local function remove_expired(q)
   local gone = redis.call('ZRANGEBYSCORE', q.root .. 'alive', '-inf', q.now, 'LIMIT', 0, queue.BATCH)
   if not gone[1] then return end
   redis.call('HDEL', q.root .. 'workers', unpack(gone))
@@ -20,7 +20,7 @@ local function remove_gone(q)
 end
 
 -- Records the start of a new worker's version, unless it is the latest one or another live worker has it.
-local function note_version(q, worker, version, kept)
+local function record_version(q, worker, version, kept)
   local key = q.root .. 'versions'
   if version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == version then return end
   for _, other in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf')) do
@@ -32,7 +32,8 @@ local function note_version(q, worker, version, kept)
 end
 
 return function(KEYS, ARGV)
-  local q, worker = queue.open(KEYS[1], ARGV[1]), ARGV[2]
+  local q = queue.open(KEYS[1], ARGV[1])
+  local worker = ARGV[2]
   local before = redis.call('HGET', q.root .. 'workers', worker)
   local started = before and string.match(before, '^%d+') or q.now
   local text = started .. ' ' .. ARGV[3] .. ' ' .. ARGV[4]
@@ -40,8 +41,8 @@ return function(KEYS, ARGV)
   redis.call('ZADD', q.root .. 'alive', q.now + ARGV[3], worker)
   if not before then
     queue.event(q, 'worker_started', worker, 1)
-    remove_gone(q)
-    note_version(q, worker, ARGV[5], ARGV[6])
+    remove_expired(q)
+    record_version(q, worker, ARGV[5], ARGV[6])
   end
   queue.close(q)
   return q.now

@@ -5,11 +5,15 @@
 
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 local workers = require('workers')
 
 return function(KEYS, ARGV)
-  local q, ids, streams, held, reply = queue.open(KEYS[1]), {}, {}, {}, {}
+  local q = queue.open(KEYS[1])
+  local ids = {}
+  local streams = {}
+  local held = {}
+  local reply = {}
   local worker = workers.parse(ARGV[1])
   for i = 2, #ARGV, 3 do
     -- After a server lost its last writes, it may have delivered the entry again, to another worker.
@@ -28,12 +32,12 @@ return function(KEYS, ARGV)
     local claimed = redis.pcall('XCLAIM', stream, ready.GROUP, ARGV[1], 0, unpack(wanted))
     for _, id in ipairs(claimed.err and {} or claimed) do held[stream .. id] = true end
   end
-  for n, text in ipairs(task.records(q, ids)) do
+  for n, text in ipairs(tasks.records(q, ids)) do
     local entry, id, started = unpack(ARGV, 3 * n - 1, 3 * n + 1)
     local stream, position = ready.locate(q, entry)
     if held[stream .. position] then
-      local reason = task.cancellation(text)
-      task.note_start(q, id, entry, text, tonumber(started))
+      local reason = tasks.cancellation(text)
+      tasks.record_start(q, id, entry, text, tonumber(started))
       reply[n] = reason and 'cancel ' .. reason or 'held'
     else
       reply[n] = 'lost'

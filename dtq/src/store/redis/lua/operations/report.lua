@@ -7,11 +7,12 @@
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
 
 -- Adds log lines. An earlier copy of this call may have added some.
 local function add_lines(q, id, entry, number, first, lines)
-  local key, log = q.root .. 'reports:' .. id, q.root .. 'log:' .. id
+  local key = q.root .. 'reports:' .. id
+  local log = q.root .. 'log:' .. id
   local writer, count = string.match(redis.call('HGET', key, 'lines') or '', '^(.*) (%d+)$')
   count = writer == entry and tonumber(count) or 0
   for i = math.max(0, count - first) + 1, #lines do
@@ -22,27 +23,29 @@ local function add_lines(q, id, entry, number, first, lines)
 end
 
 -- Updates the letters in the record of a task, see reports.lua.
-local function note_letters(q, it, letters)
-  local before = it.record.reports or ''
+local function record_flags(q, task, letters)
+  local before = task.record.reports or ''
   local after = before
   for letter in string.gmatch(letters, '%l') do
     if not string.find(after, letter, 1, true) then after = after .. letter end
   end
   if after == before then return end
-  it.record.reports = after
-  task.update(q, it)
+  task.record.reports = after
+  tasks.update(q, task)
 end
 
 return function(KEYS, ARGV)
-  local q, reply, at = queue.open(KEYS[1]), {}, 1
+  local q = queue.open(KEYS[1])
+  local reply = {}
+  local at = 1
   while at <= #ARGV do
     local entry, id, number, progress, checkpoint, first, count = unpack(ARGV, at, at + 6)
     local lines = { unpack(ARGV, at + 7, at + 6 + count) }
     at = at + 7 + count
     if ready.holder(q, entry) then
-      local it = { id = id, entry = entry, record = {} }
-      task.attach(it, task.text(q, id))
-      note_letters(q, it, 'p' .. (checkpoint ~= '' and 'c' or '') .. (lines[1] and 'l' or ''))
+      local task = { id = id, entry = entry, record = {} }
+      tasks.attach(task, tasks.text(q, id))
+      record_flags(q, task, 'p' .. (checkpoint ~= '' and 'c' or '') .. (lines[1] and 'l' or ''))
       local key = q.root .. 'reports:' .. id
       if progress ~= '' then redis.call('HSET', key, 'progress', number .. ' ' .. q.now .. ' ' .. progress) end
       if checkpoint ~= '' then redis.call('HSET', key, 'checkpoint', string.sub(checkpoint, 2)) end

@@ -14,8 +14,8 @@ return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local payload = ARGV[7] == '1' and ARGV[8] or nil
 
-  local function requeue(it)
-    return dead.refusal(it, ARGV[5], ARGV[6] == '1') or dead.requeue(q, it, payload)
+  local function requeue(task)
+    return dead.refusal(task, ARGV[5], ARGV[6] == '1') or dead.requeue(q, task, payload)
   end
 
   return actions.apply(q, 'requeue', ARGV, 9, requeue)

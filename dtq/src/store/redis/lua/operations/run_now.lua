@@ -12,12 +12,12 @@ local queue = require('queue')
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
 
-  local function expire(it) attempt.expire(q, it) end
+  local function expire(task) attempt.expire(q, task) end
 
-  local function run_now(it)
-    if it.status ~= 'delayed' and it.status ~= 'retrying' then return it.status end
-    due.remove(q, it.id)
-    return due.promote_task(q, it, expire) and 'done' or 'expired'
+  local function run_now(task)
+    if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
+    due.remove(q, task.id)
+    return due.promote_task(q, task, expire) and 'done' or 'expired'
   end
 
   return actions.apply(q, 'run_now', ARGV, 5, run_now)

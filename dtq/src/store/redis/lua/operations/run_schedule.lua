@@ -7,40 +7,43 @@
 -- Reply  `done` and the ids of the tasks, `skipped` (the last task is unfinished), or `outdated` (the schedule has
 --        changed)
 
-local limits = require('limits')
+local config = require('limits/config')
 local queue = require('queue')
 local ready = require('ready')
 local schedules = require('schedules')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
-  local q, name, count, is_manual = queue.open(KEYS[1], ARGV[1]), ARGV[2], tonumber(ARGV[8]), ARGV[13] ~= nil
-  local it = schedules.read(q, name)
-  if not it or it.revision ~= tonumber(ARGV[3]) or it.next ~= tonumber(ARGV[4]) then return { 'outdated' } end
-  local is_paused = limits.read(q).paused
-  if not is_manual and (is_paused or it.paused or it.left) then return { 'outdated' } end
+  local q = queue.open(KEYS[1], ARGV[1])
+  local name = ARGV[2]
+  local count = tonumber(ARGV[8])
+  local is_manual = ARGV[13] ~= nil
+  local schedule = schedules.read(q, name)
+  if not schedule or schedule.revision ~= tonumber(ARGV[3]) or schedule.next ~= tonumber(ARGV[4]) then return { 'outdated' } end
+  local is_paused = config.read(q).paused
+  if not is_manual and (is_paused or schedule.paused or schedule.left) then return { 'outdated' } end
 
-  it.skipped = it.skipped + ARGV[7]
+  schedule.skipped = schedule.skipped + ARGV[7]
   local reply = { 'done' }
-  if count > 0 and not is_manual and it.skips_overlaps and it.last_task and task.find_unfinished(q, it.last_task) then
-    reply[1], it.skipped = 'skipped', it.skipped + 1
+  if count > 0 and not is_manual and schedule.skips_overlaps and schedule.last_task and tasks.find_unfinished(q, schedule.last_task) then
+    reply[1], schedule.skipped = 'skipped', schedule.skipped + 1
   else
     for _ = 1, count do
-      it.last_task = ready.add(q, ARGV[9], ARGV[10], ARGV[11], ARGV[12] ~= '' and ARGV[12] or nil)
-      it.runs = it.runs + 1
-      reply[#reply + 1] = it.last_task
-      queue.event(q, 'queued', it.last_task, 1)
+      schedule.last_task = ready.add(q, ARGV[9], ARGV[10], ARGV[11], ARGV[12] ~= '' and ARGV[12] or nil)
+      schedule.runs = schedule.runs + 1
+      reply[#reply + 1] = schedule.last_task
+      queue.event(q, 'queued', schedule.last_task, 1)
     end
     if count > 0 and not is_paused then queue.notify(q) end
-    it.last = tonumber(ARGV[6]) or it.last
+    schedule.last = tonumber(ARGV[6]) or schedule.last
   end
   if is_manual then
     queue.audit(q, 'run_schedule', ARGV[13], count, { ARGV[14], ARGV[15] })
   else
-    it.next = tonumber(ARGV[5])
-    schedules.look_at(q, name, it.next)
+    schedule.next = tonumber(ARGV[5])
+    schedules.set_next_check(q, name, schedule.next)
   end
-  schedules.write(q, name, it)
+  schedules.write(q, name, schedule)
   queue.close(q)
   return reply
 end

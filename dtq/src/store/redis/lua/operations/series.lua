@@ -9,9 +9,12 @@ local queue = require('queue')
 local series = require('series')
 
 return function(KEYS, ARGV)
-  local q, span = queue.open(KEYS[1]), ARGV[1]
+  local q = queue.open(KEYS[1])
+  local span = ARGV[1]
   if ARGV[5] then return { q.now, ARGV[5], redis.call('HVALS', series.key(q, span, ARGV[5])) } end
-  local reply, fields, first = { q.now }, {}, nil
+  local reply = { q.now }
+  local fields = {}
+  local first
   for back = 0, ARGV[4] - 1 do first, fields[back + 1] = series.locate(q, ARGV[2], ARGV[3], back) end
   for _, name in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'counted:' .. span, first, '+inf')) do
     reply[#reply + 1] = name

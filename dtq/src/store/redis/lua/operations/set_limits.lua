@@ -5,54 +5,84 @@
 --        first three), and the limit (-1: unlimited, empty: none of this kind; a rate: starts, seconds and burst; for
 --        groups: a concurrency limit and a rate)
 
+local config = require('limits/config')
+local eligible = require('limits/eligible')
 local limits = require('limits')
+local permits = require('limits/permits')
 local queue = require('queue')
-local ready = require('ready')
+local round_robin = require('limits/round_robin')
+local waiting = require('limits/waiting')
 
--- Returns a limit from its text, and whether it differs from the former one.
-local function parse(text, before)
+local UNLIMITED_GROUPS = '0 0 0 0'
+
+-- Parses a limit and stores it in a table. Returns whether it differs from the former one.
+local function assign(target, key, text)
   local numbers = {}
   for number in string.gmatch(text, '%-?%d+') do numbers[#numbers + 1] = tonumber(number) end
-  local value = numbers[2] and numbers or numbers[1]
-  return value, cjson.encode({ value }) ~= cjson.encode({ before })
+  local before = target[key]
+  target[key] = numbers[2] and numbers or numbers[1]
+  return cjson.encode({ target[key] }) ~= cjson.encode({ before })
+end
+
+-- Changes a limit of the queue. Returns whether it has changed, and whether running tasks need permits now.
+local function set_for_queue(q, field, text)
+  local all = config.read(q)
+  local had_limit = all[field]
+  local has_changed = assign(all, field, text)
+  return has_changed, field == 'concurrency' and all[field] and not had_limit
+end
+
+-- The same for a limit of a task name.
+local function set_for_name(q, field, name, text)
+  local all = config.read(q)
+  local had_limit = config.concurrency_of(q, name)
+  -- Groups with parked tasks lose their limits, but are still served round-robin. Workers repeat this declaration.
+  if field == 'groups' and text == '' and round_robin.count(q, name) > 0 then text = UNLIMITED_GROUPS end
+
+  all[field] = all[field] or {}
+  local has_changed = assign(all[field], name, text)
+  local limits_groups = field == 'groups' and has_changed and text ~= '' and all.groups[name][1] > 0
+  return has_changed, limits_groups or config.concurrency_of(q, name) and not had_limit
+end
+
+-- Changes the configuration in memory. Returns what has changed.
+local function apply_changes(q, ARGV)
+  local changes = { names = {}, names_with_new_groups = {} }
+  for i = 4, #ARGV, 3 do
+    local field, name, text = unpack(ARGV, i, i + 2)
+    local has_changed, needs_permits
+    if name == '' then
+      has_changed, needs_permits = set_for_queue(q, field, text)
+    else
+      has_changed, needs_permits = set_for_name(q, field, name, text)
+      table.insert(changes.names, name)
+      if field == 'groups' and has_changed then table.insert(changes.names_with_new_groups, name) end
+    end
+    changes.any = changes.any or has_changed
+    changes.needs_permits = changes.needs_permits or needs_permits
+  end
+  return changes
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
-  local all, names, changed, is_new = limits.read(q), {}, false, false
-  local changed_groups = {}
-  for i = 4, #ARGV, 3 do
-    local is_other
-    local field, name, text = ARGV[i], ARGV[i + 1], ARGV[i + 2]
-    if name == '' then
-      local had_limit = all[field]
-      all[field], is_other = parse(text, had_limit)
-      is_new = is_new or field == 'concurrency' and all[field] and not had_limit
-    else
-      local had_limit = limits.of(q, name)
-      all[field] = all[field] or {}
-      -- While tasks wait in groups, their limits end, but not their turns. Workers declare this again and again.
-      if field == 'groups' and text == '' and redis.call('EXISTS', q.root .. 'groups:' .. name) == 1 then text = '0 0 0 0' end
-      all[field][name], is_other = parse(text, all[field][name])
-      is_new = is_new or field == 'groups' and is_other and text ~= '' and all[field][name][1] > 0
-      is_new = is_new or limits.of(q, name) and not had_limit
-      names[#names + 1] = name
-      if field == 'groups' and is_other then changed_groups[#changed_groups + 1] = name end
-    end
-    changed = changed or is_other
+  local all = config.read(q)
+  local changes = apply_changes(q, ARGV)
+  if not changes.any then return end
+
+  if changes.needs_permits then permits.begin_backfill(q) end
+  for _, name in ipairs(changes.names) do
+    if not all.has_parked and not config.concurrency_of(q, name) and waiting.count(q, name) > 0 then all.has_parked = true end
   end
-  if not changed then return end
-  if is_new then all.adopt = ready.SUSPECTS .. ' -' end
-  for _, name in ipairs(names) do
-    all.freed = all.freed or not limits.of(q, name) and redis.call('EXISTS', q.root .. 'waiting:' .. name) == 1 or nil
+  config.write(q)
+
+  limits.backfill(q)
+  for _, name in ipairs(changes.names_with_new_groups) do round_robin.rescore_blocked(q, name) end
+  for _, name in ipairs(changes.names) do
+    if not config.concurrency_of(q, name) then permits.clear(q, name) end
+    eligible.invalidate(q, name)
   end
-  limits.write(q)
-  if all.adopt then limits.adopt(q) end
-  for _, name in ipairs(changed_groups) do limits.update_turns(q, name) end
-  for _, name in ipairs(names) do
-    if not limits.of(q, name) then redis.call('DEL', q.root .. 'permits:' .. name) end
-    limits.touch(q, name)
-  end
+
   if ARGV[1] ~= '' then queue.audit(q, 'set_limits', ARGV[1], 0, { ARGV[2], ARGV[3] }) end
   queue.notify(q)
   queue.close(q)

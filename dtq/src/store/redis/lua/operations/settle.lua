@@ -5,7 +5,7 @@
 --        or `=` and the result, or empty
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
 --        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
---        transfers (see outbox.lua).
+--        transfers (see transfers.lua).
 --
 -- Each attempt has an entry of its own, so a lease is current as long as the entry exists. No two attempts are of one
 -- task. After a server lost its last writes, it may have delivered an entry again, to another worker. Then the first
@@ -14,9 +14,9 @@
 local attempt = require('attempt')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
-local WIDTH = 8
+local ARGS_PER_ATTEMPT = 8
 
 -- The statuses that an outcome can lead to, each with the number of attempts that are added by then.
 local LEADS_TO = {
@@ -32,33 +32,36 @@ local LEADS_TO = {
 
 -- Returns the reply for an attempt that has already ended: nil if an earlier copy of this call ended it.
 local function ended_before(q, entry, id, number, outcome)
-  local it = task.find(q, id)
-  if it and it.record.from == entry then
-    local added = LEADS_TO[outcome][it.status]
-    if added and (outcome == 'suspend' or added == it.attempt - number) then return nil end
-    if it.record.cancel and it.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
+  local task = tasks.find(q, id)
+  if task and task.record.from == entry then
+    local added = LEADS_TO[outcome][task.status]
+    if added and (outcome == 'suspend' or added == task.attempt - number) then return nil end
+    if task.record.cancel and task.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
   end
-  if it then queue.event(q, 'duplicate_absorbed', id, number) end
+  if task then queue.event(q, 'duplicate_absorbed', id, number) end
   return 'stale'
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local entries, ids = {}, {}
-  for i = 2, #ARGV, WIDTH do
+  local entries = {}
+  local ids = {}
+  for i = 2, #ARGV, ARGS_PER_ATTEMPT do
     entries[#entries + 1] = ARGV[i]
     ids[#ids + 1] = ARGV[i + 1]
   end
-  local found, records, reply = ready.read_many(q, entries), task.records(q, ids), {}
+  local found = ready.read_many(q, entries)
+  local records = tasks.records(q, ids)
+  local reply = {}
   for n, entry in ipairs(entries) do
-    local number, outcome, started, delay, kind, text = unpack(ARGV, WIDTH * n - 4, WIDTH * n + 1)
+    local number, outcome, started, delay, kind, text = unpack(ARGV, ARGS_PER_ATTEMPT * n - 4, ARGS_PER_ATTEMPT * n + 1)
     local status
     if found[n] then
-      local it = task.open(entry, found[n])
-      task.attach(it, records[n])
-      local is_requested = it.record.cancel and outcome ~= 'succeeded'
+      local task = tasks.open(entry, found[n])
+      tasks.attach(task, records[n])
+      local is_requested = task.record.cancel and outcome ~= 'succeeded'
       if outcome == 'succeeded' then text = text ~= '' and string.sub(text, 2) or nil end
-      status = attempt.close(q, it, outcome, tonumber(started), tonumber(delay), kind, text)
+      status = attempt.close(q, task, outcome, tonumber(started), tonumber(delay), kind, text)
       if not is_requested then status = nil end
     else
       status = ended_before(q, entry, ids[n], tonumber(number), outcome)

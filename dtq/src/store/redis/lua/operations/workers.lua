@@ -5,7 +5,8 @@
 local queue = require('queue')
 
 return function(KEYS)
-  local q, reply = queue.open(KEYS[1]), {}
+  local q = queue.open(KEYS[1])
+  local reply = {}
   local alive = redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf', 'WITHSCORES')
   for i = 1, #alive, 2 do
     local text = redis.call('HGET', q.root .. 'workers', alive[i])

@@ -1,4 +1,4 @@
-//! Moves the transfers of workflows between the queues of a cluster. `lua/outbox.lua` describes them.
+//! Moves the transfers of workflows between the queues of a cluster. `lua/transfers.lua` describes them.
 //!
 //! An exchange runs in the background, so that the outage of one queue does not delay calls to the other. It starts after
 //! a workflow has called steps, and after a step was settled. The heartbeats of both queues start one, too. That covers

@@ -1,4 +1,4 @@
--- task.lua: the state of a task, and the format of its record. Only this file encodes records.
+-- tasks.lua: the state of a task, and the format of its record. Only this file encodes records.
 --
 -- The id of a task is the name of its first entry (see ready.lua). A task without a record is in its first attempt,
 -- at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break and the
@@ -12,8 +12,8 @@
 --                                entry.
 --                   lifetime       `ttl`, `merged_at` and `retention`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
---                   permit         see limits.lua
---                   suspended      what a workflow waits for until a message comes, see flow.lua
+--                   permit         see limits/permits.lua
+--                   suspended      what a workflow waits for until a message comes, see workflows.lua
 --                   started        when the attempt began, if its lease was renewed
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
@@ -33,7 +33,7 @@
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   traceparent                            the span that enqueued the task
---   step, was_step                         see flow.lua; `was_step`: it was a step before it was requeued
+--   step, was_step                         see workflows.lua; `was_step`: it was a step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 
 local parse_options = require('parse_options')
@@ -41,123 +41,125 @@ local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
 
-local task = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
+local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
 
 -- As `TaskSummary::PAYLOAD_START`.
 local PAYLOAD_START = 160
 
 -- Returns the options of a new task from their JSON text.
-function task.decode(text)
+function tasks.decode(text)
   return text ~= '' and cjson.decode(text) or {}
 end
 
 -- Returns the priority at which a task becomes ready. Workflows that have begun end before others begin.
-function task.priority(it)
-  local own = string.sub(it.id, 1, 1)
-  return reports.has(it, 'f') and math.min(own + 1, 9) or own
+function tasks.priority(task)
+  local own = string.sub(task.id, 1, 1)
+  return reports.has(task, 'f') and math.min(own + 1, 9) or own
 end
 
 -- Returns the time from which the time to live of a task counts.
-local function ttl_start(it)
-  local requeued = it.options.requeued
-  return it.options.merged_at or requeued and requeued[3] or ready.time(it.id)
+local function ttl_start(task)
+  local requeued = task.options.requeued
+  return task.options.merged_at or requeued and requeued[3] or ready.time(task.id)
 end
 
 -- Returns the time after which a task must not start, or nil.
-function task.deadline(it)
-  return it.options.ttl and it.options.ttl + ttl_start(it)
+function tasks.deadline(task)
+  return task.options.ttl and task.options.ttl + ttl_start(task)
 end
 
 -- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
-function task.is_late(q, it)
-  return not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
+function tasks.is_expired(q, task)
+  return not task.options.reclaimed and (tasks.deadline(task) or math.huge) <= q.now
 end
 
 -- Returns when the task at an entry became ready.
-function task.ready_since(it)
-  return it.options.ready or ready.time(it.entry)
+function tasks.ready_since(task)
+  return task.options.ready or ready.time(task.entry)
 end
 
 -- Returns the records of unfinished tasks as text; false for a task without a record.
-function task.records(q, ids)
+function tasks.records(q, ids)
   return redis.call('HMGET', q.root .. 'tasks', unpack(ids))
 end
 
 -- Returns the record of one unfinished task as text.
-function task.text(q, id)
+function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
 
 -- Writes the record of an unfinished task.
-function task.write(q, id, record, payload)
+function tasks.write(q, id, record, payload)
   local text = cjson.encode(record)
   redis.call('HSET', q.root .. 'tasks', id, payload and text .. '\n' .. payload or text)
 end
 
 -- Writes the changed record of a task at an entry.
-function task.update(q, it)
-  it.record.entry = it.entry
-  task.write(q, it.id, it.record, it.new_payload)
-  it.has_record = true
+function tasks.update(q, task)
+  task.record.entry = task.entry
+  tasks.write(q, task.id, task.record, task.new_payload)
+  task.has_record = true
 end
 
 -- Like `update`, after the options `ttl`, `merged_at` and `retention` have changed. An entry cannot be changed.
-function task.update_lifetime(q, it)
-  it.record.lifetime = { ttl = it.options.ttl, merged_at = it.options.merged_at, retention = it.options.retention }
-  task.update(q, it)
+function tasks.update_lifetime(q, task)
+  task.record.lifetime = { ttl = task.options.ttl, merged_at = task.options.merged_at, retention = task.options.retention }
+  tasks.update(q, task)
 end
 
 -- Records when a running attempt began. Until the first renewal, the lease contains that time.
-function task.note_start(q, id, entry, text, started)
-  local record, payload = {}, nil
+function tasks.record_start(q, id, entry, text, started)
+  local record = {}
+  local payload
   if text then record, payload = queue.decode(text) end
   if record.started then return end
   record.entry, record.started = entry, started
-  task.write(q, id, record, payload)
+  tasks.write(q, id, record, payload)
 end
 
 -- Returns the reason of a requested cancellation from the text of a record.
-function task.cancellation(text)
+function tasks.cancellation(text)
   return text and queue.decode(text).cancel
 end
 
 -- Adds the record to a task that was read from an entry, or of which only the id is known.
-function task.attach(it, text)
+function tasks.attach(task, text)
   if not text then return end
-  it.record, it.new_payload = queue.decode(text)
-  it.has_record, it.payload = true, it.new_payload or it.payload
-  local lifetime, options = it.record.lifetime, it.options
+  task.record, task.new_payload = queue.decode(text)
+  task.has_record, task.payload = true, task.new_payload or task.payload
+  local lifetime = task.record.lifetime
+  local options = task.options
   if lifetime and options then
     options.ttl, options.merged_at, options.retention = lifetime.ttl, lifetime.merged_at, lifetime.retention
   end
 end
 
 -- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.
-function task.pruned_payload(payload)
+function tasks.pruned_payload(payload)
   return '"pruned:' .. redis.sha1hex(payload) .. '"'
 end
 
 -- Returns whether the payload of a task was pruned.
-function task.is_pruned(it)
-  return it.status == 'succeeded' and string.find(it.payload, '^"pruned:%x+"$') ~= nil
+function tasks.is_pruned(task)
+  return task.status == 'succeeded' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
 -- Returns whether a task has this payload, or had it before it was pruned.
-function task.has_payload(it, payload)
-  return it.payload == (task.is_pruned(it) and task.pruned_payload(payload) or payload)
+function tasks.has_payload(task, payload)
+  return task.payload == (tasks.is_pruned(task) and tasks.pruned_payload(payload) or payload)
 end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII.
-function task.is_name(name)
+function tasks.is_name(name)
   return not string.find(name, '[\128-\255]')
 end
 
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
-function task.open(entry, fields)
+function tasks.open(entry, fields)
   local options = {}
   if fields[4] then options = parse_options(fields[4]) end
   local defect = not options and 'invalid options: ' .. fields[4]
-    or not task.is_name(fields[1]) and 'invalid task name: it is not ASCII'
+    or not tasks.is_name(fields[1]) and 'invalid task name: it is not ASCII'
   options = options or {}
   return {
     id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = fields[1], payload = fields[2],
@@ -166,16 +168,17 @@ function task.open(entry, fields)
 end
 
 -- Returns the task at an entry, with its record.
-function task.load(q, entry, fields)
-  local it = task.open(entry, fields)
-  task.attach(it, task.text(q, it.id))
-  return it
+function tasks.load(q, entry, fields)
+  local task = tasks.open(entry, fields)
+  tasks.attach(task, tasks.text(q, task.id))
+  return task
 end
 
 -- Returns an unfinished task; nil if the task is unknown or finished.
-function task.find_unfinished(q, id)
-  local text = task.text(q, id)
-  local record, payload = {}, nil
+function tasks.find_unfinished(q, id)
+  local text = tasks.text(q, id)
+  local record = {}
+  local payload
   if text then record, payload = queue.decode(text) end
   if record.status then
     return {
@@ -185,11 +188,11 @@ function task.find_unfinished(q, id)
   end
   local entry = record.entry or id
   local fields = string.find(entry, '^%d+%-%d+%-%d+$') and ready.read(q, entry)
-  local it = fields and task.open(entry, fields)
-  if not it or it.id ~= id then return nil end
-  task.attach(it, text)
-  it.status = ready.holder(q, entry) and 'running' or 'queued'
-  return it
+  local task = fields and tasks.open(entry, fields)
+  if not task or task.id ~= id then return nil end
+  tasks.attach(task, text)
+  task.status = ready.holder(q, entry) and 'running' or 'queued'
+  return task
 end
 
 -- Returns the key of the records of the tasks that were enqueued at about the same time.
@@ -202,11 +205,11 @@ end
 local function retention_of(status, options, record)
   local is_needed = options.requeued or status ~= 'succeeded' and reports.has({ record = record }, 'f')
   local is_kept = status == 'dead_lettered' or (options.step or options.was_step) and is_needed
-  return is_kept and task.DEAD_LETTER_RETENTION or options.retention or task.RETENTION
+  return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
 end
 
 -- Returns a finished task from its record; nil if its retention is over.
-function task.open_finished(q, id, text)
+function tasks.open_finished(q, id, text)
   local record, body = queue.decode(text)
   local options = record.options or {}
   if record.ended + retention_of(record.status, options, record) <= q.now then return nil end
@@ -219,32 +222,32 @@ function task.open_finished(q, id, text)
 end
 
 -- Returns a finished task; nil if the task is unknown or unfinished.
-function task.find_finished(q, id)
+function tasks.find_finished(q, id)
   local text = redis.call('HGET', finished_key(q, id), id) or redis.call('GET', q.root .. 'done:' .. id)
-  return text and task.open_finished(q, id, text)
+  return text and tasks.open_finished(q, id, text)
 end
 
 -- Returns a task, with its status; nil if the task is unknown.
-function task.find(q, id)
+function tasks.find(q, id)
   if not string.find(id, '^%d%-%d%d%d+%-%d+$') then return nil end
-  return task.find_unfinished(q, id) or task.find_finished(q, id)
+  return tasks.find_unfinished(q, id) or tasks.find_finished(q, id)
 end
 
 -- Adds a failure to the record of a task.
-function task.add_failure(q, it, started, kind, message)
-  local failures = it.record.failures or {}
-  failures[#failures + 1] = { it.attempt, started, q.now, kind, message }
-  if #failures > task.FAILURES then table.remove(failures, 1) end
-  it.record.failures = failures
+function tasks.add_failure(q, task, started, kind, message)
+  local failures = task.record.failures or {}
+  failures[#failures + 1] = { task.attempt, started, q.now, kind, message }
+  if #failures > tasks.FAILURES then table.remove(failures, 1) end
+  task.record.failures = failures
 end
 
 -- Options that belong to one entry of a task, and to no later one.
 local OF_ENTRY = { id = true, attempt = true, reclaimed = true, suspect = true, checkpoint = true, ready = true }
 
 -- Returns the options of a task without an entry; nil if all have their default values.
-local function own_options(it)
-  local own = it.attempt ~= 1 and { attempt = it.attempt } or nil
-  for name, value in pairs(it.options) do
+local function own_options(task)
+  local own = task.attempt ~= 1 and { attempt = task.attempt } or nil
+  for name, value in pairs(task.options) do
     if not OF_ENTRY[name] then
       own = own or {}
       own[name] = value
@@ -254,24 +257,25 @@ local function own_options(it)
 end
 
 -- Writes the record of a task that is delayed, retrying or waiting.
-function task.write_delayed(q, it, status, time, delay)
-  local record = it.record
-  task.write(q, it.id, {
-    status = status, name = it.name, options = own_options(it) or {}, due = time, delay = delay, since = q.now, from = it.from,
-    failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = it.suspended,
-  }, it.payload)
+function tasks.write_delayed(q, task, status, time, delay)
+  local record = task.record
+  tasks.write(q, task.id, {
+    status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now, from = task.from,
+    failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = task.suspended,
+  }, task.payload)
 end
 
 -- Adds a task to the end of a stream, and returns the name of its entry. `time`: when the task had become ready, if it
 -- was released.
-function task.make_ready(q, it, priority, time)
-  local options, record = own_options(it) or {}, it.record
-  options.id, options.ready, options.reclaimed = it.id, time, it.is_reclaimed
+function tasks.make_ready(q, task, priority, time)
+  local options = own_options(task) or {}
+  local record = task.record
+  options.id, options.ready, options.reclaimed = task.id, time, task.is_reclaimed
   options.suspect = priority == ready.SUSPECTS or nil
-  options.checkpoint = reports.has(it, 'c') or nil
-  local entry = ready.add(q, priority, it.name, it.payload, cjson.encode(options))
-  task.write(q, it.id, {
-    entry = entry, from = it.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
+  options.checkpoint = reports.has(task, 'c') or nil
+  local entry = ready.add(q, priority, task.name, task.payload, cjson.encode(options))
+  tasks.write(q, task.id, {
+    entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
   })
   queue.notify(q)
   return entry
@@ -279,67 +283,67 @@ end
 
 -- Returns a task as listings show it: JSON with its status, name, options and record, of whose failures only the latest is
 -- kept, and the time at which it got its status. Then follow a line break and the start of the payload.
-function task.summary(it)
-  local record = it.record
+function tasks.summary(task)
+  local record = task.record
   local failures = record.failures
   return cjson.encode({
-    status = it.status, name = it.name, options = it.options,
-    since = it.status == 'queued' and task.ready_since(it) or record.since or record.ended,
+    status = task.status, name = task.name, options = task.options,
+    since = task.status == 'queued' and tasks.ready_since(task) or record.since or record.ended,
     record = {
       due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended,
       failures = failures and { failures[#failures] },
     },
-  }) .. '\n' .. string.sub(it.payload, 1, PAYLOAD_START)
+  }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_START)
 end
 
 -- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing reads
 -- no payloads.
-local function add_dead_letter(q, it)
-  local summary = task.summary({
-    status = 'dead_lettered', name = it.name, options = own_options(it) or {}, payload = it.payload,
-    record = { ended = q.now, failures = it.record.failures },
+local function add_dead_letter(q, task)
+  local summary = tasks.summary({
+    status = 'dead_lettered', name = task.name, options = own_options(task) or {}, payload = task.payload,
+    record = { ended = q.now, failures = task.record.failures },
   })
-  return redis.call('XADD', q.root .. 'dead', '*', 'id', it.id, 'summary', summary)
+  return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
-function task.write_finished(q, it, status, result)
-  local record = it.record
-  local retention = retention_of(status, it.options, record)
-  if it.has_record then redis.call('HDEL', q.root .. 'tasks', it.id) end
+function tasks.write_finished(q, task, status, result)
+  local record = task.record
+  local retention = retention_of(status, task.options, record)
+  if task.has_record then redis.call('HDEL', q.root .. 'tasks', task.id) end
   if retention == 0 then return 0, 0 end
   local text = cjson.encode({
-    status = status, name = it.name, options = own_options(it), ended = q.now, from = it.from,
+    status = status, name = task.name, options = own_options(task), ended = q.now, from = task.from,
     failures = record.failures, reports = record.reports, cancel = status ~= 'succeeded' and record.cancel or nil,
-    dead = status == 'dead_lettered' and add_dead_letter(q, it) or nil, result = result and #result,
-  }) .. '\n' .. it.payload .. (result or '')
-  if retention ~= task.RETENTION then
-    redis.call('SET', q.root .. 'done:' .. it.id, text, 'PX', retention)
+    dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil, result = result and #result,
+  }) .. '\n' .. task.payload .. (result or '')
+  if retention ~= tasks.RETENTION then
+    redis.call('SET', q.root .. 'done:' .. task.id, text, 'PX', retention)
     return retention, #text
   end
-  local key = finished_key(q, it.id)
+  local key = finished_key(q, task.id)
   local fields = q.finished[key] or {}
-  fields[#fields + 1] = it.id
+  fields[#fields + 1] = task.id
   fields[#fields + 1] = text
   q.finished[key], q.finished_retention = fields, retention
   return retention, #text
 end
 
 -- Updates the record of a finished task, which keeps its retention.
-function task.rewrite_finished(q, it)
-  local text = cjson.encode(it.record) .. '\n' .. it.payload .. (it.result or '')
-  local key = finished_key(q, it.id)
-  if redis.call('HEXISTS', key, it.id) == 1 then
-    redis.call('HSET', key, it.id, text)
+function tasks.rewrite_finished(q, task)
+  local text = cjson.encode(task.record) .. '\n' .. task.payload .. (task.result or '')
+  local key = finished_key(q, task.id)
+  if redis.call('HEXISTS', key, task.id) == 1 then
+    redis.call('HSET', key, task.id, text)
   else
-    redis.call('SET', q.root .. 'done:' .. it.id, text, 'KEEPTTL')
+    redis.call('SET', q.root .. 'done:' .. task.id, text, 'KEEPTTL')
   end
 end
 
 -- Deletes the record of a finished task.
-function task.forget(q, it)
-  redis.call('HDEL', finished_key(q, it.id), it.id)
-  redis.call('DEL', q.root .. 'done:' .. it.id)
+function tasks.delete_finished(q, task)
+  redis.call('HDEL', finished_key(q, task.id), task.id)
+  redis.call('DEL', q.root .. 'done:' .. task.id)
 end
 
-return task
+return tasks

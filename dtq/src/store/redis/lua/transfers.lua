@@ -1,21 +1,21 @@
--- outbox.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
--- stores a *transfer* for the other queue, its *peer*. exchange.rs passes it on, and exchange.lua applies it.
+-- transfers.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
+-- stores a *transfer* for the other queue, its *peer*. transfers.rs passes it on, and exchange.lua applies it.
 --
 --   outbox:<peer>   stream: the transfers for a peer, each as a line of JSON and a payload
 --   peers           hash, by peer: id of its last transfer that this queue has applied
---   applied:<peer>  list: digests of the last REMEMBERED transfers of a peer that this queue has applied
+--   applied:<peer>  list: digests of the last MAX_DIGESTS transfers of a peer that this queue has applied
 --   failed:<peer>   list: id and text of the transfers of a peer that raised an error, and are repeated
 --   passed          hash, by peer: id of the last transfer that was sent to it
---   trims           hash, by peer: a time, and the last transfer that the peer had applied KEPT ms before it
+--   trims           hash, by peer: a time, and the last transfer that the peer had applied RETENTION ms before it
 --
 -- Transfers are applied once and in order. If a failover loses their effect, it also resets `peers`, so that they are
--- sent again. That is why a transfer stays in the outbox for KEPT ms after it was applied.
+-- sent again. That is why a transfer stays in the outbox for RETENTION ms after it was applied.
 --
 -- A failover can also lose transfers that the peer has applied. If the clock of the new primary is behind, later transfers
 -- then get lower ids than the peer expects. The queue notices that the peer is ahead of `passed`, and sends the transfer
 -- `rewind`, whose id is that of `passed`. The peer continues from there, and skips the transfers in `applied`.
 --
--- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see flow.lua).
+-- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see workflows.lua).
 --
 --   JSON                                     payload             then
 --   enqueue, priority, name, options, how    arguments           `<peer> - <id of this transfer>`
@@ -28,15 +28,15 @@ local queue = require('queue')
 local ready = require('ready')
 local trim_before = require('trim_before')
 
-local outbox = { KEPT = 60000, REMEMBERED = 1024, REMEMBERED_FOR = 86400000 }
+local transfers = { RETENTION = 60000, MAX_DIGESTS = 1024, DIGEST_TTL = 86400000 }
 
 -- Returns whether a queue is reached by transfers.
-function outbox.is_peer(q, name)
+function transfers.is_peer(q, name)
   return redis.call('HEXISTS', q.root .. 'peers', name) == 1
 end
 
 -- Stores a transfer and returns its id. Adds the peer to the set `q.peers`.
-function outbox.add(q, peer, transfer, payload)
+function transfers.add(q, peer, transfer, payload)
   q.peers = q.peers or {}
   if not q.peers[peer] then redis.call('HSETNX', q.root .. 'peers', peer, '0-0') end
   q.peers[peer] = true
@@ -47,10 +47,11 @@ end
 local function trim(q, peer, applied)
   local at, time, number = string.match(redis.call('HGET', q.root .. 'trims', peer) or '0 0-0', '(%d+) (%d+)-(%d+)')
   if q.now < tonumber(at) then return end
-  local key, last = q.root .. 'outbox:' .. peer, time .. '-' .. number
+  local key = q.root .. 'outbox:' .. peer
+  local last = time .. '-' .. number
   local has_lost_some = redis.call('XRANGE', key, '(' .. applied, last, 'COUNT', 1)[1]
   if not has_lost_some then trim_before(key, time .. '-' .. (number + 1)) end
-  redis.call('HSET', q.root .. 'trims', peer, (q.now + outbox.KEPT) .. ' ' .. applied)
+  redis.call('HSET', q.root .. 'trims', peer, (q.now + transfers.RETENTION) .. ' ' .. applied)
 end
 
 -- Returns whether a stream id is greater than another one.
@@ -62,7 +63,7 @@ local function is_after(id, other)
 end
 
 -- Adds the id and the text of the next transfers to `list`. `applied`: the last one that the peer has.
-function outbox.read(q, peer, applied, list)
+function transfers.read(q, peer, applied, list)
   local passed = redis.call('HGET', q.root .. 'passed', peer) or '0-0'
   if is_after(applied, passed) then
     list[#list + 1] = passed
@@ -70,7 +71,9 @@ function outbox.read(q, peer, applied, list)
     return
   end
 
-  local key, after, bytes = q.root .. 'outbox:' .. peer, applied, 0
+  local key = q.root .. 'outbox:' .. peer
+  local after = applied
+  local bytes = 0
   trim(q, peer, applied)
   for _ = 1, queue.BATCH do
     local entry = bytes < ready.BYTES and redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
@@ -83,14 +86,15 @@ function outbox.read(q, peer, applied, list)
 end
 
 -- Records that this queue has reached a transfer of a peer. Returns false if it has applied the transfer before.
-function outbox.receive(q, peer, id, text)
+function transfers.receive(q, peer, id, text)
   redis.call('HSET', q.root .. 'peers', peer, id)
-  local key, digest = q.root .. 'applied:' .. peer, redis.sha1hex(id .. text)
+  local key = q.root .. 'applied:' .. peer
+  local digest = redis.sha1hex(id .. text)
   if redis.call('LPOS', key, digest) then return false end
   redis.call('LPUSH', key, digest)
-  redis.call('LTRIM', key, 0, outbox.REMEMBERED - 1)
-  redis.call('PEXPIRE', key, outbox.REMEMBERED_FOR)
+  redis.call('LTRIM', key, 0, transfers.MAX_DIGESTS - 1)
+  redis.call('PEXPIRE', key, transfers.DIGEST_TTL)
   return true
 end
 
-return outbox
+return transfers

@@ -1,0 +1,259 @@
+-- delivery.lua: selects the tasks of a claim, and starts them. operations/claim.lua describes the argument `claim`.
+
+local attempt = require('attempt')
+local config = require('limits/config')
+local due = require('due')
+local eligible = require('limits/eligible')
+local keys = require('keys')
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local reports = require('reports')
+local suspects = require('suspects')
+local tasks = require('tasks')
+
+-- How many ready tasks a claim parks at most in a queue with groups.
+local MAX_READ_AHEAD = 1024
+
+local delivery = {}
+
+-- Sets how many more plain functions a claim may deliver. Without a thread, it skips them like unknown tasks.
+function delivery.set_threads(claim, count)
+  claim.threads = count
+  if count ~= 0 then return end
+  for name in pairs(claim.functions) do
+    claim.unknown[name] = true
+    if claim.candidates then claim.candidates[name] = nil end
+  end
+end
+
+-- Adds a task to the reply.
+local function deliver(claim, entry, fields, payload)
+  local list = claim.deliveries
+  local last = #list
+  list[last + 1], list[last + 2], list[last + 3], list[last + 4] = entry, fields[1], payload, fields[4] or ''
+
+  claim.slots = claim.slots - 1
+  claim.bytes = claim.bytes - #payload
+  if claim.functions[fields[1]] then delivery.set_threads(claim, claim.threads - 1) end
+end
+
+-- Removes an entry that must not run: a duplicate, an invalid one, or one past its time to live. Returns false for all others.
+local function drop_if_unusable(q, task)
+  local is_duplicate = task.options.id and task.record.entry ~= task.entry
+  if not is_duplicate and not task.defect and not tasks.is_expired(q, task) then return false end
+
+  ready.remove(q, task.entry)
+  if is_duplicate then
+    queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
+  elseif task.defect then
+    tasks.add_failure(q, task, q.now, 'undecodable', task.defect)
+    attempt.fail(q, task)
+  else
+    tasks.attach(task, tasks.text(q, task.id))
+    attempt.expire(q, task)
+  end
+  return true
+end
+
+-- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
+local function park_if_blocked(q, claim, task, candidate)
+  local is_unknown = claim.unknown[task.name]
+  if candidate then
+    -- Its limits are checked already. But if it was parked before its name had groups, it moves to its group.
+    if config.lane_of(q, task) == candidate.lane then return false end
+  elseif not is_unknown and limits.may_start(q, task) then
+    return false
+  end
+
+  limits.park(q, task)
+  local stream, id = ready.locate(q, task.entry)
+  redis.call('XACK', stream, ready.GROUP, id)
+  if is_unknown then config.set_has_parked(q, true) end -- Other workers may start it.
+  return true
+end
+
+-- Starts, drops or parks a task whose entry the claim has put on the pending list. `candidate`: see limits/eligible.lua; nil
+-- unless the task was parked. Returns whether it started.
+local function try_start(q, claim, entry, fields, candidate)
+  local task = tasks.open(entry, fields)
+  if task.options.id or task.options.unique_key then tasks.attach(task, tasks.text(q, task.id)) end
+  if drop_if_unusable(q, task) or park_if_blocked(q, claim, task, candidate) then
+    claim.skips = claim.skips - 1
+    return false
+  end
+
+  keys.start(q, task)
+  limits.start(q, task, candidate)
+  if claim.candidates and claim.candidates[task.name] then
+    claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
+  end
+
+  queue.event(q, 'started', task.id, task.attempt)
+  if task.record.lifetime then fields[4] = cjson.encode(task.options) end
+  deliver(claim, entry, fields, task.payload)
+  return true
+end
+
+-- Starts the parked tasks that the limits permit, down to a priority.
+local function start_parked(q, claim, min_priority)
+  claim.candidates = claim.candidates or eligible.candidates(q, claim.unknown, claim.slots)
+  while claim.slots > 0 and claim.skips > 0 and claim.bytes > 0 do
+    local candidate, entry = eligible.first(claim.candidates)
+    if not candidate or min_priority > 0 and tonumber(string.match(entry, '^%d+')) < min_priority then return end
+
+    local stream, id = ready.locate(q, entry)
+    local claimed = redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, '0', id, 'FORCE')[1]
+    if not claimed then ready.remove(q, entry) end
+    if not claimed or not try_start(q, claim, entry, claimed[2], candidate) then
+      limits.unpark(q, candidate.name, candidate.lane, candidate.member)
+      claim.candidates[candidate.name] = eligible.candidate(q, candidate.name)
+    end
+  end
+end
+
+-- Reads entries that were never delivered. If the consumer group was deleted, a new one starts with all entries.
+local function read_new(claim, stream, count)
+  local found = redis.pcall('XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', count, 'STREAMS', stream, '>')
+  if found and found.err then
+    claim.is_consumer_group_new = true
+    redis.pcall('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
+    found = redis.call('XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', count, 'STREAMS', stream, '>')
+  end
+  return found and found[1][2] or {}
+end
+
+-- Parks all new tasks, so that the round-robin knows every group. Returns false if there are more than one call may read.
+local function park_new(q, claim, priorities)
+  local count = MAX_READ_AHEAD
+  local bytes = ready.BYTES
+  for priority in string.gmatch(priorities, '%d+') do
+    local stream = q.root .. 'p' .. priority
+    repeat
+      if count <= 0 or bytes <= 0 then return false end
+      local wanted = math.min(count, claim.page_size)
+      local ids = {}
+      for i, found in ipairs(read_new(claim, stream, wanted)) do
+        local task = tasks.open(priority .. '-' .. found[1], found[2])
+        if claim.is_consumer_group_new then limits.revoke(q, task) end
+        limits.park(q, task)
+        ids[i] = found[1]
+        bytes = bytes - #task.payload
+      end
+
+      count = count - #ids
+      if ids[1] then redis.call('XACK', stream, ready.GROUP, unpack(ids)) end
+    until #ids < wanted
+  end
+  return true
+end
+
+-- Starts new tasks in the order of the streams. Returns false if the claim is full before it has read them all.
+local function start_new(q, claim, priorities)
+  local is_by_name = config.is_by_name(q)
+  local needs_no_permit = not is_by_name and not config.read(q).concurrency
+  for priority in string.gmatch(priorities, '%d+') do
+    -- Parked tasks are older than the new tasks of their priority.
+    if is_by_name then start_parked(q, claim, tonumber(priority)) end
+    repeat
+      local wanted = math.min(claim.slots, claim.skips, claim.page_size)
+      if wanted <= 0 or claim.bytes <= 0 then return false end
+      local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
+      for _, found in ipairs(entries) do
+        local entry = priority .. '-' .. found[1]
+        local fields = found[2]
+        if needs_no_permit and not fields[4] and not claim.unknown[fields[1]] and tasks.is_name(fields[1]) then
+          -- The fast path, for a task without options and limits.
+          queue.event(q, 'started', entry, 1)
+          deliver(claim, entry, fields, fields[2])
+        else
+          try_start(q, claim, entry, fields)
+        end
+      end
+    until #entries < wanted
+  end
+  return true
+end
+
+-- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
+function delivery.start_ready(q, claim, priorities)
+  if config.read(q).groups then
+    if claim.slots == 0 or not park_new(q, claim, priorities) then return false end
+  elseif not start_new(q, claim, priorities) then
+    return false
+  end
+  if not config.is_by_name(q) then return true end
+
+  start_parked(q, claim, 0)
+  if eligible.any(q) then return false end
+  config.set_has_parked(q, nil)
+  return true
+end
+
+-- Returns whether the worker could start another task now if it had a slot.
+function delivery.has_ready(q, claim, priorities)
+  if ready.has_unread(q, priorities) then return true end
+  return config.is_by_name(q) and next(eligible.candidates(q, claim.unknown, 0)) ~= nil
+end
+
+-- Returns whether a plain function could start if the worker had another thread.
+function delivery.needs_threads(q, claim)
+  if claim.threads > 0 or not config.is_by_name(q) then return false end
+  for _, name in ipairs(eligible.names(q)) do
+    if claim.functions[name] then return true end
+  end
+  return false
+end
+
+-- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
+-- then.
+local function start_first_suspect(q, claim)
+  local earliest = math.huge
+  local task, fields = suspects.take(q, claim.consumer, function(suspect)
+    local time = not claim.unknown[suspect.name] and limits.suspect_start_time(q, suspect) or math.huge
+    earliest = math.min(earliest, time)
+    return time <= q.now
+  end)
+
+  if task then
+    if try_start(q, claim, task.entry, fields) then limits.suspect_started(q, task) end
+  elseif earliest < math.huge then
+    due.set(q, '~', earliest)
+  end
+end
+
+-- Starts a suspect if the worker accepts one. Returns whether suspects are waiting afterwards, and whether one has started.
+function delivery.start_suspect(q, claim)
+  if not suspects.any_waiting(q) then return false, false end
+  local slots = claim.slots
+  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q) then start_first_suspect(q, claim) end
+  return suspects.any_waiting(q), claim.slots < slots
+end
+
+-- Redelivers the tasks that the worker owns but does not know of. Returns false if the claim is full before that is done.
+function delivery.redeliver(q, claim, priorities)
+  for priority in string.gmatch(priorities, '%d+') do
+    local stream = q.root .. 'p' .. priority
+    local from = '-'
+    repeat
+      local page = redis.pcall('XPENDING', stream, ready.GROUP, from, '+', queue.BATCH, claim.consumer)
+      if page.err then break end
+      for _, pending in ipairs(page) do
+        local entry = priority .. '-' .. pending[1]
+        local fields = not claim.holding[entry] and ready.read(q, entry)
+        if fields then
+          if claim.slots == 0 or claim.bytes <= 0 then return false end
+          redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
+          local task = tasks.load(q, entry, fields)
+          task.options.checkpoint = reports.has(task, 'c') or nil
+          if task.options.checkpoint or task.record.lifetime then fields[4] = cjson.encode(task.options) end
+          deliver(claim, entry, fields, task.payload)
+        end
+        from = '(' .. pending[1]
+      end
+    until #page < queue.BATCH
+  end
+  return true
+end
+
+return delivery

@@ -1,0 +1,112 @@
+-- limits/config.lua: the configured limits of a queue.
+--
+--   limits   string, exists while any of these JSON fields does:
+--              paused                    `[time, actor, reason]`
+--              depth, concurrency, rate  of the queue. A rate is `[starts, seconds, burst]`.
+--              declared, declared_rate   by task name: the concurrency limit and the rate in the code of workers
+--              set, set_rate             the same, set by hand. They take precedence, and -1 means no limit.
+--              groups                    by task name, the limits of each of its groups: `[concurrency, starts, seconds,
+--                                        burst]`, with 0 for no limit
+--              held                      see holds.lua
+--              backfill                  see permits.lua
+--              has_parked                tasks may be parked although their name has no limit: it had one, or a worker
+--                                        did not know them
+--
+-- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
+
+-- BY_NAME: the fields with a value for each task name.
+local config = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'held', 'groups' } }
+
+-- Decodes the value of `limits`, for a call that has read it together with other keys. Returns the configuration.
+function config.load(q, text)
+  q.config = text and cjson.decode(text) or {}
+  return q.config
+end
+
+-- Returns the configuration. A call reads it once.
+function config.read(q)
+  return q.config or config.load(q, redis.call('GET', q.root .. 'limits'))
+end
+
+-- Stores the configuration after the caller has changed it.
+function config.write(q)
+  local all = q.config
+  for _, field in ipairs(config.BY_NAME) do
+    if all[field] and not next(all[field]) then all[field] = nil end
+  end
+  if not next(all) then return redis.call('DEL', q.root .. 'limits') end
+  redis.call('SET', q.root .. 'limits', cjson.encode(all))
+end
+
+-- Returns the set of task names that have a limit or a hold.
+function config.names(q)
+  local names = {}
+  for _, field in ipairs(config.BY_NAME) do
+    for name in pairs(config.read(q)[field] or {}) do names[name] = true end
+  end
+  return names
+end
+
+-- Returns whether claims must check task names.
+function config.is_by_name(q)
+  local all = config.read(q)
+  return all.declared or all.set or all.declared_rate or all.set_rate or all.held or all.groups or all.has_parked
+end
+
+-- Sets `has_parked` to true or nil.
+function config.set_has_parked(q, has_parked)
+  if config.read(q).has_parked == has_parked then return end
+  q.config.has_parked = has_parked
+  config.write(q)
+end
+
+local function effective(set, declared, name)
+  local limit = set and set[name] or declared and declared[name]
+  return limit ~= -1 and limit or nil
+end
+
+-- Returns the concurrency limit of a task name; nil if there is none.
+function config.concurrency_of(q, name)
+  local all = config.read(q)
+  return effective(all.set, all.declared, name)
+end
+
+-- Returns the effective limits of a task name and of each of its groups. They are cached, so a call must change the
+-- configuration before it asks for them.
+function config.rules(q, name)
+  local rules = q.rules and q.rules[name]
+  if rules then return rules end
+
+  local all = config.read(q)
+  local of_groups = all.groups and all.groups[name]
+  local concurrency, starts, seconds, burst = unpack(of_groups or { 0, 0 })
+  rules = {
+    concurrency = config.concurrency_of(q, name),
+    rate = effective(all.set_rate, all.declared_rate, name),
+    has_groups = of_groups and true,
+    group_concurrency = concurrency > 0 and concurrency,
+    group_rate = starts > 0 and { starts, seconds, burst },
+  }
+  q.rules = q.rules or {}
+  q.rules[name] = rules
+  return rules
+end
+
+-- Returns the lane of a group.
+function config.lane(name, group)
+  return name .. ' ' .. group
+end
+
+-- Returns the lane of a task, and its group. The group is nil unless the task's name has groups.
+function config.lane_of(q, task)
+  local group = config.rules(q, task.name).has_groups and task.options.group
+  return group and config.lane(task.name, group) or task.name, group
+end
+
+-- Returns the task name of a lane, and its group if it has one.
+function config.parse_lane(lane)
+  local name, group = string.match(lane, '^([^ ]+) (.*)$')
+  return name or lane, group
+end
+
+return config

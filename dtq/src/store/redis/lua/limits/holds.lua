@@ -1,0 +1,147 @@
+-- limits/holds.lua: holds. When a task reports that a service has rate-limited it, no task of its lane starts for a while.
+-- Of several holds, the latest end applies.
+--
+--   held:<name>   sorted set: the held groups of a task name, by the end of their hold
+--   hold:<lane>   string: the length of a hold in ms, to restart it if the clock is set back. It expires with the hold.
+--
+-- The end of a task name's hold is in the `held` field of the configuration, and in `due` as `~<name>`. A call keeps no state.
+
+local config = require('limits/config')
+local due = require('due')
+local queue = require('queue')
+
+local holds = {}
+
+local function groups_key(q, name) return q.root .. 'held:' .. name end
+local function length_key(q, lane) return q.root .. 'hold:' .. lane end
+
+-- Returns the end of a task name's hold, or 0.
+function holds.name_until(q, name)
+  local held = config.read(q).held
+  return held and held[name] or 0
+end
+
+-- Returns the end of a group's hold, or 0.
+function holds.group_until(q, name, group)
+  return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
+end
+
+-- Returns `group_until` for each group of a list.
+function holds.groups_until(q, name, groups)
+  local ends = redis.call('ZMSCORE', groups_key(q, name), unpack(groups))
+  for i = 1, #groups do ends[i] = tonumber(ends[i] or 0) end
+  return ends
+end
+
+local function write_length(q, lane, delay)
+  queue.record_time(q)
+  redis.call('SET', length_key(q, lane), delay, 'PX', string.format('%.0f', math.min(delay + 1, queue.MAX_TTL)))
+end
+
+-- Lets the set of held groups expire with its last hold.
+local function expire_groups(q, name)
+  local last = redis.call('ZRANGE', groups_key(q, name), -1, -1, 'WITHSCORES')[2]
+  if last then redis.call('PEXPIREAT', groups_key(q, name), last) end
+end
+
+-- Holds a task name for `delay` ms.
+function holds.hold_name(q, name, delay)
+  local all = config.read(q)
+  if q.now + delay > holds.name_until(q, name) then
+    write_length(q, name, delay)
+    all.held = all.held or {}
+    all.held[name] = q.now + delay
+  end
+  due.set(q, '~' .. name, all.held[name])
+  config.write(q)
+end
+
+-- Holds a group for `delay` ms. Returns false if it is already held for that long.
+function holds.hold_group(q, name, group, delay)
+  if q.now + delay <= holds.group_until(q, name, group) then return false end
+  write_length(q, config.lane(name, group), delay)
+  redis.call('ZREMRANGEBYSCORE', groups_key(q, name), '-inf', q.now)
+  redis.call('ZADD', groups_key(q, name), q.now + delay, group)
+  expire_groups(q, name)
+  return true
+end
+
+-- Removes the hold of a task name if it has ended. Otherwise sets its due time again, and returns false.
+function holds.expire_name(q, name)
+  local all = config.read(q)
+  local time = all.held and all.held[name]
+  if not time then return true end
+  if time > q.now then
+    due.set(q, '~' .. name, time)
+    return false
+  end
+
+  all.held[name] = nil
+  all.has_parked = true
+  config.write(q)
+  return true
+end
+
+-- Drops the holds of task names that have ended from the call's copy of the configuration.
+function holds.drop_ended(q)
+  local held = config.read(q).held or {}
+  for name, time in pairs(held) do
+    if time <= q.now then held[name] = nil end
+  end
+end
+
+-- Returns whether any task name or group is held.
+function holds.any(q)
+  holds.drop_ended(q)
+  local all = config.read(q)
+  for name in pairs(all.groups or {}) do
+    if redis.call('EXISTS', groups_key(q, name)) == 1 then return true end
+  end
+  return all.held and next(all.held) ~= nil
+end
+
+-- Releases all held task names, and returns them as the keys of a table. The caller writes the configuration.
+function holds.release_names(q)
+  local all = config.read(q)
+  local released = all.held or {}
+  for name in pairs(released) do
+    due.remove(q, '~' .. name)
+    all.has_parked = true
+  end
+  all.held = nil
+  return released
+end
+
+-- Releases the held groups of a task name, and returns them as a list.
+function holds.release_groups(q, name)
+  local released = redis.call('ZRANGE', groups_key(q, name), 0, -1)
+  redis.call('DEL', groups_key(q, name))
+  return released
+end
+
+-- Returns the end of a lane's hold, which begins again if it began in the future.
+local function restarted(q, lane, time)
+  local delay = redis.call('GET', length_key(q, lane))
+  return delay and math.min(time, q.now + delay) or time
+end
+
+-- Restarts all holds after the clock was set back.
+function holds.restart(q)
+  local all = config.read(q)
+  for name, time in pairs(all.held or {}) do
+    all.held[name] = restarted(q, name, time)
+    due.set(q, '~' .. name, all.held[name])
+  end
+  config.write(q)
+
+  for name in pairs(all.groups or {}) do
+    local held = redis.call('ZRANGE', groups_key(q, name), 0, -1, 'WITHSCORES')
+    for i = 1, #held, 2 do
+      local group = held[i]
+      redis.call('ZADD', groups_key(q, name), restarted(q, config.lane(name, group), tonumber(held[i + 1])), group)
+    end
+    expire_groups(q, name)
+  end
+end
+
+return holds

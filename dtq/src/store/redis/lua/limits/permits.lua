@@ -1,0 +1,101 @@
+-- limits/permits.lua: concurrency limits of task names and groups. A running task has a permit of each limit that applies.
+--
+--   permits:<lane>   set: the entries of the running tasks of a limited task name or group
+--
+-- The record of a running task has a `permit` if its end may let another task start. It is the lane, or an empty text if only
+-- the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its streams.
+--
+-- Tasks that are already running when a limit is added get their permits in batches. Meanwhile the `backfill` field of the
+-- configuration is the priority and the entry at which the next batch begins, and no limited task starts.
+--
+-- A call keeps no state.
+
+local config = require('limits/config')
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+local permits = {}
+
+local function key(q, lane) return q.root .. 'permits:' .. lane end
+
+-- Returns the number of permits in use.
+function permits.count(q, lane)
+  return redis.call('SCARD', key(q, lane))
+end
+
+-- Returns whether a lane has a free permit. `limit`: its concurrency limit, or nil.
+function permits.is_available(q, lane, limit)
+  return not limit or not config.read(q).backfill and permits.count(q, lane) < limit
+end
+
+-- Returns whether a task has a permit of its name.
+function permits.has(q, task)
+  return redis.call('SISMEMBER', key(q, task.name), task.entry) == 1
+end
+
+-- Gives a running task its permits. `lane` and `group`: see `config.lane_of`.
+function permits.acquire(q, task, lane, group)
+  local rules = config.rules(q, task.name)
+  local is_group_limited = group and rules.group_concurrency
+  if rules.concurrency then redis.call('SADD', key(q, task.name), task.entry) end
+  if is_group_limited then redis.call('SADD', key(q, lane), task.entry) end
+
+  local is_lane_limited = rules.concurrency or is_group_limited
+  if not is_lane_limited and not config.read(q).concurrency then return end
+  if not task.has_record then tasks.attach(task, tasks.text(q, task.id)) end
+  task.record.permit = is_lane_limited and lane or ''
+  tasks.update(q, task)
+end
+
+-- Releases the permits of an entry. Returns whether it had one of the group.
+function permits.release(q, entry, name, group)
+  redis.call('SREM', key(q, name), entry)
+  return group and redis.call('SREM', key(q, config.lane(name, group)), entry) == 1
+end
+
+-- Deletes the permits of a task name that has no concurrency limit any more.
+function permits.clear(q, name)
+  redis.call('DEL', key(q, name))
+end
+
+-- Starts a backfill at the first stream. The caller writes the configuration.
+function permits.begin_backfill(q)
+  config.read(q).backfill = ready.SUSPECTS .. ' -'
+end
+
+-- Gives permits to BATCH running tasks from a position. Returns the next position, or nil after the last task.
+local function backfill_from(q, first_priority, from)
+  local budget = queue.BATCH
+  for priority = first_priority, 0, -1 do
+    while true do
+      local page = redis.pcall('XPENDING', q.root .. 'p' .. priority, ready.GROUP, from, '+', budget)
+      if page.err or not page[1] then break end
+      for _, pending in ipairs(page) do
+        local entry = priority .. '-' .. pending[1]
+        local fields = ready.read(q, entry)
+        if fields then
+          local task = tasks.load(q, entry, fields)
+          permits.acquire(q, task, config.lane_of(q, task))
+        end
+      end
+
+      from = '(' .. page[#page][1]
+      budget = budget - #page
+      if budget <= 0 then return priority .. ' ' .. from end
+    end
+    from = '-'
+  end
+  return nil
+end
+
+-- Continues the backfill with one batch. Returns whether it is complete.
+function permits.backfill(q)
+  local all = config.read(q)
+  local priority, from = string.match(all.backfill, '^(%d+) (.+)$')
+  all.backfill = backfill_from(q, tonumber(priority), from)
+  config.write(q)
+  return not all.backfill
+end
+
+return permits
