@@ -115,7 +115,7 @@ async fn nothing_is_left_when_the_retention_is_over() {
         let w = World::sqlite().await;
         w.every_end_and_after(retention).await;
         let file = Connection::open(w.file()).unwrap();
-        for table in ["tasks", "attempts", "notes", "log", "cancellations"] {
+        for table in ["tasks", "attempts", "reports", "log", "cancellations"] {
             let rows: i64 = file.query_row(&format!("SELECT count(*) FROM {table}"), (), |row| row.get(0)).unwrap();
             assert_eq!(rows, 0, "{table}, retention {retention:?}");
         }

@@ -21,7 +21,8 @@ pub(crate) struct Calls {
 /// Counts a call that has ended, and returns its result.
 pub(super) fn counted<T>(operation: &'static str, began: Instant, result: Result<T>) -> Result<T> {
     if cfg!(feature = "web") {
-        let (time, mut all) = (began.elapsed(), lock(&CALLS));
+        let time = began.elapsed();
+        let mut all = lock(&CALLS);
         let calls = all.entry(operation).or_default();
         calls.durations.record(time);
         if let Err(error) = &result {

@@ -65,7 +65,7 @@ pub trait Consumer: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server fails. The call may then be repeated.
-    async fn settle(&self, message: &Incoming, ending: &Disposition) -> Result<AckOutcome>;
+    async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome>;
 
     /// Sends a copy of the message back to its source. `counted` states whether the attempt counts.
     ///
@@ -113,7 +113,7 @@ pub enum Disposition {
     },
     /// The message is deleted without a dead letter.
     Drop,
-    /// The message failed for good. A dead letter is written if the subscription has a destination for it.
+    /// The message failed permanently. A dead letter is written if the subscription has a destination for it.
     Dead {
         /// The kind of the failure.
         kind: ErrorKind,
@@ -138,8 +138,8 @@ pub enum AckOutcome {
 pub struct CleanupReport {
     /// Messages recovered from workers that are gone.
     pub recovered: usize,
-    /// Workers removed.
-    pub forgotten: usize,
+    /// Consumers removed.
+    pub removed_consumers: usize,
     /// Entries deleted.
     pub trimmed: usize,
 }

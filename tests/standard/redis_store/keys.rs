@@ -10,7 +10,7 @@ use dtq_tests::{LEASE, RETENTION, RedisServer, World, task, want, worker};
 
 /// Keys that remain when a queue is empty: see docs/redis-keys.md. Those of producers and workers expire, or are
 /// removed by the next claim.
-const FIXED: [&str; 9] = ["events", "counters", "priorities", "wake", "dead", "audit", "sweep", "tidy", "clock"];
+const FIXED: [&str; 9] = ["events", "counters", "priorities", "wake", "dead", "audit", "sweep", "cleanup", "clock"];
 
 pub(super) fn is_fixed(key: &str) -> bool {
     let of_queue = key.strip_prefix("dtq:{default}:").unwrap_or_default();

@@ -29,9 +29,11 @@ impl<'a> Token<'a> {
     pub(crate) fn of(lease: &'a Lease) -> Option<Self> {
         let mut parts = lease.token.splitn(5, ' ');
         let mut next = || parts.next();
-        let (entry, task) = (next()?, next()?);
+        let entry = next()?;
+        let task = next()?;
         let task = if task == "=" { entry } else { task };
-        let (attempt, started) = (next()?.parse().ok()?, Timestamp::from_millis(next()?.parse().ok()?));
+        let attempt = next()?.parse().ok()?;
+        let started = Timestamp::from_millis(next()?.parse().ok()?);
         let token = Self { entry, task, attempt, started, worker: next()? };
         (attempt == lease.attempt && is_of(&lease.task_id, task)).then_some(token)
     }

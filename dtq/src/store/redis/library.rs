@@ -8,7 +8,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use redis::{Arg, Cmd};
 
-use super::script::{Script};
+use super::script::Script;
 
 /// An operation of the library.
 pub(crate) struct Function {

@@ -6,7 +6,7 @@
 //!
 //! `operations/` builds the calls and parses their replies. `connection/` sends them to the right server.
 //!
-//! How this store implements the contract:
+//! EnqueueOptions this store implements the contract:
 //!
 //! - A lease is the idle time of a stream entry in the consumer group's pending list. A renewal resets it to zero. The
 //!   consumer name contains the length of the lease, and a claim of any worker reclaims entries that were idle for
@@ -32,21 +32,21 @@ mod reply;
 mod script;
 mod task_format;
 
-use std::collections::{HashSet};
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-use tokio::runtime::{Handle};
+use tokio::runtime::Handle;
 
-use self::connection::router::{Router};
-use self::connection::server::{Settings};
-use self::connection::url::{Url};
+use self::connection::router::Router;
+use self::connection::server::Settings;
+use self::connection::url::Url;
 pub use self::credentials::{Credentials, CredentialsProvider};
-use self::key_names::{Keys};
+use self::key_names::Keys;
 use self::operations::{enqueue, transfers, wait};
-use self::options::{DEFAULT_PREFIX};
-pub use self::options::{RedisOptions};
-use super::{StoreError};
-use crate::types::{QueueName};
+use self::options::DEFAULT_PREFIX;
+pub use self::options::RedisOptions;
+use super::StoreError;
+use crate::types::QueueName;
 
 /// A store that keeps tasks in Redis or Valkey: one server, the primary that Sentinel names, or a cluster.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub struct RedisStore {
     replicated: Arc<Router>,
     exchanges: Arc<transfers::Exchanges>,
     keys: Keys,
-    waiting: wait::Waiting,
+    waiting: wait::Waiters,
     /// The queues that this handle has added to the set of queues.
     listed: Mutex<HashSet<QueueName>>,
     senders: enqueue::Senders,
@@ -98,7 +98,7 @@ impl RedisStore {
             0 => router.clone(),
             replicas => Router::new(url, Settings { replicas, ..settings }),
         };
-        let waiting = wait::Waiting::new(router.clone(), keys.clone());
+        let waiting = wait::Waiters::new(router.clone(), keys.clone());
         let exchanges = transfers::Exchanges::new(router.clone(), keys.clone());
         Self {
             router,

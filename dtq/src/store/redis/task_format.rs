@@ -13,7 +13,7 @@ use crate::types::{
 };
 
 /// The maximum duration that can be stored: a hundred years.
-const LONGEST: u64 = 100 * 366 * 24 * 3600 * 1000;
+const MAX_MILLIS: u64 = 100 * 366 * 24 * 3600 * 1000;
 /// The maximum instant that can be stored. Lua writes numbers with up to 14 digits exactly.
 const LAST: i64 = Timestamp::NEVER.as_millis();
 /// The number of attempts of a task without stored options. This is part of the format and does not depend on the
@@ -24,7 +24,7 @@ const RETENTION: u64 = 3_600_000;
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.
 pub(crate) fn millis(duration: Duration) -> u64 {
     let millis = duration.as_nanos().div_ceil(1_000_000);
-    u64::try_from(millis).unwrap_or(LONGEST).min(LONGEST)
+    u64::try_from(millis).unwrap_or(MAX_MILLIS).min(MAX_MILLIS)
 }
 
 /// Converts to an instant that can be stored.
@@ -111,7 +111,8 @@ enum Step {
 
 impl Step {
     fn of(step: &WorkflowStep) -> Self {
-        let (queue, id) = (step.workflow.queue().to_string(), place(&step.workflow));
+        let queue = step.workflow.queue().to_string();
+        let id = place(&step.workflow);
         match step.part {
             None => Self::Of(queue, id, step.number),
             Some((part, parts)) => Self::PartOf(queue, id, step.number, part, parts),
@@ -204,7 +205,7 @@ pub(crate) fn options(task: &NewTask) -> String {
 
 /// The delay and the conflict rule of a new task, see `lua/operations/enqueue.lua`.
 #[derive(Default, PartialEq, Serialize)]
-struct How {
+struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     delay: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -220,20 +221,20 @@ struct How {
 }
 
 /// Serializes the delay and the conflict rule of a new task. Returns an empty string if there are none.
-pub(crate) fn how(task: &NewTask) -> String {
-    let how = how_of(task);
-    if how == How::default() { String::new() } else { json(&how) }
+pub(crate) fn enqueue_options(task: &NewTask) -> String {
+    let how = options_of(task);
+    if how == EnqueueOptions::default() { String::new() } else { json(&how) }
 }
 
 /// The same for a task that a workflow in the queue `caller` enqueues on a cluster.
-pub(crate) fn how_on_cluster(task: &NewTask, caller: &QueueName) -> String {
-    let how = how_of(task);
+pub(crate) fn enqueue_options_on_cluster(task: &NewTask, caller: &QueueName) -> String {
+    let how = options_of(task);
     // If a deployment changed the queue of a failed step, one call cannot use both queues. The step is a new task then.
     let repeats = how.repeats.filter(|(queue, _)| queue == task.queue.as_str());
-    json(&How { repeats, transfer: task.queue != *caller, ..how })
+    json(&EnqueueOptions { repeats, transfer: task.queue != *caller, ..how })
 }
 
-fn how_of(task: &NewTask) -> How {
+fn options_of(task: &NewTask) -> EnqueueOptions {
     let (delay, at) = match task.delay() {
         Delay::None => (None, None),
         Delay::After(delay) => (Some(millis(delay)), None),
@@ -252,7 +253,7 @@ fn how_of(task: &NewTask) -> How {
     });
     let repeats =
         task.step.as_ref().and_then(|step| step.repeats.as_ref()).map(|id| (id.queue().to_string(), place(id)));
-    How { delay, at, on_conflict, max_wait, repeats, transfer: false }
+    EnqueueOptions { delay, at, on_conflict, max_wait, repeats, transfer: false }
 }
 
 /// Serializes to JSON. Cannot fail: the values only contain text and numbers.
@@ -262,10 +263,10 @@ pub(crate) fn json(value: &impl Serialize) -> String {
 
 /// `[attempt, start, end, kind, message]`
 #[derive(Deserialize)]
-struct Ended(u32, i64, i64, String, String);
+struct StoredFailure(u32, i64, i64, String, String);
 
-impl From<Ended> for Attempt {
-    fn from(Ended(number, started, ended, kind, message): Ended) -> Self {
+impl From<StoredFailure> for Attempt {
+    fn from(StoredFailure(number, started, ended, kind, message): StoredFailure) -> Self {
         Self {
             number,
             started_at: Timestamp::from_millis(started),
@@ -278,13 +279,13 @@ impl From<Ended> for Attempt {
 /// The fields of a record that Rust reads.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Known {
+struct StoredFields {
     due: Option<i64>,
     ended: Option<i64>,
     cancel: Option<String>,
     discarded: Option<i64>,
     suspended: Option<String>,
-    failures: Vec<Ended>,
+    failures: Vec<StoredFailure>,
 }
 
 /// The status, name, options and record of a task.
@@ -292,7 +293,7 @@ struct Parts {
     status: Status,
     name: String,
     options: Options,
-    known: Known,
+    known: StoredFields,
 }
 
 impl Parts {
@@ -355,7 +356,7 @@ struct Listed {
     status: String,
     name: String,
     options: Options,
-    record: Known,
+    record: StoredFields,
     since: Option<i64>,
 }
 
@@ -402,6 +403,6 @@ mod tests {
 
     #[test]
     fn durations_are_rounded_up_and_bounded() {
-        assert_eq!((millis(Duration::from_nanos(1)), millis(Duration::MAX)), (1, LONGEST));
+        assert_eq!((millis(Duration::from_nanos(1)), millis(Duration::MAX)), (1, MAX_MILLIS));
     }
 }

@@ -45,14 +45,14 @@ impl Fault {
         if matches!(&error, StoreError::Refused { .. }) && !self.is(ErrorCode::ReadOnly) {
             return error;
         }
-        unusable(store, format!("{}{}", self.words(), self.open_remedy()))
+        unusable(store, format!("{}{}", self.message(), self.open_remedy()))
     }
 
     fn is(&self, wanted: ErrorCode) -> bool {
         matches!(self, Self::Sql(error) if error.sqlite_error_code() == Some(wanted))
     }
 
-    fn words(&self) -> String {
+    fn message(&self) -> String {
         match self {
             Self::Sql(error) => error.to_string(),
             Self::Data(detail) | Self::InvalidCursor(detail) => detail.clone(),

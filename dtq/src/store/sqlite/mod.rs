@@ -6,6 +6,7 @@
 mod engine;
 mod errors;
 mod lease_token;
+mod limit_format;
 mod limits;
 mod operations;
 mod options;
@@ -26,8 +27,8 @@ pub use options::{SqliteOptions, Synchronous};
 
 use engine::connection::{self, Location};
 use engine::opening::Opening;
-use engine::other_processes::Watch;
-use engine::reader::{Reader, Reading, View};
+use engine::other_processes::ChangeDetector;
+use engine::reader::{ReadJob, Reader, View};
 use engine::transaction::Txn;
 use engine::waiters::{Waiters, Watcher};
 use engine::writer::{Call, Message, Writer};
@@ -49,7 +50,7 @@ struct Inner {
     signals: Arc<Waiters>,
     writer: Sender<Message>,
     /// `None` for an in-memory database, which only the writer's connection can read.
-    reader: Option<Sender<Reading>>,
+    reader: Option<Sender<ReadJob>>,
 }
 
 impl SqliteStore {
@@ -83,11 +84,13 @@ impl SqliteStore {
     }
 
     fn start(place: Location, name: Arc<str>, options: SqliteOptions) -> Result<Self> {
-        let (limit, event_log_size) = (options.busy_timeout, options.event_log_size);
+        let limit = options.busy_timeout;
+        let event_log_size = options.event_log_size;
         let clock = options.clock.clone();
         let signals = Arc::new(Waiters::default());
         let shared = matches!(place, Location::File(_));
-        let (at, with) = (place.clone(), options.clone());
+        let at = place.clone();
+        let with = options.clone();
         let open = Box::new(move |limit| connection::writer(&at, &with, limit));
         let writing = Opening::begin(&name, limit, open)?;
         let reader = if shared {
@@ -98,7 +101,7 @@ impl SqliteStore {
         } else {
             None
         };
-        let watch = Watch { signals: Arc::clone(&signals), shared, seen: None };
+        let watch = ChangeDetector { signals: Arc::clone(&signals), shared, seen: None };
         let writer = Writer::spawn(writing, move |database| Writer::new(database, clock, watch, event_log_size));
         let writer = writer.map_err(|error| no_thread(&name, &error))?;
         Ok(Self { inner: Arc::new(Inner { name, options, signals, writer, reader }) })

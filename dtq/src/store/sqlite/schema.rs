@@ -8,7 +8,7 @@ use super::errors::{Fault, Outcome};
 const APPLICATION: i64 = 0x6474_7100;
 
 /// The version of the tables, stored as the file's `user_version`. Increment it with each change of the tables.
-const VERSION: i64 = 14;
+const VERSION: i64 = 15;
 
 /// Creates the tables in a new file.
 pub(crate) fn create(conn: &mut Connection) -> Outcome<()> {
@@ -25,7 +25,8 @@ pub(crate) fn create(conn: &mut Connection) -> Outcome<()> {
 /// Returns true if the file has the tables, and false if it is new. Returns an error if it belongs
 /// to another program or another version of dtq.
 pub(crate) fn check(conn: &Connection) -> Outcome<bool> {
-    let (application, version) = (number(conn, "application_id")?, number(conn, "user_version")?);
+    let application = number(conn, "application_id")?;
+    let version = number(conn, "user_version")?;
     let tables: i64 = conn.query_row("SELECT count(*) FROM sqlite_schema", (), |row| row.get(0))?;
     match (application, version) {
         (0, _) if tables == 0 => Ok(false),

@@ -7,7 +7,7 @@
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
     name          TEXT    NOT NULL UNIQUE,
-    turn          INTEGER NOT NULL, -- the last number assigned, for the order of ready tasks and for grants
+    sequence      INTEGER NOT NULL, -- the last number assigned, for the order of ready tasks and for grants
     last_dead     INTEGER NOT NULL, -- the key of the newest dead letter
     delayed       INTEGER NOT NULL DEFAULT 0, -- the first five are current counts, the others totals
     queued        INTEGER NOT NULL DEFAULT 0,
@@ -22,13 +22,13 @@ CREATE TABLE queues (
     retries       INTEGER NOT NULL DEFAULT 0,
     paused_at     INTEGER,                    -- NULL while it is not paused
     paused_by     TEXT    NOT NULL DEFAULT '',
-    paused_why    TEXT    NOT NULL DEFAULT '',
+    paused_reason TEXT    NOT NULL DEFAULT '',
     max_depth     INTEGER,                    -- NULL: no limit
     concurrency   INTEGER,                    -- NULL: no limit
     rate          TEXT,                       -- how often tasks may start: starts, seconds and burst; NULL: no limit
-    used_until    INTEGER NOT NULL DEFAULT 0, -- until when the starts so far use up the rate, in microseconds
+    tat           INTEGER NOT NULL DEFAULT 0, -- the theoretical arrival time of the rate (GCRA), in microseconds
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
-    schedules_at  INTEGER,                    -- the earliest look_at of its schedules
+    schedules_at  INTEGER,                    -- the earliest check_at of its schedules
     retained      INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned, in bytes
     prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key
     dead_letters  INTEGER NOT NULL DEFAULT 0  -- the current number, without discarded ones
@@ -61,7 +61,7 @@ CREATE TABLE tasks (
     worker        INTEGER NOT NULL DEFAULT 2147483648, -- of the latest grant: workers.seq, or the number before the first one
     keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has rows in `keys`; codes: task_format.rs
     grp           TEXT,             -- its group
-    noted         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
+    flags         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
     traceparent   TEXT,             -- the trace of the caller that enqueued it
     wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a delayed or
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
@@ -75,7 +75,7 @@ CREATE TABLE tasks (
 ) STRICT;
 
 -- One index serves ready tasks, delayed tasks, leases, retention and dead letters.
-CREATE INDEX tasks_agenda ON tasks (queue, status, key);
+CREATE INDEX tasks_by_status ON tasks (queue, status, key);
 
 -- Failed attempts, the latest of each task.
 CREATE TABLE attempts (
@@ -107,7 +107,7 @@ CREATE UNIQUE INDEX keys_held ON keys (queue, kind, key) WHERE held = 1;
 CREATE INDEX keys_of_task ON keys (task);
 
 -- The reported data of each task.
-CREATE TABLE notes (
+CREATE TABLE reports (
     task       INTEGER PRIMARY KEY, -- tasks.seq
     done       INTEGER,             -- progress in millionths; NULL: none
     message    TEXT,
@@ -129,7 +129,7 @@ CREATE TABLE log (
 ) STRICT, WITHOUT ROWID;
 
 -- Workflows: tasks that wait for messages.
-CREATE TABLE flows (
+CREATE TABLE workflows (
     task  INTEGER PRIMARY KEY, -- tasks.seq
     wakes INTEGER NOT NULL,    -- how often a message could resume it
     waits TEXT                 -- while it is suspended: what it waits for
@@ -177,7 +177,7 @@ CREATE TABLE once (
     expires_at INTEGER NOT NULL
 ) STRICT;
 CREATE UNIQUE INDEX once_by_key ON once (queue, key);
-CREATE INDEX once_agenda ON once (queue, expires_at);
+CREATE INDEX once_by_expiry ON once (queue, expires_at);
 
 -- Limits by task name. A row stays as long as tasks of its name are parked.
 CREATE TABLE limits (
@@ -187,15 +187,15 @@ CREATE TABLE limits (
     setting       INTEGER,          -- by hand; -1: no limit; NULL: the declared limit applies
     declared_rate TEXT,             -- the same for the rate: starts, seconds and burst
     rate          TEXT,             -- the same; '-1': no limit
-    used_until    INTEGER NOT NULL DEFAULT 0, -- as in `queues`
+    tat           INTEGER NOT NULL DEFAULT 0, -- as in `queues`
     groups        TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
     held_until    INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
     held_ms       INTEGER NOT NULL DEFAULT 0, -- the length of that hold
     PRIMARY KEY (queue, name)
 ) STRICT, WITHOUT ROWID;
 
--- Ready tasks that were skipped, because no more tasks of their name may run, or because they wait for the turn of their
--- group. Their key in `tasks` has a bit set that sorts them after all ready tasks.
+-- Ready tasks that were skipped, because no more tasks of their name may run, or because their group is not served
+-- yet. Their key in `tasks` has a bit set that sorts them after all ready tasks.
 CREATE TABLE parked (
     queue INTEGER NOT NULL, -- queues.id
     lane  TEXT    NOT NULL, -- the name, or the name, a space and the group
@@ -204,22 +204,22 @@ CREATE TABLE parked (
     PRIMARY KEY (queue, lane, place)
 ) STRICT, WITHOUT ROWID;
 
--- The groups that take turns. A row exists while tasks of the group are parked, and as long as its earlier starts count.
-CREATE TABLE turns (
+-- The rotation of groups. A row exists while tasks of the group are parked, and as long as its earlier starts count.
+CREATE TABLE round_robin (
     queue      INTEGER NOT NULL, -- queues.id
     name       TEXT    NOT NULL,
     grp        TEXT    NOT NULL,
     parked     INTEGER NOT NULL, -- the number of its parked tasks
-    turn       INTEGER NOT NULL, -- the number of its latest start, or of its first task; see queues.turn
-    used_until INTEGER NOT NULL DEFAULT 0, -- as in `queues`, and at least until the end of held_until
+    sequence   INTEGER NOT NULL, -- the number of its latest start, or of its first task; see queues.sequence
+    tat        INTEGER NOT NULL DEFAULT 0, -- as in `queues`, and at least until the end of held_until
     next_start INTEGER NOT NULL DEFAULT 0, -- when the next task may start; 0: now
     held_until INTEGER NOT NULL DEFAULT 0, -- until when none starts, because a service refused a call
     held_ms    INTEGER NOT NULL DEFAULT 0, -- the length of that hold
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX turns_order ON turns (queue, name, next_start, turn) WHERE parked > 0;
-CREATE INDEX turns_agenda ON turns (queue, next_start) WHERE next_start > 0;
-CREATE INDEX turns_unused ON turns (queue, used_until) WHERE parked = 0;
+CREATE INDEX round_robin_order ON round_robin (queue, name, next_start, sequence) WHERE parked > 0;
+CREATE INDEX round_robin_by_start ON round_robin (queue, next_start) WHERE next_start > 0;
+CREATE INDEX round_robin_unused ON round_robin (queue, tat) WHERE parked = 0;
 
 -- Schedules, with their origin and their next run.
 CREATE TABLE schedules (
@@ -231,19 +231,19 @@ CREATE TABLE schedules (
     in_code        INTEGER NOT NULL, -- 1: declared by workers, 0: made by a client
     revision       INTEGER NOT NULL,
     paused         INTEGER NOT NULL,
-    left_at        INTEGER,          -- when no worker declared it any more
+    undeclared_at  INTEGER,          -- when no worker declared it any more
     stamp          INTEGER NOT NULL, -- of the worker that declared it
     declared_until INTEGER NOT NULL,
     since          INTEGER NOT NULL,
     next_at        INTEGER,          -- the next run; NULL until it is computed
-    look_at        INTEGER,          -- when a worker checks it next; NULL while it is paused
+    check_at       INTEGER,          -- when a worker checks it next; NULL while it is paused
     last_at        INTEGER,          -- the latest run that enqueued a task
     last_task      TEXT,             -- the id of its latest task
     enqueued       INTEGER NOT NULL,
     skipped        INTEGER NOT NULL
 ) STRICT;
 CREATE UNIQUE INDEX schedules_by_name ON schedules (queue, name);
-CREATE INDEX schedules_agenda ON schedules (queue, look_at);
+CREATE INDEX schedules_by_check ON schedules (queue, check_at);
 
 -- A row holds the events that one transition wrote for a queue, or one worker event if queue is NULL. `upto` is the
 -- number of the last event, so a range of rows is a range of events. The newest row is always kept, because it is the
@@ -278,7 +278,7 @@ CREATE TABLE workers (
     started_at  INTEGER,          -- NULL: no heartbeat yet, or the worker has stopped
     seen_at     INTEGER NOT NULL, -- its latest heartbeat
     expires_at  INTEGER NOT NULL, -- when that heartbeat expires
-    silent_at   INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
+    timeout_at  INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
     tasks       TEXT    NOT NULL DEFAULT '', -- the names of the tasks that it knows, separated by commas
     hanging     INTEGER NOT NULL DEFAULT 0,  -- slots held by functions that still run after their attempt ended
     stalled     TEXT,                        -- what it fails to do; NULL if it is not stalled
@@ -306,7 +306,7 @@ CREATE TABLE series (
     numbers    TEXT    NOT NULL, -- format: point_text.rs
     PRIMARY KEY (queue, span, task, at)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX series_agenda ON series (expires_at);
+CREATE INDEX series_by_expiry ON series (expires_at);
 
 -- One row: the start of the latest minute in which a process sampled the queues.
 CREATE TABLE sampled (at INTEGER NOT NULL) STRICT;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rusqlite::Row;
 use rusqlite::types::Type;
 
+use super::errors::{Fault, Outcome};
 use super::lease_token::Token;
 use crate::store::{Report, Transition};
 use crate::types::{
@@ -16,7 +17,7 @@ use crate::types::{
 macro_rules! head {
     () => {
         "seq, status, key, token, settled, attempt, priority, started_at, enqueued_at, max_attempts, timeout_ms,
-         retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, noted, requeued_at, merged_at"
+         retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, flags, requeued_at, merged_at"
     };
 }
 /// The columns of a [`Head`] and a [`Body`].
@@ -95,15 +96,15 @@ impl Keyed {
     }
 }
 
-/// Which rows the task has in `notes` and `log`. Tasks without reports then need no query.
+/// The bits in the column `flags`. Most state which rows the task has in other tables, so that others need no query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StoredReports(pub(crate) i64);
+pub(crate) struct TaskFlags(pub(crate) i64);
 
-impl StoredReports {
-    const NOTES: i64 = 1;
+impl TaskFlags {
+    const REPORTS: i64 = 1;
     const LOG: i64 = 2;
     const CHECKPOINT: i64 = 4;
-    /// The task is a workflow with rows in `flows`, `entries` and `messages`.
+    /// The task is a workflow with rows in `workflows`, `entries` and `messages`.
     pub(crate) const WORKFLOW: i64 = 8;
     /// The workflow is suspended: a message resumes it.
     pub(crate) const SUSPENDED: i64 = 16;
@@ -152,8 +153,8 @@ impl StoredReports {
         self.0 & Self::SUSPECT != 0
     }
 
-    pub(crate) const fn has_notes(self) -> bool {
-        self.0 & Self::NOTES != 0
+    pub(crate) const fn has_reports(self) -> bool {
+        self.0 & Self::REPORTS != 0
     }
 
     pub(crate) const fn has_log(self) -> bool {
@@ -161,10 +162,10 @@ impl StoredReports {
     }
 
     pub(crate) fn with(self, report: &Report) -> Self {
-        // The number of log lines is stored in `notes`.
+        // The number of log lines is stored in `reports`.
         let log = if report.lines.is_empty() { 0 } else { Self::LOG };
         let checkpoint = if report.checkpoint.is_some() { Self::CHECKPOINT } else { 0 };
-        Self(self.0 | Self::NOTES | log | checkpoint)
+        Self(self.0 | Self::REPORTS | log | checkpoint)
     }
 }
 
@@ -189,8 +190,7 @@ pub(crate) struct Head {
     pub(crate) worker: i64,
     /// The keys of the task.
     pub(crate) keyed: Keyed,
-    /// What the attempts of the task have reported.
-    pub(crate) noted: StoredReports,
+    pub(crate) flags: TaskFlags,
     /// When the task was last requeued by hand; the epoch if never.
     pub(crate) requeued_at: Timestamp,
     /// When the latest call was merged into the task, unless it was requeued since.
@@ -223,7 +223,7 @@ impl Head {
             cancel_reason: row.get(14)?,
             worker: row.get(15)?,
             keyed: Keyed::read(row.get(16)?),
-            noted: StoredReports::read(row.get(17)?),
+            flags: TaskFlags::read(row.get(17)?),
             requeued_at: Timestamp::from_millis(row.get(18)?),
             merged_at: row.get::<_, Option<i64>>(19)?.map(Timestamp::from_millis),
         })
@@ -235,7 +235,7 @@ impl Head {
 
     /// Returns the priority at which the task becomes ready again. Workflows that have begun end before others begin.
     pub(crate) fn ready_priority(&self) -> Priority {
-        if self.noted.is_workflow() { self.priority.raised() } else { self.priority }
+        if self.flags.is_workflow() { self.priority.raised() } else { self.priority }
     }
 
     /// Returns when a queued task became ready.
@@ -246,7 +246,7 @@ impl Head {
     /// Returns when the task is due, unless it has no due time or waits without a timer.
     pub(crate) fn due_at(&self) -> Option<Timestamp> {
         let due = Timestamp::from_millis(self.key);
-        let is_indefinite = self.noted.is_suspended() && due >= Timestamp::NEVER;
+        let is_indefinite = self.flags.is_suspended() && due >= Timestamp::NEVER;
         (self.status.has_due_time() && !is_indefinite).then_some(due)
     }
 
@@ -258,7 +258,7 @@ impl Head {
 
     /// Returns true if the time to live has ended. A reclaimed task does not expire.
     pub(crate) fn expired(&self, now: Timestamp) -> bool {
-        !self.noted.was_reclaimed() && self.expires_at().is_some_and(|end| end <= now)
+        !self.flags.was_reclaimed() && self.expires_at().is_some_and(|end| end <= now)
     }
 
     /// Returns true if the task was requeued by hand.
@@ -277,7 +277,7 @@ impl Head {
     }
 
     /// Returns true if the task is finished and its retention is over. Callers then treat it as deleted.
-    pub(crate) fn is_forgotten(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_past_retention(&self, now: Timestamp) -> bool {
         self.status.is_terminal() && self.key <= now.as_millis()
     }
 
@@ -315,7 +315,7 @@ pub(crate) struct Grant<'a> {
 /// Returns the delivery of a claimed task.
 pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -> Delivery {
     let token = Token::new(head.seq, grant.number, grant.worker);
-    let reclaimed = head.noted.was_reclaimed();
+    let reclaimed = head.flags.was_reclaimed();
     Delivery {
         lease: Lease { task_id: id, attempt: head.attempt, token: token.to_string() },
         task: body.name,
@@ -327,24 +327,34 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -
         ready_at: if reclaimed { grant.at } else { head.ready_at() },
         claimed_at: grant.at,
         reclaimed,
-        suspect: head.noted.is_suspect(),
-        resumes: head.noted.has_checkpoint(),
+        suspect: head.flags.is_suspect(),
+        resumes: head.flags.has_checkpoint(),
         traceparent: body.traceparent,
     }
 }
 
 /// The width of the number in a place.
-const TURN_BITS: u32 = 42;
+const SEQUENCE_BITS: u32 = 42;
 
-/// Returns the key of a ready task, which sorts by priority and then by turn. It fits in six bytes while turns are
-/// below 2^42.
-pub(crate) fn place(priority: Priority, turn: i64) -> i64 {
-    let band = i64::from(10_u8.saturating_sub(priority.level()));
-    (band << TURN_BITS) | turn
+/// Returns the key of a ready task, which sorts by priority and then by sequence number. It fits in six bytes while
+/// these numbers are below 2^42.
+pub(crate) fn place(priority: Priority, sequence: i64) -> i64 {
+    let rank = i64::from(10_u8.saturating_sub(priority.level()));
+    (rank << SEQUENCE_BITS) | sequence
 }
 
 /// The bits of the number in a place.
-pub(crate) const TURN_MASK: i64 = (1 << TURN_BITS) - 1;
+pub(crate) const SEQUENCE_MASK: i64 = (1 << SEQUENCE_BITS) - 1;
+
+/// Parses a stored queue name.
+pub(crate) fn queue_name(name: &str) -> Outcome<QueueName> {
+    QueueName::new(name).map_err(|error| Fault::Data(error.to_string()))
+}
+
+/// Converts a number of rows to the parameter of a `LIMIT`.
+pub(crate) fn sql_limit(count: usize) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
 
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.
 pub(crate) fn millis(duration: Duration) -> i64 {
@@ -422,8 +432,8 @@ mod tests {
     }
 
     #[test]
-    fn places_order_by_band_then_turn() {
-        let at = |level, turn| place(Priority::new(level).unwrap(), turn);
+    fn places_order_by_priority_then_sequence() {
+        let at = |level, sequence| place(Priority::new(level).unwrap(), sequence);
         assert!(at(9, (1 << 42) - 1) < at(8, 1));
         assert!(at(5, 1) < at(5, 2));
         assert!(at(0, (1 << 42) - 1) < PARKED);

@@ -121,7 +121,7 @@ async fn who_looks_without_room_wakes_another() {
     store.enqueue(vec![task()]).await.unwrap();
     let listener = store.inner.signals.listen(&[queue()]);
     store.claim(claim(0)).await.unwrap();
-    assert_eq!(listener.notified().now_or_never(), Some(waiters::Woken::Task));
+    assert_eq!(listener.notified().now_or_never(), Some(waiters::WakeReason::Task));
     one(&store).await;
     let listener = store.inner.signals.listen(&[queue()]);
     store.claim(claim(0)).await.unwrap();
@@ -131,7 +131,8 @@ async fn who_looks_without_room_wakes_another() {
 #[tokio::test]
 async fn another_handle_s_enqueue_wakes_a_waiter() {
     let scratch = Scratch::new();
-    let (waiting, other) = (scratch.open(), scratch.open());
+    let waiting = scratch.open();
+    let other = scratch.open();
     for _ in 0..5 {
         let wait = WaitRequest { queues: vec![queue()], timeout: Duration::from_secs(10), unknown: Vec::new() };
         let waiter = tokio::spawn({
@@ -230,7 +231,8 @@ async fn the_log_is_bounded_and_read_in_pages() {
     for _ in 0..20 {
         store.enqueue((0..BATCH).map(|_| task()).collect()).await.unwrap();
     }
-    let (mut seen, mut after) = (0, EventCursor::start());
+    let mut seen = 0;
+    let mut after = EventCursor::start();
     loop {
         let queues = vec![queue()];
         let page = store.events(EventQuery { queues, after, limit: 100, wait: Duration::ZERO }).await.unwrap();
@@ -277,7 +279,9 @@ async fn an_id_that_differs_in_one_part_is_of_no_task() {
     let (store, _) = by_hand();
     let id = add(&store, task()).await;
     assert!(store.get(&id).await.unwrap().is_some());
-    let (time, number, other) = (id.time(), id.number(), QueueName::new("other").unwrap());
+    let time = id.time();
+    let number = id.number();
+    let other = QueueName::new("other").unwrap();
     add(&store, NewTask::new(other.clone(), "work", "{}")).await;
     for wrong in [
         TaskId::new(other, id.priority(), time, number),
@@ -315,9 +319,9 @@ async fn a_lost_worker_s_task_is_taken_over_until_its_attempts_are_used_up() {
 async fn reassign_keys(store: &SqliteStore, id: &TaskId) {
     let id = id.clone();
     let again = move |txn: &mut Txn<'_>| {
-        let step = txn.step(id.queue())?.expect("a queue");
-        let head = step.known(&id)?.expect("a task");
-        step.reassign_keys(&head)
+        let queue_txn = txn.queue(id.queue())?.expect("a queue");
+        let head = queue_txn.find_task(&id)?.expect("a task");
+        queue_txn.reassign_keys(&head)
     };
     store.write("test", again).await.unwrap();
 }

@@ -80,7 +80,7 @@ async fn round(subscription: &Subscription, inbox: &dyn Consumer, cleans_up: boo
         let tidied = inbox.clean_up().await?;
         if tidied != Default::default() {
             let recovered = tidied.recovered;
-            let forgotten = tidied.forgotten;
+            let forgotten = tidied.removed_consumers;
             let trimmed = tidied.trimmed;
             tracing::debug!(subscriber, recovered, forgotten, trimmed, "cleaned up after lost consumers");
         }

@@ -142,7 +142,7 @@ async fn another_claim(desk: &Desk) {
 fn stored_of_groups(w: &World, desk: &Desk) -> Vec<String> {
     if desk.url.starts_with("sqlite:") {
         let file = rusqlite::Connection::open(w.file()).unwrap();
-        let mut rows = file.prepare("SELECT lane FROM parked UNION ALL SELECT grp FROM turns").unwrap();
+        let mut rows = file.prepare("SELECT lane FROM parked UNION ALL SELECT grp FROM round_robin").unwrap();
         return rows.query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect();
     }
     let parts = ["}:groups:", "}:round_robin:", "}:permits:", "}:waiting:", "}:eligible"];

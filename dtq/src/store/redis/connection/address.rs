@@ -105,7 +105,7 @@ impl Address {
 
     /// Removes the password from a message of the server or of the operating system.
     pub(crate) fn scrub(&self, text: &str) -> String {
-        match self.login().password().filter(|it| !it.is_empty()) {
+        match self.login().password().filter(|password| !password.is_empty()) {
             Some(secret) => text.replace(secret, "***"),
             None => text.to_owned(),
         }

@@ -19,10 +19,10 @@ use crate::internal::lock;
 use crate::store::{Result, StoreError};
 
 /// The most nodes that one call is sent to.
-const MOST_TRIES: usize = 4;
-/// How often failed calls read the slots at most.
+const MAX_TRIES: usize = 4;
+/// EnqueueOptions often failed calls read the slots at most.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a node has to list the slots before the next node is asked, too.
+/// EnqueueOptions long a node has to list the slots before the next node is asked, too.
 const NEXT_NODE: Duration = Duration::from_millis(100);
 /// A node counts as silent if an attempt to connect takes this long to fail.
 const SLOW_FAILURE: Duration = Duration::from_millis(500);
@@ -65,7 +65,7 @@ impl Cluster {
             self.read_slots(operation, None).await?;
         }
         let mut node = self.primary(slot).ok_or_else(|| self.not_served(operation, &format!("slot {slot}")))?;
-        for _ in 1..MOST_TRIES {
+        for _ in 1..MAX_TRIES {
             let error = match node.send(operation, &call).await {
                 // A former primary may be back with other users, so its permanent errors count, too.
                 Err(error) if !error.is_call_specific() => error,
@@ -102,14 +102,14 @@ impl Cluster {
     ) -> Option<Arc<Node>> {
         let other = || self.primary(slot).filter(|node| node.host != failed.host);
         let has_moved = errors::is_moved(error);
-        if other().is_none() && (has_moved || self.take_turn_to_read()) {
+        if other().is_none() && (has_moved || self.try_lock_refresh()) {
             // Other nodes may learn of a move later than the one that reported it.
             self.read_slots(operation, has_moved.then_some(&failed.host)).await.ok()?;
         }
         other()
     }
 
-    fn take_turn_to_read(&self) -> bool {
+    fn try_lock_refresh(&self) -> bool {
         let read_at = &mut lock(&self.state).read_at;
         let is_due = read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL);
         if is_due {
@@ -139,10 +139,13 @@ impl Cluster {
     async fn slots_of(&self, operation: &'static str, node: &Node) -> Result<Slots> {
         let ask =
             |server: Arc<Connections>| async move { server.run(operation, redis::cmd("CLUSTER").arg("SLOTS")).await };
-        let answer = node.send(operation, ask).await.map_err(|error| match error.may_be_applied() {
-            // The caller's own command was not sent.
-            true => node.no_reply(operation),
-            false => error,
+        let answer = node.send(operation, ask).await.map_err(|error| {
+            if error.may_be_applied() {
+                // The caller's own command was not sent.
+                node.no_reply(operation)
+            } else {
+                error
+            }
         })?;
         match Slots::read(answer, &node.host) {
             None => Err(node.connections.corrupt(operation, "an unexpected reply to CLUSTER SLOTS")),
@@ -167,7 +170,8 @@ impl Cluster {
     }
 
     fn not_served(&self, operation: &'static str, slots: &str) -> StoreError {
-        let (store, detail) = (self.address.to_string(), format!("no node serves {slots}"));
+        let store = self.address.to_string();
+        let detail = format!("no node serves {slots}");
         StoreError::Refused { operation, store, detail, remedy: "; run redis-cli --cluster check" }
     }
 }
@@ -193,7 +197,7 @@ impl Node {
         }
         let began = Instant::now();
         let reply = call(self.connections.clone()).await;
-        if is_silence(&reply, began) {
+        if is_no_reply(&reply, began) {
             let task = self.connections.runtime().spawn(ping_while_silent(self.connections.clone()));
             *lock(&self.pinging) = Some(AbortOnDropHandle::new(task));
         }
@@ -207,13 +211,13 @@ impl Node {
 
 async fn ping_while_silent(node: Arc<Connections>) {
     let mut began = Instant::now();
-    while is_silence(&node.run("ping", &redis::cmd("PING")).await, began) {
+    while is_no_reply(&node.run("ping", &redis::cmd("PING")).await, began) {
         began = Instant::now();
     }
 }
 
 /// Returns true if a call waited in vain for a reply or for a connection.
-fn is_silence<T>(reply: &Result<T>, began: Instant) -> bool {
+fn is_no_reply<T>(reply: &Result<T>, began: Instant) -> bool {
     match reply {
         Err(StoreError::Timeout { .. }) => true,
         Err(StoreError::Unreachable { sent: false, .. }) => began.elapsed() >= SLOW_FAILURE,

@@ -35,7 +35,7 @@ const DENIALS: [(&str, &str); 7] = [
     ("NOAUTH", NEEDS_PASSWORD),
     // The same error for a long command.
     (UNAUTHENTICATED, NEEDS_PASSWORD),
-    ("NOPERM", TOO_FEW_RIGHTS),
+    ("NOPERM", MISSING_PERMISSIONS),
     ("DENIED", "it accepts only local clients without a password: set one, or turn its protected mode off"),
     ("MOVED", NODE_OF_CLUSTER),
     ("CROSSSLOT", NODE_OF_CLUSTER),
@@ -53,7 +53,7 @@ pub(crate) const NODE_OF_CLUSTER: &str =
 pub(crate) const UNCONFIRMED: &str = "UNCONFIRMED";
 
 /// The remedy contains the rights of the user in `docs/redis.md`.
-const TOO_FEW_RIGHTS: &str = "its user has too few rights: let an administrator run ACL SETUSER NAME '~dtq:*' +@read \
+const MISSING_PERMISSIONS: &str = "its user has too few rights: let an administrator run ACL SETUSER NAME '~dtq:*' +@read \
                               +@write +@connection -@dangerous -function '+function|load' +fcall +eval +evalsha +info \
                               +time +role '+cluster|slots'; if you set a key prefix, write it in place of dtq; \
                               subscribers also need their keys and channels";
@@ -77,7 +77,8 @@ pub(crate) fn breaks_connection(error: &RedisError) -> bool {
 
 /// Replaces an error of a new connection if the server has quoted its password. Callers know only the password of the URL.
 pub(crate) fn without_password(address: &Address, error: RedisError) -> RedisError {
-    let (text, kind) = (error.to_string(), error.kind());
+    let text = error.to_string();
+    let kind = error.kind();
     match address.scrub(&text) {
         scrubbed if scrubbed != text && !error.is_io_error() => RedisError::from((kind, "login failed", scrubbed)),
         _ => error,
@@ -102,11 +103,6 @@ pub(crate) fn replica(operation: &'static str, store: &str) -> StoreError {
         detail: "it accepts no writes".into(),
         remedy: IS_REPLICA,
     }
-}
-
-/// Returns a permanent error. `detail` describes the problem and its solution.
-pub(crate) fn misconfigured(detail: String) -> RedisError {
-    RedisError::from((ErrorKind::InvalidClientConfig, "configuration", detail))
 }
 
 /// Returns the first successful reply of several servers. If all fail, prefers a permanent error, which has a remedy.
@@ -171,7 +167,7 @@ fn refused_command(operation: &'static str, store: String, detail: String) -> St
         return StoreError::Corrupt { operation, store, detail };
     }
     if DENIED_IN_LUA.iter().any(|text| detail.contains(text)) {
-        return StoreError::Unusable { store, detail: format!("{TOO_FEW_RIGHTS} ({detail})") };
+        return StoreError::Unusable { store, detail: format!("{MISSING_PERMISSIONS} ({detail})") };
     }
     if detail.contains("undeclared key") {
         let remedy = "Lua calls must be able to use undeclared keys: start Dragonfly with \

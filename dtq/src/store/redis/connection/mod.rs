@@ -14,3 +14,10 @@ pub(super) mod socket;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 pub(super) mod url;
+
+use redis::{ErrorKind, RedisError};
+
+/// Returns a permanent error. `detail` describes the problem and its solution.
+fn misconfigured(detail: String) -> RedisError {
+    RedisError::from((ErrorKind::InvalidClientConfig, "configuration", detail))
+}

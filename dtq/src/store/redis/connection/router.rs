@@ -155,15 +155,17 @@ pub(crate) async fn poll<T, F: Future<Output = Result<T>>>(
     read: impl Fn() -> F,
     is_empty: impl Fn(&T) -> bool,
 ) -> Result<T> {
-    const LONGEST_PAUSE: Duration = Duration::from_millis(250);
-    let (began, mut pause) = (Instant::now(), Duration::from_millis(10));
+    const MAX_PAUSE: Duration = Duration::from_millis(250);
+    let began = Instant::now();
+    let mut pause = Duration::from_millis(10);
     loop {
-        let (found, left) = (read().await?, wait.saturating_sub(began.elapsed()));
+        let found = read().await?;
+        let left = wait.saturating_sub(began.elapsed());
         if !is_empty(&found) || left.is_zero() {
             return Ok(found);
         }
         tokio::time::sleep(pause.min(left)).await;
-        pause = LONGEST_PAUSE.min(pause * 2);
+        pause = MAX_PAUSE.min(pause * 2);
     }
 }
 

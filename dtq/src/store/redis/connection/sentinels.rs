@@ -15,16 +15,16 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::address::{Address, Host};
-use super::errors::{self, misconfigured};
 use super::socket::{Connection, Purpose};
+use super::{errors, misconfigured};
 use crate::internal::lock;
 use crate::store::redis::reply;
 
-/// How often a process asks the sentinels while it has connections to the primary.
+/// EnqueueOptions often a process asks the sentinels while it has connections to the primary.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two attempts to connect during a failover.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long a new connection waits for the other sentinels after the first one has named a primary.
+/// EnqueueOptions long a new connection waits for the other sentinels after the first one has named a primary.
 const GRACE: Duration = Duration::from_millis(200);
 
 /// The sentinels of a URL. All handles of a store share them.
@@ -62,7 +62,8 @@ impl Sentinels {
         limit: Duration,
         purpose: &Purpose,
     ) -> RedisResult<Connection> {
-        let (deadline, mut links) = (Instant::now() + limit, self.no_links());
+        let deadline = Instant::now() + limit;
+        let mut links = self.empty_links();
         let hint = store.tls().map_or("", |_| "; if their ports have no TLS, write redis+sentinel://");
         let mut reason = format!("no sentinel replies{hint}");
         let attempts = async {
@@ -79,7 +80,7 @@ impl Sentinels {
                                 Err(error) => error,
                             },
                             // A primary that is frozen accepts the connection and never replies.
-                            () = self.until_they_name_others(&hosts, &mut links, limit) => continue,
+                            () = self.until_other_primary(&hosts, &mut links, limit) => continue,
                         }
                     }
                 };
@@ -95,7 +96,8 @@ impl Sentinels {
             return Err(io::Error::new(io::ErrorKind::TimedOut, late).into());
         };
         let (connection, host) = found?;
-        let (sentinels, primary) = (self.clone(), self.remember(store, host));
+        let sentinels = self.clone();
+        let primary = self.record_primary(store, host);
         connection.close_after(async move {
             primary.replaced.run_until_cancelled(sentinels.until_replaced(&primary, limit)).await;
             primary.replaced.cancel();
@@ -103,7 +105,7 @@ impl Sentinels {
         Ok(connection)
     }
 
-    async fn until_they_name_others(&self, hosts: &[Host], links: &mut [Option<Connection>], limit: Duration) {
+    async fn until_other_primary(&self, hosts: &[Host], links: &mut [Option<Connection>], limit: Duration) {
         loop {
             sleep(RETRY_PAUSE).await;
             if self.ask_all(links, limit, GRACE).await.is_ok_and(|named| named != hosts) {
@@ -121,7 +123,7 @@ impl Sentinels {
     }
 
     /// Returns the shared state of a primary, and logs a change of the primary.
-    fn remember(&self, store: &Address, host: Host) -> Arc<Primary> {
+    fn record_primary(&self, store: &Address, host: Host) -> Arc<Primary> {
         let mut latest = lock(&self.primary);
         match &*latest {
             Some(known) if known.host != host => tracing::info!(from = %known.host, to = %host, "the primary changed"),
@@ -135,7 +137,8 @@ impl Sentinels {
     /// Returns when the sentinels name another primary. While no sentinel replies, the server's own role counts.
     async fn until_replaced(&self, primary: &Primary, limit: Duration) {
         let _checking = primary.checking.lock().await;
-        let (mut links, mut link) = (self.no_links(), None);
+        let mut links = self.empty_links();
+        let mut link = None;
         loop {
             sleep(CHECK_INTERVAL).await;
             let is_replaced = match self.ask_all(&mut links, limit, CHECK_INTERVAL).await {
@@ -149,7 +152,7 @@ impl Sentinels {
     }
 
     /// Returns a place for the connection to each sentinel.
-    fn no_links(&self) -> Vec<Option<Connection>> {
+    fn empty_links(&self) -> Vec<Option<Connection>> {
         vec![None; self.addresses.len()]
     }
 
@@ -183,7 +186,8 @@ impl Sentinels {
         let reply = send(sentinel, link, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name], limit).await;
         let (name, port) =
             redis::from_redis_value(reply.map_err(|error| explain(sentinel, &error))?).map_err(|_| {
-                let (place, name) = (sentinel.place(), &self.name);
+                let place = sentinel.place();
+                let name = &self.name;
                 misconfigured(format!("sentinel {place} knows no primary {name:?}: SENTINEL MASTERS lists the names"))
             })?;
         Ok(Host { name, port })
@@ -211,9 +215,10 @@ async fn open_primary(
     let failed = |why: &dyn std::fmt::Display| io::Error::other(format!("the sentinels name {host}: {why}")).into();
     let opened = Connection::open(&store.at(&host), limit, purpose).await;
     let mut connection = opened.map_err(|error| if error.is_io_error() { failed(&error) } else { error })?;
-    match is_primary(redis::cmd("ROLE").query_async(&mut connection).await?) {
-        true => Ok((connection, host)),
-        false => Err(failed(&"it is a replica")),
+    if is_primary(redis::cmd("ROLE").query_async(&mut connection).await?) {
+        Ok((connection, host))
+    } else {
+        Err(failed(&"it is a replica"))
     }
 }
 
@@ -223,7 +228,8 @@ fn is_primary(role: Value) -> bool {
 
 /// Adds the sentinel and the remedy to its error.
 fn explain(sentinel: &Address, error: &RedisError) -> RedisError {
-    let (place, detail) = (sentinel.place(), sentinel.scrub(&error.to_string()));
+    let place = sentinel.place();
+    let detail = sentinel.scrub(&error.to_string());
     let problem = match (error.kind(), error.code()) {
         (ErrorKind::AuthenticationFailed, _) | (_, Some("NOAUTH" | "WRONGPASS" | "DENIED")) => {
             "refuses the login: check the options sentinel_user and sentinel_password of the URL"

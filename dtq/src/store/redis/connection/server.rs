@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     pub(crate) options: RedisOptions,
     /// The runtime that runs the connections; `None` for the caller's runtime.
     pub(crate) home: Option<Handle>,
-    /// How many replicas must confirm each Lua call.
+    /// EnqueueOptions many replicas must confirm each Lua call.
     pub(crate) replicas: u32,
 }
 
@@ -189,9 +189,10 @@ impl Connections {
         if self.settings.replicas > 0 {
             connection.await_replicas(self.settings.replicas, self.options().response_timeout / 2).await?;
         }
-        match failpoint::reach(operation, "applied") {
-            true => Err(io::Error::from(io::ErrorKind::ConnectionReset).into()),
-            false => Ok(answer),
+        if failpoint::reach(operation, "applied") {
+            Err(io::Error::from(io::ErrorKind::ConnectionReset).into())
+        } else {
+            Ok(answer)
         }
     }
 
@@ -230,7 +231,7 @@ impl Connections {
         let driver = connection.driver();
         let result = match work(connection).await {
             Ok(answer) => {
-                driver.answered();
+                driver.record_reply();
                 Ok(answer)
             }
             Err(error) => {
@@ -349,14 +350,15 @@ impl Connections {
             _ => self.blocking(operation).await?,
         };
         let answer = self.run_blocking(operation, &mut connection, command, block).await?;
-        connection.driver().answered();
+        connection.driver().record_reply();
         lock(&self.idle_blocking).push((runtime, connection));
         Ok(answer)
     }
 
     fn dial(&self, purpose: Purpose) -> BoxFuture<'static, RedisResult<Connection>> {
-        let (address, sentinels, limit) =
-            (self.address.clone(), self.sentinels.clone(), self.options().connect_timeout);
+        let address = self.address.clone();
+        let sentinels = self.sentinels.clone();
+        let limit = self.options().connect_timeout;
         // Boxed, because it is large and each call would contain it.
         let dial: BoxFuture<'static, _> = Box::pin(async move {
             match sentinels {

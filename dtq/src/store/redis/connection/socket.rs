@@ -28,7 +28,7 @@ use crate::internal::lock;
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
 /// The maximum wait for the reply that shows whether an idle connection still works.
-const LONGEST_CHECK: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection that any number of callers may share. It is closed when the last of them drops it.
 #[derive(Debug, Clone)]
@@ -63,7 +63,7 @@ impl Driver {
     }
 
     /// Records that the server has answered.
-    pub(crate) fn answered(&self) {
+    pub(crate) fn record_reply(&self) {
         *lock(&self.answered) = Instant::now();
     }
 
@@ -160,8 +160,9 @@ impl Connection {
         if !self.is_open() || !self.driver.is_idle(idle) {
             return self.is_open();
         }
-        let (mut pipe, ping) = (self.pipe.clone(), redis::cmd("PING"));
-        let answer = tokio::time::timeout(LONGEST_CHECK.min(idle / 2), pipe.req_packed_command(&ping)).await;
+        let mut pipe = self.pipe.clone();
+        let ping = redis::cmd("PING");
+        let answer = tokio::time::timeout(CHECK_TIMEOUT.min(idle / 2), pipe.req_packed_command(&ping)).await;
         let alive = match answer {
             Ok(Ok(_)) => true,
             // An error reply also shows that the connection works.
@@ -169,7 +170,7 @@ impl Connection {
             Err(_) => false,
         };
         if alive {
-            self.driver.answered();
+            self.driver.record_reply();
         }
         alive
     }

@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{
     AlertDescription, CertificateError, ClientConfig, Error, InvalidMessage, ProtocolVersion, RootCertStore,
 };
 
-use super::errors::misconfigured;
+use super::misconfigured;
 use crate::types::Timestamp;
 
 /// The TLS settings of a store.

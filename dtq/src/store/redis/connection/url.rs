@@ -11,7 +11,7 @@ use crate::store::redis::credentials::CredentialsProvider;
 use crate::store::{Result, StoreError};
 
 /// Shown in place of an address that could not be parsed, because it may contain a password anywhere.
-const UNREAD: &str = "(address not shown)";
+const HIDDEN_ADDRESS: &str = "(address not shown)";
 const UNREADABLE: &str = "its URL cannot be read: write redis://[user:password@]host[:port][/database], \
                           redis+sentinel://[user:password@]host,host/NAME[/database], \
                           redis+cluster://[user:password@]host,host, the same with rediss for TLS, or \
@@ -37,13 +37,13 @@ pub(crate) struct Url {
     /// The server. With Sentinel and Cluster, each connection replaces its host.
     pub(crate) address: Address,
     pub(crate) servers: Servers,
-    /// How many replicas must confirm an enqueue.
+    /// EnqueueOptions many replicas must confirm an enqueue.
     pub(crate) replicas: u32,
     /// The prefix of all keys, if the URL sets one.
     pub(crate) prefix: Option<String>,
 }
 
-/// How the store finds its servers.
+/// EnqueueOptions the store finds its servers.
 #[derive(Clone)]
 pub(crate) enum Servers {
     Single,
@@ -201,7 +201,8 @@ fn check_names(options: &[(String, String)], known: &[&str]) -> Result<(), Strin
     let Some(at) = options.iter().position(is_unknown) else { return Ok(()) };
     // With another separator than '=', the name includes the value.
     let is_separator = |letter: char| !letter.is_alphanumeric() && !matches!(letter, '_' | '-');
-    let (name, known) = (options[at].0.split(is_separator).next().unwrap_or_default(), known.join(", "));
+    let name = options[at].0.split(is_separator).next().unwrap_or_default();
+    let known = known.join(", ");
     let follows_password =
         options[..at].last().is_some_and(|(name, _)| name.contains("pass") && !name.ends_with("_file"));
     Err(if name != options[at].0 && !follows_password {
@@ -217,7 +218,7 @@ fn check_names(options: &[(String, String)], known: &[&str]) -> Result<(), Strin
 }
 
 fn unread(detail: &str) -> StoreError {
-    StoreError::Unusable { store: UNREAD.to_owned(), detail: detail.to_owned() }
+    StoreError::Unusable { store: HIDDEN_ADDRESS.to_owned(), detail: detail.to_owned() }
 }
 
 #[cfg(test)]

@@ -55,14 +55,18 @@ function steps.enqueue(q, name, priority, task_name, payload, text, how)
   local answer, is_new
   local failed = repeats and tasks.find(to, repeats[2])
   -- A task with corrected arguments may have another key. A workflow keeps its history.
-  if failed and (failed.payload == payload or workflows.has_history(to, failed) and accepts_arguments(failed, payload, options)) then
+  local is_repeatable = failed
+    and (failed.payload == payload or workflows.has_history(to, failed) and accepts_arguments(failed, payload, options))
+  if is_repeatable then
     answer, is_new = run_again(to, failed, payload, step)
   else
     to = workflows.queue(q, name)
     answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
     local other = not is_new and step and tasks.find(to, string.match(answer, '%S+$'))
     if is_same(other, step, payload) then return step, name .. ' ' .. other.id end
-    if has_failed(other) and accepts_arguments(other, payload, options) then answer, is_new = run_again(to, other, payload, step) end
+    if has_failed(other) and accepts_arguments(other, payload, options) then
+      answer, is_new = run_again(to, other, payload, step)
+    end
   end
   if is_new then queue.notify(to) end
   if not step then return end

@@ -260,7 +260,8 @@ end
 function tasks.write_delayed(q, task, status, time, delay)
   local record = task.record
   tasks.write(q, task.id, {
-    status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now, from = task.from,
+    status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now,
+    from = task.from,
     failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = task.suspended,
   }, task.payload)
 end

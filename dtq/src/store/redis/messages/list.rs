@@ -22,7 +22,7 @@ use crate::store::{BATCH, Result};
 use crate::types::{Incoming, SubscriberDef, SubscriptionForm, WorkerId};
 
 const READ: &str = "read messages";
-const TIDY: &str = "tidy messages";
+const CLEAN_UP: &str = "clean up messages";
 
 /// The inbox of one consumer of a list.
 pub(super) struct ListConsumer {
@@ -72,10 +72,10 @@ impl ListConsumer {
     }
 
     /// Returns the commands that settle a message, in order.
-    fn steps(&self, message: &Incoming, ending: &Disposition) -> Vec<Step> {
+    fn steps(&self, message: &Incoming, disposition: &Disposition) -> Vec<Step> {
         let ListState { def, processing, deliveries, delayed, .. } = &*self.shared;
         let copy = |counted| message_format::value(message, &message_format::again(message, counted));
-        let first = match ending {
+        let first = match disposition {
             Disposition::Ack | Disposition::Drop => None,
             Disposition::Retry => Some(Step::push(def.source, copy(true))),
             Disposition::Release => {
@@ -173,15 +173,15 @@ impl ListConsumer {
     }
 
     /// Recovers the values of one consumer that is gone. Returns true if there may be more.
-    async fn recover(&self, idle: Duration, tidied: &mut CleanupReport) -> Result<bool> {
+    async fn recover(&self, idle: Duration, remove_consumers: &mut CleanupReport) -> Result<bool> {
         let ListState { def, consumer, consumers, .. } = &*self.shared;
         let processing = message_keys::processing_of(def.source);
         let deliveries = message_keys::deliveries_of(def.source);
-        let script = &SCRIPTS.silent;
+        let script = &SCRIPTS.find_timed_out;
         let mut call = script.call_on(&[consumers]);
         call.arg(consumer).arg(millis(idle)).arg(&processing).arg(BATCH).arg(&deliveries);
-        let answer = reply::list(self.connections.eval(TIDY, script, &call).await?).unwrap_or_default();
-        tidied.forgotten += super::count(answer.first());
+        let answer = reply::list(self.connections.eval(CLEAN_UP, script, &call).await?).unwrap_or_default();
+        remove_consumers.removed_consumers += super::count(answer.first());
         let mut answer = answer.into_iter().skip(1);
         let (Some(silent), Some(left)) = (answer.next().and_then(reply::text), answer.next().map(values)) else {
             return Ok(false);
@@ -195,8 +195,8 @@ impl ListConsumer {
             let copy = message_format::value(&message, &message_format::recovered(def, &message));
             call.arg(value.as_ref()).arg(copy.as_ref());
         }
-        let put = super::count(Some(&self.connections.eval(TIDY, script, &call).await?));
-        tidied.recovered += put;
+        let put = super::count(Some(&self.connections.eval(CLEAN_UP, script, &call).await?));
+        remove_consumers.recovered += put;
         if put > 0 {
             tracing::warn!(list = def.source, values = put, "recovered values of a worker that was idle for min_idle");
         }
@@ -212,7 +212,8 @@ impl Consumer for ListConsumer {
         match reply::text(self.connections.run(READ, &kind).await?).as_deref() {
             Some("list" | "none") => Ok(()),
             other => {
-                let (key, other) = (self.shared.def.source, other.unwrap_or("something else"));
+                let key = self.shared.def.source;
+                let other = other.unwrap_or("something else");
                 Err(self.connections.unusable(format!("the key {key:?} holds a {other}, not a list")))
             }
         }
@@ -233,8 +234,8 @@ impl Consumer for ListConsumer {
         if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
     }
 
-    async fn settle(&self, message: &Incoming, ending: &Disposition) -> Result<AckOutcome> {
-        let settling = match self.steps(message, ending).as_slice() {
+    async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
+        let settling = match self.steps(message, disposition).as_slice() {
             [] => AckOutcome::Done,
             steps => steps::run(&self.connections, &self.fence(message), steps, &mut 0).await?,
         };
@@ -258,16 +259,16 @@ impl Consumer for ListConsumer {
     }
 
     async fn clean_up(&self) -> Result<CleanupReport> {
-        let mut tidied = CleanupReport::default();
+        let mut remove_consumers = CleanupReport::default();
         if let (Some(_), Some(idle)) = (&self.shared.processing, self.shared.def.min_idle) {
             // Bounded. The next call continues.
             for _ in 0..BATCH {
-                if !self.recover(idle, &mut tidied).await? {
+                if !self.recover(idle, &mut remove_consumers).await? {
                     break;
                 }
             }
         }
-        Ok(tidied)
+        Ok(remove_consumers)
     }
 
     async fn deregister(&self) -> Result<()> {
@@ -275,9 +276,9 @@ impl Consumer for ListConsumer {
         let Some(processing) = processing else { return Ok(()) };
         let mut length = redis::cmd("LLEN");
         length.arg(processing);
-        if super::count(Some(&self.connections.run(TIDY, &length).await?)) == 0 {
-            self.connections.run(TIDY, redis::cmd("DEL").arg(deliveries)).await?;
-            self.connections.run(TIDY, redis::cmd("ZREM").arg(consumers).arg(consumer)).await?;
+        if super::count(Some(&self.connections.run(CLEAN_UP, &length).await?)) == 0 {
+            self.connections.run(CLEAN_UP, redis::cmd("DEL").arg(deliveries)).await?;
+            self.connections.run(CLEAN_UP, redis::cmd("ZREM").arg(consumers).arg(consumer)).await?;
         }
         Ok(())
     }

@@ -11,7 +11,8 @@ pub(super) type Headers = Vec<(String, Bytes)>;
 
 /// Converts a stream entry to a message.
 pub(super) fn of_entry(def: &SubscriberDef, id: String, all: Vec<(Bytes, Bytes)>, deliveries: u32) -> Incoming {
-    let (mut headers, mut fields) = (Vec::new(), Vec::new());
+    let mut headers = Vec::new();
+    let mut fields = Vec::new();
     for (name, value) in all {
         match header_name(def.headers, &name) {
             Some(header) => headers.push((header, value)),
@@ -22,7 +23,8 @@ pub(super) fn of_entry(def: &SubscriberDef, id: String, all: Vec<(Bytes, Bytes)>
         [(_, only)] => Some(only.clone()),
         _ => fields.iter().find(|(name, _)| name == def.payload.as_bytes()).map(|(_, value)| value.clone()),
     };
-    let (source, id) = (def.source.to_owned(), Some(id));
+    let source = def.source.to_owned();
+    let id = Some(id);
     let mut message = Incoming { source, id, headers, fields, payload, deliveries, ..Incoming::default() };
     // In a claiming subscription, a repeated delivery may be an ordinary retry. See `stream/unfinished.rs`.
     let was_lost = deliveries > 1 && def.form != SubscriptionForm::Claiming;
@@ -141,7 +143,8 @@ pub(super) fn delayed(parts: &[Bytes]) -> Bytes {
 
 /// Parses such a member. Returns `None` if it is invalid.
 pub(super) fn parts(member: &Bytes) -> Option<Vec<Bytes>> {
-    let (mut parts, mut at) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut at = 0;
     while at < member.len() {
         let colon = at + member[at..].iter().position(|byte| *byte == b':')?;
         let size: usize = std::str::from_utf8(&member[at..colon]).ok()?.parse().ok()?;

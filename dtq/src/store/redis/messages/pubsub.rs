@@ -22,8 +22,8 @@ const READ: &str = "listen";
 /// The maximum number of messages that wait for a free slot. Further messages are counted and dropped.
 const BUFFER: usize = 4096;
 
-/// How long the connection may be idle before it is checked.
-const QUIET: Duration = Duration::from_secs(1);
+/// EnqueueOptions long the connection may be idle before it is checked.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// The inbox of one subscription.
 pub(super) struct ChannelConsumer {
@@ -112,7 +112,7 @@ impl Listening {
             Ok(0) => return Err(connections.broken(READ)),
             Ok(_) => self.heard = Instant::now(),
             Err(_) if !self.connection.is_open() => return Err(connections.broken(READ)),
-            Err(_) if self.heard.elapsed() >= QUIET => {
+            Err(_) if self.heard.elapsed() >= MAX_IDLE_TIME => {
                 // A broken connection looks like a channel without messages, so it is checked.
                 connections.run_blocking(READ, &mut self.connection, &redis::cmd("PING"), Duration::ZERO).await?;
                 self.heard = Instant::now();
@@ -143,15 +143,16 @@ impl Consumer for ChannelConsumer {
         let found = listening.next(&self.connections, max, block).await?;
         let lost = listening.lost.swap(0, Ordering::AcqRel);
         if lost > 0 {
-            let (channel, buffer) = (self.def.source, BUFFER);
+            let channel = self.def.source;
+            let buffer = BUFFER;
             tracing::warn!(channel, lost, buffer, "messages lost: the buffer of the subscriber is full");
         }
         *slot = Some(listening);
         Ok(found.into_iter().filter_map(|info| self.message(info)).collect())
     }
 
-    async fn settle(&self, message: &Incoming, ending: &Disposition) -> Result<AckOutcome> {
-        match ending {
+    async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
+        match disposition {
             Disposition::Dead { kind, reason } => {
                 if let Some(channel) = self.def.dead_letter {
                     let letter = message_format::value(message, &message_format::dead(message, kind.as_str(), reason));
@@ -159,7 +160,7 @@ impl Consumer for ChannelConsumer {
                 }
             }
             Disposition::Retry | Disposition::Later { .. } => {
-                self.requeue(message, !matches!(ending, Disposition::Later { counted: false, .. })).await?;
+                self.requeue(message, !matches!(disposition, Disposition::Later { counted: false, .. })).await?;
             }
             Disposition::Ack | Disposition::Drop | Disposition::Release => {}
         }

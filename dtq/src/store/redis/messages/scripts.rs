@@ -13,9 +13,9 @@ pub(super) struct Scripts {
     pub(super) due: Script,
     pub(super) claim: Script,
     pub(super) renew: Script,
-    pub(super) tidy: Script,
+    pub(super) clean_up: Script,
     pub(super) take: Script,
-    pub(super) silent: Script,
+    pub(super) find_timed_out: Script,
     pub(super) recover: Script,
 }
 
@@ -27,14 +27,14 @@ impl Scripts {
             due: script(include_str!("lua/due.lua")),
             claim: script(include_str!("lua/claim.lua")),
             renew: script(include_str!("lua/renew.lua")),
-            tidy: script(concat!(
+            clean_up: script(concat!(
                 "local trim_before = (function()\n",
                 include_str!("../lua/trim_before.lua"),
                 "end)()\n",
-                include_str!("lua/tidy.lua")
+                include_str!("lua/clean_up.lua")
             )),
             take: script(include_str!("lua/take.lua")),
-            silent: script(include_str!("lua/silent.lua")),
+            find_timed_out: script(include_str!("lua/find_timed_out.lua")),
             recover: script(include_str!("lua/recover.lua")),
         }
     }

@@ -61,8 +61,8 @@ impl Step {
     /// Returns true if the command has too many arguments for a script. Lua on the server accepts fewer than 8,000 in
     /// one call.
     fn is_too_long(&self) -> bool {
-        const MOST: usize = 7000;
-        self.words.len() > MOST
+        const MAX_ARGUMENTS: usize = 7000;
+        self.words.len() > MAX_ARGUMENTS
     }
 
     fn command(&self) -> redis::Cmd {
@@ -117,29 +117,29 @@ pub(super) async fn run(
     failpoint::reach("message", "before");
     match (fence, steps) {
         (_, []) => Ok(AckOutcome::Done),
-        (Fence::None, steps) => in_turn(connections, steps, taken).await,
+        (Fence::None, steps) => run_in_order(connections, steps, taken).await,
         // A script cannot run these commands, so the fence is checked first. If another consumer claims the message in
         // between, it is processed twice.
         (fence, steps) if steps.iter().any(Step::is_too_long) => match fenced(connections, fence, &[]).await? {
             AckOutcome::Lost => Ok(AckOutcome::Lost),
-            AckOutcome::Done => in_turn(connections, steps, taken).await,
+            AckOutcome::Done => run_in_order(connections, steps, taken).await,
         },
         (fence, steps) => fenced(connections, fence, steps).await,
     }
 }
 
-async fn in_turn(connections: &Connections, steps: &[Step], taken: &mut usize) -> Result<AckOutcome> {
+async fn run_in_order(connections: &Connections, steps: &[Step], taken: &mut usize) -> Result<AckOutcome> {
     for (n, step) in steps.iter().enumerate().skip(*taken) {
         if n > 0 {
             failpoint::reach("message", "between");
         }
-        alone(connections, step).await?;
+        run_one(connections, step).await?;
         *taken = n + 1;
     }
     Ok(AckOutcome::Done)
 }
 
-async fn alone(connections: &Connections, step: &Step) -> Result<()> {
+async fn run_one(connections: &Connections, step: &Step) -> Result<()> {
     let steps = std::slice::from_ref(step);
     if step.needs_script() {
         return fenced(connections, &Fence::None, steps).await.map(drop);

@@ -23,7 +23,7 @@ pub(super) async fn audit(store: &RedisStore, query: &AuditQuery) -> Result<Vec<
     command.arg(store.keys.audit(&query.queue)).arg(upto).arg("-").arg("COUNT").arg(limit);
     let answer = store.router.run(OPERATION, &command).await?;
     reply::list_or_nil(answer)
-        .and_then(|entries| entries.into_iter().map(|it| entry(&query.queue, it)).collect())
+        .and_then(|entries| entries.into_iter().map(|value| entry(&query.queue, value)).collect())
         .ok_or_else(|| store.router.corrupt(OPERATION, format!("the audit log of {:?} cannot be read", query.queue)))
 }
 

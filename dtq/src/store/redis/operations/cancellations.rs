@@ -19,10 +19,10 @@ use crate::types::{QueueName, TaskId};
 
 const OPERATION: &str = "cancellations";
 /// The number of entries in each stream, see `lua/operations/cancel.lua`.
-const STOPS_KEPT: usize = 1024;
+const MAX_REQUESTS: usize = 1024;
 
 pub(super) async fn cancellations(store: &RedisStore, query: &CancellationQuery) -> Result<Cancellations> {
-    let mut places = read_places(query.after.as_deref().unwrap_or_default());
+    let mut places = read_positions(query.after.as_deref().unwrap_or_default());
     let logs = match store.router.only_server() {
         Some(server) => {
             let command = command(store, &query.queues, &places, query.wait);
@@ -33,7 +33,7 @@ pub(super) async fn cancellations(store: &RedisStore, query: &CancellationQuery)
     let read = read(store, &query.queues, logs, &mut places);
     let (tasks, incomplete) =
         read.ok_or_else(|| store.router.corrupt(OPERATION, "a cancellation log cannot be read"))?;
-    Ok(Cancellations { tasks, incomplete, next: Some(write_places(&places)) })
+    Ok(Cancellations { tasks, incomplete, next: Some(write_positions(&places)) })
 }
 
 fn command(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<String, String>, wait: Duration) -> Cmd {
@@ -73,12 +73,12 @@ async fn read_each(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<S
 }
 
 /// Parses the position in each queue's stream: `name=id;name=id`.
-fn read_places(cursor: &str) -> BTreeMap<String, String> {
+fn read_positions(cursor: &str) -> BTreeMap<String, String> {
     let words = cursor.split(';').filter_map(|word| word.split_once('='));
     words.map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
 }
 
-fn write_places(places: &BTreeMap<String, String>) -> String {
+fn write_positions(places: &BTreeMap<String, String>) -> String {
     places.iter().map(|(name, id)| format!("{name}={id}")).collect::<Vec<_>>().join(";")
 }
 
@@ -88,14 +88,15 @@ fn read(
     logs: Vec<Value>,
     places: &mut BTreeMap<String, String>,
 ) -> Option<(Vec<TaskId>, bool)> {
-    let (mut tasks, mut incomplete) = (Vec::new(), false);
+    let mut tasks = Vec::new();
+    let mut incomplete = false;
     for log in logs {
         let mut log = reply::list(log)?.into_iter();
         let key = reply::text(log.next()?)?;
         let queue = queues.iter().find(|queue| store.keys.cancelled(queue) == key)?;
         let entries = reply::list(log.next()?)?;
         // The stream keeps no more entries, so older ones may have been dropped.
-        incomplete |= entries.len() >= STOPS_KEPT;
+        incomplete |= entries.len() >= MAX_REQUESTS;
         for entry in entries {
             let (id, fields) = reply::entry(entry)?;
             tasks.push(task_format::task_id(queue, &reply::field(&fields, "id")?)?);
@@ -110,10 +111,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_survive() {
-        let places = read_places("a=1-2;b=3-4");
+    fn positions_read_back() {
+        let places = read_positions("a=1-2;b=3-4");
         assert_eq!(places.len(), 2);
-        assert_eq!(write_places(&places), "a=1-2;b=3-4");
-        assert!(read_places("").is_empty());
+        assert_eq!(write_positions(&places), "a=1-2;b=3-4");
+        assert!(read_positions("").is_empty());
     }
 }

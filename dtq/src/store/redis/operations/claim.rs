@@ -55,7 +55,8 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let now = Timestamp::from_millis(reply::int(&values.next()?)?);
     let state = reply::text(values.next()?)?;
     let mut time = || Some(u64::try_from(reply::int(&values.next()?)?).ok().map(Duration::from_millis));
-    let (next_due, next_upkeep) = (time()?, time()?);
+    let next_due = time()?;
+    let next_upkeep = time()?;
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
     let lost = lost(&claim.queue, reply::list(values.next()?)?)?;
@@ -88,7 +89,8 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
 }
 
 fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
-    let (mut values, mut lost) = (values.into_iter(), Vec::new());
+    let mut values = values.into_iter();
+    let mut lost = Vec::new();
     while let Some(id) = values.next() {
         lost.push(LostAttempt {
             task: task_format::task_id(queue, &reply::text(id)?)?,

@@ -38,7 +38,7 @@ impl Senders {
         idle.unwrap_or_else(|| Sender { name: Uuid::new_v4().simple().to_string(), calls: 0 })
     }
 
-    fn give_back(&self, sender: Sender) {
+    fn release(&self, sender: Sender) {
         lock(&self.0).push(sender);
     }
 }
@@ -46,13 +46,13 @@ impl Senders {
 /// Repeats a call once on a new connection if its connection broke. The call must be safe to apply twice.
 pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
     match call().await {
-        Err(StoreError::Unreachable { sent: true, .. }) => call().await.map_err(partly),
+        Err(StoreError::Unreachable { sent: true, .. }) => call().await.map_err(partially_applied),
         reply => reply,
     }
 }
 
 /// Returns the error of a call that may have been applied in part.
-fn partly(error: StoreError) -> StoreError {
+fn partially_applied(error: StoreError) -> StoreError {
     StoreError::PartiallyApplied(Box::new(error))
 }
 
@@ -71,14 +71,15 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     // The calls are sent in order on one connection, without waiting for replies. Only the first call is awaited,
     // because it may have to load the library. Two calls that both load the library could be applied in the wrong
     // order.
-    let (mut next, mut in_progress) = (calls.iter(), FuturesOrdered::new());
+    let mut next = calls.iter();
+    let mut in_progress = FuturesOrdered::new();
     let mut limit = 1;
     loop {
         let free = limit - in_progress.len();
         in_progress.extend(next.by_ref().take(free).map(|call| send(store, &tasks, call)));
         let Some(answered) = in_progress.next().await else { break };
         // If a later call fails, earlier ones were already applied.
-        let answered = if limit == 1 { answered? } else { answered.map_err(partly)? };
+        let answered = if limit == 1 { answered? } else { answered.map_err(partially_applied)? };
         limit = CONCURRENT_CALLS;
         for (index, reply) in answered {
             replies[index] = Some(reply);
@@ -130,15 +131,15 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<
     for &index in &call.items {
         let task = &tasks[index];
         command.arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
-        command.arg(task_format::options(task)).arg(task_format::how(task));
+        command.arg(task_format::options(task)).arg(task_format::enqueue_options(task));
     }
     let answer = repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await?;
-    store.senders.give_back(sender);
+    store.senders.release(sender);
     let unexpected = || store.router.corrupt(OPERATION, "an unexpected reply");
     let mut values = reply::list(answer).ok_or_else(unexpected)?.into_iter();
     if values.next().and_then(reply::text).as_deref() == Some("1") {
         // This is the queue's first task, or the server's data was deleted.
-        list_queue(store, call.queue).await.map_err(partly)?;
+        list_queue(store, call.queue).await.map_err(partially_applied)?;
     }
     let replies: Option<Vec<_>> = values.map(|value| read(call.queue, value)).collect();
     Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())

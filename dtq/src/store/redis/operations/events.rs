@@ -36,7 +36,8 @@ pub(super) async fn events(store: &RedisStore, query: &EventQuery) -> Result<Eve
 }
 
 pub(super) async fn has_gap(store: &RedisStore, query: &EventQuery) -> Result<bool> {
-    let (cursor, mut commands) = (cursor(query)?, redis::pipe());
+    let cursor = cursor(query)?;
+    let mut commands = redis::pipe();
     for log in logs(store, &query.queues) {
         // `0-0` is the position in an empty log.
         if let Some(id) = cursor.of(&log).filter(|id| id != "0-0") {
@@ -259,7 +260,8 @@ mod tests {
         ];
         let fields = fields.map(|(name, ids)| (name.to_owned(), Bytes::from_static(ids.as_bytes())));
         let events = task_events(&QueueName::default(), Timestamp::from_millis(17), &fields);
-        let found: Vec<_> = events.iter().map(|it| (it.kind, it.attempt, it.task.as_ref().unwrap().number())).collect();
+        let found: Vec<_> =
+            events.iter().map(|event| (event.kind, event.attempt, event.task.as_ref().unwrap().number())).collect();
         let expected = [
             (EventKind::Reclaimed, 1, 0),
             (EventKind::Started, 2, 0),

@@ -119,7 +119,8 @@ pub(super) async fn reachable_queues(store: &RedisStore) -> Result<Vec<QueueName
 
 async fn queues_on(store: &RedisStore, node: Arc<Connections>) -> Result<Vec<QueueName>> {
     const OPERATION: &str = "queues";
-    let (mut names, mut cursor) = (Vec::new(), 0_u64);
+    let mut names = Vec::new();
+    let mut cursor = 0_u64;
     loop {
         let mut scan = redis::cmd("SCAN");
         scan.arg(cursor).arg("MATCH").arg(store.keys.all_priorities()).arg("COUNT").arg(1000);

@@ -16,14 +16,14 @@ use crate::types::Timestamp;
 
 const OPERATION: &str = "probe";
 /// The oldest supported version. The scripts need exclusive ranges, XPENDING IDLE and XADD MINID.
-const OLDEST: (u32, u32) = (6, 2);
+const MIN_VERSION: (u32, u32) = (6, 2);
 
 pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
     // Each warning with the nodes or sentinels that have it.
     let mut found: Vec<(String, Vec<String>)> = Vec::new();
     for (node, info) in store.router.on_primaries(OPERATION, |server| info(OPERATION, server)).await? {
         let warnings = match info {
-            Ok((server, info)) => judge(store.router.url(), &server, &info)?,
+            Ok((server, info)) => check_settings(store.router.url(), &server, &info)?,
             // The queues of the other nodes work.
             Err(error) if node.is_some() && error.is_transient() => vec![StoreWarning::new(error.to_string())],
             Err(error) => return Err(error),
@@ -36,15 +36,16 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
             }
         }
     }
-    let with_nodes = |(text, nodes): (String, Vec<String>)| match nodes.is_empty() {
-        true => StoreWarning::new(text),
-        false => StoreWarning::new(format!("{text} (on {})", nodes.join(", "))),
+    let with_nodes = |(text, nodes): (String, Vec<String>)| {
+        if nodes.is_empty() {
+            StoreWarning::new(text)
+        } else {
+            StoreWarning::new(format!("{text} (on {})", nodes.join(", ")))
+        }
     };
     if let Servers::Sentinel(sentinels) = &store.router.url().servers {
-        let (failing, danger) = (
-            sentinels.failing().await,
-            "some sentinels do not name a primary. Repair them: a failover needs a majority",
-        );
+        let failing = sentinels.failing().await;
+        let danger = "some sentinels do not name a primary. Repair them: a failover needs a majority";
         found.extend((!failing.is_empty()).then(|| (danger.to_owned(), failing)));
     }
     let warnings = found.into_iter().map(with_nodes).collect();
@@ -130,7 +131,7 @@ fn fullness(info: &str) -> (u64, u64) {
     (used.saturating_mul(1000).checked_div(limit).unwrap_or(0), used)
 }
 
-fn judge(url: &Url, server: &Connections, info: &str) -> Result<Vec<StoreWarning>> {
+fn check_settings(url: &Url, server: &Connections, info: &str) -> Result<Vec<StoreWarning>> {
     if info.is_empty() {
         let unknown = "the server's settings are unknown, because its user may not run INFO: allow it, or make sure that \
                        the version is 6.2 or later, that maxmemory-policy is noeviction, and that AOF is on";
@@ -161,7 +162,8 @@ fn check_single(info: &str) -> Result<(), &'static str> {
 }
 
 fn replication(url: &Url, info: &str) -> Option<StoreWarning> {
-    let (connected, wanted) = (field(info, "connected_slaves").parse::<u32>().ok()?, url.replicas);
+    let connected = field(info, "connected_slaves").parse::<u32>().ok()?;
+    let wanted = url.replicas;
     // INFO has this field only if min-replicas-to-write is set.
     let is_unprotected = wanted == 0 && field(info, "min_slaves_good_slaves").is_empty();
     let danger = match url.servers {
@@ -193,7 +195,7 @@ fn check_version(server: &Connections, version: &str) -> Result<()> {
 /// Returns true if the version is too old. A version that cannot be parsed counts as new.
 fn is_too_old(version: &str) -> bool {
     let mut numbers = version.split('.').map_while(|part| part.parse::<u32>().ok());
-    matches!((numbers.next(), numbers.next()), (Some(major), Some(minor)) if (major, minor) < OLDEST)
+    matches!((numbers.next(), numbers.next()), (Some(major), Some(minor)) if (major, minor) < MIN_VERSION)
 }
 
 fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<StoreWarning>> {

@@ -29,7 +29,7 @@ pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<
 type Change = (&'static str, String, String);
 
 /// Formats a limit for the call; `None` removes it.
-fn written<T: Copy>(limit: Option<Limit<T>>, write: impl Fn(T) -> String) -> String {
+fn format_limit<T: Copy>(limit: Option<Limit<T>>, write: impl Fn(T) -> String) -> String {
     limit.map_or_else(String::new, |limit| limit.bound().map_or_else(|| "-1".to_owned(), write))
 }
 
@@ -45,8 +45,8 @@ pub(super) async fn set_limits(store: &RedisStore, request: &LimitsRequest) -> R
         ("rate", changes.rate.map(|rate| rate.bound().map_or_else(String::new, Rate::write))),
     ];
     let of_queue = of_queue.into_iter().filter_map(|(field, value)| Some((field, String::new(), value?)));
-    let of_tasks = changes.tasks.iter().map(|(task, limit)| ("set", task.clone(), written(*limit, number)));
-    let rates = changes.rates.iter().map(|(task, rate)| ("set_rate", task.clone(), written(*rate, Rate::write)));
+    let of_tasks = changes.tasks.iter().map(|(task, limit)| ("set", task.clone(), format_limit(*limit, number)));
+    let rates = changes.rates.iter().map(|(task, rate)| ("set_rate", task.clone(), format_limit(*rate, Rate::write)));
     let changes_of = of_queue.chain(of_tasks).chain(rates);
     change(store, &request.queue, Some((&changes.to_string(), &request.by)), changes_of).await
 }
@@ -73,7 +73,7 @@ async fn change(
 ) -> Result<()> {
     let mut call = LIBRARY.set_limits.call(&store.keys.root(queue));
     match audit {
-        Some((words, by)) => call.arg(words).arg(&by.actor).arg(&by.reason),
+        Some((target, by)) => call.arg(target).arg(&by.actor).arg(&by.reason),
         None => call.arg("").arg("").arg(""),
     };
     for (field, task, value) in changes {
@@ -98,7 +98,7 @@ pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<Queu
 /// The stored limits, see `lua/limits/config.lua`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Stored {
+struct StoredConfig {
     /// Time, actor and reason.
     paused: Option<(i64, String, String)>,
     depth: Option<u32>,
@@ -115,7 +115,7 @@ struct Stored {
 
 fn read(answer: Value) -> Option<QueueLimits> {
     let mut values = reply::list(answer)?.into_iter();
-    let stored: Stored = serde_json::from_slice(&reply::bytes(values.next()?)?).ok()?;
+    let stored: StoredConfig = serde_json::from_slice(&reply::bytes(values.next()?)?).ok()?;
     let mut limits = QueueLimits {
         paused: stored
             .paused
@@ -150,7 +150,8 @@ fn read(answer: Value) -> Option<QueueLimits> {
 }
 
 fn groups(values: Vec<Value>) -> Option<Vec<WaitingGroup>> {
-    let (mut values, mut groups) = (values.into_iter(), Vec::new());
+    let mut values = values.into_iter();
+    let mut groups = Vec::new();
     while let Some(group) = values.next() {
         let waiting = u64::try_from(reply::int(&values.next()?)?).ok()?;
         let held_until = Some(reply::int(&values.next()?)?).filter(|time| *time > 0).map(Timestamp::from_millis);

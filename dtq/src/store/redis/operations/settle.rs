@@ -14,7 +14,7 @@ use crate::types::{QueueName, Timestamp};
 const OPERATION: &str = "settle";
 
 pub(super) async fn settle(store: &RedisStore, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
-    let mut answers: Vec<SettleOutcome> = settlements.iter().map(intended).collect();
+    let mut answers: Vec<SettleOutcome> = settlements.iter().map(expected_outcome).collect();
     for call in calls::split(settlements.iter().enumerate().filter_map(item)) {
         for (index, settled) in send(store, &settlements, &call).await? {
             answers[index] = settled;
@@ -23,7 +23,7 @@ pub(super) async fn settle(store: &RedisStore, settlements: Vec<Settlement>) -> 
     Ok(answers)
 }
 
-fn intended(settlement: &Settlement) -> SettleOutcome {
+fn expected_outcome(settlement: &Settlement) -> SettleOutcome {
     match Token::of(&settlement.delivery.lease) {
         Some(_) => SettleOutcome::Applied(settlement.transition.status(settlement.delivery.policy.dead_letter)),
         None => SettleOutcome::Stale,
@@ -111,7 +111,8 @@ struct Reply {
 }
 
 fn read(items: &[(usize, Token<'_>)], answer: Value) -> Option<Reply> {
-    let (mut values, mut found) = (reply::list(answer)?.into_iter(), Reply::default());
+    let mut values = reply::list(answer)?.into_iter();
+    let mut found = Reply::default();
     while let (Some(number), Some(word)) = (values.next(), values.next()) {
         let word = reply::text(word)?;
         let Some(item) = usize::try_from(reply::int(&number)?).ok()?.checked_sub(1) else {

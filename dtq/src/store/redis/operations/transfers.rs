@@ -23,11 +23,11 @@ const OPERATION: &str = "exchange";
 /// The number of parts of a reply before its transfers.
 const HEADER: usize = 2;
 /// The calls of one exchange. Without a limit, an exchange between busy queues would never end.
-const MOST_CALLS: usize = 16;
+const MAX_CALLS: usize = 16;
 
 /// The transfers that are left after an exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Left {
+pub(crate) enum Remaining {
     Nothing,
     More,
     /// Another process exchanges at the same time, and continues alone. After a failover, a heartbeat does.
@@ -73,14 +73,15 @@ impl Exchanges {
     async fn finish(&self, queue: &QueueName, peer: &QueueName) {
         let error = loop {
             match self.run(queue, peer).await {
-                Ok(Left::More) => {}
-                Ok(Left::Nothing | Left::ToOthers) => return,
+                Ok(Remaining::More) => {}
+                Ok(Remaining::Nothing | Remaining::ToOthers) => return,
                 Err(error) => break error,
             }
         };
-        match error.is_transient() {
-            true => tracing::debug!(%queue, %peer, %error, "workflow steps wait for a queue"),
-            false => tracing::error!(%queue, %peer, %error, "workflow steps cannot be transferred"),
+        if error.is_transient() {
+            tracing::debug!(%queue, %peer, %error, "workflow steps wait for a queue");
+        } else {
+            tracing::error!(%queue, %peer, %error, "workflow steps cannot be transferred");
         }
     }
 
@@ -100,19 +101,19 @@ impl Exchanges {
     /// 2. queue: the transfer `enqueue`
     /// 3. peer: the transfer `enqueued`
     /// 4. queue, then peer: no transfers
-    pub(crate) async fn run(&self, queue: &QueueName, peer: &QueueName) -> Result<Left> {
+    pub(crate) async fn run(&self, queue: &QueueName, peer: &QueueName) -> Result<Remaining> {
         let mut reply = self.call(peer, queue, &[]).await?;
         let mut other_is_empty = false;
-        for (to, from) in [(queue, peer), (peer, queue)].into_iter().cycle().take(MOST_CALLS) {
+        for (to, from) in [(queue, peer), (peer, queue)].into_iter().cycle().take(MAX_CALLS) {
             reply = self.call(to, from, &reply).await?;
             match reply.len() {
                 // The call refused the transfers, see `lua/operations/exchange.lua`.
-                0 => return Ok(Left::ToOthers),
-                HEADER if other_is_empty => return Ok(Left::Nothing),
+                0 => return Ok(Remaining::ToOthers),
+                HEADER if other_is_empty => return Ok(Remaining::Nothing),
                 parts => other_is_empty = parts == HEADER,
             }
         }
-        Ok(Left::More)
+        Ok(Remaining::More)
     }
 
     async fn call(&self, queue: &QueueName, peer: &QueueName, reply_of_peer: &[Bytes]) -> Result<Vec<Bytes>> {

@@ -30,13 +30,13 @@ use crate::store::{Result, StoreError, WaitRequest};
 use crate::types::QueueName;
 
 const OPERATION: &str = "wait";
-/// How long one BZPOPMIN blocks. Workers also claim without a notification more often than this, on another connection.
+/// EnqueueOptions long one BZPOPMIN blocks. Workers also claim without a notification more often than this, on another connection.
 /// A dead connection therefore delays no task for that long.
 const BLOCK: Duration = Duration::from_secs(10);
-/// How long a watcher continues without waiting calls.
+/// EnqueueOptions long a watcher continues without waiting calls.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
-/// How long a worker ignores the notification for tasks that it does not know.
+/// EnqueueOptions long a worker ignores the notification for tasks that it does not know.
 const IGNORE_UNKNOWN: Duration = Duration::from_secs(1);
 
 /// The result of a wait: a notification, or the error of the connection.
@@ -44,7 +44,7 @@ type Outcome = Result<Token>;
 
 /// The watchers of one handle, by the queues that they watch.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct Waiters {
     router: Arc<Router>,
     keys: Keys,
     watchers: Watchers,
@@ -63,15 +63,16 @@ struct Watched {
     task: JoinHandle<()>,
 }
 
-impl Waiting {
+impl Waiters {
     pub(crate) fn new(router: Arc<Router>, keys: Keys) -> Self {
         Self { router, keys, watchers: Arc::default(), ignored: Arc::default() }
     }
 
     pub(crate) async fn wait(&self, wait: WaitRequest) -> Result<()> {
-        let answers = match self.router.is_cluster() && wait.queues.len() > 1 {
-            true => wait.queues.into_iter().map(|queue| self.register(vec![queue])).collect(),
-            false => vec![self.register(wait.queues)],
+        let answers = if self.router.is_cluster() && wait.queues.len() > 1 {
+            wait.queues.into_iter().map(|queue| self.register(vec![queue])).collect()
+        } else {
+            vec![self.register(wait.queues)]
         };
         let answer = async { select_all(answers).await.0 };
         match tokio::time::timeout(wait.timeout, answer).await {
@@ -105,8 +106,10 @@ impl Waiting {
 
     fn start(&self, queues: &[QueueName]) -> Watched {
         let watcher = Arc::new(Watcher::new(&self.keys, queues, self.ignored.clone()));
-        let (router, watchers, shared, queues) =
-            (self.router.clone(), self.watchers.clone(), watcher.clone(), queues.to_vec());
+        let router = self.router.clone();
+        let watchers = self.watchers.clone();
+        let shared = watcher.clone();
+        let queues = queues.to_vec();
         let task = self.router.runtime().spawn(async move {
             loop {
                 shared.watch(&router).await;
@@ -122,7 +125,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for Waiters {
     fn drop(&mut self) {
         for watched in lock(&self.watchers).values() {
             watched.watcher.closed.store(true, Ordering::Release);
@@ -151,7 +154,9 @@ impl Watcher {
 
     /// Returns the command that waits for a notification.
     fn pop(&self) -> Cmd {
-        let (mut pop, mut block, ignored) = (redis::cmd("BZPOPMIN"), BLOCK, lock(&self.ignored));
+        let mut pop = redis::cmd("BZPOPMIN");
+        let mut block = BLOCK;
+        let ignored = lock(&self.ignored);
         for (queue, [wake, others]) in &self.queues {
             pop.arg(wake);
             match ignored.get(queue).map(|until| until.saturating_duration_since(Instant::now())) {
@@ -168,7 +173,7 @@ impl Watcher {
         loop {
             if self.has_waiters() {
                 match self.next(router).await {
-                    Ok(Some(token)) => self.pass_on(token),
+                    Ok(Some(token)) => self.forward(token),
                     Ok(None) => {}
                     Err(error) => self.fail(&error),
                 }
@@ -198,7 +203,7 @@ impl Watcher {
 
     /// Passes the notification to the first call that is still waiting. If there is none, the token is dropped, which
     /// returns it to the server.
-    fn pass_on(&self, token: Token) {
+    fn forward(&self, token: Token) {
         let mut outcome = Ok(token);
         loop {
             let Some(waiter) = lock(&self.waiters).pop_front() else { return };
@@ -237,7 +242,8 @@ impl Drop for Token {
         if self.used || Handle::try_current().is_err() {
             return;
         }
-        let (router, key) = (self.router.clone(), std::mem::take(&mut self.key));
+        let router = self.router.clone();
+        let key = std::mem::take(&mut self.key);
         self.router.runtime().spawn(async move {
             let mut notify = redis::cmd("ZADD");
             notify.arg(key).arg(0).arg("claim");

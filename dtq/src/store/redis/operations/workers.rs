@@ -17,7 +17,7 @@ const HEARTBEAT: &str = "heartbeat";
 
 /// The stored data of a worker.
 #[derive(Serialize, Deserialize)]
-struct About {
+struct StoredWorker {
     concurrency: u32,
     running: u32,
     hanging: u32,
@@ -77,7 +77,7 @@ async fn send_to_queue(store: &RedisStore, queue: &QueueName, heartbeat: &Heartb
 
 /// Adds a worker to the registry, or updates its entry. Returns the server's time.
 async fn register(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Result<Timestamp> {
-    let about = About {
+    let stored = StoredWorker {
         concurrency: worker.concurrency,
         running: worker.running,
         hanging: worker.hanging,
@@ -91,7 +91,7 @@ async fn register(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Res
     call.arg(store.router.options().event_log_size)
         .arg(worker.id.as_str())
         .arg(task_format::millis(ttl))
-        .arg(task_format::json(&about))
+        .arg(task_format::json(&stored))
         .arg(&worker.version)
         .arg(ProgramVersion::MAX_KEPT);
     let answer = store.router.call(HEARTBEAT, &LIBRARY.register_worker, &call).await?;
@@ -140,8 +140,9 @@ fn read(answer: Value) -> Option<Vec<WorkerInfo>> {
 fn worker(id: String, text: &str) -> Option<WorkerInfo> {
     let mut parts = text.splitn(3, ' ');
     let mut time = || parts.next()?.parse().ok().map(Timestamp::from_millis);
-    let (started_at, seen_at) = (time()?, time()?);
-    let About { concurrency, running, hanging, stalled, queues, tasks, version, longest } =
+    let started_at = time()?;
+    let seen_at = time()?;
+    let StoredWorker { concurrency, running, hanging, stalled, queues, tasks, version, longest } =
         serde_json::from_str(parts.next()?).ok()?;
     let queues = queues.iter().map(|name| QueueName::new(name).ok()).collect::<Option<_>>()?;
     Some(WorkerInfo {

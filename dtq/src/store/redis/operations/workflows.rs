@@ -6,7 +6,7 @@ use bytes::Bytes;
 use redis::Value;
 
 use super::enqueue;
-use super::transfers::Left;
+use super::transfers::Remaining;
 use crate::store::redis::RedisStore;
 use crate::store::redis::lease_token::Token;
 use crate::store::redis::library::LIBRARY;
@@ -43,7 +43,8 @@ fn read(answer: Value) -> Option<(History, bool)> {
     let cancel = reply::text(values.next()?);
     let wakes = reply::text(values.next()?)?.parse().ok()?;
     let mut list = || reply::list(values.next()?)?.into_iter().map(reply::bytes).collect::<Option<Vec<Bytes>>>();
-    let (entries, messages) = (list()?, list()?);
+    let entries = list()?;
+    let messages = list()?;
     let message = |entry: &Bytes| {
         let space = entry.iter().position(|byte| *byte == b' ')?;
         let at = std::str::from_utf8(&entry[..space]).ok()?.parse().ok()?;
@@ -56,7 +57,8 @@ fn read(answer: Value) -> Option<(History, bool)> {
 pub(super) async fn advance(store: &RedisStore, advance: &AdvanceRequest) -> Result<bool> {
     const OPERATION: &str = "advance";
     let Some(token) = Token::of(&advance.lease) else { return Ok(false) };
-    let (queue, is_cluster) = (advance.lease.task_id.queue(), store.router.is_cluster());
+    let queue = advance.lease.task_id.queue();
+    let is_cluster = store.router.is_cluster();
     let others: BTreeSet<_> = advance.steps.iter().map(|step| &step.queue).filter(|other| *other != queue).collect();
     for other in &others {
         enqueue::list_queue_once(store, other).await?;
@@ -70,7 +72,11 @@ pub(super) async fn advance(store: &RedisStore, advance: &AdvanceRequest) -> Res
     for step in &advance.steps {
         call.arg(step.queue.as_str()).arg(step.priority.level()).arg(&step.task).arg(&step.payload[..]);
         call.arg(task_format::options(step));
-        call.arg(if is_cluster { task_format::how_on_cluster(step, queue) } else { task_format::how(step) });
+        call.arg(if is_cluster {
+            task_format::enqueue_options_on_cluster(step, queue)
+        } else {
+            task_format::enqueue_options(step)
+        });
     }
     let answer = store.router.call(OPERATION, &LIBRARY.advance, &call).await?;
     if is_cluster {
@@ -90,7 +96,7 @@ pub(super) async fn unfinished_steps(store: &RedisStore, workflow: &TaskId) -> R
         loop {
             let left = store.exchanges.run(workflow.queue(), &peer).await?;
             steps = read_steps(store, workflow).await?;
-            if left == Left::Nothing || steps.iter().all(|step| step.queue != peer || step.id.is_some()) {
+            if left == Remaining::Nothing || steps.iter().all(|step| step.queue != peer || step.id.is_some()) {
                 break;
             }
         }
@@ -109,7 +115,8 @@ struct Step {
 async fn read_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<Step>> {
     const OPERATION: &str = "steps";
     let unreadable = || store.router.corrupt(OPERATION, format!("the steps of {workflow} cannot be read"));
-    let (mut steps, mut cursor) = (Vec::new(), "0".to_owned());
+    let mut steps = Vec::new();
+    let mut cursor = "0".to_owned();
     loop {
         let mut call = LIBRARY.steps.call(&store.keys.root(workflow.queue()));
         call.arg(task_format::place(workflow)).arg(&cursor);
@@ -126,10 +133,12 @@ async fn read_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<Step>> 
 /// Parses a part of the unfinished steps, after the next cursor.
 fn unfinished(answer: Value) -> Option<(String, Vec<Step>)> {
     let mut values = reply::list(answer)?.into_iter();
-    let (cursor, pairs) = (reply::text(values.next()?)?, reply::texts(values.next()?)?);
+    let cursor = reply::text(values.next()?)?;
+    let pairs = reply::texts(values.next()?)?;
     let step = |pair: &[String]| {
         let mut words = pair.get(1)?.split(' ');
-        let (queue, place) = (QueueName::new(words.next()?).ok()?, words.next()?);
+        let queue = QueueName::new(words.next()?).ok()?;
+        let place = words.next()?;
         let number = pair[0].split('/').next()?.parse().ok()?;
         let id = if place == "-" { None } else { Some(task_format::task_id(&queue, place)?) };
         Some(Step { number, queue, id })

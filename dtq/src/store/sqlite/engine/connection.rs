@@ -76,7 +76,7 @@ pub(crate) fn writer(place: &Location, options: &SqliteOptions, limit: Duration)
     if let Location::File(_) = place {
         use_log(&conn, limit)?;
     }
-    conn.pragma_update(None, "synchronous", sync_word(options.synchronous))?;
+    conn.pragma_update(None, "synchronous", synchronous_pragma(options.synchronous))?;
     if !has_tables {
         schema::create(&mut conn)?;
     }
@@ -154,7 +154,7 @@ fn is_busy(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked))
 }
 
-fn sync_word(synchronous: Synchronous) -> &'static str {
+fn synchronous_pragma(synchronous: Synchronous) -> &'static str {
     match synchronous {
         Synchronous::Full => "FULL",
         Synchronous::Normal => "NORMAL",

@@ -21,7 +21,7 @@ const TRIM_ROWS: i64 = 1_024;
 
 /// Appends a task event to a batch.
 pub(crate) fn encode(batch: &mut Vec<u8>, kind: EventKind, attempt: u32, id: LocalId) {
-    batch.extend_from_slice(&[letter(kind), id.priority.level()]);
+    batch.extend_from_slice(&[kind_code(kind), id.priority.level()]);
     batch.extend_from_slice(&attempt.to_le_bytes());
     batch.extend_from_slice(&id.enqueued_at.as_millis().to_le_bytes()[..6]);
     batch.extend_from_slice(&id.seq.to_le_bytes()[..6]);
@@ -29,13 +29,13 @@ pub(crate) fn encode(batch: &mut Vec<u8>, kind: EventKind, attempt: u32, id: Loc
 
 /// Returns the batch of one worker event.
 pub(crate) fn encode_worker(kind: EventKind, worker: &str) -> Vec<u8> {
-    let mut batch = vec![letter(kind)];
+    let mut batch = vec![kind_code(kind)];
     batch.extend_from_slice(worker.as_bytes());
     batch
 }
 
 /// The code of an event kind is an ASCII letter.
-fn letter(kind: EventKind) -> u8 {
+fn kind_code(kind: EventKind) -> u8 {
     u8::try_from(kind.code()).unwrap_or(b'?')
 }
 

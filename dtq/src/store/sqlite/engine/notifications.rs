@@ -72,8 +72,8 @@ mod tests {
     #[test]
     fn tasks_that_stay_ready_wake_as_many() {
         let (conn, mut queue) = queue();
-        (0..3).for_each(|_| queue.moved(None, Status::Queued));
-        queue.moved(Some(Status::Queued), Status::Running);
+        (0..3).for_each(|_| queue.count_transition(None, Status::Queued));
+        queue.count_transition(Some(Status::Queued), Status::Running);
         assert_eq!(queue.take_wake(&conn).unwrap(), Some(Wake::Some(2)));
         assert_eq!(queue.take_wake(&conn).unwrap(), None);
     }
@@ -82,13 +82,13 @@ mod tests {
     fn tasks_that_may_not_start_wake_no_call() {
         let (conn, mut queue) = queue();
         queue.concurrency = Some(1);
-        queue.moved(None, Status::Running);
-        queue.moved(None, Status::Queued);
+        queue.count_transition(None, Status::Running);
+        queue.count_transition(None, Status::Queued);
         assert_eq!(queue.take_wake(&conn).unwrap(), None);
-        queue.moved(Some(Status::Running), Status::Retrying);
+        queue.count_transition(Some(Status::Running), Status::Retrying);
         assert_eq!(queue.take_wake(&conn).unwrap(), Some(Wake::Some(1)));
         queue.paused = true;
-        queue.moved(None, Status::Queued);
+        queue.count_transition(None, Status::Queued);
         assert_eq!(queue.take_wake(&conn).unwrap(), None);
     }
 }

@@ -13,7 +13,7 @@ use super::waiters::{Changes, Waiters};
 pub(crate) const POLL: Duration = Duration::from_millis(3);
 
 /// Detects commits of other processes and wakes waiting calls.
-pub(crate) struct Watch {
+pub(crate) struct ChangeDetector {
     pub(crate) signals: Arc<Waiters>,
     /// True if other processes can open the database.
     pub(crate) shared: bool,
@@ -21,7 +21,7 @@ pub(crate) struct Watch {
     pub(crate) seen: Option<i64>,
 }
 
-impl Watch {
+impl ChangeDetector {
     /// Returns how long the writer may wait for work before the next check; `None` means no limit.
     pub(crate) fn check_interval(&self) -> Option<Duration> {
         (self.shared && self.signals.continue_checks()).then_some(POLL)
@@ -50,7 +50,7 @@ fn data_version(conn: &Connection) -> rusqlite::Result<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::sqlite::engine::waiters::Woken;
+    use crate::store::sqlite::engine::waiters::WakeReason;
     use crate::store::sqlite::tests::Scratch;
     use crate::types::QueueName;
     use futures_util::FutureExt;
@@ -59,18 +59,19 @@ mod tests {
     fn only_commits_of_other_connections_wake_calls() {
         let scratch = Scratch::new();
         let open = || Connection::open(scratch.file()).unwrap();
-        let (own, other) = (open(), open());
+        let own = open();
+        let other = open();
         own.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t (a);").unwrap();
-        let mut watch = Watch { signals: Arc::default(), shared: true, seen: None };
+        let mut watch = ChangeDetector { signals: Arc::default(), shared: true, seen: None };
         watch.check(&own);
-        let woken_after = |watch: &mut Watch, writer: &Connection| {
+        let woken_after = |watch: &mut ChangeDetector, writer: &Connection| {
             let listener = watch.signals.listen(&[QueueName::new("a").unwrap()]);
             writer.execute_batch("INSERT INTO t VALUES (1)").unwrap();
             watch.check(&own);
             listener.notified().now_or_never()
         };
         assert_eq!(woken_after(&mut watch, &own), None);
-        assert_eq!(woken_after(&mut watch, &other), Some(Woken::Change));
+        assert_eq!(woken_after(&mut watch, &other), Some(WakeReason::Change));
         // A commit of this process must not hide one of another process, in either order.
         for order in [[&other, &own], [&own, &other]] {
             let listener = watch.signals.listen(&[QueueName::new("a").unwrap()]);
@@ -78,7 +79,7 @@ mod tests {
                 writer.execute_batch("BEGIN IMMEDIATE; INSERT INTO t VALUES (1); COMMIT").unwrap();
             }
             watch.check(&own);
-            assert_eq!(listener.notified().now_or_never(), Some(Woken::Change));
+            assert_eq!(listener.notified().now_or_never(), Some(WakeReason::Change));
         }
     }
 }

@@ -6,13 +6,13 @@ use super::event_log;
 use super::notifications::Notifications;
 use super::waiters::Wake;
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::limits::rate_at;
+use crate::store::sqlite::limit_format::rate_at;
 use crate::store::sqlite::task_format::LocalId;
-use crate::types::{EventKind, QueueName, QueueStats, Rate, Status, Timestamp};
+use crate::types::{EventKind, QueueName, QueueStats, Rate, Status};
 
 /// The first number that a queue assigns. SQLite stores numbers from here to 2^47 in six bytes, so the columns keep
 /// their width.
-const FIRST_TURN: i64 = 1 << 31;
+const FIRST_SEQUENCE: i64 = 1 << 31;
 
 /// A queue within a transaction.
 pub(crate) struct Queue {
@@ -22,12 +22,12 @@ pub(crate) struct Queue {
     pub(crate) max_depth: Option<u32>,
     pub(crate) concurrency: Option<u32>,
     pub(crate) rate: Option<Rate>,
-    /// Until when the starts so far use up the rate, in microseconds.
-    pub(crate) used_until: i64,
+    /// The theoretical arrival time of the rate, see `limits/rate.rs`.
+    pub(crate) tat: i64,
     /// True if a task name has its own limit or has skipped tasks.
     pub(crate) by_name: bool,
     counts: QueueStats,
-    turn: i64,
+    sequence: i64,
     last_dead: i64,
     retained: u64,
     prune_from: i64,
@@ -42,8 +42,9 @@ pub(crate) struct Queue {
 impl Queue {
     /// Reads the queue with this name.
     pub(crate) fn load(conn: &Connection, name: &QueueName) -> Outcome<Option<Self>> {
-        let sql = "SELECT id, turn, last_dead, schedules_at, paused_at IS NOT NULL, max_depth, concurrency, by_name,
-                   rate, used_until, retained, prune_from, delayed, queued, running, retrying, waiting, succeeded, failed,
+        let sql =
+            "SELECT id, sequence, last_dead, schedules_at, paused_at IS NOT NULL, max_depth, concurrency, by_name,
+                   rate, tat, retained, prune_from, delayed, queued, running, retrying, waiting, succeeded, failed,
                    dead_lettered, cancelled, expired, retries, dead_letters FROM queues WHERE name = ?1";
         let read = |row: &Row<'_>| {
             let queue = Self::new(row.get(0)?, name.clone(), row.get(1)?, row.get(2)?);
@@ -55,7 +56,7 @@ impl Queue {
                 concurrency: row.get(6)?,
                 by_name: row.get(7)?,
                 rate: rate_at(row, 8)?,
-                used_until: row.get(9)?,
+                tat: row.get(9)?,
                 retained: row.get::<_, i64>(10)?.unsigned_abs(),
                 prune_from: row.get(11)?,
                 ..queue
@@ -66,12 +67,12 @@ impl Queue {
 
     /// Creates the queue with this name.
     pub(crate) fn create(conn: &Connection, name: &QueueName) -> Outcome<Self> {
-        let mut insert = conn.prepare_cached("INSERT INTO queues (name, turn, last_dead) VALUES (?1, ?2, 0)")?;
-        let id = insert.insert(params![name.as_str(), FIRST_TURN])?;
-        Ok(Self::new(id, name.clone(), FIRST_TURN, 0))
+        let mut insert = conn.prepare_cached("INSERT INTO queues (name, sequence, last_dead) VALUES (?1, ?2, 0)")?;
+        let id = insert.insert(params![name.as_str(), FIRST_SEQUENCE])?;
+        Ok(Self::new(id, name.clone(), FIRST_SEQUENCE, 0))
     }
 
-    fn new(id: i64, name: QueueName, turn: i64, last_dead: i64) -> Self {
+    fn new(id: i64, name: QueueName, sequence: i64, last_dead: i64) -> Self {
         let counts = QueueStats::default();
         Self {
             id,
@@ -80,10 +81,10 @@ impl Queue {
             max_depth: None,
             concurrency: None,
             rate: None,
-            used_until: 0,
+            tat: 0,
             by_name: false,
             counts,
-            turn,
+            sequence,
             last_dead,
             retained: 0,
             prune_from: 0,
@@ -100,18 +101,8 @@ impl Queue {
         self.counts.backlog()
     }
 
-    /// Counts tasks that start towards the rate.
-    pub(crate) fn count_starts(&mut self, conn: &Connection, now: Timestamp, count: usize) -> Outcome<()> {
-        if let Some(rate) = self.rate.filter(|_| count > 0) {
-            self.used_until = rate.start(self.used_until, now, u64::try_from(count).unwrap_or(u64::MAX));
-            conn.prepare_cached("UPDATE queues SET used_until = ?2 WHERE id = ?1")?
-                .execute([self.id, self.used_until])?;
-        }
-        Ok(())
-    }
-
     /// Returns how many more tasks the concurrency limit permits; `None` means no limit.
-    pub(crate) fn left(&self) -> Option<u64> {
+    pub(crate) fn free_permits(&self) -> Option<u64> {
         self.concurrency.map(|most| u64::from(most).saturating_sub(self.counts.running))
     }
 
@@ -143,13 +134,13 @@ impl Queue {
         if !std::mem::take(&mut self.changed) {
             return Ok(());
         }
-        let sql = "UPDATE queues SET turn = ?2, last_dead = ?3, delayed = ?4, queued = ?5, running = ?6, retrying = ?7,
+        let sql = "UPDATE queues SET sequence = ?2, last_dead = ?3, delayed = ?4, queued = ?5, running = ?6, retrying = ?7,
                    succeeded = ?8, failed = ?9, dead_lettered = ?10, cancelled = ?11, expired = ?12, retries = ?13,
                    schedules_at = ?14, dead_letters = ?15, retained = ?16, prune_from = ?17, waiting = ?18 WHERE id = ?1";
         let c = &self.counts;
         conn.prepare_cached(sql)?.execute(params![
             self.id,
-            self.turn,
+            self.sequence,
             self.last_dead,
             stored(c.delayed),
             stored(c.queued),
@@ -182,29 +173,29 @@ impl Queue {
     }
 
     /// Returns the next number, which is used for the order of ready tasks and for grants.
-    pub(crate) fn next_turn(&mut self) -> i64 {
+    pub(crate) fn next_sequence(&mut self) -> i64 {
         self.changed = true;
-        self.turn += 1;
-        self.turn
+        self.sequence += 1;
+        self.sequence
     }
 
     /// Returns the key of the next dead letter. Keys strictly increase, so that a key can be the position of a page.
-    pub(crate) fn next_dead(&mut self, forget_at: i64) -> i64 {
+    pub(crate) fn next_dead(&mut self, delete_at: i64) -> i64 {
         self.changed = true;
-        self.last_dead = forget_at.max(self.last_dead.saturating_add(1));
+        self.last_dead = delete_at.max(self.last_dead.saturating_add(1));
         self.last_dead
     }
 
     /// Updates the counts for a change of status. `from` is `None` for a new task.
-    pub(crate) fn moved(&mut self, from: Option<Status>, to: Status) {
+    pub(crate) fn count_transition(&mut self, from: Option<Status>, to: Status) {
         self.changed = true;
         if let Some(from) = from {
             let count = self.count(from);
             *count = count.saturating_sub(1);
         }
         *self.count(to) += 1;
-        let makes_room = from == Some(Status::Running) && to != Status::Running && self.is_limited();
-        if to == Status::Queued || makes_room {
+        let frees_permit = from == Some(Status::Running) && to != Status::Running && self.is_limited();
+        if to == Status::Queued || frees_permit {
             self.wakes.one();
         }
         if to == Status::Retrying {
@@ -244,7 +235,7 @@ impl Queue {
 
     /// Returns the calls to wake after all changes are written.
     pub(crate) fn take_wake(&mut self, conn: &Connection) -> Outcome<Option<Wake>> {
-        let may_start = !self.paused && self.left() != Some(0);
+        let may_start = !self.paused && self.free_permits() != Some(0);
         // Tasks that this transaction claimed are no longer counted as queued.
         let ready = if may_start { self.counts.queued } else { 0 };
         std::mem::take(&mut self.wakes).of(conn, self.id, ready)

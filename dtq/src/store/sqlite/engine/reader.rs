@@ -16,7 +16,7 @@ pub(crate) struct View<'c> {
 }
 
 /// A read job. It sends its own reply, even if the file could not be opened.
-pub(crate) type Reading = Box<dyn FnOnce(Result<&Reader, &Fault>) + Send>;
+pub(crate) type ReadJob = Box<dyn FnOnce(Result<&Reader, &Fault>) + Send>;
 
 /// The state of the reader thread.
 pub(crate) struct Reader {
@@ -26,8 +26,8 @@ pub(crate) struct Reader {
 
 impl Reader {
     /// Starts the thread. It ends when the last sender is dropped.
-    pub(crate) fn spawn(opening: Opening, clock: Clock) -> std::io::Result<Sender<Reading>> {
-        let (sender, jobs) = channel::<Reading>();
+    pub(crate) fn spawn(opening: Opening, clock: Clock) -> std::io::Result<Sender<ReadJob>> {
+        let (sender, jobs) = channel::<ReadJob>();
         let serve = move || {
             let Some((database, first)) = opening.first_call(&jobs, |job, fault| job(Err(fault))) else { return };
             let reader = Self { conn: database.conn, clock };

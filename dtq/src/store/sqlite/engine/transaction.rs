@@ -1,8 +1,9 @@
 //! A write transaction. Each queue is read once and written back once.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
-use rusqlite::Connection;
+use rusqlite::{CachedStatement, Connection};
 
 use super::event_log;
 use super::queue_row::Queue;
@@ -11,13 +12,16 @@ use super::waiters::Changes;
 use crate::store::sqlite::errors::Outcome;
 use crate::types::{EventKind, QueueName, Timestamp};
 
+/// How often the time is recorded while there are writes. A shorter step of the clock may go unnoticed.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The state of the periodic work of this process. The maps are by queue id.
 #[derive(Default)]
 pub(crate) struct Sweeps {
     /// When rows whose retention is over are deleted next.
-    pub(crate) forgotten: HashMap<i64, Timestamp>,
+    pub(crate) next_cleanup: HashMap<i64, Timestamp>,
     /// When the tasks of workers that are gone are reclaimed next.
-    pub(crate) silent: HashMap<i64, Timestamp>,
+    pub(crate) next_reclaim: HashMap<i64, Timestamp>,
     /// True if the file has shrunk since the last checkpoint.
     pub(crate) has_shrunk: bool,
     /// When the time is recorded next, see `clock_steps.rs`.
@@ -47,12 +51,19 @@ pub(crate) struct Txn<'c> {
 }
 
 /// A transaction on one queue.
-pub(crate) struct Step<'t> {
+pub(crate) struct QueueTxn<'t> {
     pub(crate) conn: &'t Connection,
     pub(crate) now: Timestamp,
     pub(crate) queue: &'t mut Queue,
     pub(crate) sweeps: &'t mut Sweeps,
     pub(crate) changes: &'t mut Changes,
+}
+
+impl<'t> QueueTxn<'t> {
+    /// Returns a cached statement.
+    pub(crate) fn prepare(&self, sql: &str) -> Outcome<CachedStatement<'t>> {
+        Ok(self.conn.prepare_cached(sql)?)
+    }
 }
 
 impl<'c> Txn<'c> {
@@ -62,26 +73,26 @@ impl<'c> Txn<'c> {
     }
 
     /// Returns access to a queue, or `None` if it does not exist.
-    pub(crate) fn step(&mut self, name: &QueueName) -> Outcome<Option<Step<'_>>> {
-        let place = match self.queues.iter().position(|queue| queue.name == *name) {
-            Some(place) => place,
+    pub(crate) fn queue(&mut self, name: &QueueName) -> Outcome<Option<QueueTxn<'_>>> {
+        let index = match self.queues.iter().position(|queue| queue.name == *name) {
+            Some(index) => index,
             None => match Queue::load(self.conn, name)? {
                 Some(queue) => self.keep(queue),
                 None => return Ok(None),
             },
         };
-        Ok(Some(self.at(place)))
+        Ok(Some(self.at(index)))
     }
 
     /// Returns access to a queue, and creates it if it does not exist.
-    pub(crate) fn step_or_new(&mut self, name: &QueueName) -> Outcome<Step<'_>> {
-        // Looked up twice, because the borrow of a `Step` would extend over the other branch.
-        if self.step(name)?.is_none() {
+    pub(crate) fn queue_or_create(&mut self, name: &QueueName) -> Outcome<QueueTxn<'_>> {
+        // Looked up twice, because the borrow of a `QueueTxn` would extend over the other branch.
+        if self.queue(name)?.is_none() {
             let queue = Queue::create(self.conn, name)?;
             self.keep(queue);
         }
-        let place = self.queues.iter().position(|queue| queue.name == *name).unwrap_or_default();
-        Ok(self.at(place))
+        let index = self.queues.iter().position(|queue| queue.name == *name).unwrap_or_default();
+        Ok(self.at(index))
     }
 
     fn keep(&mut self, queue: Queue) -> usize {
@@ -89,15 +100,25 @@ impl<'c> Txn<'c> {
         self.queues.len() - 1
     }
 
-    fn at(&mut self, place: usize) -> Step<'_> {
-        let (conn, now) = (self.conn, self.now);
-        Step { conn, now, queue: &mut self.queues[place], sweeps: self.sweeps, changes: &mut self.changes }
+    fn at(&mut self, index: usize) -> QueueTxn<'_> {
+        let conn = self.conn;
+        let now = self.now;
+        QueueTxn { conn, now, queue: &mut self.queues[index], sweeps: self.sweeps, changes: &mut self.changes }
     }
 
     /// Returns the state within the transaction, for read jobs that share this connection.
     pub(crate) fn view(&mut self) -> Outcome<View<'c>> {
         self.flush()?;
         Ok(View { conn: self.conn, now: self.now })
+    }
+
+    /// Records the time of a transaction that may have started a wait. See `operations/clock_steps.rs`.
+    pub(crate) fn record_time(&mut self) -> Outcome<()> {
+        if self.now >= self.sweeps.clock {
+            self.conn.prepare_cached("UPDATE clock SET at = ?1 WHERE at < ?1")?.execute([self.now.as_millis()])?;
+            self.sweeps.clock = self.now.plus(CLOCK_INTERVAL);
+        }
+        Ok(())
     }
 
     /// Writes a worker event.

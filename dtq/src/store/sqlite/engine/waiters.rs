@@ -44,7 +44,7 @@ struct Notifiers {
 
 /// Why a waiting call was woken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Woken {
+pub(crate) enum WakeReason {
     /// A task is ready, and no other call was woken for it.
     Task,
     /// The state of the queue changed.
@@ -61,18 +61,18 @@ pub(crate) struct Listener {
 
 impl Listener {
     /// Waits for a notification.
-    pub(crate) async fn notified(mut self) -> Woken {
+    pub(crate) async fn notified(mut self) -> WakeReason {
         poll_fn(|context| self.poll(context)).await
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Woken> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<WakeReason> {
         let mut is_notified = |notifiers: &mut [Registration]| {
             notifiers.iter_mut().any(|notifier| notifier.as_mut().poll(context).is_ready())
         };
         if is_notified(&mut self.ready) {
-            Poll::Ready(Woken::Task)
+            Poll::Ready(WakeReason::Task)
         } else if is_notified(&mut self.changed) {
-            Poll::Ready(Woken::Change)
+            Poll::Ready(WakeReason::Change)
         } else {
             Poll::Pending
         }
@@ -185,7 +185,7 @@ mod tests {
         QueueName::new(name).unwrap()
     }
 
-    fn woken(listener: &mut Listener) -> Option<Woken> {
+    fn woken(listener: &mut Listener) -> Option<WakeReason> {
         poll_fn(|context| listener.poll(context)).now_or_never()
     }
 
@@ -199,7 +199,7 @@ mod tests {
         let mut others = signals.listen(&[queue("b")]);
         let mut waiters = [signals.listen(&[queue("a"), queue("b")]), signals.listen(&[queue("a")])];
         notify(&signals, "a", Wake::Some(1));
-        assert_eq!(waiters.iter_mut().filter_map(woken).collect::<Vec<_>>(), [Woken::Task]);
+        assert_eq!(waiters.iter_mut().filter_map(woken).collect::<Vec<_>>(), [WakeReason::Task]);
         assert_eq!(woken(&mut others), None);
     }
 
@@ -211,7 +211,7 @@ mod tests {
         notify(&signals, "a", Wake::Some(1));
         assert_eq!(woken(&mut second), None);
         drop(first);
-        assert_eq!(woken(&mut second), Some(Woken::Task));
+        assert_eq!(woken(&mut second), Some(WakeReason::Task));
     }
 
     #[test]
@@ -222,7 +222,7 @@ mod tests {
         let mut waiters = [signals.listen(&[queue("a")]), signals.listen(&[queue("a")])];
         assert!(waiters.iter_mut().all(|listener| woken(listener).is_none()));
         notify(&signals, "a", Wake::All);
-        assert!(waiters.iter_mut().all(|listener| woken(listener) == Some(Woken::Change)));
+        assert!(waiters.iter_mut().all(|listener| woken(listener) == Some(WakeReason::Change)));
     }
 
     #[test]

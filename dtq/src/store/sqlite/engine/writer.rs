@@ -11,13 +11,12 @@ use tokio::sync::oneshot;
 use super::connection::Database;
 use super::locks;
 use super::opening::Opening;
-use super::other_processes::Watch;
+use super::other_processes::ChangeDetector;
 use super::transaction::{Sweeps, Txn};
 use crate::internal::clock::Clock;
 use crate::internal::failpoint;
 use crate::store::StoreError;
 use crate::store::sqlite::errors::{Fault, Outcome};
-use crate::store::sqlite::operations::clock_steps;
 
 /// Jobs can join a transaction until it is this old. That is long enough to share one sync, and short enough for other
 /// processes.
@@ -97,7 +96,7 @@ where
 pub(crate) struct Writer {
     pub(crate) database: Database,
     pub(crate) clock: Clock,
-    pub(crate) watch: Watch,
+    pub(crate) watch: ChangeDetector,
     pub(crate) event_log: u64,
     pub(crate) sweeps: Sweeps,
     pub(crate) yield_until: Option<Instant>,
@@ -112,7 +111,7 @@ enum Aborted {
 }
 
 impl Writer {
-    pub(crate) fn new(database: Database, clock: Clock, watch: Watch, event_log: u64) -> Self {
+    pub(crate) fn new(database: Database, clock: Clock, watch: ChangeDetector, event_log: u64) -> Self {
         Self { database, clock, watch, event_log, sweeps: Sweeps::default(), yield_until: None }
     }
 
@@ -142,7 +141,7 @@ impl Writer {
             if let Some(first) = message.job() {
                 let mut group = vec![first];
                 let result = self.transaction(&mut group, Some(messages));
-                self.conclude(group, result);
+                self.reply_to_all(group, result);
                 self.truncate_file();
                 self.yield_lock();
             }
@@ -161,10 +160,10 @@ impl Writer {
         }
     }
 
-    fn conclude(&mut self, group: Vec<Box<dyn Job>>, result: Result<(), Aborted>) {
+    fn reply_to_all(&mut self, group: Vec<Box<dyn Job>>, result: Result<(), Aborted>) {
         match result {
             Ok(()) => group.into_iter().for_each(|job| job.answer(None)),
-            Err(Aborted::Job(_)) if group.len() > 1 => self.one_by_one(group),
+            Err(Aborted::Job(_)) if group.len() > 1 => self.run_separately(group),
             Err(Aborted::Job(fault) | Aborted::Whole(fault)) => {
                 group.into_iter().for_each(|job| job.answer(Some(&fault)));
             }
@@ -172,11 +171,11 @@ impl Writer {
     }
 
     /// Runs each job in its own transaction, so that a failing job does not affect the others.
-    fn one_by_one(&mut self, group: Vec<Box<dyn Job>>) {
+    fn run_separately(&mut self, group: Vec<Box<dyn Job>>) {
         for job in group {
             let mut alone = vec![job];
             let result = self.transaction(&mut alone, None);
-            self.conclude(alone, result);
+            self.reply_to_all(alone, result);
         }
     }
 
@@ -218,7 +217,7 @@ impl Writer {
         run_group(&mut txn, group, arrivals).map_err(Aborted::Job)?;
         txn.flush().map_err(Aborted::Job)?;
         if txn.conn.total_changes() != changes_before {
-            clock_steps::record_time(&mut txn).map_err(Aborted::Job)?;
+            txn.record_time().map_err(Aborted::Job)?;
         }
         let changes = txn.into_changes();
         if failpoint::ENABLED {

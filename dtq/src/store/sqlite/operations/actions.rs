@@ -4,9 +4,9 @@ use rusqlite::params;
 
 use super::cancellations;
 use super::transitions::TaskEnd;
-use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::task_format::{DISCARDED, Head, OPEN, StoredReports, place, status_code};
+use crate::store::sqlite::task_format::{DISCARDED, Head, OPEN, TaskFlags, place, status_code};
 use crate::store::{ActionOutcome, ActionRequest, RequeueFrom, Target, TaskAction};
 use crate::types::{ErrorKind, EventKind, Failure, Status, Timestamp};
 
@@ -15,45 +15,45 @@ type Reply = (ActionOutcome, bool);
 
 /// Applies the action to the targets in order and writes one audit entry.
 pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]) -> Outcome<Vec<ActionOutcome>> {
-    let Some(mut step) = txn.step(&request.queue)? else {
+    let Some(mut queue_txn) = txn.queue(&request.queue)? else {
         return Ok(vec![ActionOutcome::NotFound; targets.len()]);
     };
-    let replies = targets.iter().map(|target| one(&mut step, request, target)).collect::<Outcome<Vec<_>>>()?;
+    let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<Outcome<Vec<_>>>()?;
     let changed_tasks = replies.iter().filter(|(_, changed)| *changed).count();
     // Workflows cancel their steps without an actor.
     if changed_tasks > 0 && !request.by.actor.is_empty() {
-        step.audit(request.action.audited_as(), &request.description, changed_tasks, &request.by)?;
+        queue_txn.audit(request.action.audited_as(), &request.description, changed_tasks, &request.by)?;
     }
     Ok(replies.into_iter().map(|(outcome, _)| outcome).collect())
 }
 
-fn one(step: &mut Step<'_>, request: &ActionRequest, target: &Target) -> Outcome<Reply> {
-    let Some(head) = step.known(&target.id)? else {
+fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> Outcome<Reply> {
+    let Some(head) = txn.find_task(&target.id)? else {
         return Ok((ActionOutcome::NotFound, false));
     };
     match &request.action {
-        TaskAction::Cancel { statuses } => return cancel(step, &head, statuses, &request.by.reason),
-        TaskAction::RunNow => return run_now(step, &head),
+        TaskAction::Cancel { statuses } => return cancel(txn, &head, statuses, &request.by.reason),
+        TaskAction::RunNow => return run_now(txn, &head),
         action => {
-            if let Some(refusal) = refusal(step, &head, action, target)? {
+            if let Some(refusal) = refusal(txn, &head, action, target)? {
                 return Ok((refusal, false));
             }
         }
     }
     match &request.action {
-        TaskAction::Requeue { payload, .. } => requeue(step, &head, payload.as_deref())?,
-        TaskAction::Purge => purge(step, &head)?,
-        _ => discard(step, &head)?,
+        TaskAction::Requeue { payload, .. } => requeue(txn, &head, payload.as_deref())?,
+        TaskAction::Purge => purge(txn, &head)?,
+        _ => discard(txn, &head)?,
     }
     Ok((ActionOutcome::Done, true))
 }
 
 /// Promotes a delayed or retrying task before it is due.
-fn run_now(step: &mut Step<'_>, head: &Head) -> Outcome<Reply> {
+fn run_now(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<Reply> {
     if !matches!(head.status, Status::Delayed | Status::Retrying) {
         return Ok((ActionOutcome::InvalidStatus(head.status), false));
     }
-    if super::claim::promote_task(step, head)? {
+    if super::claim::promote_task(txn, head)? {
         Ok((ActionOutcome::Done, true))
     } else {
         Ok((ActionOutcome::InvalidStatus(Status::Expired), false))
@@ -61,37 +61,37 @@ fn run_now(step: &mut Step<'_>, head: &Head) -> Outcome<Reply> {
 }
 
 /// Cancels a waiting task, or requests the cancellation of a running one. The record keeps the reason.
-fn cancel(step: &mut Step<'_>, head: &Head, statuses: &[Status], reason: &str) -> Outcome<Reply> {
+fn cancel(txn: &mut QueueTxn<'_>, head: &Head, statuses: &[Status], reason: &str) -> Outcome<Reply> {
     if head.status.is_terminal() || !(statuses.is_empty() || statuses.contains(&head.status)) {
         return Ok((ActionOutcome::InvalidStatus(head.status), false));
     }
     let reason = Failure::new(ErrorKind::Cancelled, reason);
-    if head.status == Status::Running || step.has_called(head)? {
-        return Ok((ActionOutcome::Requested, request_cancellation(step, head, &reason)?));
+    if head.status == Status::Running || txn.has_history(head)? {
+        return Ok((ActionOutcome::Requested, request_cancellation(txn, head, &reason)?));
     }
-    step.finish(head, &TaskEnd::by_store(head, Status::Cancelled, Some(reason)))?;
+    txn.finish(head, &TaskEnd::by_store(head, Status::Cancelled, Some(reason)))?;
     Ok((ActionOutcome::Done, true))
 }
 
 /// Requests the cancellation of a running task. Returns false if it was requested before; the first reason is then
 /// kept.
-fn request_cancellation(step: &mut Step<'_>, head: &Head, reason: &Failure) -> Outcome<bool> {
+fn request_cancellation(txn: &mut QueueTxn<'_>, head: &Head, reason: &Failure) -> Outcome<bool> {
     let sql = "UPDATE tasks SET cancel_reason = ?2 WHERE seq = ?1 AND cancel_reason IS NULL";
-    let first = step.prepare(sql)?.execute(params![head.seq, reason.message])? > 0;
+    let first = txn.prepare(sql)?.execute(params![head.seq, reason.message])? > 0;
     if first {
-        cancellations::add(step, head)?;
-        step.resume_to_cancel(head)?;
+        cancellations::add(txn, head)?;
+        txn.resume_to_cancel(head)?;
     }
     Ok(first)
 }
 
 /// Returns why the action does not apply to this task, or `None` if it applies.
-fn refusal(step: &Step<'_>, head: &Head, action: &TaskAction, target: &Target) -> Outcome<Option<ActionOutcome>> {
+fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target) -> Outcome<Option<ActionOutcome>> {
     if !head.status.is_terminal() {
         return Ok(Some(ActionOutcome::InvalidStatus(head.status)));
     }
     if let Some(seen) = target.finished_at
-        && finished_at(step, head)? != seen
+        && finished_at(txn, head)? != seen
     {
         return Ok(Some(ActionOutcome::Changed));
     }
@@ -104,59 +104,59 @@ fn refusal(step: &Step<'_>, head: &Head, action: &TaskAction, target: &Target) -
         }));
     }
     let TaskAction::Requeue { .. } = action else { return Ok(None) };
-    if step.is_pruned(head.seq)? {
+    if txn.is_pruned(head.seq)? {
         return Ok(Some(ActionOutcome::Pruned));
     }
-    if head.noted.is_workflow() && step.has_steps(head.seq)? {
+    if head.flags.is_workflow() && txn.has_steps(head.seq)? {
         return Ok(Some(ActionOutcome::HasSteps));
     }
-    let holder = step.holder_of_unique(head)?;
+    let holder = txn.holder_of_unique(head)?;
     Ok(holder.map(|id| ActionOutcome::KeyHeld(id.in_queue(target.id.queue()))))
 }
 
-fn finished_at(step: &Step<'_>, head: &Head) -> Outcome<Timestamp> {
+fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> Outcome<Timestamp> {
     let sql = "SELECT finished_at FROM tasks WHERE seq = ?1";
-    Ok(step.prepare(sql)?.query_row([head.seq], |row| row.get(0).map(Timestamp::from_millis))?)
+    Ok(txn.prepare(sql)?.query_row([head.seq], |row| row.get(0).map(Timestamp::from_millis))?)
 }
 
 /// Returns a finished task to the end of its priority level. The record of its attempts is kept.
-pub(super) fn requeue(step: &mut Step<'_>, head: &Head, payload: Option<&[u8]>) -> Outcome<()> {
-    step.uncount_record(head.seq)?;
-    let key = place(head.ready_priority(), step.queue.next_turn());
+pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>) -> Outcome<()> {
+    txn.uncount_record(head.seq)?;
+    let key = place(head.ready_priority(), txn.queue.next_sequence());
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = ?5, discarded_at = NULL, cancel_reason = NULL, result = NULL,
-                   noted = noted & ~?6, wait_ms = NULL, merged_at = NULL
+                   flags = flags & ~?6, wait_ms = NULL, merged_at = NULL
                WHERE seq = ?1";
-    let now = step.now.as_millis();
-    step.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, StoredReports::OF_ATTEMPT])?;
+    let now = txn.now.as_millis();
+    txn.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, TaskFlags::OF_ATTEMPT])?;
     if let Some(payload) = payload {
-        step.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?.execute(params![head.seq, payload])?;
+        txn.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?.execute(params![head.seq, payload])?;
     }
-    unlist(step, head);
-    step.reassign_keys(head)?;
-    if step.has_called(head)? {
-        step.send(head.seq, br#""requeued""#, false)?;
+    unlist(txn, head);
+    txn.reassign_keys(head)?;
+    if txn.has_history(head)? {
+        txn.send(head.seq, br#""requeued""#, false)?;
     }
-    step.queue.moved(None, Status::Queued);
-    step.queue.event(EventKind::Requeued, 1, head.id());
+    txn.queue.count_transition(None, Status::Queued);
+    txn.queue.event(EventKind::Requeued, 1, head.id());
     Ok(())
 }
 
 /// Updates the number of dead letters for a finished task that may leave their list.
-fn unlist(step: &mut Step<'_>, head: &Head) {
+fn unlist(txn: &mut QueueTxn<'_>, head: &Head) {
     if head.status == Status::DeadLettered && !head.discarded {
-        step.queue.dead_letter_removed();
+        txn.queue.dead_letter_removed();
     }
 }
 
-fn purge(step: &mut Step<'_>, head: &Head) -> Outcome<()> {
-    unlist(step, head);
-    step.delete(head.seq, true, head.keyed, head.noted)
+fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<()> {
+    unlist(txn, head);
+    txn.delete(head.seq, true, head.keyed, head.flags)
 }
 
-fn discard(step: &mut Step<'_>, head: &Head) -> Outcome<()> {
-    unlist(step, head);
+fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<()> {
+    unlist(txn, head);
     let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3 WHERE seq = ?1";
-    step.prepare(sql)?.execute(params![head.seq, DISCARDED, step.now.as_millis()])?;
+    txn.prepare(sql)?.execute(params![head.seq, DISCARDED, txn.now.as_millis()])?;
     Ok(())
 }

@@ -4,14 +4,14 @@ use rusqlite::params;
 
 use crate::store::AuditQuery;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::engine::transaction::Step;
+use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::types::{AuditAction, AuditEntry, By, Timestamp};
 
 /// How many entries are written between two trims. Each trim scans all entries that are kept.
 const TRIM_EVERY: i64 = 100;
 
-impl Step<'_> {
+impl QueueTxn<'_> {
     /// Writes an audit entry with the number of tasks that the action changed.
     pub(super) fn audit(&mut self, action: AuditAction, target: &str, tasks: usize, by: &By) -> Outcome<()> {
         let sql = "INSERT INTO audit (queue, at, action, target, tasks, actor, reason)

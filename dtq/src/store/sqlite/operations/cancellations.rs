@@ -5,7 +5,7 @@ use rusqlite::params;
 use super::wait::Deadline;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::engine::transaction::Step;
+use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::sqlite::task_format::{Head, LocalId};
 use crate::store::{CancellationQuery, Cancellations, Result};
@@ -15,9 +15,9 @@ use crate::types::QueueName;
 const PAGE: usize = 1000;
 
 /// Records a requested cancellation. The row is deleted when the attempt ends.
-pub(super) fn add(step: &mut Step<'_>, head: &Head) -> Outcome<()> {
-    step.prepare("INSERT OR IGNORE INTO cancellations (task) VALUES (?1)")?.execute([head.seq])?;
-    step.changes.cancellations = true;
+pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<()> {
+    txn.prepare("INSERT OR IGNORE INTO cancellations (task) VALUES (?1)")?.execute([head.seq])?;
+    txn.changes.cancellations = true;
     Ok(())
 }
 

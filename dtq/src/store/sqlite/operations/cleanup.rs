@@ -7,11 +7,9 @@ use rusqlite::params;
 
 use super::once;
 use crate::store::BATCH;
-use crate::store::sqlite::engine::transaction::Step;
+use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::task_format::Keyed;
-use crate::store::sqlite::task_format::StoredReports;
-use crate::store::sqlite::task_format::{DISCARDED, status_code};
+use crate::store::sqlite::task_format::{DISCARDED, Keyed, TaskFlags, status_code};
 use crate::types::Status;
 
 /// The interval between sweeps of a queue that has nothing left to delete.
@@ -25,12 +23,12 @@ const SPARE_PAGES: i64 = 1024;
 /// The number of pages by which the file shrinks in one sweep.
 const SHRINK_PAGES: i64 = 256;
 
-impl Step<'_> {
+impl QueueTxn<'_> {
     /// Deletes up to [`BATCH`] rows whose retention is over, and shrinks the file. Runs once a second, and in each
     /// transaction while more is left, so that deleting keeps pace with finishing. If this sweep left work, returns the time
     /// until the next one.
     pub(super) fn sweep_expired(&mut self) -> Outcome<Option<Duration>> {
-        if self.sweeps.forgotten.get(&self.queue.id).is_some_and(|&next| self.now < next) {
+        if self.sweeps.next_cleanup.get(&self.queue.id).is_some_and(|&next| self.now < next) {
             return Ok(None);
         }
         let mut budget = BATCH;
@@ -38,11 +36,11 @@ impl Step<'_> {
         for code in finished.chain([DISCARDED]) {
             budget -= self.sweep_status(code, budget)?;
         }
-        budget -= once::forget(self, budget)?;
+        budget -= once::delete_expired(self, budget)?;
         budget -= self.sweep_keys(budget)?;
         let has_backlog = budget == 0 || self.shrink()?;
         let pause = if has_backlog { BACKLOG_INTERVAL } else { INTERVAL };
-        self.sweeps.forgotten.insert(self.queue.id, self.now.plus(pause));
+        self.sweeps.next_cleanup.insert(self.queue.id, self.now.plus(pause));
         Ok(has_backlog.then_some(pause))
     }
 
@@ -71,19 +69,19 @@ impl Step<'_> {
             return Ok(0);
         }
         let sql =
-            "SELECT seq, keyed, noted FROM tasks WHERE queue = ?1 AND status = ?2 AND key <= ?3 ORDER BY key LIMIT ?4";
+            "SELECT seq, keyed, flags FROM tasks WHERE queue = ?1 AND status = ?2 AND key <= ?3 ORDER BY key LIMIT ?4";
         let limit = i64::try_from(budget).unwrap_or(i64::MAX);
         let rows = self
             .prepare(sql)?
             .query_map(params![self.queue.id, code, self.now.as_millis(), limit], |row| {
-                Ok((row.get(0)?, Keyed::read(row.get(1)?), StoredReports::read(row.get(2)?)))
+                Ok((row.get(0)?, Keyed::read(row.get(1)?), TaskFlags::read(row.get(2)?)))
             })?
-            .collect::<rusqlite::Result<Vec<(i64, Keyed, StoredReports)>>>()?;
-        for &(seq, keyed, noted) in &rows {
+            .collect::<rusqlite::Result<Vec<(i64, Keyed, TaskFlags)>>>()?;
+        for &(seq, keyed, flags) in &rows {
             if code == status_code(Status::Succeeded) {
                 self.uncount_record(seq)?;
             }
-            self.delete(seq, true, keyed, noted)?;
+            self.delete(seq, true, keyed, flags)?;
             if code == status_code(Status::DeadLettered) {
                 self.queue.dead_letter_removed();
             }

@@ -4,37 +4,37 @@ use rusqlite::Params;
 
 use super::transitions::TaskEnd;
 use super::workers;
-use crate::store::sqlite::engine::transaction::Step;
+use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::limits;
+use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{
-    Body, Grant, Head, OPEN, PARKED, delivery, head_and_body, millis, status_code,
+    Body, Grant, Head, OPEN, PARKED, delivery, head_and_body, millis, sql_limit, status_code,
 };
 use crate::store::{BATCH, Claim, LostAttempt};
 use crate::types::{Delivery, EventKind, Status, Timestamp};
 
 /// The deliveries collected for one claim.
-pub(crate) struct Deliveries<'a> {
-    pub(crate) claim: &'a Claim,
-    pub(crate) max: usize,
+pub(super) struct Deliveries<'a> {
+    pub(super) claim: &'a Claim,
+    pub(super) max: usize,
     /// The number of this claim's grants. Assigned with the first grant, so that an idle claim writes nothing.
     grant: Option<i64>,
     /// The row number of the worker, read with the first grant.
     worker: Option<i64>,
     lease_until: i64,
-    pub(crate) deliveries: Vec<Delivery>,
-    pub(crate) lost: Vec<LostAttempt>,
-    pub(crate) more: bool,
+    pub(super) deliveries: Vec<Delivery>,
+    pub(super) lost: Vec<LostAttempt>,
+    pub(super) more: bool,
     /// How many more plain functions the claim may deliver.
     threads: usize,
-    pub(crate) needs_threads: bool,
+    pub(super) needs_threads: bool,
     /// When the next ready task may start that waits for a rate or is held.
-    pub(crate) next_start: Option<Timestamp>,
+    pub(super) next_start: Option<Timestamp>,
 }
 
 impl<'a> Deliveries<'a> {
-    pub(crate) fn new(step: &Step<'_>, claim: &'a Claim) -> Self {
-        let lease_until = step.now.as_millis().saturating_add(millis(claim.lease));
+    pub(super) fn new(txn: &QueueTxn<'_>, claim: &'a Claim) -> Self {
+        let lease_until = txn.now.as_millis().saturating_add(millis(claim.lease));
         let max = claim.max.min(BATCH);
         Self {
             claim,
@@ -51,12 +51,12 @@ impl<'a> Deliveries<'a> {
         }
     }
 
-    pub(crate) fn free_slots(&self) -> usize {
+    pub(super) fn free_slots(&self) -> usize {
         self.max - self.deliveries.len()
     }
 
     /// Records when a task that waits for a rate or is held may start.
-    pub(crate) fn record_start(&mut self, time: Option<Timestamp>) {
+    pub(super) fn record_next_start(&mut self, time: Option<Timestamp>) {
         self.next_start = self.next_start.into_iter().chain(time).min();
     }
 
@@ -65,12 +65,12 @@ impl<'a> Deliveries<'a> {
     }
 
     /// Returns true if the tasks with this name are plain functions, and the worker has no thread left for them.
-    pub(crate) fn lacks_thread(&self, name: &str) -> bool {
+    pub(super) fn lacks_thread(&self, name: &str) -> bool {
         self.threads == 0 && self.is_function(name)
     }
 
     /// Reduces the number of free slots to what the concurrency limit and the rate of the queue permit. Returns true if that reduced it.
-    pub(crate) fn limit_to(&mut self, left: Option<u64>) -> bool {
+    pub(super) fn limit_to(&mut self, left: Option<u64>) -> bool {
         let Some(left) = left.and_then(|left| usize::try_from(left).ok()).filter(|&left| left < self.free_slots())
         else {
             return false;
@@ -80,24 +80,25 @@ impl<'a> Deliveries<'a> {
     }
 
     /// Claims ready tasks until the claim is full. Expires up to [`BATCH`] tasks on the way.
-    pub(crate) fn take_ready(&mut self, step: &mut Step<'_>) -> Outcome<()> {
+    pub(super) fn take_ready(&mut self, txn: &mut QueueTxn<'_>) -> Outcome<()> {
         let mut expiring = BATCH;
         loop {
             // One more than fits, to find out whether more tasks are ready.
             let wanted = self.free_slots() + 1;
-            let ready = agenda(step, Status::Queued, PARKED - 1, wanted)?;
-            let (last, expired_before) = (ready.len() < wanted, expiring);
+            let ready = first_by_status(txn, Status::Queued, PARKED - 1, wanted)?;
+            let last = ready.len() < wanted;
+            let expired_before = expiring;
             for (head, body) in ready {
-                if head.expired(step.now) && expiring > 0 {
+                if head.expired(txn.now) && expiring > 0 {
                     expiring -= 1;
-                    step.finish(&head, &TaskEnd::by_store(&head, Status::Expired, None))?;
-                } else if self.free_slots() == 0 || head.expired(step.now) {
+                    txn.finish(&head, &TaskEnd::by_store(&head, Status::Expired, None))?;
+                } else if self.free_slots() == 0 || head.expired(txn.now) {
                     self.more = true;
                     return Ok(());
                 } else if self.lacks_thread(&body.name) {
-                    return limits::take_ready(step, self);
+                    return self.take_within_limits(txn);
                 } else {
-                    self.grant(step, &head, body)?;
+                    self.grant(txn, &head, body)?;
                 }
             }
             if last || expiring == expired_before {
@@ -106,27 +107,83 @@ impl<'a> Deliveries<'a> {
         }
     }
 
-    pub(crate) fn grant(&mut self, step: &mut Step<'_>, head: &Head, body: Body) -> Outcome<()> {
-        let number = *self.grant.get_or_insert_with(|| step.queue.next_turn());
+    /// Claims ready tasks in order until the claim is full, within the limits of their names and groups. Parks or expires up
+    /// to [`BATCH`] tasks on the way.
+    pub(super) fn take_within_limits(&mut self, txn: &mut QueueTxn<'_>) -> Outcome<()> {
+        if txn.update_rotation()? && self.free_slots() > 0 && !txn.park_ready()? {
+            self.more = true;
+            return Ok(());
+        }
+
+        let mut limits = TaskLimits::load(txn.conn, txn.now, txn.queue.id, &self.claim.unknown)?;
+        let mut skips = BATCH;
+        loop {
+            self.needs_threads = limits.skip_names(|name| self.lacks_thread(name));
+            let Some((head, body)) = next_task(txn, &limits)? else { break };
+            if self.free_slots() == 0 || skips == 0 {
+                self.more = true;
+                return Ok(());
+            }
+            if !self.try_start(txn, &mut limits, &head, body)? {
+                skips -= 1;
+            }
+        }
+
+        let next_start = limits.next_start();
+        self.record_next_start(next_start);
+        if next_start.is_some() {
+            // Waiting calls learn of the time.
+            txn.queue.wakes.all();
+        }
+        if txn.queue.by_name && limits.are_unused() { txn.end_limits() } else { Ok(()) }
+    }
+
+    /// Starts, expires or parks a task. Returns true if it started.
+    fn try_start(&mut self, txn: &mut QueueTxn<'_>, limits: &mut TaskLimits, head: &Head, body: Body) -> Outcome<bool> {
+        let name = body.name.clone();
+        let mut has_started = false;
+        if head.expired(txn.now) {
+            txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None))?;
+        } else if self.claim.unknown.contains(&name) || self.lacks_thread(&name) {
+            limits.add_skipped(&name);
+            txn.park(head, &name)?;
+            txn.add_name(&name)?;
+        } else if !head.is_parked() && !limits.may_start(&name) {
+            txn.park(head, &name)?;
+        } else {
+            let group = body.group.clone();
+            self.grant(txn, head, body)?;
+            limits.count_start(txn, &name, group.as_deref())?;
+            has_started = true;
+        }
+
+        limits.refresh(txn.conn, &name)?;
+        Ok(has_started)
+    }
+
+    /// Starts a task under a new lease, and adds it to the deliveries.
+    pub(super) fn grant(&mut self, txn: &mut QueueTxn<'_>, head: &Head, body: Body) -> Outcome<()> {
+        let number = *self.grant.get_or_insert_with(|| txn.queue.next_sequence());
         let worker = match self.worker {
             Some(worker) => worker,
-            None => *self.worker.insert(workers::alive(
-                step.conn,
-                step.now,
+            None => *self.worker.insert(workers::extend_timeout(
+                txn.conn,
+                txn.now,
                 &self.claim.worker,
                 self.claim.heartbeat_timeout,
             )?),
         };
         let sql = "UPDATE tasks SET status = ?2, key = ?3, token = ?4, settled = ?5, started_at = ?6, worker = ?7
                    WHERE seq = ?1";
-        let (running, at) = (status_code(Status::Running), step.now);
-        step.prepare(sql)?.execute([head.seq, running, self.lease_until, number, OPEN, at.as_millis(), worker])?;
-        step.unpark(head)?;
-        step.release_at_start(head)?;
+        let running = status_code(Status::Running);
+        let at = txn.now;
+        txn.prepare(sql)?.execute([head.seq, running, self.lease_until, number, OPEN, at.as_millis(), worker])?;
+        txn.unpark(head)?;
+        txn.release_at_start(head)?;
         // A redelivered task keeps its attempt.
         if head.status != Status::Running {
-            step.queue.moved(Some(head.status), Status::Running);
-            step.queue.event(EventKind::Started, head.attempt, head.id());
+            txn.queue.count_transition(Some(head.status), Status::Running);
+            txn.queue.event(EventKind::Started, head.attempt, head.id());
         }
         if self.is_function(&body.name) {
             self.threads = self.threads.saturating_sub(1);
@@ -138,23 +195,34 @@ impl<'a> Deliveries<'a> {
     }
 }
 
+/// Returns the first ready task, or an eligible parked one that comes before it.
+fn next_task(txn: &QueueTxn<'_>, limits: &TaskLimits) -> Outcome<Option<(Head, Body)>> {
+    let ready = first_by_status(txn, Status::Queued, PARKED - 1, 1)?.pop();
+    let first_key = ready.as_ref().map_or(i64::MAX, |(head, _)| head.key);
+    let Some(parked) = limits.first_eligible().filter(|parked| parked.place < first_key) else { return Ok(ready) };
+
+    let sql = concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1");
+    Ok(tasks(txn, sql, [parked.row])?.pop())
+}
+
 /// Returns the first tasks with a status, up to a key.
-pub(crate) fn agenda(step: &Step<'_>, status: Status, key: i64, count: usize) -> Outcome<Vec<(Head, Body)>> {
+pub(super) fn first_by_status(
+    txn: &QueueTxn<'_>,
+    status: Status,
+    key: i64,
+    count: usize,
+) -> Outcome<Vec<(Head, Body)>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
         " FROM tasks WHERE queue = ?1 AND status = ?2 AND key <= ?3 ORDER BY key LIMIT ?4"
     );
-    let params = [step.queue.id, status_code(status), key, limit(count)];
-    tasks(step, sql, params)
+    let params = [txn.queue.id, status_code(status), key, sql_limit(count)];
+    tasks(txn, sql, params)
 }
 
 /// Runs a query that selects the columns of [`head_and_body!`].
-pub(crate) fn tasks(step: &Step<'_>, sql: &str, params: impl Params) -> Outcome<Vec<(Head, Body)>> {
+pub(super) fn tasks(txn: &QueueTxn<'_>, sql: &str, params: impl Params) -> Outcome<Vec<(Head, Body)>> {
     let read = |row: &rusqlite::Row<'_>| Ok((Head::read(row)?, Body::read(row)?));
-    Ok(step.prepare(sql)?.query_map(params, read)?.collect::<rusqlite::Result<_>>()?)
-}
-
-pub(crate) fn limit(count: usize) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
+    Ok(txn.prepare(sql)?.query_map(params, read)?.collect::<rusqlite::Result<_>>()?)
 }

@@ -5,47 +5,48 @@ use std::time::Duration;
 use rusqlite::params;
 
 use super::task_keys::Kind;
-use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::task_format::Keyed;
-use crate::store::sqlite::task_format::{Head, LocalId, OPEN, millis, place, status_code};
+use crate::store::sqlite::task_format::{Head, Keyed, LocalId, OPEN, millis, place, status_code};
 use crate::store::{EnqueueOutcome, QueueFull, Refusal};
 use crate::types::{Delay, EventKind, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
 
 const INSERT: &str =
     "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
-        enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, traceparent)
-    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17)";
+        enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, traceparent,
+        wait_ms)
+    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18)";
 
 /// Stores tasks of any number of queues.
 pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> Outcome<Vec<EnqueueOutcome>> {
-    tasks.iter().map(|task| enqueue(&mut txn.step_or_new(&task.queue)?, task)).collect()
+    tasks.iter().map(|task| enqueue(&mut txn.queue_or_create(&task.queue)?, task)).collect()
 }
 
 /// Stores a task, unless another task has one of its keys or the queue is full.
-fn enqueue(step: &mut Step<'_>, task: &NewTask) -> Outcome<EnqueueOutcome> {
-    step.sweep_expired()?;
+fn enqueue(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<EnqueueOutcome> {
+    txn.sweep_expired()?;
     if task.has_keys()
-        && let Some(reply) = task_of_key(step, task)?
+        && let Some(reply) = task_of_key(txn, task)?
     {
         return Ok(reply);
     }
-    let depth = step.queue.depth();
-    match step.queue.max_depth {
+    let depth = txn.queue.depth();
+    match txn.queue.max_depth {
         Some(limit) if depth >= limit.into() => {
             let full = QueueFull { queue: task.queue.clone(), depth, limit };
             Ok(EnqueueOutcome::Refused(Refusal::Full(full)))
         }
-        _ => Ok(EnqueueOutcome::New(insert(step, task)?)),
+        _ => Ok(EnqueueOutcome::New(insert(txn, task)?)),
     }
 }
 
 /// Returns the reply for a task if another task has one of its keys.
-pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option<EnqueueOutcome>> {
+pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<Option<EnqueueOutcome>> {
     if let Some(idempotency) = &task.idempotency
-        && let Some((holder, Some(head))) = step.holder_for(task, Kind::Idempotency, &idempotency.key)?
+        && let Some((holder, Some(head))) = txn.holder_for(task, Kind::Idempotency, &idempotency.key)?
     {
-        let (id, other_arguments) = (holder.task.in_queue(&task.queue), step.differs(holder.task, &task.payload)?);
+        let id = holder.task.in_queue(&task.queue);
+        let other_arguments = txn.differs(holder.task, &task.payload)?;
         return Ok(Some(if head.status.is_terminal() {
             EnqueueOutcome::Existing { id, other_arguments }
         } else {
@@ -53,30 +54,30 @@ pub(super) fn task_of_key(step: &mut Step<'_>, task: &NewTask) -> Outcome<Option
         }));
     }
     let Some(unique) = &task.unique else { return Ok(None) };
-    let Some((holder, head)) = step.holder_for(task, Kind::Unique, &unique.key)? else {
+    let Some((holder, head)) = txn.holder_for(task, Kind::Unique, &unique.key)? else {
         return Ok(None);
     };
     let head = head.filter(|head| !head.status.is_terminal());
-    if head.is_none() && !holder.is_for_a_period() {
+    if head.is_none() && !holder.has_period() {
         return Ok(None);
     }
     // A workflow that has begun is like a running task.
-    let waiting = head.filter(|head| head.status != Status::Running && !head.noted.is_workflow());
+    let waiting = head.filter(|head| head.status != Status::Running && !head.flags.is_workflow());
     // A workflow must get the result of exactly the call that it made.
-    let changeable = waiting.filter(|head| task.step.is_none() && !head.noted.is_step());
+    let changeable = waiting.filter(|head| task.step.is_none() && !head.flags.is_step());
     let id = holder.task.in_queue(&task.queue);
     match (unique.on_conflict, changeable) {
         (OnConflict::Skip, _) => {}
         (rule @ (OnConflict::Replace | OnConflict::Reschedule | OnConflict::Debounce { .. }), Some(head)) => {
-            merge(step, head, task, rule)?;
+            merge(txn, head, task, rule)?;
         }
         _ => return Ok(Some(EnqueueOutcome::Refused(Refusal::Unique(id)))),
     }
-    Ok(Some(EnqueueOutcome::Existing { id, other_arguments: step.differs(holder.task, &task.payload)? }))
+    Ok(Some(EnqueueOutcome::Existing { id, other_arguments: txn.differs(holder.task, &task.payload)? }))
 }
 
 /// Merges a call into the waiting task that holds its unique key.
-fn merge(step: &mut Step<'_>, mut head: Head, call: &NewTask, rule: OnConflict) -> Outcome<()> {
+fn merge(txn: &mut QueueTxn<'_>, mut head: Head, call: &NewTask, rule: OnConflict) -> Outcome<()> {
     let is_queued = head.status == Status::Queued;
     // A task that would expire before it is due has no due time to keep.
     let would_expire = !is_queued && head.expires_at() == Some(Timestamp::from_millis(head.key));
@@ -86,60 +87,61 @@ fn merge(step: &mut Step<'_>, mut head: Head, call: &NewTask, rule: OnConflict) 
         OnConflict::Debounce { max_wait, .. } => head.enqueued_at.plus(max_wait),
         _ => Timestamp::MAX,
     };
-    let due = due(call.delay(), step.now).map(|due| due.min(latest)).filter(|due| *due > step.now);
+    let due = due(call.delay(), txn.now).map(|due| due.min(latest)).filter(|due| *due > txn.now);
 
     // The group changes last, because a parked task is found by its group.
-    merge_lifetime(step, &mut head, &call.policy)?;
+    merge_lifetime(txn, &mut head, &call.policy)?;
     if reschedules && (due.is_some() || !is_queued) {
-        step.reschedule(&head, due.unwrap_or(step.now))?;
-        step.record_delay(head.seq, due.map_or(Some(Duration::ZERO), |_| delay(call.delay())))?;
+        let length = if due.is_some() { delay(call.delay()) } else { Some(Duration::ZERO) };
+        txn.reschedule(&head, due.unwrap_or(txn.now), length)?;
     } else if !is_queued {
-        step.set_due(&head, Timestamp::from_millis(head.key))?;
-    } else if replaces && has_other_group(step, &head, call)? {
-        step.make_ready(&head, head.attempt, head.settled, step.now)?;
+        txn.set_due(&head, Timestamp::from_millis(head.key))?;
+    } else if replaces && has_other_group(txn, &head, call)? {
+        txn.make_ready(&head, head.attempt, head.settled, txn.now)?;
     }
     if replaces {
         let sql = "UPDATE tasks SET payload = ?2, grp = ?3 WHERE seq = ?1";
-        step.prepare(sql)?.execute(params![head.seq, &call.payload[..], call.group])?;
+        txn.prepare(sql)?.execute(params![head.seq, &call.payload[..], call.group])?;
     }
-    step.assign_merged_key(head.id(), call)
+    txn.assign_merged_key(head.id(), call)
 }
 
 /// Gives a task the time to live of a call, from now on, and the longer of their retentions.
-fn merge_lifetime(step: &Step<'_>, head: &mut Head, call: &Policy) -> Outcome<()> {
-    (head.policy.ttl, head.merged_at) = (call.ttl, Some(step.now));
+fn merge_lifetime(txn: &QueueTxn<'_>, head: &mut Head, call: &Policy) -> Outcome<()> {
+    (head.policy.ttl, head.merged_at) = (call.ttl, Some(txn.now));
     head.policy.retention = head.policy.retention.max(call.retention);
     let sql = "UPDATE tasks SET ttl_ms = ?2, merged_at = ?3, retention_ms = ?4 WHERE seq = ?1";
-    let values = params![head.seq, call.ttl.map(millis), step.now.as_millis(), millis(head.policy.retention)];
-    step.prepare(sql)?.execute(values)?;
+    let values = params![head.seq, call.ttl.map(millis), txn.now.as_millis(), millis(head.policy.retention)];
+    txn.prepare(sql)?.execute(values)?;
     Ok(())
 }
 
 /// Returns true if a task is in another group than a call.
-pub(super) fn has_other_group(step: &Step<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+pub(super) fn has_other_group(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
     let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND grp IS NOT ?2";
-    Ok(step.prepare(sql)?.exists(params![head.seq, call.group])?)
+    Ok(txn.prepare(sql)?.exists(params![head.seq, call.group])?)
 }
 
 /// Stores a task and its keys.
-pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
-    let turn = step.queue.next_turn();
+pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<TaskId> {
+    let sequence = txn.queue.next_sequence();
     // A task that expires before it is due is checked at its expiry.
-    let limit = task.policy.ttl.map(|ttl| step.now.plus(ttl));
-    let due = due(task.delay(), step.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
+    let limit = task.policy.ttl.map(|ttl| txn.now.plus(ttl));
+    let due = due(task.delay(), txn.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
     let (status, key) = match due {
         Some(due) => (Status::Delayed, due.as_millis()),
-        None => (Status::Queued, place(task.priority, turn)),
+        None => (Status::Queued, place(task.priority, sequence)),
     };
-    let (policy, keyed) = (&task.policy, Keyed::of(task));
-    let seq = step.prepare(INSERT)?.insert(params![
-        step.queue.id,
+    let policy = &task.policy;
+    let keyed = Keyed::of(task);
+    let seq = txn.prepare(INSERT)?.insert(params![
+        txn.queue.id,
         status_code(status),
         key,
-        turn, // a placeholder of the same stored width; no grant yet
+        sequence, // a placeholder of the same stored width; no grant yet
         OPEN,
         task.priority.level(),
-        step.now.as_millis(),
+        txn.now.as_millis(),
         policy.max_attempts,
         policy.timeout.map(millis),
         millis(policy.retention),
@@ -150,16 +152,17 @@ pub(super) fn insert(step: &mut Step<'_>, task: &NewTask) -> Outcome<TaskId> {
         keyed as i64,
         task.group,
         task.traceparent,
+        due.and(delay(task.delay())).map(millis),
     ])?;
-    let id = LocalId { seq, priority: task.priority, enqueued_at: step.now };
+
+    let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };
     if keyed != Keyed::No {
-        step.assign_keys(id, task)?;
+        txn.assign_keys(id, task)?;
     }
-    step.queue.moved(None, status);
-    step.queue.event(EventKind::Queued, 1, id);
+    txn.queue.count_transition(None, status);
+    txn.queue.event(EventKind::Queued, 1, id);
     if status == Status::Delayed {
-        step.record_delay(seq, delay(task.delay()))?;
-        step.queue.wakes.due_at(key);
+        txn.queue.wakes.due_at(key);
     }
     Ok(id.in_queue(&task.queue))
 }

@@ -11,16 +11,16 @@ use super::task_keys;
 use super::workflows;
 use crate::store::sqlite::engine::queue_row::read_counts;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::{
-    Body, HEAD_AND_BODY, Head, LocalId, TURN_MASK, head, head_and_body, status_code,
+    Body, HEAD_AND_BODY, Head, LocalId, SEQUENCE_MASK, head, head_and_body, queue_name, status_code,
 };
 use crate::types::{
     Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp,
 };
 
 /// The columns that only the record of a task needs.
-struct Tail {
+struct RecordColumns {
     finished_at: Timestamp,
     result: Option<Bytes>,
     requeues: u32,
@@ -35,23 +35,23 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> Outcome<Option<Record>> {
         head_and_body!(),
         ", finished_at, result, requeues, earlier, discarded_at FROM tasks WHERE seq = ?1 AND queue = (SELECT id FROM queues WHERE name = ?2)"
     );
-    let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, Tail::read(row)?));
+    let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
     let local = LocalId::of(id);
     let found = view.conn.prepare_cached(sql)?.query_row(params![local.seq, id.queue().as_str()], read);
     match found.optional()? {
-        Some((head, body, tail)) if head.id() == local && !head.is_forgotten(view.now) => {
+        Some((head, body, tail)) if head.id() == local && !head.is_past_retention(view.now) => {
             let attempts = attempts(view, head.seq)?;
             let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
-            let notes = reports::of_task(view, &head)?;
+            let reports = reports::of_task(view, &head)?;
             let waits_for = workflows::waits_for(view, &head)?;
-            let record = record(id.clone(), head, body, tail, attempts, notes);
+            let record = record(id.clone(), head, body, tail, attempts, reports);
             Ok(Some(Record { idempotency_key, unique_key, waits_for, ..record }))
         }
         _ => Ok(None),
     }
 }
 
-impl Tail {
+impl RecordColumns {
     fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         let result = row.get_ref(HEAD_AND_BODY + 1)?.as_blob_or_null()?.map(Bytes::copy_from_slice);
         Ok(Self {
@@ -64,9 +64,9 @@ impl Tail {
     }
 }
 
-fn record(id: TaskId, head: Head, body: Body, tail: Tail, attempts: Vec<Attempt>, notes: Reports) -> Record {
+fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec<Attempt>, reports: Reports) -> Record {
     let due_at = head.due_at();
-    let Tail { requeues, earlier, discarded_at, .. } = tail;
+    let RecordColumns { requeues, earlier, discarded_at, .. } = tail;
     Record {
         requeued: head.was_requeued().then_some(RequeueInfo {
             times: requeues,
@@ -90,9 +90,9 @@ fn record(id: TaskId, head: Head, body: Body, tail: Tail, attempts: Vec<Attempt>
         cancel_requested: head.status == Status::Running && head.cancel_reason.is_some(),
         idempotency_key: None,
         unique_key: None,
-        progress: notes.progress,
-        log: notes.log,
-        checkpoint: notes.checkpoint,
+        progress: reports.progress,
+        log: reports.log,
+        checkpoint: reports.checkpoint,
     }
 }
 
@@ -131,10 +131,12 @@ pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> Outcome<Option
         " FROM tasks WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2 AND key > ?3
           ORDER BY key LIMIT 1"
     ))?;
-    let (mut times, mut after, status) = (Vec::new(), 0, status_code(Status::Queued));
+    let mut times = Vec::new();
+    let mut after = 0;
+    let status = status_code(Status::Queued);
     while let Some(head) = first.query_row(params![queue.as_str(), status, after], Head::read).optional()? {
         times.push(head.ready_at());
-        after = head.key | TURN_MASK;
+        after = head.key | SEQUENCE_MASK;
     }
     Ok(times.into_iter().min())
 }
@@ -158,8 +160,4 @@ pub(super) fn queues(view: &View<'_>) -> Outcome<Vec<QueueName>> {
     let mut names = view.conn.prepare_cached("SELECT name FROM queues ORDER BY name")?;
     let names = names.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
     names.iter().map(|name| queue_name(name)).collect()
-}
-
-pub(super) fn queue_name(name: &str) -> Outcome<QueueName> {
-    QueueName::new(name).map_err(|error| Fault::Data(error.to_string()))
 }

@@ -64,7 +64,7 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> Outcome<ListedTasks> {
         let head = Head::read(row)?;
         examined += 1 + payload(row)?.len() / BYTES_PER_TASK;
         last = Cursor { key: head.place(), seq: head.seq };
-        if head.is_forgotten(view.now) {
+        if head.is_past_retention(view.now) {
             continue;
         }
         let task = summary(view, query, row, head)?;

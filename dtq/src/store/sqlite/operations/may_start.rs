@@ -1,33 +1,40 @@
 //! `may_start`: checks whether tasks that waited after their claim may still start.
 
-use super::settle::find;
-use crate::store::sqlite::engine::transaction::Txn;
+use rusqlite::{OptionalExtension, params};
+
+use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::lease_token::Token;
+use crate::store::sqlite::task_format::{Head, LocalId, head};
 use crate::types::{Delivery, Lease};
+
+/// Selects a task if its queue is neither paused nor limited to zero.
+const TASK: &str = concat!(
+    "SELECT ",
+    head!(),
+    " FROM tasks WHERE seq = ?1
+      AND queue = (SELECT id FROM queues WHERE name = ?2 AND paused_at IS NULL AND concurrency IS NOT 0)"
+);
 
 /// Selects a task whose name or group is held, or whose name has a concurrency limit of zero.
 const STOPPED: &str = "SELECT 1 FROM tasks JOIN limits ON limits.queue = tasks.queue AND limits.name = tasks.name
-    LEFT JOIN turns ON turns.queue = tasks.queue AND turns.name = tasks.name AND turns.grp = tasks.grp
+    LEFT JOIN round_robin AS own ON own.queue = tasks.queue AND own.name = tasks.name AND own.grp = tasks.grp
     WHERE tasks.seq = ?1
-      AND (limits.setting = 0 OR limits.held_until > ?2 OR limits.groups IS NOT NULL AND turns.held_until > ?2)";
+      AND (limits.setting = 0 OR limits.held_until > ?2 OR limits.groups IS NOT NULL AND own.held_until > ?2)";
 
-pub(super) fn run(txn: &mut Txn<'_>, deliveries: &[Delivery]) -> Outcome<Vec<bool>> {
-    deliveries.iter().map(|delivery| may_start(txn, &delivery.lease)).collect()
+pub(super) fn run(view: &View<'_>, deliveries: &[Delivery]) -> Outcome<Vec<bool>> {
+    deliveries.iter().map(|delivery| may_start(view, &delivery.lease)).collect()
 }
 
-fn may_start(txn: &mut Txn<'_>, lease: &Lease) -> Outcome<bool> {
-    let Some(step) = txn.step(lease.task_id.queue())? else {
-        return Ok(false);
-    };
-    if step.queue.paused || step.queue.concurrency == Some(0) {
-        return Ok(false);
-    }
-    let Some((head, token)) = find(&step, lease)? else {
-        return Ok(false);
-    };
-    if !head.held_by(lease, &token) || head.cancel_reason.is_some() || head.expired(step.now) {
+fn may_start(view: &View<'_>, lease: &Lease) -> Outcome<bool> {
+    let Ok(token) = lease.token.parse::<Token>() else { return Ok(false) };
+    let task = params![token.row, lease.task_id.queue().as_str()];
+    let Some(head) = view.conn.prepare_cached(TASK)?.query_row(task, Head::read).optional()? else { return Ok(false) };
+
+    let is_current = head.id() == LocalId::of(&lease.task_id) && head.held_by(lease, &token);
+    if !is_current || head.cancel_reason.is_some() || head.expired(view.now) {
         return Ok(false);
     }
-    let is_stopped = step.prepare(STOPPED)?.exists([head.seq, step.now.as_millis()])?;
+    let is_stopped = view.conn.prepare_cached(STOPPED)?.exists([head.seq, view.now.as_millis()])?;
     Ok(!is_stopped)
 }

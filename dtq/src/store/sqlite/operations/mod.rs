@@ -5,9 +5,9 @@ mod audit;
 mod cancellations;
 mod claim;
 mod cleanup;
-pub(super) mod clock_steps;
+mod clock_steps;
 mod definitions;
-pub(super) mod deliveries;
+mod deliveries;
 pub(super) mod enqueue;
 mod events;
 mod inspect;
@@ -28,7 +28,7 @@ mod series;
 mod settle;
 mod suspects;
 mod task_keys;
-pub(super) mod transitions;
+mod transitions;
 mod wait;
 mod workers;
 mod workflows;
@@ -84,7 +84,8 @@ impl TaskStore for SqliteStore {
     }
 
     async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
-        let (queue, key) = (queue.clone(), key.to_owned());
+        let queue = queue.clone();
+        let key = key.to_owned();
         self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await
     }
 
@@ -93,7 +94,7 @@ impl TaskStore for SqliteStore {
     }
 
     async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
-        self.write_batches("may_start", deliveries, may_start::run).await
+        self.read("may_start", move |view| may_start::run(view, &deliveries)).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
@@ -221,7 +222,8 @@ impl AdminStore for SqliteStore {
     }
 
     async fn act(&self, mut request: ActionRequest) -> Result<Vec<ActionOutcome>> {
-        let (operation, targets) = (request.action.audited_as().as_str(), std::mem::take(&mut request.targets));
+        let operation = request.action.audited_as().as_str();
+        let targets = std::mem::take(&mut request.targets);
         self.write_batches(operation, targets, move |txn, targets| actions::act(txn, &request, targets)).await
     }
 

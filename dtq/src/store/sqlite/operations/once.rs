@@ -5,8 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rusqlite::{OptionalExtension, params};
 
-use super::settle::find;
-use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::millis;
@@ -14,7 +13,7 @@ use crate::store::{BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OnceS
 use crate::types::Status;
 
 /// The stored record of a key.
-struct Known {
+struct OnceRecord {
     holder: Holder,
     result: Option<Bytes>,
 }
@@ -47,23 +46,23 @@ impl Holder {
     }
 
     /// Returns true if the attempt's lease is current.
-    fn is_current(self, step: &Step<'_>) -> Outcome<bool> {
-        let head = step.by_row(self.row)?;
+    fn is_current(self, txn: &QueueTxn<'_>) -> Outcome<bool> {
+        let head = txn.by_row(self.row)?;
         Ok(head.is_some_and(|head| head.status == Status::Running && head.token == self.grant))
     }
 }
 
 /// Begins the work, if no other attempt did.
 pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<OnceState> {
-    let Some((step, attempt)) = requester(txn, request)? else { return Ok(OnceState::Lost) };
-    match known(&step, &request.key)? {
-        Some(Known { result: Some(result), .. }) => return Ok(OnceState::Done(result)),
-        Some(Known { holder, .. }) if !holder.is_same_attempt(attempt) && holder.is_current(&step)? => {
+    let Some((queue_txn, attempt)) = requester(txn, request)? else { return Ok(OnceState::Lost) };
+    match read_record(&queue_txn, &request.key)? {
+        Some(OnceRecord { result: Some(result), .. }) => return Ok(OnceState::Done(result)),
+        Some(OnceRecord { holder, .. }) if !holder.is_same_attempt(attempt) && holder.is_current(&queue_txn)? => {
             return Ok(OnceState::Busy);
         }
         _ => {}
     }
-    write(&step, &request.key, attempt, None, ONCE_IN_PROGRESS_TTL)?;
+    write(&queue_txn, &request.key, attempt, None, ONCE_IN_PROGRESS_TTL)?;
     Ok(OnceState::Begun)
 }
 
@@ -71,18 +70,20 @@ pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<On
 pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> Outcome<bool> {
     let Ok(token) = end.lease.token.parse::<Token>() else { return Ok(false) };
     let attempt = Holder::of(&token, end.run);
-    let Some(step) = txn.step(end.lease.task_id.queue())? else { return Ok(false) };
-    let Some(known) = known(&step, &end.key)?.filter(|known| known.holder == attempt) else { return Ok(false) };
+    let Some(queue_txn) = txn.queue(end.lease.task_id.queue())? else { return Ok(false) };
+    let Some(known) = read_record(&queue_txn, &end.key)?.filter(|known| known.holder == attempt) else {
+        return Ok(false);
+    };
     match &end.done {
         // A repeated call: the reply to the first one was lost.
         done if known.result.is_some() => Ok(done.is_some()),
         None => {
             let sql = "DELETE FROM once WHERE queue = ?1 AND key = ?2";
-            step.prepare(sql)?.execute(params![step.queue.id, end.key])?;
+            queue_txn.prepare(sql)?.execute(params![queue_txn.queue.id, end.key])?;
             Ok(true)
         }
-        Some((result, ttl)) if attempt.is_current(&step)? => {
-            write(&step, &end.key, attempt, Some(result), *ttl)?;
+        Some((result, ttl)) if attempt.is_current(&queue_txn)? => {
+            write(&queue_txn, &end.key, attempt, Some(result), *ttl)?;
             Ok(true)
         }
         Some(_) => Ok(false),
@@ -90,37 +91,37 @@ pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> Outcome<bool> {
 }
 
 /// Returns the attempt of the request if its lease is current.
-fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<Option<(Step<'t>, Holder)>> {
+fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<Option<(QueueTxn<'t>, Holder)>> {
     let lease = &request.lease;
-    let Some(step) = txn.step(lease.task_id.queue())? else { return Ok(None) };
-    let held = find(&step, lease)?.filter(|(head, token)| head.held_by(lease, token));
-    Ok(held.map(|(_, token)| (step, Holder::of(&token, request.run))))
+    let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(None) };
+    let held = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token));
+    Ok(held.map(|(_, token)| (queue_txn, Holder::of(&token, request.run))))
 }
 
-fn known(step: &Step<'_>, key: &str) -> Outcome<Option<Known>> {
+fn read_record(txn: &QueueTxn<'_>, key: &str) -> Outcome<Option<OnceRecord>> {
     let sql = "SELECT holder, result FROM once WHERE queue = ?1 AND key = ?2 AND expires_at > ?3";
-    let params = params![step.queue.id, key, step.now.as_millis()];
+    let params = params![txn.queue.id, key, txn.now.as_millis()];
     let read = |row: &rusqlite::Row<'_>| {
         let result = row.get_ref(1)?.as_blob_or_null()?.map(Bytes::copy_from_slice);
         Ok((row.get::<_, String>(0)?, result))
     };
-    let found = step.prepare(sql)?.query_row(params, read).optional()?;
-    Ok(found.and_then(|(holder, result)| Some(Known { holder: Holder::read(&holder)?, result })))
+    let found = txn.prepare(sql)?.query_row(params, read).optional()?;
+    Ok(found.and_then(|(holder, result)| Some(OnceRecord { holder: Holder::read(&holder)?, result })))
 }
 
-fn write(step: &Step<'_>, key: &str, holder: Holder, result: Option<&Bytes>, ttl: Duration) -> Outcome<()> {
+fn write(txn: &QueueTxn<'_>, key: &str, holder: Holder, result: Option<&Bytes>, ttl: Duration) -> Outcome<()> {
     let sql = "INSERT INTO once (queue, key, holder, result, expires_at) VALUES (?1, ?2, ?3, ?4, ?5)
                ON CONFLICT (queue, key) DO UPDATE SET holder = ?3, result = ?4, expires_at = ?5";
-    let expires_at = step.now.as_millis().saturating_add(millis(ttl));
+    let expires_at = txn.now.as_millis().saturating_add(millis(ttl));
     let result = result.map(AsRef::<[u8]>::as_ref);
-    step.prepare(sql)?.execute(params![step.queue.id, key, holder.write(), result, expires_at])?;
+    txn.prepare(sql)?.execute(params![txn.queue.id, key, holder.write(), result, expires_at])?;
     Ok(())
 }
 
 /// Deletes up to `count` expired records. Returns their number.
-pub(super) fn forget(step: &Step<'_>, count: usize) -> Outcome<usize> {
+pub(super) fn delete_expired(txn: &QueueTxn<'_>, count: usize) -> Outcome<usize> {
     let sql = "DELETE FROM once WHERE seq IN
                (SELECT seq FROM once WHERE queue = ?1 AND expires_at <= ?2 ORDER BY expires_at LIMIT ?3)";
     let count = i64::try_from(count).unwrap_or(i64::MAX);
-    Ok(step.prepare(sql)?.execute(params![step.queue.id, step.now.as_millis(), count])?)
+    Ok(txn.prepare(sql)?.execute(params![txn.queue.id, txn.now.as_millis(), count])?)
 }

@@ -7,7 +7,7 @@ use crate::store::sqlite::options::Synchronous;
 use crate::store::sqlite::schema;
 use crate::store::{Result, StoreInfo, StoreWarning};
 
-const MAY_LOSE: &str = "synchronous is NORMAL: a power loss or a crash of the machine can take the last acknowledged \
+const DURABILITY_WARNING: &str = "synchronous is NORMAL: a power loss or a crash of the machine can take the last acknowledged \
                         writes; choose Synchronous::Full to keep them";
 
 impl SqliteStore {
@@ -17,7 +17,7 @@ impl SqliteStore {
         self.read("probe", |view| schema::check(view.conn)).await?;
         let file = self.inner.reader.is_some();
         let risky = file && self.inner.options.synchronous == Synchronous::Normal;
-        Ok(risky.then(|| StoreWarning::new(MAY_LOSE)).into_iter().collect())
+        Ok(risky.then(|| StoreWarning::new(DURABILITY_WARNING)).into_iter().collect())
     }
 
     /// Returns SQLite's version, the store's time and the settings of the file.

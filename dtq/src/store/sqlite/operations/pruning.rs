@@ -7,16 +7,15 @@ use std::time::Duration;
 use fnv::FnvHasher;
 use rusqlite::{OptionalExtension, Row, params};
 
-use super::deliveries::limit;
-use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::task_format::{Keyed, StoredReports, status_code};
+use crate::store::sqlite::task_format::{Head, Keyed, TaskFlags, sql_limit, status_code};
 use crate::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
 use crate::types::{AuditAction, Status};
 
 /// The number of tasks and of bytes after which a call stops.
 const MAX_TASKS: usize = 1024;
-const MOST_BYTES: u64 = 4 << 20;
+const MAX_BYTES: u64 = 4 << 20;
 
 /// The start of a payload that was pruned.
 const PRUNED: &str = "\"pruned:";
@@ -26,11 +25,16 @@ const PRUNED: &str = "\"pruned:";
 macro_rules! select_prunable {
     ($rest:literal) => {
         concat!(
-            "SELECT seq, key, keyed, noted, length(payload), ifnull(length(result), 0) FROM tasks
+            "SELECT seq, key, keyed, flags, length(payload), ifnull(length(result), 0) FROM tasks
              WHERE status = ?1 AND requeues = 0 AND (keyed = 0 OR length(payload) > ?2) AND ",
             $rest
         )
     };
+}
+
+/// Returns the bytes that pruning a record frees, from the lengths of its payload and its result.
+fn freed_bytes(keyed: Keyed, payload: u64, result: u64) -> u64 {
+    if keyed == Keyed::No { payload + result + RECORD_OVERHEAD } else { payload }
 }
 
 struct Prunable {
@@ -38,27 +42,27 @@ struct Prunable {
     /// The end of its retention.
     key: i64,
     keyed: Keyed,
-    noted: StoredReports,
+    flags: TaskFlags,
     /// The bytes that pruning it frees.
     size: u64,
 }
 
 impl Prunable {
     fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
-        let (keyed, payload, result) = (Keyed::read(row.get(2)?), row.get::<_, u32>(4)?, row.get::<_, u32>(5)?);
-        let size = u64::from(payload) + if keyed == Keyed::No { u64::from(result) + RECORD_OVERHEAD } else { 0 };
-        Ok(Self { seq: row.get(0)?, key: row.get(1)?, keyed, noted: StoredReports::read(row.get(3)?), size })
+        let keyed = Keyed::read(row.get(2)?);
+        let size = freed_bytes(keyed, row.get::<_, u32>(4)?.into(), row.get::<_, u32>(5)?.into());
+        Ok(Self { seq: row.get(0)?, key: row.get(1)?, keyed, flags: TaskFlags::read(row.get(3)?), size })
     }
 
     /// Deletes the record. If the task has a key, deletes only its payload.
-    fn prune(&self, step: &mut Step<'_>) -> Outcome<()> {
-        step.queue.set_retained(step.queue.retained().saturating_sub(self.size));
+    fn prune(&self, txn: &mut QueueTxn<'_>) -> Outcome<()> {
+        txn.queue.set_retained(txn.queue.retained().saturating_sub(self.size));
         if self.keyed == Keyed::No {
-            return step.delete(self.seq, true, self.keyed, self.noted);
+            return txn.delete(self.seq, true, self.keyed, self.flags);
         }
         let payload: Vec<u8> =
-            step.prepare("SELECT payload FROM tasks WHERE seq = ?1")?.query_row([self.seq], |row| row.get(0))?;
-        step.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?
+            txn.prepare("SELECT payload FROM tasks WHERE seq = ?1")?.query_row([self.seq], |row| row.get(0))?;
+        txn.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?
             .execute(params![self.seq, pruned_payload(&payload)])?;
         Ok(())
     }
@@ -72,54 +76,57 @@ pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> Outcome<PruneReport> {
-    let Some(mut step) = txn.step(&request.queue)? else { return Ok(PruneReport::default()) };
-    let before = step.queue.retained();
+    let Some(mut queue_txn) = txn.queue(&request.queue)? else { return Ok(PruneReport::default()) };
+    let before = queue_txn.queue.retained();
     if before <= request.keep {
         return Ok(PruneReport { kept_bytes: before, ..PruneReport::default() });
     }
 
     let mut tasks = 0;
-    for record in next_records(&step, request.min_age, MAX_TASKS)? {
-        if step.queue.retained() <= request.keep || before - step.queue.retained() >= MOST_BYTES {
+    for record in next_records(&queue_txn, request.min_age, MAX_TASKS)? {
+        if queue_txn.queue.retained() <= request.keep || before - queue_txn.queue.retained() >= MAX_BYTES {
             break;
         }
-        record.prune(&mut step)?;
-        tasks += usize::from(record.key > step.now.as_millis());
+        record.prune(&mut queue_txn)?;
+        tasks += usize::from(record.key > queue_txn.now.as_millis());
     }
 
-    match next_records(&step, Duration::ZERO, 1)?.first() {
-        Some(first) => step.queue.set_prune_from(first.key),
+    match next_records(&queue_txn, Duration::ZERO, 1)?.first() {
+        Some(first) => queue_txn.queue.set_prune_from(first.key),
         // This also corrects the size if another program has deleted records.
-        None => step.queue.set_retained(0),
+        None => queue_txn.queue.set_retained(0),
     }
 
     if let Some(by) = request.by.as_ref().filter(|_| tasks > 0) {
-        step.audit(AuditAction::Prune, &request.description(), tasks, by)?;
+        queue_txn.audit(AuditAction::Prune, &request.description(), tasks, by)?;
     }
-    let kept = step.queue.retained();
+    let kept = queue_txn.queue.retained();
     Ok(PruneReport { tasks: tasks as u64, freed_bytes: before - kept, kept_bytes: kept })
 }
 
 /// Returns up to `count` records that are at least `min_age` old, starting with those that expire soonest.
-fn next_records(step: &Step<'_>, min_age: Duration, count: usize) -> Outcome<Vec<Prunable>> {
+fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> Outcome<Vec<Prunable>> {
     let sql = select_prunable!(
         "queue = ?3 AND key >= ?4 AND NOT (finished_at > ?5 AND finished_at <= ?6) ORDER BY key LIMIT ?7"
     );
-    let (queue, from) = (step.queue.id, step.queue.prune_from());
-    let (new_after, now) = (step.now.minus(min_age).as_millis(), step.now.as_millis());
-    let params = params![status_code(Status::Succeeded), SMALL_PAYLOAD, queue, from, new_after, now, limit(count)];
-    Ok(step.prepare(sql)?.query_map(params, Prunable::read)?.collect::<rusqlite::Result<_>>()?)
+    let queue = txn.queue.id;
+    let from = txn.queue.prune_from();
+    let new_after = txn.now.minus(min_age).as_millis();
+    let now = txn.now.as_millis();
+    let params = params![status_code(Status::Succeeded), SMALL_PAYLOAD, queue, from, new_after, now, sql_limit(count)];
+    Ok(txn.prepare(sql)?.query_map(params, Prunable::read)?.collect::<rusqlite::Result<_>>()?)
 }
 
-impl Step<'_> {
-    /// Counts the record of a task that has just succeeded, if it may be pruned. `key` is the end of its retention.
-    pub(super) fn count_record(&mut self, seq: i64, key: i64) -> Outcome<()> {
-        let size = self.prunable_size(seq)?;
-        if size > 0 {
-            self.queue.set_retained(self.queue.retained() + size);
-            self.queue.set_prune_from(self.queue.prune_from().min(key));
+impl QueueTxn<'_> {
+    /// Counts the record of a task that has just succeeded, if `select_prunable!` would select it. `key` is the end of its
+    /// retention.
+    pub(super) fn count_record(&mut self, head: &Head, payload_len: usize, result_len: usize, key: i64) {
+        let payload_len = payload_len as u64;
+        if head.was_requeued() || head.keyed != Keyed::No && payload_len <= u64::from(SMALL_PAYLOAD) {
+            return;
         }
-        Ok(())
+        self.queue.set_retained(self.queue.retained() + freed_bytes(head.keyed, payload_len, result_len as u64));
+        self.queue.set_prune_from(self.queue.prune_from().min(key));
     }
 
     /// Stops counting the record of a succeeded task that is about to be deleted or requeued.

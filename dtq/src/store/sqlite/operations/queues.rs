@@ -1,12 +1,13 @@
 //! `pause`, `set_limits`, `declare_limits`, `limits`: pauses and limits queues.
 
-use rusqlite::{OptionalExtension, ToSql, params};
+use rusqlite::{OptionalExtension, params};
 
 use super::inspect::stats;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{Fault, Outcome};
-use crate::store::sqlite::limits::{limit_of, rate_at, read_groups, read_rate, running, set_by_hand};
+use crate::store::sqlite::limit_format::{effective_limit, manual_limit, rate_at, read_groups, read_rate};
+use crate::store::sqlite::limits::permits::Permits;
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
 use crate::types::{
     AuditAction, By, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup,
@@ -14,55 +15,61 @@ use crate::types::{
 
 /// Pauses or resumes a queue. Returns false if it is already in that state.
 pub(super) fn pause(txn: &mut Txn<'_>, request: &PauseRequest) -> Outcome<bool> {
-    let mut step = txn.step_or_new(&request.queue)?;
-    let was_held = !request.pause && (step.release_held()? | step.release_held_groups()?);
-    if step.queue.paused == request.pause && !was_held {
+    let mut queue_txn = txn.queue_or_create(&request.queue)?;
+    let was_held = !request.pause && (queue_txn.release_held_names()? | queue_txn.release_held_groups()?);
+    if queue_txn.queue.paused == request.pause && !was_held {
         return Ok(false);
     }
-    let (since, by) = (request.pause.then_some(step.now.as_millis()), &request.by);
+    let since = request.pause.then_some(queue_txn.now.as_millis());
+    let by = &request.by;
     let (actor, reason) = if request.pause { (by.actor.as_str(), by.reason.as_str()) } else { ("", "") };
-    let sql = "UPDATE queues SET paused_at = ?2, paused_by = ?3, paused_why = ?4 WHERE id = ?1";
-    step.prepare(sql)?.execute(params![step.queue.id, since, actor, reason])?;
-    step.queue.paused = request.pause;
+    let sql = "UPDATE queues SET paused_at = ?2, paused_by = ?3, paused_reason = ?4 WHERE id = ?1";
+    queue_txn.prepare(sql)?.execute(params![queue_txn.queue.id, since, actor, reason])?;
+    queue_txn.queue.paused = request.pause;
     let action = if request.pause { AuditAction::Pause } else { AuditAction::Resume };
-    step.audit(action, request.queue.as_str(), 0, by)?;
+    queue_txn.audit(action, request.queue.as_str(), 0, by)?;
     if !request.pause {
-        step.queue.wakes.all();
+        queue_txn.queue.wakes.all();
     }
     Ok(true)
 }
 
 /// Changes limits by hand.
 pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> Outcome<()> {
-    let mut step = txn.step_or_new(&request.queue)?;
+    let mut queue_txn = txn.queue_or_create(&request.queue)?;
     let changes = &request.changes;
     let mut changed = false;
-    if let Some(depth) = changes.depth.map(Limit::bound).filter(|depth| *depth != step.queue.max_depth) {
-        step.prepare("UPDATE queues SET max_depth = ?2 WHERE id = ?1")?.execute(params![step.queue.id, depth])?;
-        step.queue.max_depth = depth;
+    if let Some(depth) = changes.depth.map(Limit::bound).filter(|depth| *depth != queue_txn.queue.max_depth) {
+        queue_txn
+            .prepare("UPDATE queues SET max_depth = ?2 WHERE id = ?1")?
+            .execute(params![queue_txn.queue.id, depth])?;
+        queue_txn.queue.max_depth = depth;
         changed = true;
     }
-    if let Some(most) = changes.concurrency.map(Limit::bound).filter(|most| *most != step.queue.concurrency) {
-        step.prepare("UPDATE queues SET concurrency = ?2 WHERE id = ?1")?.execute(params![step.queue.id, most])?;
-        step.queue.concurrency = most;
+    if let Some(limit) = changes.concurrency.map(Limit::bound).filter(|limit| *limit != queue_txn.queue.concurrency) {
+        queue_txn
+            .prepare("UPDATE queues SET concurrency = ?2 WHERE id = ?1")?
+            .execute(params![queue_txn.queue.id, limit])?;
+        queue_txn.queue.concurrency = limit;
         changed = true;
     }
-    if let Some(rate) = changes.rate.map(Limit::bound).filter(|rate| *rate != step.queue.rate) {
-        step.prepare("UPDATE queues SET rate = ?2 WHERE id = ?1")?
-            .execute(params![step.queue.id, rate.map(Rate::write)])?;
-        step.queue.rate = rate;
+    if let Some(rate) = changes.rate.map(Limit::bound).filter(|rate| *rate != queue_txn.queue.rate) {
+        queue_txn
+            .prepare("UPDATE queues SET rate = ?2 WHERE id = ?1")?
+            .execute(params![queue_txn.queue.id, rate.map(Rate::write)])?;
+        queue_txn.queue.rate = rate;
         changed = true;
     }
     for (name, limit) in &changes.tasks {
         let setting = limit.map(|limit| limit.bound().map_or(-1, i64::from));
-        changed |= change(&step, name, "setting", &setting)?;
+        changed |= queue_txn.set_limit(name, "setting", &setting)?;
     }
     for (name, rate) in &changes.rates {
         let rate = rate.map(|rate| rate.bound().map_or_else(|| "-1".to_owned(), Rate::write));
-        changed |= change(&step, name, "rate", &rate)?;
+        changed |= queue_txn.set_limit(name, "rate", &rate)?;
     }
     if changed {
-        conclude(&mut step, Some((&changes.to_string(), &request.by)))?;
+        finish_change(&mut queue_txn, Some((&changes.to_string(), &request.by)))?;
     }
     Ok(())
 }
@@ -71,69 +78,53 @@ pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> Outcome<()> {
 pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> Outcome<()> {
     // A declaration without limits does not create the queue.
     let limited = declaration.tasks.iter().any(|(_, limits)| *limits != DeclaredLimits::default());
-    if !limited && txn.step(&declaration.queue)?.is_none() {
+    if !limited && txn.queue(&declaration.queue)?.is_none() {
         return Ok(());
     }
-    let mut step = txn.step_or_new(&declaration.queue)?;
+    let mut queue_txn = txn.queue_or_create(&declaration.queue)?;
     let mut changed = false;
     for (name, DeclaredLimits { concurrency, rate, groups }) in &declaration.tasks {
         let groups_changed = match groups {
             Some(groups) => {
-                let is_new = change(&step, name, "groups", &groups.write())?;
+                let is_new = queue_txn.set_limit(name, "groups", &groups.write())?;
                 if is_new {
-                    step.move_to_groups(name)?;
+                    queue_txn.move_to_groups(name)?;
                 }
                 is_new
             }
-            None => step.end_group_limits(name)?,
+            None => queue_txn.end_group_limits(name)?,
         };
         if groups_changed {
-            step.update_group_starts(name)?;
+            queue_txn.update_group_starts(name)?;
         }
         changed |= groups_changed;
-        changed |= change(&step, name, "declared", concurrency)?;
-        changed |= change(&step, name, "declared_rate", &rate.map(Rate::write))?;
+        changed |= queue_txn.set_limit(name, "declared", concurrency)?;
+        changed |= queue_txn.set_limit(name, "declared_rate", &rate.map(Rate::write))?;
     }
-    if changed { conclude(&mut step, None) } else { Ok(()) }
+    if changed { finish_change(&mut queue_txn, None) } else { Ok(()) }
 }
 
-/// Sets a column of a task name's limits. Returns false if the value is unchanged.
-fn change(step: &Step<'_>, name: &str, column: &str, value: &impl ToSql) -> Outcome<bool> {
-    let sql = format!(
-        "INSERT INTO limits (queue, name, {column}) SELECT ?1, ?2, ?3
-         WHERE ?3 IS NOT (SELECT {column} FROM limits WHERE queue = ?1 AND name = ?2)
-         ON CONFLICT (queue, name) DO UPDATE SET {column} = excluded.{column}"
-    );
-    Ok(step.prepare(&sql)?.execute(params![step.queue.id, name, value])? > 0)
-}
-
-fn conclude(step: &mut Step<'_>, audit: Option<(&str, &By)>) -> Outcome<()> {
-    let id = step.queue.id;
-    let now = step.now.as_millis();
-    step.delete_unused_limits()?;
-    let sql = "UPDATE queues SET by_name =
-                   EXISTS (SELECT 1 FROM limits WHERE queue = ?1
-                           AND (coalesce(setting, declared, -1) >= 0 OR coalesce(rate, declared_rate, '-1') <> '-1'
-                                OR held_until > ?2 OR groups IS NOT NULL))
-                   OR EXISTS (SELECT 1 FROM parked WHERE queue = ?1)
-               WHERE id = ?1 RETURNING by_name";
-    step.queue.by_name = step.prepare(sql)?.query_row([id, now], |row| row.get(0))?;
+fn finish_change(txn: &mut QueueTxn<'_>, audit: Option<(&str, &By)>) -> Outcome<()> {
+    txn.update_by_name()?;
     // Skipped tasks may start under the new limits.
-    step.queue.wakes.all();
+    txn.queue.wakes.all();
     match audit {
-        Some((words, by)) => step.audit(AuditAction::SetLimits, words, 0, by),
+        Some((target, by)) => txn.audit(AuditAction::SetLimits, target, 0, by),
         None => Ok(()),
     }
 }
 
 /// Returns the limits of a queue and whether it is paused.
 pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> Outcome<QueueLimits> {
-    let sql = "SELECT id, paused_at, paused_by, paused_why, max_depth, concurrency, rate FROM queues WHERE name = ?1";
+    let sql =
+        "SELECT id, paused_at, paused_by, paused_reason, max_depth, concurrency, rate FROM queues WHERE name = ?1";
     let read = |row: &rusqlite::Row<'_>| {
         let by = By { actor: row.get(2)?, reason: row.get(3)? };
         let since = row.get::<_, Option<i64>>(1)?.map(Timestamp::from_millis);
         let paused = since.map(|since| PauseInfo { since, by });
-        let (max_depth, concurrency, rate) = (row.get(4)?, row.get(5)?, rate_at(row, 6)?);
+        let max_depth = row.get(4)?;
+        let concurrency = row.get(5)?;
+        let rate = rate_at(row, 6)?;
         let limits = QueueLimits { paused, max_depth, concurrency, rate, ..QueueLimits::default() };
         Ok((row.get(0)?, limits))
     };
@@ -151,20 +142,23 @@ fn tasks(view: &View<'_>, queue: i64) -> Outcome<Vec<TaskLimit>> {
                       (SELECT count(*) FROM parked WHERE queue = limits.queue AND lane = limits.name), held_until,
                       groups
                FROM limits WHERE queue = ?1 ORDER BY name";
-    let (running, _) = running(view.conn, queue)?;
+    let permits = Permits::count(view.conn, queue)?;
     let mut read = view.conn.prepare_cached(sql)?;
     let mut rows = read.query([queue])?;
     let mut tasks = Vec::new();
     while let Some(row) = rows.next()? {
-        let (task, declared, setting): (String, _, _) = (row.get(0)?, row.get(1)?, row.get(2)?);
+        let task: String = row.get(0)?;
+        let declared = row.get(1)?;
+        let setting = row.get(2)?;
+
         // Running tasks are only counted for names with a limit.
-        let limited = limit_of(declared, setting).is_some();
-        let running = running.get(&task).copied().filter(|_| limited).unwrap_or(0);
+        let limited = effective_limit(declared, setting).is_some();
+        let running = if limited { permits.in_use(&task) } else { 0 };
         let held_back = u64::try_from(row.get::<_, i64>(5)?).unwrap_or(0);
         let rate = |column| Ok::<_, Fault>(row.get::<_, Option<String>>(column)?);
         let set_rate = rate(4)?.map(|text| read_rate(&text).map_or(Limit::Unlimited, Limit::AtMost));
         let declared_rate = rate(3)?.as_deref().and_then(read_rate);
-        let set = set_by_hand(setting);
+        let set = manual_limit(setting);
         let held_until = Some(Timestamp::from_millis(row.get(6)?)).filter(|time| *time > view.now);
         let groups = row.get::<_, Option<String>>(7)?.as_deref().and_then(read_groups);
         let (waiting_groups, busiest_groups) =
@@ -193,7 +187,7 @@ fn tasks(view: &View<'_>, queue: i64) -> Outcome<Vec<TaskLimit>> {
 
 /// Returns the number of groups with waiting tasks, and those of them with the most.
 fn waiting_groups(view: &View<'_>, queue: i64, name: &str) -> Outcome<(u64, Vec<WaitingGroup>)> {
-    let waiting = "FROM turns WHERE queue = ?1 AND name = ?2 AND parked > 0";
+    let waiting = "FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0";
     let count: i64 = view
         .conn
         .prepare_cached(&format!("SELECT count(*) {waiting}"))?

@@ -5,18 +5,18 @@ use std::collections::HashSet;
 use rusqlite::params;
 
 use super::deliveries::{Deliveries, tasks};
-use crate::store::sqlite::engine::transaction::Step;
+use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::{Body, Head, head_and_body, status_code};
 use crate::types::Status;
 
 /// Redelivers tasks that the worker owns in the store and does not list in its claim, up to its free slots.
-pub(super) fn run(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> Outcome<()> {
+pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outcome<()> {
     let Some(holding) = &claimed.claim.holding else { return Ok(()) };
     let tokens = holding.iter().filter_map(|lease| lease.token.parse::<Token>().ok());
     let known: HashSet<_> = tokens.map(|token| (token.row, token.grant)).collect();
-    for (head, body) in of_worker(step, claimed)? {
+    for (head, body) in of_worker(txn, claimed)? {
         if known.contains(&(head.seq, head.token)) {
             continue;
         }
@@ -24,20 +24,20 @@ pub(super) fn run(step: &mut Step<'_>, claimed: &mut Deliveries<'_>) -> Outcome<
             claimed.more = true;
             break;
         }
-        claimed.grant(step, &head, body)?;
+        claimed.grant(txn, &head, body)?;
     }
     Ok(())
 }
 
 /// Returns all tasks that the worker owns in this queue. This reads all running tasks of the queue, so workers ask for
 /// it only after a lost reply.
-fn of_worker(step: &Step<'_>, claimed: &Deliveries<'_>) -> Outcome<Vec<(Head, Body)>> {
+fn of_worker(txn: &QueueTxn<'_>, claimed: &Deliveries<'_>) -> Outcome<Vec<(Head, Body)>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
         " FROM tasks WHERE queue = ?1 AND status = ?2
           AND worker = (SELECT seq FROM workers WHERE id = ?3) ORDER BY key"
     );
-    let params = params![step.queue.id, status_code(Status::Running), claimed.claim.worker.as_str()];
-    tasks(step, sql, params)
+    let params = params![txn.queue.id, status_code(Status::Running), claimed.claim.worker.as_str()];
+    tasks(txn, sql, params)
 }

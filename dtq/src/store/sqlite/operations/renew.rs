@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use rusqlite::params;
 
-use super::settle::find;
 use crate::store::RenewOutcome;
 use crate::store::sqlite::engine::transaction::Txn;
 use crate::store::sqlite::errors::Outcome;
@@ -22,15 +21,16 @@ pub(super) fn run(
 }
 
 fn renew(txn: &mut Txn<'_>, worker: &WorkerId, lease: &Lease, duration: Duration) -> Outcome<RenewOutcome> {
-    let Some(step) = txn.step(lease.task_id.queue())? else {
+    let Some(queue_txn) = txn.queue(lease.task_id.queue())? else {
         return Ok(RenewOutcome::Lost);
     };
-    let held = find(&step, lease)?.filter(|(head, token)| head.held_by(lease, token) && token.belongs_to(worker));
+    let held =
+        queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token) && token.belongs_to(worker));
     let Some((head, _)) = held else {
         return Ok(RenewOutcome::Lost);
     };
-    let until = step.now.as_millis().saturating_add(millis(duration));
-    step.prepare("UPDATE tasks SET key = ?2, wait_ms = ?3 WHERE seq = ?1")?.execute(params![
+    let until = queue_txn.now.as_millis().saturating_add(millis(duration));
+    queue_txn.prepare("UPDATE tasks SET key = ?2, wait_ms = ?3 WHERE seq = ?1")?.execute(params![
         head.seq,
         until,
         millis(duration)

@@ -3,12 +3,11 @@
 use bytes::Bytes;
 use rusqlite::{OptionalExtension, params};
 
-use super::settle::find;
 use crate::store::Report;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::task_format::{Head, StoredReports};
+use crate::store::sqlite::task_format::{Head, TaskFlags};
 use crate::types::{Fraction, LogLine, Progress, Timestamp};
 
 /// The reported data in the record of a task.
@@ -26,66 +25,66 @@ pub(super) fn run(txn: &mut Txn<'_>, reports: &[Report]) -> Outcome<Vec<bool>> {
 
 fn keep(txn: &mut Txn<'_>, report: &Report) -> Outcome<bool> {
     let lease = &report.lease;
-    let Some(step) = txn.step(lease.task_id.queue())? else { return Ok(false) };
-    let Some((head, token)) = find(&step, lease)?.filter(|(head, token)| head.held_by(lease, token)) else {
+    let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(false) };
+    let Some((head, token)) = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token)) else {
         return Ok(false);
     };
-    let noted = head.noted.with(report);
-    if noted != head.noted {
-        let sql = "UPDATE tasks SET noted = ?2 WHERE seq = ?1";
-        step.prepare(sql)?.execute([head.seq, noted.0])?;
-        step.prepare("INSERT OR IGNORE INTO notes (task) VALUES (?1)")?.execute([head.seq])?;
+    let flags = head.flags.with(report);
+    if flags != head.flags {
+        let sql = "UPDATE tasks SET flags = ?2 WHERE seq = ?1";
+        queue_txn.prepare(sql)?.execute([head.seq, flags.0])?;
+        queue_txn.prepare("INSERT OR IGNORE INTO reports (task) VALUES (?1)")?.execute([head.seq])?;
     }
     if let Some((done, message)) = &report.progress {
-        let sql = "UPDATE notes SET done = ?2, message = ?3, attempt = ?4, at = ?5 WHERE task = ?1";
-        let at = step.now.as_millis();
-        step.prepare(sql)?.execute(params![head.seq, done.millionths(), message, head.attempt, at])?;
+        let sql = "UPDATE reports SET done = ?2, message = ?3, attempt = ?4, at = ?5 WHERE task = ?1";
+        let at = queue_txn.now.as_millis();
+        queue_txn.prepare(sql)?.execute(params![head.seq, done.millionths(), message, head.attempt, at])?;
     }
     if let Some(checkpoint) = &report.checkpoint {
-        let sql = "UPDATE notes SET checkpoint = ?2 WHERE task = ?1";
-        step.prepare(sql)?.execute(params![head.seq, &checkpoint[..]])?;
+        let sql = "UPDATE reports SET checkpoint = ?2 WHERE task = ?1";
+        queue_txn.prepare(sql)?.execute(params![head.seq, &checkpoint[..]])?;
     }
     if !report.lines.is_empty() {
-        write_lines(&step, &head, token.grant, report)?;
+        write_lines(&queue_txn, &head, token.grant, report)?;
     }
     Ok(true)
 }
 
-fn write_lines(step: &Step<'_>, head: &Head, grant: i64, report: &Report) -> Outcome<()> {
-    let known = "SELECT lines FROM notes WHERE task = ?1 AND lines_of = ?2";
-    let known: Option<i64> = step.prepare(known)?.query_row([head.seq, grant], |row| row.get(0)).optional()?;
+fn write_lines(txn: &QueueTxn<'_>, head: &Head, grant: i64, report: &Report) -> Outcome<()> {
+    let known = "SELECT lines FROM reports WHERE task = ?1 AND lines_of = ?2";
+    let known: Option<i64> = txn.prepare(known)?.query_row([head.seq, grant], |row| row.get(0)).optional()?;
     let first = i64::try_from(report.first_line).unwrap_or(i64::MAX);
     // The number of lines that an earlier copy of this call wrote.
     let written = usize::try_from(known.unwrap_or(0).saturating_sub(first)).unwrap_or(0);
     let last = "SELECT coalesce(max(n), 0) FROM log WHERE task = ?1";
-    let mut n: i64 = step.prepare(last)?.query_row([head.seq], |row| row.get(0))?;
-    let mut insert = step.prepare("INSERT INTO log (task, n, at, attempt, text) VALUES (?1, ?2, ?3, ?4, ?5)")?;
+    let mut n: i64 = txn.prepare(last)?.query_row([head.seq], |row| row.get(0))?;
+    let mut insert = txn.prepare("INSERT INTO log (task, n, at, attempt, text) VALUES (?1, ?2, ?3, ?4, ?5)")?;
     for text in report.lines.iter().skip(written) {
         n += 1;
-        insert.execute(params![head.seq, n, step.now.as_millis(), head.attempt, text])?;
+        insert.execute(params![head.seq, n, txn.now.as_millis(), head.attempt, text])?;
     }
     let kept = i64::try_from(LogLine::MAX_KEPT).unwrap_or(i64::MAX);
     if n > kept {
-        step.prepare("DELETE FROM log WHERE task = ?1 AND n <= ?2")?.execute([head.seq, n - kept])?;
+        txn.prepare("DELETE FROM log WHERE task = ?1 AND n <= ?2")?.execute([head.seq, n - kept])?;
     }
     let end = first.saturating_add(i64::try_from(report.lines.len()).unwrap_or(i64::MAX)).max(known.unwrap_or(0));
-    let sql = "UPDATE notes SET lines_of = ?2, lines = ?3 WHERE task = ?1";
-    step.prepare(sql)?.execute([head.seq, grant, end])?;
+    let sql = "UPDATE reports SET lines_of = ?2, lines = ?3 WHERE task = ?1";
+    txn.prepare(sql)?.execute([head.seq, grant, end])?;
     Ok(())
 }
 
-impl Step<'_> {
+impl QueueTxn<'_> {
     /// Deletes the reported data of a task.
-    pub(super) fn forget_notes(&self, seq: i64, noted: StoredReports) -> Outcome<()> {
-        if noted.has_notes() {
-            self.prepare("DELETE FROM notes WHERE task = ?1")?.execute([seq])?;
+    pub(super) fn delete_reports(&self, seq: i64, flags: TaskFlags) -> Outcome<()> {
+        if flags.has_reports() {
+            self.prepare("DELETE FROM reports WHERE task = ?1")?.execute([seq])?;
         }
-        if noted.has_log() {
+        if flags.has_log() {
             self.prepare("DELETE FROM log WHERE task = ?1")?.execute([seq])?;
         }
-        if noted.is_workflow() {
+        if flags.is_workflow() {
             for sql in [
-                "DELETE FROM flows WHERE task = ?1",
+                "DELETE FROM workflows WHERE task = ?1",
                 "DELETE FROM entries WHERE task = ?1",
                 "DELETE FROM messages WHERE task = ?1",
             ] {
@@ -98,9 +97,9 @@ impl Step<'_> {
 
 /// Returns the reported data of a task.
 pub(super) fn of_task(view: &View<'_>, head: &Head) -> Outcome<Reports> {
-    let mut notes = Reports::default();
-    if head.noted.has_notes() {
-        let sql = "SELECT done, message, attempt, at, checkpoint FROM notes WHERE task = ?1";
+    let mut reports = Reports::default();
+    if head.flags.has_reports() {
+        let sql = "SELECT done, message, attempt, at, checkpoint FROM reports WHERE task = ?1";
         let read = |row: &rusqlite::Row<'_>| {
             let progress = match row.get::<_, Option<u32>>(0)? {
                 None => None,
@@ -114,15 +113,15 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> Outcome<Reports> {
             Ok((progress, row.get_ref(4)?.as_blob_or_null()?.map(Bytes::copy_from_slice)))
         };
         let found = view.conn.prepare_cached(sql)?.query_row([head.seq], read).optional()?;
-        (notes.progress, notes.checkpoint) = found.unwrap_or_default();
+        (reports.progress, reports.checkpoint) = found.unwrap_or_default();
     }
-    if head.noted.has_log() {
+    if head.flags.has_log() {
         let sql = "SELECT at, attempt, text FROM log WHERE task = ?1 ORDER BY n";
         let read = |row: &rusqlite::Row<'_>| {
             Ok(LogLine { at: Timestamp::from_millis(row.get(0)?), attempt: row.get(1)?, text: row.get(2)? })
         };
         let mut lines = view.conn.prepare_cached(sql)?;
-        notes.log = lines.query_map([head.seq], read)?.collect::<rusqlite::Result<_>>()?;
+        reports.log = lines.query_map([head.seq], read)?.collect::<rusqlite::Result<_>>()?;
     }
-    Ok(notes)
+    Ok(reports)
 }

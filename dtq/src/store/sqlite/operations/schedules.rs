@@ -4,15 +4,15 @@ use bytes::Bytes;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::engine::transaction::Step;
+use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::{Fault, Outcome};
 use crate::store::{Schedules, schedule_text};
 use crate::types::{QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
 
 /// The columns that [`StoredSchedule::read`] reads.
 const COLUMNS: &str =
-    "seq, name, spec, payload, in_code, revision, paused, left_at, stamp, declared_until, since, next_at,
-    look_at, last_at, last_task, enqueued, skipped";
+    "seq, name, spec, payload, in_code, revision, paused, undeclared_at, stamp, declared_until, since, next_at,
+    check_at, last_at, last_task, enqueued, skipped";
 
 /// The row of a schedule. Instants are milliseconds.
 #[derive(Debug, Clone)]
@@ -25,12 +25,12 @@ pub(super) struct StoredSchedule {
     pub(super) in_code: bool,
     pub(super) revision: i64,
     pub(super) paused: bool,
-    pub(super) left_at: Option<i64>,
+    pub(super) undeclared_at: Option<i64>,
     pub(super) stamp: i64,
     pub(super) declared_until: i64,
     pub(super) since: i64,
     pub(super) next_at: Option<i64>,
-    pub(super) look_at: Option<i64>,
+    pub(super) check_at: Option<i64>,
     pub(super) last_at: Option<i64>,
     pub(super) last_task: Option<TaskId>,
     pub(super) enqueued: i64,
@@ -49,12 +49,12 @@ impl StoredSchedule {
             in_code: false,
             revision: now.as_millis(),
             paused: false,
-            left_at: None,
+            undeclared_at: None,
             stamp: 0,
             declared_until: 0,
             since: 0,
             next_at: None,
-            look_at: None,
+            check_at: None,
             last_at: None,
             last_task: None,
             enqueued: 0,
@@ -72,12 +72,12 @@ impl StoredSchedule {
             in_code: row.get(4)?,
             revision: row.get(5)?,
             paused: row.get(6)?,
-            left_at: row.get(7)?,
+            undeclared_at: row.get(7)?,
             stamp: row.get(8)?,
             declared_until: row.get(9)?,
             since: row.get(10)?,
             next_at: row.get(11)?,
-            look_at: row.get(12)?,
+            check_at: row.get(12)?,
             last_at: row.get(13)?,
             last_task: last_task.and_then(|id| id.parse().ok()),
             enqueued: row.get(15)?,
@@ -95,7 +95,7 @@ impl StoredSchedule {
         self.revision += 1;
         self.since = now.as_millis();
         self.next_at = None;
-        self.look_at = (!self.paused).then_some(self.since);
+        self.check_at = (!self.paused).then_some(self.since);
     }
 
     /// Returns the schedule, or an error if this version does not support its stored form.
@@ -109,7 +109,7 @@ impl StoredSchedule {
             origin: if self.in_code { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
             revision: number(self.revision),
             paused: self.paused,
-            declared: !self.in_code || (self.left_at.is_none() && self.declared(now)),
+            declared: !self.in_code || (self.undeclared_at.is_none() && self.declared(now)),
             since: Timestamp::from_millis(self.since),
             next: self.next_at.map(Timestamp::from_millis),
             last: self.last_at.map(Timestamp::from_millis),
@@ -120,7 +120,7 @@ impl StoredSchedule {
     }
 }
 
-impl Step<'_> {
+impl QueueTxn<'_> {
     /// Returns the schedule with this name.
     pub(super) fn stored_schedule(&self, name: &str) -> Outcome<Option<StoredSchedule>> {
         let sql = format!("SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND name = ?2");
@@ -130,7 +130,7 @@ impl Step<'_> {
     /// Returns up to `most` schedules that must be checked now.
     pub(super) fn due_schedules(&self, most: i64) -> Outcome<Vec<StoredSchedule>> {
         let sql =
-            format!("SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND look_at <= ?2 ORDER BY look_at LIMIT ?3");
+            format!("SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND check_at <= ?2 ORDER BY check_at LIMIT ?3");
         let params = params![self.queue.id, self.now.as_millis(), most];
         Ok(self.prepare(&sql)?.query_map(params, StoredSchedule::read)?.collect::<rusqlite::Result<_>>()?)
     }
@@ -145,8 +145,8 @@ impl Step<'_> {
     /// Inserts or updates a schedule.
     pub(super) fn save_schedule(&mut self, stored: &StoredSchedule) -> Outcome<()> {
         let sql =
-            "INSERT OR REPLACE INTO schedules (seq, queue, name, spec, payload, in_code, revision, paused, left_at,
-                       stamp, declared_until, since, next_at, look_at, last_at, last_task, enqueued, skipped)
+            "INSERT OR REPLACE INTO schedules (seq, queue, name, spec, payload, in_code, revision, paused, undeclared_at,
+                       stamp, declared_until, since, next_at, check_at, last_at, last_task, enqueued, skipped)
                    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18)";
         self.prepare(sql)?.execute(params![
             stored.seq,
@@ -157,12 +157,12 @@ impl Step<'_> {
             stored.in_code,
             stored.revision,
             stored.paused,
-            stored.left_at,
+            stored.undeclared_at,
             stored.stamp,
             stored.declared_until,
             stored.since,
             stored.next_at,
-            stored.look_at,
+            stored.check_at,
             stored.last_at,
             stored.last_task.as_ref().map(ToString::to_string),
             stored.enqueued,
@@ -179,7 +179,7 @@ impl Step<'_> {
 
     /// Updates the queue's next check of schedules. Wakes waiting calls if it is earlier than before.
     pub(super) fn update_next_check(&mut self) -> Outcome<()> {
-        let sql = "SELECT min(look_at) FROM schedules WHERE queue = ?1";
+        let sql = "SELECT min(check_at) FROM schedules WHERE queue = ?1";
         let first: Option<i64> = self.prepare(sql)?.query_row([self.queue.id], |row| row.get(0))?;
         if first.is_some_and(|first| self.queue.schedules_at().is_none_or(|known| first < known)) {
             self.queue.wakes.all();

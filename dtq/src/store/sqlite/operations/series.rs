@@ -22,7 +22,8 @@ pub(super) fn add(txn: &mut Txn<'_>, queue: &QueueName, measurement: &Measuremen
 
 fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Addition) -> Outcome<()> {
     let start = span.step_start(txn.now, 0);
-    let (at, expires_at) = (start.as_millis(), start.plus(span.length()).as_millis());
+    let at = start.as_millis();
+    let expires_at = start.plus(span.length()).as_millis();
     let sql = "SELECT numbers FROM series WHERE queue = ?1 AND span = ?2 AND task = ?3 AND at = ?4";
     let key = params![queue.as_str(), span.as_str(), task, at];
     let before: Option<String> = txn.conn.prepare_cached(sql)?.query_row(key, |row| row.get(0)).optional()?;
@@ -47,7 +48,8 @@ pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> Outcome<StoredPoints
     let mut statement = view.conn.prepare_cached(&format!(
         "SELECT task, at, numbers FROM series WHERE queue = ?1 AND span = ?2 AND task {sign} ?3 AND at BETWEEN ?4 AND ?5"
     ))?;
-    let (start, now) = (query.start(view.now).as_millis(), view.now.as_millis());
+    let start = query.start(view.now).as_millis();
+    let now = view.now.as_millis();
     let mut rows = statement.query(params![query.queue.as_str(), query.span.as_str(), task, start, now])?;
     let mut points = Vec::new();
     while let Some(row) = rows.next()? {

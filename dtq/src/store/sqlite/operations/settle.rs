@@ -2,10 +2,9 @@
 
 use super::suspects;
 use super::transitions::TaskEnd;
-use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::lease_token::Token;
-use crate::store::sqlite::task_format::{Head, StoredReports, millis, transition_code};
+use crate::store::sqlite::task_format::{Head, TaskFlags, millis, transition_code};
 use crate::store::{SettleOutcome, Settlement, Transition};
 use crate::types::{ErrorKind, EventKind, Failure, Lease, Status, Timestamp};
 
@@ -16,78 +15,71 @@ pub(super) fn run(txn: &mut Txn<'_>, settlements: &[Settlement]) -> Outcome<Vec<
 
 fn settle(txn: &mut Txn<'_>, settlement: &Settlement) -> Outcome<SettleOutcome> {
     let lease = &settlement.delivery.lease;
-    let Some(mut step) = txn.step(lease.task_id.queue())? else {
+    let Some(mut queue_txn) = txn.queue(lease.task_id.queue())? else {
         return Ok(SettleOutcome::Stale);
     };
-    let Some((head, token)) = find(&step, lease)? else {
-        return absorb(&mut step, lease);
+    let Some((head, token)) = queue_txn.find_lease(lease)? else {
+        return absorb_duplicate(&mut queue_txn, lease);
     };
     if head.held_by(lease, &token) {
-        return apply(&mut step, &head, settlement).map(SettleOutcome::Applied);
+        return apply(&mut queue_txn, &head, settlement).map(SettleOutcome::Applied);
     }
     if head.token == token.grant && head.settled == transition_code(&settlement.transition) {
         // A repeated call: the reply to the first one was lost.
         return Ok(SettleOutcome::Applied(head.status));
     }
-    absorb(&mut step, lease)
-}
-
-/// Returns the task and the parsed token of a lease, unless the task's retention is over.
-pub(super) fn find(step: &Step<'_>, lease: &Lease) -> Outcome<Option<(Head, Token)>> {
-    let Ok(token) = lease.token.parse::<Token>() else {
-        return Ok(None);
-    };
-    Ok(step.known(&lease.task_id)?.filter(|head| head.seq == token.row).map(|head| (head, token)))
+    absorb_duplicate(&mut queue_txn, lease)
 }
 
 /// Writes the event of a stale settlement. Writes no event if the task is deleted, because this settlement may have
 /// been the one that ended it.
-fn absorb(step: &mut Step<'_>, lease: &Lease) -> Outcome<SettleOutcome> {
-    if let Some(head) = step.known(&lease.task_id)? {
-        step.queue.event(EventKind::DuplicateAbsorbed, lease.attempt, head.id());
+fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> Outcome<SettleOutcome> {
+    if let Some(head) = txn.find_task(&lease.task_id)? {
+        txn.queue.event(EventKind::DuplicateAbsorbed, lease.attempt, head.id());
     }
     Ok(SettleOutcome::Stale)
 }
 
-fn apply(step: &mut Step<'_>, head: &Head, settlement: &Settlement) -> Outcome<Status> {
+fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> Outcome<Status> {
     let Settlement { delivery, transition } = settlement;
     let settled = transition_code(transition);
-    if let Some(ending) = ending(head, transition, settled, step.has_called(head)?) {
-        step.finish(head, &ending)?;
-        return Ok(ending.status);
+    if let Some(end) = task_end(head, settlement, settled, txn.has_history(head)?) {
+        txn.finish(head, &end)?;
+        return Ok(end.status);
     }
     match transition {
         Transition::Retry { delay, failure } => {
-            step.add_attempt(head, head.started_at, failure)?;
-            delay_task(step, head, Status::Retrying, *delay, settled)
+            txn.add_attempt(head, head.started_at, failure)?;
+            delay_task(txn, head, Status::Retrying, *delay, settled)
         }
-        Transition::Snooze { delay } => delay_task(step, head, Status::Delayed, *delay, settled),
+        Transition::Snooze { delay } => delay_task(txn, head, Status::Delayed, *delay, settled),
         Transition::RateLimited { delay, failure } => {
-            step.add_attempt(head, head.started_at, failure)?;
-            step.note(head.seq, StoredReports::REFUSED)?;
-            step.hold(head, *delay)?;
-            step.reopen_first(head, head.attempt, settled)?;
-            step.queue.event(EventKind::Released, head.attempt, head.id());
+            txn.add_attempt(head, head.started_at, failure)?;
+            txn.set_flags(head.seq, TaskFlags::REFUSED)?;
+            txn.hold(head, *delay)?;
+            txn.make_ready_first(head, head.attempt, settled)?;
+            txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }
-        Transition::Suspend(suspension) => step.suspend(head, suspension, settled),
+        Transition::Suspend(suspension) => txn.suspend(head, suspension, settled),
         _ => {
-            if head.noted.is_suspect() {
-                suspects::add(step, head, head.attempt, settled, delivery.ready_at)?;
+            if head.flags.is_suspect() {
+                suspects::add(txn, head, head.attempt, settled, delivery.ready_at)?;
             } else {
-                step.make_ready(head, head.attempt, settled, delivery.ready_at)?;
+                txn.make_ready(head, head.attempt, settled, delivery.ready_at)?;
             }
-            step.queue.event(EventKind::Released, head.attempt, head.id());
+            txn.queue.event(EventKind::Released, head.attempt, head.id());
             Ok(Status::Queued)
         }
     }
 }
 
 /// Returns how the transition ends the task, or `None` if the task will run again.
-fn ending<'a>(head: &Head, transition: &'a Transition, settled: i64, is_workflow: bool) -> Option<TaskEnd<'a>> {
+fn task_end<'a>(head: &Head, settlement: &'a Settlement, settled: i64, is_workflow: bool) -> Option<TaskEnd<'a>> {
+    let Settlement { delivery, transition } = settlement;
     let cancelled = |reason: &str| {
         let failure = Some(Failure::new(ErrorKind::Cancelled, reason));
-        TaskEnd { status: Status::Cancelled, failure, result: None, settled }
+        TaskEnd { status: Status::Cancelled, failure, result: None, payload_len: 0, settled }
     };
     match transition {
         // A cancellation was requested and the attempt did not succeed. Another attempt would ignore the request, unless it
@@ -98,9 +90,13 @@ fn ending<'a>(head: &Head, transition: &'a Transition, settled: i64, is_workflow
         {
             head.cancel_reason.as_deref().map(cancelled)
         }
-        Transition::Succeeded { result } => {
-            Some(TaskEnd { status: Status::Succeeded, failure: None, result: result.as_deref(), settled })
-        }
+        Transition::Succeeded { result } => Some(TaskEnd {
+            status: Status::Succeeded,
+            failure: None,
+            result: result.as_deref(),
+            payload_len: delivery.payload.len(),
+            settled,
+        }),
         Transition::Failed { failure } => Some(TaskEnd::failed(&head.policy, failure.clone(), settled)),
         Transition::Cancelled { reason } => Some(cancelled(reason)),
         Transition::Retry { .. }
@@ -112,15 +108,14 @@ fn ending<'a>(head: &Head, transition: &'a Transition, settled: i64, is_workflow
 }
 
 fn delay_task(
-    step: &mut Step<'_>,
+    txn: &mut QueueTxn<'_>,
     head: &Head,
     status: Status,
     delay: std::time::Duration,
     settled: i64,
 ) -> Outcome<Status> {
-    let due = Timestamp::from_millis(step.now.as_millis().saturating_add(millis(delay)));
-    step.delay(head, status, due, settled)?;
-    step.record_delay(head.seq, Some(delay))?;
-    step.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
+    let due = Timestamp::from_millis(txn.now.as_millis().saturating_add(millis(delay)));
+    txn.delay(head, status, due, Some(delay), settled)?;
+    txn.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
     Ok(status)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use rusqlite::{OptionalExtension, Row, params};
 
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::engine::transaction::Step;
+use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::Outcome;
 use crate::store::sqlite::task_format::{Head, Keyed, LocalId, millis};
 use crate::types::{Idempotency, NewTask, QueueName, Status, TaskId, Unique, Until};
@@ -36,7 +36,7 @@ fn until_code(until: Until) -> i64 {
     }
 }
 
-const FOR_A_PERIOD: i64 = 4;
+const UNTIL_PERIOD_ENDS: i64 = 4;
 
 /// The code in `until` for the idempotency key of a call that was merged into the task. Its expiry never changes.
 const MERGED: i64 = 5;
@@ -64,12 +64,12 @@ impl KeyHolder {
     }
 
     /// Returns true if the key is held for a period, even if its task is deleted.
-    pub(super) fn is_for_a_period(&self) -> bool {
-        self.until == FOR_A_PERIOD
+    pub(super) fn has_period(&self) -> bool {
+        self.until == UNTIL_PERIOD_ENDS
     }
 }
 
-impl Step<'_> {
+impl QueueTxn<'_> {
     /// Returns the holder of a new task's key under any of its names, and the holding task if that still exists. Returns
     /// `None` if the key is free.
     pub(super) fn holder_for(
@@ -79,7 +79,7 @@ impl Step<'_> {
         key: &str,
     ) -> Outcome<Option<(KeyHolder, Option<Head>)>> {
         for key in scoped_keys(task, key) {
-            let found = self.holder(kind, &key)?.filter(|(holder, head)| head.is_some() || holder.is_for_a_period());
+            let found = self.holder(kind, &key)?.filter(|(holder, head)| head.is_some() || holder.has_period());
             if found.is_some() {
                 return Ok(found);
             }
@@ -92,7 +92,7 @@ impl Step<'_> {
                    WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1 AND expires_at > ?4";
         let params = params![self.queue.id, kind as i64, key, self.now.as_millis()];
         let Some(holder) = self.prepare(sql)?.query_row(params, KeyHolder::read).optional()? else { return Ok(None) };
-        let head = self.by_row(holder.task.seq)?.filter(|head| !head.is_forgotten(self.now));
+        let head = self.by_row(holder.task.seq)?.filter(|head| !head.is_past_retention(self.now));
         Ok(Some((holder, head)))
     }
 
@@ -154,7 +154,7 @@ impl Step<'_> {
             "UPDATE keys SET expires_at = ?3 + time_ms WHERE task = ?1 AND kind = ?2 AND held = 1 AND until <> ?4";
         self.prepare(sql)?.execute(params![head.seq, Kind::Idempotency as i64, self.now.as_millis(), MERGED])?;
         // A succeeded task keeps its unique key for the rest of the period.
-        let last = if status == Status::Succeeded { FOR_A_PERIOD - 1 } else { FOR_A_PERIOD };
+        let last = if status == Status::Succeeded { UNTIL_PERIOD_ENDS - 1 } else { UNTIL_PERIOD_ENDS };
         self.free(head, 0, last)
     }
 
@@ -180,7 +180,7 @@ impl Step<'_> {
 
     fn other_holder(&self, head: &Head, kind: Kind, key: &str) -> Outcome<Option<LocalId>> {
         let others = |(holder, other): &(KeyHolder, Option<Head>)| {
-            holder.task != head.id() && (other.is_some() || holder.is_for_a_period())
+            holder.task != head.id() && (other.is_some() || holder.has_period())
         };
         Ok(self.holder(kind, key)?.filter(others).map(|(holder, _)| holder.task))
     }
@@ -193,7 +193,7 @@ impl Step<'_> {
         let own = "SELECT seq, kind, key, CASE WHEN until = ?2 THEN ?3 + time_ms ELSE ?4 END FROM keys
                    WHERE task = ?1 AND until <> ?5";
         let read = |row: &Row<'_>| Ok((row.get(0)?, Kind::read(row.get(1)?), row.get(2)?, row.get(3)?));
-        let params = params![head.seq, FOR_A_PERIOD, self.now.as_millis(), NEVER, MERGED];
+        let params = params![head.seq, UNTIL_PERIOD_ENDS, self.now.as_millis(), NEVER, MERGED];
         let own: Vec<(i64, Kind, String, i64)> =
             self.prepare(own)?.query_map(params, read)?.collect::<rusqlite::Result<_>>()?;
         for (seq, kind, key, expires_at) in own {
@@ -207,9 +207,9 @@ impl Step<'_> {
     }
 
     /// Deletes the keys of a deleted task, except a key whose period has not ended.
-    pub(super) fn forget_keys(&self, seq: i64) -> Outcome<()> {
+    pub(super) fn delete_keys(&self, seq: i64) -> Outcome<()> {
         let sql = "DELETE FROM keys WHERE task = ?1 AND NOT (held = 1 AND until = ?2 AND expires_at > ?3)";
-        self.prepare(sql)?.execute(params![seq, FOR_A_PERIOD, self.now.as_millis()])?;
+        self.prepare(sql)?.execute(params![seq, UNTIL_PERIOD_ENDS, self.now.as_millis()])?;
         self.prepare("UPDATE keys SET task = -task WHERE task = ?1")?.execute([seq])?;
         Ok(())
     }
@@ -253,8 +253,8 @@ fn find_scoped(view: &View<'_>, queue: &QueueName, key: &str) -> Outcome<Option<
     let params = params![queue.as_str(), Kind::Idempotency as i64, key, view.now.as_millis()];
     let read = |row: &Row<'_>| {
         let status = crate::store::sqlite::task_format::status_of(row.get(3)?, 3)?;
-        let forgotten = status.is_terminal() && row.get::<_, i64>(4)? <= view.now.as_millis();
-        Ok((!forgotten).then_some(LocalId::read(row, 0)?))
+        let next_cleanup = status.is_terminal() && row.get::<_, i64>(4)? <= view.now.as_millis();
+        Ok((!next_cleanup).then_some(LocalId::read(row, 0)?))
     };
     let id = view.conn.prepare_cached(sql)?.query_row(params, read).optional()?.flatten();
     Ok(id.map(|id| id.in_queue(queue)))

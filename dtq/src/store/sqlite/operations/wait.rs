@@ -9,9 +9,10 @@ use tokio::time::Instant;
 use crate::internal::clock::Clock;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::engine::waiters::Woken;
+use crate::store::sqlite::engine::waiters::WakeReason;
 use crate::store::sqlite::errors::Outcome;
-use crate::store::sqlite::limits::{TaskLimits, rate_at};
+use crate::store::sqlite::limit_format::rate_at;
+use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{PARKED, status_code};
 use crate::store::{Result, WaitRequest};
 use crate::types::{QueueName, Status, Timestamp};
@@ -28,7 +29,7 @@ impl SqliteStore {
             // Registered before the query, so that a later commit wakes this call.
             let listener = self.inner.signals.listen(&wait.queues);
             let wait = wait.clone();
-            let Some(sleep) = self.read("wait", move |view| until_work(view, &wait)).await? else {
+            let Some(sleep) = self.read("wait", move |view| time_until_work(view, &wait)).await? else {
                 return Ok(());
             };
             if deadline.passed() {
@@ -36,7 +37,7 @@ impl SqliteStore {
             }
             let clock_poll = matches!(self.inner.options.clock, Clock::Manual(_)).then_some(MANUAL_CLOCK_POLL);
             let woken = deadline.wait_for(listener.notified(), sleep.into_iter().chain(clock_poll).min()).await;
-            if woken == Some(Woken::Task) {
+            if woken == Some(WakeReason::Task) {
                 return Ok(());
             }
         }
@@ -44,7 +45,7 @@ impl SqliteStore {
 }
 
 /// Returns `None` if there is something to claim, or else the time until the next task or schedule is due.
-fn until_work(view: &View<'_>, wait: &WaitRequest) -> Outcome<Option<Option<Duration>>> {
+fn time_until_work(view: &View<'_>, wait: &WaitRequest) -> Outcome<Option<Option<Duration>>> {
     let mut next: Option<i64> = None;
     // Nothing can be claimed from a paused queue.
     for state in wait.queues.iter().filter_map(|queue| QueueState::read(view, queue).transpose()) {
@@ -85,12 +86,16 @@ impl QueueState {
     /// Returns `None` if the queue does not exist.
     fn read(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Self>> {
         let sql =
-            "SELECT id, paused_at IS NOT NULL, coalesce(running >= concurrency, 0), by_name, schedules_at, rate, used_until
+            "SELECT id, paused_at IS NOT NULL, coalesce(running >= concurrency, 0), by_name, schedules_at, rate, tat
                    FROM queues WHERE name = ?1";
         let read = |row: &Row<'_>| {
-            let (id, paused, exhausted, by_name) = (row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?);
-            let (rate, used_until) = (rate_at(row, 5)?, row.get(6)?);
-            let starts_at = rate.map(|rate| rate.next_start(used_until, view.now)).unwrap_or_default();
+            let id = row.get(0)?;
+            let paused = row.get(1)?;
+            let exhausted = row.get(2)?;
+            let by_name = row.get(3)?;
+            let rate = rate_at(row, 5)?;
+            let tat = row.get(6)?;
+            let starts_at = rate.map(|rate| rate.next_start(tat, view.now)).unwrap_or_default();
             Ok(Self { id, paused, exhausted, by_name, starts_at, schedules_at: row.get(4)? })
         };
         Ok(view.conn.prepare_cached(sql)?.query_row([queue.as_str()], read).optional()?)

@@ -4,31 +4,30 @@ use std::time::Duration;
 
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
-use super::inspect::queue_name;
 use crate::store::Heartbeat;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::Txn;
 use crate::store::sqlite::errors::{Fault, Outcome};
-use crate::store::sqlite::task_format::millis;
+use crate::store::sqlite::task_format::{millis, queue_name};
 use crate::types::{EventKind, ProgramVersion, QueueName, Timestamp, WorkerId, WorkerInfo};
 
 /// How long the row of a worker that is gone is kept. It is longer than any lease, so all its tasks were reclaimed
 /// before.
-const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
+const WORKER_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Stores a heartbeat and returns its time. Sets the worker's start if no earlier heartbeat is current.
 pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> Outcome<Timestamp> {
     let Heartbeat { worker, ttl, info, .. } = heartbeat;
     let now = txn.now.as_millis();
-    forget(txn.conn, now)?;
-    let seq = alive(txn.conn, txn.now, worker, *ttl)?;
+    delete_old(txn.conn, now)?;
+    let seq = extend_timeout(txn.conn, txn.now, worker, *ttl)?;
     let Some(worker) = info else { return Ok(txn.now) };
 
     let known = "SELECT started_at FROM workers WHERE seq = ?1 AND expires_at > ?2";
     let known = txn.conn.prepare_cached(known)?.query_row([seq, now], |row| row.get::<_, Option<i64>>(0)).optional()?;
     let started_at = known.flatten();
     if started_at.is_none() && !worker.version.is_empty() {
-        note_version(txn, seq, &worker.version)?;
+        record_version(txn, seq, &worker.version)?;
     }
     let queues = worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
     let expires_at = now.saturating_add(millis(*ttl));
@@ -49,7 +48,7 @@ pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> Outcome<Tim
 }
 
 /// Records the start of a worker's version, unless it is the latest one, or this worker or a live one has reported it.
-fn note_version(txn: &Txn<'_>, worker: i64, version: &str) -> Outcome<()> {
+fn record_version(txn: &Txn<'_>, worker: i64, version: &str) -> Outcome<()> {
     let sql = "INSERT INTO versions (name, since) SELECT ?1, ?2
                WHERE ?1 IS NOT (SELECT name FROM versions ORDER BY seq DESC LIMIT 1)
                AND NOT EXISTS (SELECT 1 FROM workers WHERE version = ?1 AND (expires_at > ?2 OR seq = ?3))";
@@ -66,31 +65,36 @@ pub(super) fn versions(view: &View<'_>) -> Outcome<Vec<ProgramVersion>> {
     Ok(statement.query_map((), read)?.collect::<rusqlite::Result<_>>()?)
 }
 
-fn forget(conn: &Connection, now: i64) -> Outcome<()> {
-    let sql = "DELETE FROM workers WHERE silent_at <= ?1";
-    conn.prepare_cached(sql)?.execute([now.saturating_sub(millis(REMEMBERED))])?;
+fn delete_old(conn: &Connection, now: i64) -> Outcome<()> {
+    let sql = "DELETE FROM workers WHERE timeout_at <= ?1";
+    conn.prepare_cached(sql)?.execute([now.saturating_sub(millis(WORKER_RETENTION))])?;
     Ok(())
 }
 
 /// Extends the heartbeat timeout of a worker and returns its row number.
-pub(super) fn alive(conn: &Connection, now: Timestamp, worker: &WorkerId, heartbeat_timeout: Duration) -> Outcome<i64> {
-    let silent_at = now.as_millis().saturating_add(millis(heartbeat_timeout));
-    let find = "SELECT seq, silent_at FROM workers WHERE id = ?1";
+pub(super) fn extend_timeout(
+    conn: &Connection,
+    now: Timestamp,
+    worker: &WorkerId,
+    heartbeat_timeout: Duration,
+) -> Outcome<i64> {
+    let timeout_at = now.as_millis().saturating_add(millis(heartbeat_timeout));
+    let find = "SELECT seq, timeout_at FROM workers WHERE id = ?1";
     let read = |row: &Row<'_>| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?));
     let found = conn.prepare_cached(find)?.query_row([worker.as_str()], read).optional()?;
     match found {
         // Skips the write if the timeout would hardly change. Busy workers claim a thousand times a second.
-        Some((seq, until)) if until >= silent_at.saturating_sub(millis(heartbeat_timeout / 16)) => Ok(seq),
+        Some((seq, until)) if until >= timeout_at.saturating_sub(millis(heartbeat_timeout / 16)) => Ok(seq),
         Some((seq, _)) => {
-            let sql = "UPDATE workers SET silent_at = ?2, timeout_ms = ?3 WHERE seq = ?1";
-            conn.prepare_cached(sql)?.execute([seq, silent_at, millis(heartbeat_timeout)])?;
+            let sql = "UPDATE workers SET timeout_at = ?2, timeout_ms = ?3 WHERE seq = ?1";
+            conn.prepare_cached(sql)?.execute([seq, timeout_at, millis(heartbeat_timeout)])?;
             Ok(seq)
         }
         None => {
             let sql =
-                "INSERT INTO workers (id, queues, concurrency, running, seen_at, expires_at, silent_at, timeout_ms)
+                "INSERT INTO workers (id, queues, concurrency, running, seen_at, expires_at, timeout_at, timeout_ms)
                        VALUES (?1, '', 0, 0, 0, 0, ?2, ?3)";
-            Ok(conn.prepare_cached(sql)?.insert(params![worker.as_str(), silent_at, millis(heartbeat_timeout)])?)
+            Ok(conn.prepare_cached(sql)?.insert(params![worker.as_str(), timeout_at, millis(heartbeat_timeout)])?)
         }
     }
 }

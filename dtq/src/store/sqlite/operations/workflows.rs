@@ -8,15 +8,14 @@ use serde_json::value::RawValue;
 
 use super::actions;
 use super::enqueue;
-use super::settle::find;
 use super::task_keys;
-use super::transitions::TaskEnd;
+use super::transitions::{BacklogState, TaskEnd};
 use crate::internal::codec;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::engine::transaction::{Step, Txn};
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::engine::waiters::Wake;
 use crate::store::sqlite::errors::{Fault, Outcome};
-use crate::store::sqlite::task_format::{Head, LocalId, StoredReports, status_code, status_of};
+use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, status_code, status_of};
 use crate::store::{AdvanceRequest, EnqueueOutcome, History, Message, Refusal, Signal, Suspension};
 use crate::types::{EventKind, NewTask, QueueName, Status, TaskId, Timestamp, WorkflowStep};
 
@@ -24,7 +23,7 @@ use crate::types::{EventKind, NewTask, QueueName, Status, TaskId, Timestamp, Wor
 pub(super) fn history(view: &View<'_>, workflow: &TaskId) -> Outcome<History> {
     let seq = LocalId::of(workflow).seq;
     let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, Option<i64>>(1)?));
-    let sql = "SELECT cancel_reason, (SELECT wakes FROM flows WHERE task = seq) FROM tasks WHERE seq = ?1";
+    let sql = "SELECT cancel_reason, (SELECT wakes FROM workflows WHERE task = seq) FROM tasks WHERE seq = ?1";
     let Some((cancel, wakes)) = view.conn.prepare_cached(sql)?.query_row([seq], read).optional()? else {
         return Ok(History::default());
     };
@@ -44,10 +43,10 @@ pub(super) fn history(view: &View<'_>, workflow: &TaskId) -> Outcome<History> {
 
 /// Returns what a suspended workflow waits for.
 pub(super) fn waits_for(view: &View<'_>, head: &Head) -> Outcome<Option<String>> {
-    if !head.noted.is_suspended() {
+    if !head.flags.is_suspended() {
         return Ok(None);
     }
-    let sql = "SELECT waits FROM flows WHERE task = ?1";
+    let sql = "SELECT waits FROM workflows WHERE task = ?1";
     Ok(view.conn.prepare_cached(sql)?.query_row([head.seq], |row| row.get(0)).optional()?.flatten())
 }
 
@@ -57,63 +56,64 @@ fn number(stored: i64) -> u64 {
 
 /// Stores what an attempt has done, and enqueues the steps.
 pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> Outcome<bool> {
-    let Some(step) = txn.step(advance.lease.task_id.queue())? else { return Ok(false) };
-    let Some((head, _)) = find(&step, &advance.lease)?.filter(|(head, token)| head.held_by(&advance.lease, token))
+    let Some(queue_txn) = txn.queue(advance.lease.task_id.queue())? else { return Ok(false) };
+    let Some((head, _)) =
+        queue_txn.find_lease(&advance.lease)?.filter(|(head, token)| head.held_by(&advance.lease, token))
     else {
         return Ok(false);
     };
-    step.begin_workflow(&head)?;
+    queue_txn.begin_workflow(&head)?;
     let count = "SELECT count(*) FROM entries WHERE task = ?1";
-    let known: i64 = step.prepare(count)?.query_row([head.seq], |row| row.get(0))?;
+    let known: i64 = queue_txn.prepare(count)?.query_row([head.seq], |row| row.get(0))?;
     if known > i64::try_from(advance.known).unwrap_or(i64::MAX) {
         return Ok(true);
     }
     for (n, entry) in (known..).zip(&advance.entries) {
         let insert = "INSERT INTO entries (task, n, entry) VALUES (?1, ?2, ?3)";
-        step.prepare(insert)?.execute(params![head.seq, n, &entry[..]])?;
+        queue_txn.prepare(insert)?.execute(params![head.seq, n, &entry[..]])?;
     }
     for task in &advance.steps {
-        perform(txn, &head, task)?;
+        enqueue_step(txn, &head, task)?;
     }
     Ok(true)
 }
 
 /// Enqueues a step, or runs a failed task again.
-fn perform(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> Outcome<()> {
+fn enqueue_step(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> Outcome<()> {
     if let Some(failed) = task.step.as_ref().and_then(|of| of.repeats.as_ref())
-        && let Some(mut step) = txn.step(failed.queue())?
-        && let Some(head) = step.known(failed)?
+        && let Some(mut queue_txn) = txn.queue(failed.queue())?
+        && let Some(head) = queue_txn.find_task(failed)?
         // A task with corrected arguments may have another key. A workflow keeps its history.
-        && (!step.differs(head.id(), &task.payload)? || step.has_called(&head)? && fits(&step, &head, task)?)
+        && (!queue_txn.differs(head.id(), &task.payload)? || queue_txn.has_history(&head)? && accepts_arguments(&queue_txn, &head, task)?)
     {
-        return run_again(&mut step, workflow, task, &head);
+        return run_again(&mut queue_txn, workflow, task, &head);
     }
-    let mut step = txn.step_or_new(&task.queue)?;
-    let (id, why) = match enqueue::task_of_key(&mut step, task)? {
+    let mut queue_txn = txn.queue_or_create(&task.queue)?;
+    let (id, why) = match enqueue::task_of_key(&mut queue_txn, task)? {
         Some(EnqueueOutcome::Existing { id, other_arguments }) => {
             (id, other_arguments.then_some("has its key and other arguments"))
         }
         Some(EnqueueOutcome::Refused(Refusal::InProgress { id, .. } | Refusal::Unique(id))) => (id, None),
         _ => {
-            let seq = LocalId::of(&enqueue::insert(&mut step, task)?).seq;
-            return step.begin_step(seq, workflow.seq, task.step.as_ref());
+            let seq = LocalId::of(&enqueue::insert(&mut queue_txn, task)?).seq;
+            return queue_txn.begin_step(seq, workflow.seq, task.step.as_ref());
         }
     };
-    match step.known(&id)?.filter(|head| task.step.is_some() && has_failed(head)) {
-        Some(head) if fits(&step, &head, task)? => run_again(&mut step, workflow, task, &head),
-        _ => end_as(&mut step, workflow, task, id, why),
+    match queue_txn.find_task(&id)?.filter(|head| task.step.is_some() && has_failed(head)) {
+        Some(head) if accepts_arguments(&queue_txn, &head, task)? => run_again(&mut queue_txn, workflow, task, &head),
+        _ => end_from_task(&mut queue_txn, workflow, task, id, why),
     }
 }
 
 /// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
-fn fits(step: &Step<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
-    if !step.differs(head.id(), &call.payload)? {
+fn accepts_arguments(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+    if !txn.differs(head.id(), &call.payload)? {
         return Ok(true);
     }
-    let (idempotency, unique) = task_keys::of_task(&View { conn: step.conn, now: step.now }, head)?;
+    let (idempotency, unique) = task_keys::of_task(&View { conn: txn.conn, now: txn.now }, head)?;
     Ok(idempotency.as_ref() == call.idempotency.as_ref().map(|idempotency| &idempotency.key)
         && unique.as_ref() == call.unique.as_ref().map(|unique| &unique.key)
-        && !enqueue::has_other_group(step, head, call)?)
+        && !enqueue::has_other_group(txn, head, call)?)
 }
 
 /// Returns true if a task has ended without success.
@@ -122,26 +122,32 @@ fn has_failed(head: &Head) -> bool {
 }
 
 /// Runs a failed task again as a step, unless it runs already.
-fn run_again(step: &mut Step<'_>, workflow: &Head, task: &NewTask, head: &Head) -> Outcome<()> {
-    let queue = step.queue.name.clone();
-    let other = if has_failed(head) { step.holder_of_unique(head)? } else { Some(head.id()) };
-    if has_failed(head) && step.has_steps(head.seq)? {
-        return end_as(step, workflow, task, head.id().in_queue(&queue), Some("has steps that have not ended"));
+fn run_again(txn: &mut QueueTxn<'_>, workflow: &Head, task: &NewTask, head: &Head) -> Outcome<()> {
+    let queue = txn.queue.name.clone();
+    let other = if has_failed(head) { txn.holder_of_unique(head)? } else { Some(head.id()) };
+    if has_failed(head) && txn.has_steps(head.seq)? {
+        return end_from_task(txn, workflow, task, head.id().in_queue(&queue), Some("has steps that have not ended"));
     }
     if let Some(other) = other {
-        return end_as(step, workflow, task, other.in_queue(&queue), None);
+        return end_from_task(txn, workflow, task, other.in_queue(&queue), None);
     }
-    actions::requeue(step, head, Some(&task.payload))?;
-    step.begin_step(head.seq, workflow.seq, task.step.as_ref())
+    actions::requeue(txn, head, Some(&task.payload))?;
+    txn.begin_step(head.seq, workflow.seq, task.step.as_ref())
 }
 
 /// Ends a step that another task does. `why`: why its end would not count.
-fn end_as(step: &mut Step<'_>, workflow: &Head, task: &NewTask, id: TaskId, why: Option<&str>) -> Outcome<()> {
+fn end_from_task(
+    txn: &mut QueueTxn<'_>,
+    workflow: &Head,
+    task: &NewTask,
+    id: TaskId,
+    why: Option<&str>,
+) -> Outcome<()> {
     let Some(WorkflowStep { number, part, .. }) = &task.step else { return Ok(()) };
     let sql = "SELECT status, result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
                FROM tasks WHERE seq = ?1";
     let read = |row: &Row<'_>| Ok((status_of(row.get(0)?, 0)?, row.get(1)?, row.get::<_, Option<String>>(2)?));
-    let found = step.prepare(sql)?.query_row([LocalId::of(&id).seq], read).optional()?;
+    let found = txn.prepare(sql)?.query_row([LocalId::of(&id).seq], read).optional()?;
     let end = match (found.filter(|(status, ..)| status.is_terminal()), why) {
         (Some((status, result, message)), None) => {
             StepEnd { id, is_other: true, status, result, message: message.unwrap_or_default() }
@@ -152,7 +158,7 @@ fn end_as(step: &mut Step<'_>, workflow: &Head, task: &NewTask, id: TaskId, why:
             StepEnd { id, is_other: true, status: Status::Failed, result: None, message }
         }
     };
-    step.send(workflow.seq, &end.message(*number, part.map(|(part, _)| part))?, true)
+    txn.send(workflow.seq, &end.message(*number, part.map(|(part, _)| part))?, true)
 }
 
 /// Returns the unfinished steps of a workflow.
@@ -171,10 +177,12 @@ pub(super) fn unfinished_steps(view: &View<'_>, workflow: &TaskId) -> Outcome<Ve
 
 /// Sends a signal. A call to this store has one reply, so it is never repeated.
 pub(super) fn signal(txn: &mut Txn<'_>, signal: &Signal) -> Outcome<bool> {
-    let Some(mut step) = txn.step(signal.workflow.queue())? else { return Ok(false) };
-    let Some(head) = step.known(&signal.workflow)?.filter(|head| !head.status.is_terminal()) else { return Ok(false) };
-    step.begin_workflow(&head)?;
-    step.send(head.seq, &signal.message, true)?;
+    let Some(mut queue_txn) = txn.queue(signal.workflow.queue())? else { return Ok(false) };
+    let Some(head) = queue_txn.find_task(&signal.workflow)?.filter(|head| !head.status.is_terminal()) else {
+        return Ok(false);
+    };
+    queue_txn.begin_workflow(&head)?;
+    queue_txn.send(head.seq, &signal.message, true)?;
     Ok(true)
 }
 
@@ -206,12 +214,13 @@ impl StepEnd {
     }
 }
 
-impl Step<'_> {
+impl QueueTxn<'_> {
     /// Creates the rows of a workflow.
     pub(super) fn begin_workflow(&self, head: &Head) -> Outcome<()> {
-        let new = self.prepare("INSERT OR IGNORE INTO flows (task, wakes) VALUES (?1, 0)")?.execute([head.seq])? > 0;
+        let new =
+            self.prepare("INSERT OR IGNORE INTO workflows (task, wakes) VALUES (?1, 0)")?.execute([head.seq])? > 0;
         if new {
-            self.note(head.seq, StoredReports::WORKFLOW)?;
+            self.set_flags(head.seq, TaskFlags::WORKFLOW)?;
         }
         Ok(())
     }
@@ -221,7 +230,7 @@ impl Step<'_> {
         let Some(WorkflowStep { number, part, .. }) = of else { return Ok(()) };
         let insert = "INSERT INTO steps (task, workflow, number, part) VALUES (?1, ?2, ?3, ?4)";
         self.prepare(insert)?.execute(params![seq, workflow, number, part.map(|(part, _)| part)])?;
-        self.note(seq, StoredReports::STEP)
+        self.set_flags(seq, TaskFlags::STEP)
     }
 
     /// Returns true if a workflow has unfinished steps.
@@ -231,19 +240,21 @@ impl Step<'_> {
 
     /// Suspends a workflow, unless a message came that it has not read, or its cancellation was requested.
     pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> Outcome<Status> {
-        let sql = "SELECT wakes FROM flows WHERE task = ?1";
+        let sql = "SELECT wakes FROM workflows WHERE task = ?1";
         let wakes: i64 = self.prepare(sql)?.query_row([head.seq], |row| row.get(0))?;
         let waits = number(wakes) == suspension.seen && head.cancel_reason.is_none();
         let due = if waits { suspension.until.unwrap_or(Timestamp::NEVER).min(Timestamp::NEVER) } else { self.now };
+        let delay = (!waits).then_some(Duration::ZERO);
+
         // It has made progress, so the next failure is the first.
-        self.reopen(head, Status::Waiting, due.as_millis(), 1, settled, self.now)?;
+        let state =
+            BacklogState { status: Status::Waiting, key: due.as_millis(), attempt: 1, settled, since: self.now, delay };
+        self.move_to_backlog(head, &state)?;
         self.prepare("UPDATE tasks SET ttl_ms = NULL WHERE seq = ?1")?.execute([head.seq])?;
         if waits {
-            self.note(head.seq, StoredReports::SUSPENDED)?;
-            let sql = "UPDATE flows SET waits = ?2 WHERE task = ?1";
+            self.set_flags(head.seq, TaskFlags::SUSPENDED)?;
+            let sql = "UPDATE workflows SET waits = ?2 WHERE task = ?1";
             self.prepare(sql)?.execute(params![head.seq, suspension.waits_for])?;
-        } else {
-            self.record_delay(head.seq, Some(Duration::ZERO))?;
         }
         self.queue.event(EventKind::RetryScheduled, 1, head.id());
         Ok(Status::Waiting)
@@ -252,22 +263,22 @@ impl Step<'_> {
     /// Called when a suspended workflow is due: the time has come for which it waits.
     pub(super) fn end_timer(&mut self, head: &Head) -> Outcome<()> {
         self.send(head.seq, br#""timer""#, false)?;
-        self.prepare("UPDATE tasks SET noted = noted & ~?2 WHERE seq = ?1")?
-            .execute([head.seq, StoredReports::SUSPENDED])?;
+        self.prepare("UPDATE tasks SET flags = flags & ~?2 WHERE seq = ?1")?
+            .execute([head.seq, TaskFlags::SUSPENDED])?;
         Ok(())
     }
 
     /// Returns true for a workflow that may have steps. Any task may have messages.
-    pub(super) fn has_called(&self, head: &Head) -> Outcome<bool> {
-        Ok(head.noted.is_workflow() && self.prepare("SELECT 1 FROM entries WHERE task = ?1")?.exists([head.seq])?)
+    pub(super) fn has_history(&self, head: &Head) -> Outcome<bool> {
+        Ok(head.flags.is_workflow() && self.prepare("SELECT 1 FROM entries WHERE task = ?1")?.exists([head.seq])?)
     }
 
     /// Makes a waiting workflow ready whose cancellation was requested, because it has to cancel its steps.
     pub(super) fn resume_to_cancel(&mut self, head: &Head) -> Outcome<()> {
         if head.status.has_due_time() {
-            let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, noted = noted & ~?3 WHERE seq = ?1";
+            let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, flags = flags & ~?3 WHERE seq = ?1";
             let now = self.now.as_millis();
-            self.prepare(sql)?.execute([head.seq, now, StoredReports::SUSPENDED])?;
+            self.prepare(sql)?.execute([head.seq, now, TaskFlags::SUSPENDED])?;
             self.queue.wakes.due_at(now);
         }
         Ok(())
@@ -275,12 +286,12 @@ impl Step<'_> {
 
     /// Makes a suspended workflow ready. Changes no other task.
     fn resume(&mut self, seq: i64) -> Outcome<()> {
-        let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, noted = noted & ~?3
-                   WHERE seq = ?1 AND status = ?4 AND noted & ?3 <> 0 RETURNING queue";
+        let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, flags = flags & ~?3
+                   WHERE seq = ?1 AND status = ?4 AND flags & ?3 <> 0 RETURNING queue";
         let now = self.now.as_millis();
         let resumed = self
             .prepare(sql)?
-            .query_row(params![seq, now, StoredReports::SUSPENDED, status_code(Status::Waiting)], |row| {
+            .query_row(params![seq, now, TaskFlags::SUSPENDED, status_code(Status::Waiting)], |row| {
                 row.get::<_, i64>(0)
             });
         match resumed.optional()? {
@@ -303,24 +314,24 @@ impl Step<'_> {
         let sql = "INSERT INTO messages (task, n, at, message) SELECT ?1, coalesce(max(n), 0) + 1, ?2, ?3 FROM messages WHERE task = ?1";
         self.prepare(sql)?.execute(params![workflow, self.now.as_millis(), message])?;
         if resumes {
-            self.prepare("UPDATE flows SET wakes = wakes + 1 WHERE task = ?1")?.execute([workflow])?;
+            self.prepare("UPDATE workflows SET wakes = wakes + 1 WHERE task = ?1")?.execute([workflow])?;
             self.resume(workflow)?;
         }
         Ok(())
     }
 
     /// Tells the workflow of a step how the step ended.
-    pub(super) fn end_step(&mut self, head: &Head, ending: &TaskEnd<'_>) -> Outcome<()> {
+    pub(super) fn end_step(&mut self, head: &Head, end: &TaskEnd<'_>) -> Outcome<()> {
         let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
-        let step = "DELETE FROM steps WHERE task = ?1 RETURNING workflow, number, part";
-        let step: Option<(i64, u32, Option<u32>)> = self.prepare(step)?.query_row([head.seq], read).optional()?;
-        let Some((workflow, number, part)) = step else { return Ok(()) };
+        let delete = "DELETE FROM steps WHERE task = ?1 RETURNING workflow, number, part";
+        let txn: Option<(i64, u32, Option<u32>)> = self.prepare(delete)?.query_row([head.seq], read).optional()?;
+        let Some((workflow, number, part)) = txn else { return Ok(()) };
         let end = StepEnd {
             id: head.id().in_queue(&self.queue.name),
             is_other: false,
-            status: ending.status,
-            result: ending.result.map(<[u8]>::to_vec),
-            message: ending.failure.as_ref().map(|failure| failure.message.clone()).unwrap_or_default(),
+            status: end.status,
+            result: end.result.map(<[u8]>::to_vec),
+            message: end.failure.as_ref().map(|failure| failure.message.clone()).unwrap_or_default(),
         };
         let others = "SELECT 1 FROM steps WHERE workflow = ?1 AND number = ?2";
         let is_last = !self.prepare(others)?.exists(params![workflow, number])?;

@@ -14,7 +14,9 @@ local function is_same(schedule, skips_overlaps, definition)
 end
 
 function actions.add_schedule(q, name, schedule, in_code, skips_overlaps, definition)
-  if schedule and schedule.origin == 'client' then return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists' end
+  if schedule and schedule.origin == 'client' then
+    return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists'
+  end
   if in_code then return 'exists' end
   if not schedule and schedules.is_full(q) then return 'full' end
   local new = schedules.new(q, 'client', skips_overlaps, definition)

@@ -25,7 +25,8 @@ return function(KEYS, ARGV)
 
   schedule.skipped = schedule.skipped + ARGV[7]
   local reply = { 'done' }
-  if count > 0 and not is_manual and schedule.skips_overlaps and schedule.last_task and tasks.find_unfinished(q, schedule.last_task) then
+  local may_skip = count > 0 and not is_manual and schedule.skips_overlaps
+  if may_skip and schedule.last_task and tasks.find_unfinished(q, schedule.last_task) then
     reply[1], schedule.skipped = 'skipped', schedule.skipped + 1
   else
     for _ = 1, count do

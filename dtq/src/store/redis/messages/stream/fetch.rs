@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use redis::{Cmd, Value};
 
-use super::group::is_gone;
+use super::group::is_missing;
 use super::{StreamConsumer, StreamState, millis};
 use crate::internal::lock;
 use crate::store::redis::messages::scripts::SCRIPTS;
@@ -21,7 +21,7 @@ const OPERATION: &str = "read messages";
 /// The cursor at which a scan starts.
 pub(super) const FIRST: &str = "0-0";
 
-/// How often to check for entries of consumers that are gone.
+/// EnqueueOptions often to check for entries of consumers that are gone.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether the server supports claiming with XREADGROUP; 0 if unknown.
@@ -36,7 +36,7 @@ impl StreamConsumer {
         let found = self.read_available(max, block).await;
         if let Err(error) = &found {
             self.shared.reply_lost.store(true, Ordering::Release);
-            if is_gone(error) {
+            if is_missing(error) {
                 self.make_group().await?;
             }
         }
@@ -45,15 +45,16 @@ impl StreamConsumer {
 
     async fn read_available(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
         let StreamState { def, delayed, .. } = &*self.shared;
-        let moved = match def.form == SubscriptionForm::Claiming || def.retries_in_process() {
-            true => Ok(()),
-            false => move_due(&self.connections, delayed, def.source, "XADD").await,
+        let moved = if def.form == SubscriptionForm::Claiming || def.retries_in_process() {
+            Ok(())
+        } else {
+            move_due(&self.connections, delayed, def.source, "XADD").await
         };
         let found = match def.min_idle {
             Some(idle) if def.form == SubscriptionForm::Claiming => {
                 Ok(self.find_suspects(self.claim(max, idle, block).await?).await)
             }
-            Some(idle) => match self.abandoned(max, idle).await? {
+            Some(idle) => match self.reclaim(max, idle).await? {
                 found if found.is_empty() => self.new_entries(max, block).await,
                 found => Ok(found),
             },
@@ -94,13 +95,16 @@ impl StreamConsumer {
     }
 
     /// Claims entries of consumers that were idle for longer than `min_idle`.
-    async fn abandoned(&self, max: usize, idle: Duration) -> Result<Vec<Incoming>> {
+    async fn reclaim(&self, max: usize, idle: Duration) -> Result<Vec<Incoming>> {
         if !self.is_check_due() {
             return Ok(Vec::new());
         }
         let found = self.by_script(max, idle, "").await?;
         if let Some(first) = found.first() {
-            let (stream, group, id, more) = (self.shared.def.source, self.shared.def.group, &first.id, found.len() - 1);
+            let stream = self.shared.def.source;
+            let group = self.shared.def.group;
+            let id = &first.id;
+            let more = found.len() - 1;
             tracing::warn!(stream, group, ?id, more, "claimed entries of a consumer that was idle for min_idle");
         }
         Ok(found)
@@ -135,7 +139,8 @@ impl StreamConsumer {
         if !self.shared.reply_lost.load(Ordering::Acquire) {
             return Ok(Vec::new());
         }
-        let (mut after, mut found) = (FIRST.to_owned(), Vec::new());
+        let mut after = FIRST.to_owned();
+        let mut found = Vec::new();
         while found.len() < max {
             let read = self.read_command(max - found.len(), None, None, &after);
             let entries = self.answer(&read, Duration::ZERO).await?;
@@ -199,7 +204,8 @@ impl StreamConsumer {
 
     /// Acknowledges entries that are deleted or belong to another group, and registers the others as unsettled.
     async fn accept(&self, entries: Vec<Incoming>) -> Result<Vec<Incoming>> {
-        let (mut accepted, mut done) = (Vec::with_capacity(entries.len()), Vec::new());
+        let mut accepted = Vec::with_capacity(entries.len());
+        let mut done = Vec::new();
         for message in entries {
             let Some(id) = message.id.clone() else { continue };
             let foreign = message.header_text(header::GROUP).is_some_and(|group| group != self.shared.def.group);

@@ -23,7 +23,8 @@ impl StreamConsumer {
             // A server without free memory rejects the command even if the group exists, and must still be drained.
             Err(StoreError::Refused { .. }) if self.has_group().await => Ok(()),
             Ok(_) if again => {
-                let (stream, group) = (def.source, def.group);
+                let stream = def.source;
+                let group = def.group;
                 tracing::warn!(stream, group, from, "consumer group was missing and was created again");
                 Ok(())
             }
@@ -80,7 +81,7 @@ fn id(text: &str) -> (u64, u64) {
 }
 
 /// Returns true if the error means that the stream or the group does not exist.
-pub(super) fn is_gone(error: &StoreError) -> bool {
+pub(super) fn is_missing(error: &StoreError) -> bool {
     match error {
         StoreError::Rejected { detail, .. } | StoreError::Refused { detail, .. } => {
             detail.contains("NOGROUP") || detail.starts_with("UNBLOCKED")

@@ -30,11 +30,11 @@ use crate::store::{BATCH, Result};
 use crate::types::{Incoming, SubscriberDef, SubscriptionForm, WorkerId, header};
 
 /// The longest delay of a retry of a pending entry. An instant further away may not exist.
-const LONGEST_DELAY: Duration = Duration::from_secs(366 * 24 * 3600);
+const MAX_DELAY: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// A consumer that was idle for this long and owns nothing is removed. This is longer than a running consumer waits
 /// between two reads. If it still reads again, the server creates it again.
-const GONE: Duration = Duration::from_secs(60);
+const CONSUMER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The inbox of one consumer in a group.
 pub(super) struct StreamConsumer {
@@ -97,7 +97,7 @@ impl StreamConsumer {
 
     /// Returns the command that makes an entry of a claiming subscription available again, without counting this
     /// delivery.
-    fn give_back(&self, message: &Incoming, id: &str) -> Step {
+    fn release(&self, message: &Incoming, id: &str) -> Step {
         let StreamState { def, consumer, .. } = &*self.shared;
         let idle = millis(def.min_idle.unwrap_or_default()).to_string();
         let count = message.deliveries.saturating_sub(1).to_string();
@@ -106,12 +106,12 @@ impl StreamConsumer {
     }
 
     /// Returns the commands that settle a message, in order.
-    fn steps(&self, message: &Incoming, id: &str, ending: &Disposition) -> Vec<Step> {
+    fn steps(&self, message: &Incoming, id: &str, disposition: &Disposition) -> Vec<Step> {
         let StreamState { def, delayed, .. } = &*self.shared;
         let claiming = def.form == SubscriptionForm::Claiming;
-        let first = match ending {
+        let first = match disposition {
             Disposition::Retry | Disposition::Later { .. } if claiming => return Vec::new(),
-            Disposition::Release if claiming => return vec![self.give_back(message, id)],
+            Disposition::Release if claiming => return vec![self.release(message, id)],
             Disposition::Ack | Disposition::Drop => None,
             Disposition::Retry => Some(Step::append(def.source, self.copy(message, again(message, true)))),
             Disposition::Release => Some(Step::append(def.source, self.copy(message, released(message)))),
@@ -145,24 +145,26 @@ impl StreamConsumer {
 
     /// Runs the commands that the server has not applied yet. A retried settlement therefore does not write its copy
     /// twice.
-    async fn send(&self, id: &str, ending: &Disposition, steps: &[Step]) -> Result<AckOutcome> {
+    async fn send(&self, id: &str, disposition: &Disposition, steps: &[Step]) -> Result<AckOutcome> {
         let partly_applied = || lock(&self.shared.partly_applied);
-        let before = partly_applied().remove(id).filter(|(begun, _)| begun == ending);
+        let before = partly_applied().remove(id).filter(|(begun, _)| begun == disposition);
         let mut taken = before.map_or(0, |(_, taken)| taken);
         let sent = steps::run(&self.connections, &self.fence(id), steps, &mut taken).await;
         if sent.is_err() && taken > 0 {
-            partly_applied().insert(id.to_owned(), (ending.clone(), taken));
+            partly_applied().insert(id.to_owned(), (disposition.clone(), taken));
         }
         sent
     }
 
-    async fn tidied(&self, except: &str, prefix: &str, gone: Duration, trim: bool) -> Result<CleanupReport> {
-        let (def, script) = (&self.shared.def, &SCRIPTS.tidy);
+    async fn remove_consumers(&self, except: &str, prefix: &str, gone: Duration, trim: bool) -> Result<CleanupReport> {
+        let def = &self.shared.def;
+        let script = &SCRIPTS.clean_up;
         let mut call = script.call_on(&[def.source]);
         call.arg(def.group).arg(except).arg(prefix).arg(millis(gone)).arg(if trim { "trim" } else { "" });
-        let answer = reply::list(self.connections.eval("tidy messages", script, &call).await?).unwrap_or_default();
-        let (forgotten, trimmed) = (super::count(answer.first()), super::count(answer.get(1)));
-        Ok(CleanupReport { forgotten, trimmed, ..CleanupReport::default() })
+        let answer = reply::list(self.connections.eval("clean up messages", script, &call).await?).unwrap_or_default();
+        let removed_consumers = super::count(answer.first());
+        let trimmed = super::count(answer.get(1));
+        Ok(CleanupReport { removed_consumers, trimmed, ..CleanupReport::default() })
     }
 }
 
@@ -176,21 +178,21 @@ impl Consumer for StreamConsumer {
         self.fetch(max, block).await
     }
 
-    async fn settle(&self, message: &Incoming, ending: &Disposition) -> Result<AckOutcome> {
+    async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
         let id = message.id.as_deref().unwrap_or_default();
-        let mut steps = self.steps(message, id, ending);
-        steps.extend(self.unmark(message, id, ending));
+        let mut steps = self.steps(message, id, disposition);
+        steps.extend(self.unmark(message, id, disposition));
         let settling = match steps.as_slice() {
             [] => AckOutcome::Done,
-            steps => self.send(id, ending, steps).await?,
+            steps => self.send(id, disposition, steps).await?,
         };
-        match (ending, self.shared.def.min_idle) {
+        match (disposition, self.shared.def.min_idle) {
             // The delay is longer than the idle time after which the entry is claimed. The entry is renewed until the
             // rest of the delay has passed.
             (Disposition::Later { delay, .. }, Some(idle))
                 if self.shared.def.form == SubscriptionForm::Claiming && *delay > idle =>
             {
-                self.shared.parked.park(id, Instant::now() + (*delay - idle).min(LONGEST_DELAY));
+                self.shared.parked.park(id, Instant::now() + (*delay - idle).min(MAX_DELAY));
             }
             _ => self.shared.unsettled.release(id.as_bytes()),
         }
@@ -208,9 +210,10 @@ impl Consumer for StreamConsumer {
             return Ok(Vec::new());
         }
         // Entries whose time is over are renewed once more, so that they are not claimed before their delay ends.
-        let over = parked.over(Instant::now());
+        let over = parked.take_due(Instant::now());
         let ids = unsettled.all();
-        let (mut lost, script) = (Vec::new(), &SCRIPTS.renew);
+        let mut lost = Vec::new();
+        let script = &SCRIPTS.renew;
         for ids in ids.chunks(BATCH) {
             let mut call = script.call_on(&[def.source]);
             call.arg(def.group).arg(consumer);
@@ -228,12 +231,12 @@ impl Consumer for StreamConsumer {
 
     async fn clean_up(&self) -> Result<CleanupReport> {
         let def = &self.shared.def;
-        let gone = def.min_idle.unwrap_or_default().max(GONE);
-        self.tidied(&self.shared.consumer, message_keys::CONSUMER, gone, def.trim).await
+        let gone = def.min_idle.unwrap_or_default().max(CONSUMER_TIMEOUT);
+        self.remove_consumers(&self.shared.consumer, message_keys::CONSUMER, gone, def.trim).await
     }
 
     async fn deregister(&self) -> Result<()> {
-        self.tidied("", &self.shared.consumer, Duration::ZERO, self.shared.def.trim).await.map(drop)
+        self.remove_consumers("", &self.shared.consumer, Duration::ZERO, self.shared.def.trim).await.map(drop)
     }
 
     fn dedicated(&self) -> Arc<dyn Consumer> {

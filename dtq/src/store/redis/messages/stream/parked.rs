@@ -19,7 +19,7 @@ impl Parked {
     }
 
     /// Removes and returns the entries whose time is over.
-    pub(super) fn over(&self, now: Instant) -> Vec<String> {
+    pub(super) fn take_due(&self, now: Instant) -> Vec<String> {
         lock(&self.until).extract_if(|_, until| *until <= now).map(|(id, _)| id).collect()
     }
 }

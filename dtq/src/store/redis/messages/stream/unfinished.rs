@@ -14,7 +14,7 @@ use crate::store::redis::messages::message_keys;
 use crate::store::redis::messages::steps::Step;
 use crate::types::{Incoming, SubscriptionForm};
 
-/// How much longer than `min_idle` the set is kept. It may contain entries that another program has acknowledged.
+/// EnqueueOptions much longer than `min_idle` the set is kept. It may contain entries that another program has acknowledged.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 impl StreamConsumer {
@@ -26,7 +26,8 @@ impl StreamConsumer {
             return messages;
         }
 
-        let (key, mut commands) = (message_keys::unfinished(def.source, def.group), redis::pipe());
+        let key = message_keys::unfinished(def.source, def.group);
+        let mut commands = redis::pipe();
         for message in &repeated {
             commands.cmd("SADD").arg(&key).arg(&message.id);
         }
@@ -44,10 +45,10 @@ impl StreamConsumer {
     }
 
     /// Returns the command that removes a settled entry from the set. A released suspect stays one.
-    pub(super) fn unmark(&self, message: &Incoming, id: &str, ending: &Disposition) -> Option<Step> {
+    pub(super) fn unmark(&self, message: &Incoming, id: &str, disposition: &Disposition) -> Option<Step> {
         let StreamState { def, .. } = &*self.shared;
         let is_marked = def.form == SubscriptionForm::Claiming && message.deliveries > 1;
-        let stays = message.suspect && *ending == Disposition::Release;
+        let stays = message.suspect && *disposition == Disposition::Release;
         let key = || message_keys::unfinished(def.source, def.group);
         (is_marked && !stays).then(|| Step::new("SREM", &key(), [Bytes::from(id.to_owned())]))
     }
