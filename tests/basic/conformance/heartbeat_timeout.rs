@@ -218,7 +218,36 @@ async fn it_is_noticed_without_a_sweep_within_a_second(w: &World) {
     assert!(status.attempt == 2 || again.len() == 1);
 }
 
+/// A worker sends its heartbeats in this way on every topology.
+async fn a_heartbeat_in_each_scope_keeps_a_worker_alive_and_registered(w: &World) {
+    let held = held_by(w, "w1").await;
+    let queues = [queue(DEFAULT), queue("idle")];
+    let scopes = w.store().heartbeat_scopes(&queues);
+    assert_eq!(scopes.iter().flat_map(|scope| scope.queues.clone()).collect::<Vec<_>>(), queues);
+    assert_eq!(scopes.iter().filter(|scope| scope.has_registry).count(), 1);
+
+    for _ in 0..8 {
+        w.advance(SILENCE / 4);
+        let before = w.store().now().await.unwrap();
+        for scope in &scopes {
+            let heartbeat = Heartbeat {
+                worker: worker("w1"),
+                ttl: SILENCE,
+                info: scope.has_registry.then(|| info("w1")),
+                queues: scope.queues.clone(),
+                holding: scope.queues.iter().filter(|name| **name == queues[0]).cloned().collect(),
+            };
+            assert!(w.store().heartbeat(heartbeat).await.unwrap() >= before);
+        }
+    }
+
+    assert!(look(w, "w2").await.is_empty());
+    assert_eq!(w.store().workers().await.unwrap().len(), 1);
+    w.succeed(&held).await;
+}
+
 on_both_stores! {
+    a_heartbeat_in_each_scope_keeps_a_worker_alive_and_registered,
     tasks_of_a_dead_worker_are_reclaimed_long_before_their_leases_end,
     the_lost_attempt_names_the_worker_and_the_missing_heartbeats,
     a_run_out_lease_names_the_worker_too,

@@ -163,6 +163,7 @@ fn functions() -> (String, Text) {
     for (name, code) in OPERATIONS {
         text.add(&format!("operations/{name}"), &format!("operations/{name}.lua"), code);
     }
+
     let prefix = format!("dtq_{}", &Script::new(text.code.clone()).hash()[..8]);
     for (name, _) in OPERATIONS {
         let flags = match name {
@@ -175,6 +176,7 @@ fn functions() -> (String, Text) {
              flags = {{ {flags} }} }}\n"
         ));
     }
+
     let header = format!("#!lua name={prefix}\n");
     text.code.insert_str(0, &header);
     text.files.iter_mut().for_each(|(start, _)| *start += header.len());

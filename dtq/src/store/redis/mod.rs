@@ -98,6 +98,7 @@ impl RedisStore {
             0 => router.clone(),
             replicas => Router::new(url, Settings { replicas, ..settings }),
         };
+
         let waiting = wait::Waiters::new(router.clone(), keys.clone());
         let exchanges = transfers::Exchanges::new(router.clone(), keys.clone());
         Self {

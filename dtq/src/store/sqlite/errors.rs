@@ -6,7 +6,7 @@ use crate::store::StoreError;
 
 /// The error of a job.
 #[derive(Debug)]
-pub(crate) enum Fault {
+pub(crate) enum JobError {
     /// An error of SQLite.
     Sql(Error),
     /// Stored data that this version never writes.
@@ -20,15 +20,15 @@ pub(crate) enum Fault {
 const MOVED: &str = "the file was deleted, moved or replaced while it was open; put it back, or restart this process";
 
 /// The result of a job.
-pub(crate) type Outcome<T> = Result<T, Fault>;
+pub(crate) type JobResult<T> = Result<T, JobError>;
 
-impl From<Error> for Fault {
+impl From<Error> for JobError {
     fn from(error: Error) -> Self {
         Self::Sql(error)
     }
 }
 
-impl Fault {
+impl JobError {
     /// Converts to the error that the caller of `operation` gets.
     pub(crate) fn to_error(&self, operation: &'static str, store: &str) -> StoreError {
         match self {

@@ -32,7 +32,7 @@ use engine::reader::{ReadJob, Reader, View};
 use engine::transaction::Txn;
 use engine::waiters::{Waiters, Watcher};
 use engine::writer::{Call, Message, Writer};
-use errors::{Fault, Outcome, unusable};
+use errors::{JobError, JobResult, unusable};
 
 use super::call_counts::counted;
 use super::{BATCH, Result, StoreError};
@@ -47,7 +47,7 @@ struct Inner {
     /// The path, for error messages.
     name: Arc<str>,
     options: SqliteOptions,
-    signals: Arc<Waiters>,
+    waiters: Arc<Waiters>,
     writer: Sender<Message>,
     /// `None` for an in-memory database, which only the writer's connection can read.
     reader: Option<Sender<ReadJob>>,
@@ -83,35 +83,38 @@ impl SqliteStore {
         Self::start(Location::Memory, ":memory:".into(), options)
     }
 
-    fn start(place: Location, name: Arc<str>, options: SqliteOptions) -> Result<Self> {
+    fn start(location: Location, name: Arc<str>, options: SqliteOptions) -> Result<Self> {
         let limit = options.busy_timeout;
         let event_log_size = options.event_log_size;
         let clock = options.clock.clone();
-        let signals = Arc::new(Waiters::default());
-        let shared = matches!(place, Location::File(_));
-        let at = place.clone();
-        let with = options.clone();
-        let open = Box::new(move |limit| connection::writer(&at, &with, limit));
+        let waiters = Arc::new(Waiters::default());
+        let shared = matches!(location, Location::File(_));
+
+        let writer_location = location.clone();
+        let connection_options = options.clone();
+        let open = Box::new(move |limit| connection::writer(&writer_location, &connection_options, limit));
         let writing = Opening::begin(&name, limit, open)?;
+
         let reader = if shared {
-            let with = options.clone();
-            let open = Box::new(move |limit| connection::reader(&place, &with, limit));
+            let connection_options = options.clone();
+            let open = Box::new(move |limit| connection::reader(&location, &connection_options, limit));
             let reader = Reader::spawn(Opening::begin(&name, limit, open)?, clock.clone());
             Some(reader.map_err(|error| no_thread(&name, &error))?)
         } else {
             None
         };
-        let watch = ChangeDetector { signals: Arc::clone(&signals), shared, seen: None };
+
+        let watch = ChangeDetector { waiters: Arc::clone(&waiters), shared, seen: None };
         let writer = Writer::spawn(writing, move |database| Writer::new(database, clock, watch, event_log_size));
         let writer = writer.map_err(|error| no_thread(&name, &error))?;
-        Ok(Self { inner: Arc::new(Inner { name, options, signals, writer, reader }) })
+        Ok(Self { inner: Arc::new(Inner { name, options, waiters, writer, reader }) })
     }
 
     /// Sends `work` to the writer thread. It runs even if the returned receiver is dropped.
     fn send_job<T, F>(&self, operation: &'static str, work: F) -> Result<Answer<T>>
     where
         T: Send + 'static,
-        F: Fn(&mut Txn<'_>) -> Outcome<T> + Send + 'static,
+        F: Fn(&mut Txn<'_>) -> JobResult<T> + Send + 'static,
     {
         let (reply, answer) = oneshot::channel();
         let store = Arc::clone(&self.inner.name);
@@ -123,8 +126,8 @@ impl SqliteStore {
     /// Registers a waiting call until the guard is dropped. While calls are waiting, the writer checks for commits of
     /// other processes.
     fn watch(&self) -> Watcher<'_> {
-        let watcher = self.inner.signals.watch();
-        if self.inner.reader.is_some() && !self.inner.signals.is_checking() {
+        let watcher = self.inner.waiters.watch();
+        if self.inner.reader.is_some() && !self.inner.waiters.is_checking() {
             // If the writer has ended, the next call returns the error.
             let _ = self.inner.writer.send(Message::Check);
         }
@@ -134,7 +137,7 @@ impl SqliteStore {
     async fn write<T, F>(&self, operation: &'static str, work: F) -> Result<T>
     where
         T: Send + 'static,
-        F: Fn(&mut Txn<'_>) -> Outcome<T> + Send + 'static,
+        F: Fn(&mut Txn<'_>) -> JobResult<T> + Send + 'static,
     {
         let answer = self.send_job(operation, work)?;
         self.await_answer(operation, answer).await
@@ -146,7 +149,7 @@ impl SqliteStore {
     where
         I: Send + 'static,
         T: Send + 'static,
-        F: Fn(&mut Txn<'_>, &[I]) -> Outcome<Vec<T>> + Clone + Send + 'static,
+        F: Fn(&mut Txn<'_>, &[I]) -> JobResult<Vec<T>> + Clone + Send + 'static,
     {
         let mut answers = Vec::with_capacity(items.len().div_ceil(BATCH));
         for batch in batches(items) {
@@ -163,14 +166,14 @@ impl SqliteStore {
     async fn read<T, F>(&self, operation: &'static str, work: F) -> Result<T>
     where
         T: Send + 'static,
-        F: Fn(&View<'_>) -> Outcome<T> + Send + 'static,
+        F: Fn(&View<'_>) -> JobResult<T> + Send + 'static,
     {
         let Some(reader) = &self.inner.reader else {
             return self.write(operation, move |txn| work(&txn.view()?)).await;
         };
         let (reply, answer) = oneshot::channel();
         let name = Arc::clone(&self.inner.name);
-        let job = Box::new(move |reader: Result<&Reader, &Fault>| {
+        let job = Box::new(move |reader: Result<&Reader, &JobError>| {
             // The caller may have dropped the receiver.
             let value = reader
                 .map_err(|fault| fault.to_error(operation, &name))

@@ -2,7 +2,7 @@
 
 use rusqlite::{Connection, TransactionBehavior};
 
-use super::errors::{Fault, Outcome};
+use super::errors::{JobError, JobResult};
 
 /// The application id of dtq's files: the letters `dtq` and a zero byte.
 const APPLICATION: i64 = 0x6474_7100;
@@ -11,7 +11,7 @@ const APPLICATION: i64 = 0x6474_7100;
 const VERSION: i64 = 15;
 
 /// Creates the tables in a new file.
-pub(crate) fn create(conn: &mut Connection) -> Outcome<()> {
+pub(crate) fn create(conn: &mut Connection) -> JobResult<()> {
     let tx = conn.transaction_with_behavior(TransactionBehavior::Immediate)?;
     if check(&tx)? {
         return Ok(());
@@ -24,18 +24,18 @@ pub(crate) fn create(conn: &mut Connection) -> Outcome<()> {
 
 /// Returns true if the file has the tables, and false if it is new. Returns an error if it belongs
 /// to another program or another version of dtq.
-pub(crate) fn check(conn: &Connection) -> Outcome<bool> {
+pub(crate) fn check(conn: &Connection) -> JobResult<bool> {
     let application = number(conn, "application_id")?;
     let version = number(conn, "user_version")?;
     let tables: i64 = conn.query_row("SELECT count(*) FROM sqlite_schema", (), |row| row.get(0))?;
     match (application, version) {
         (0, _) if tables == 0 => Ok(false),
         (APPLICATION, VERSION) => Ok(true),
-        (APPLICATION, _) => Err(Fault::Data(format!(
+        (APPLICATION, _) => Err(JobError::Data(format!(
             "the file has version {version}, this dtq needs version {VERSION}; use the dtq that wrote it, choose \
              another file with DTQ_URL, or delete this one if its tasks are not needed"
         ))),
-        _ => Err(Fault::Data("the database belongs to another program; give dtq a file of its own".into())),
+        _ => Err(JobError::Data("the database belongs to another program; give dtq a file of its own".into())),
     }
 }
 

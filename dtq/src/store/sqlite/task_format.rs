@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rusqlite::Row;
 use rusqlite::types::Type;
 
-use super::errors::{Fault, Outcome};
+use super::errors::{JobError, JobResult};
 use super::lease_token::Token;
 use crate::store::{Report, Transition};
 use crate::types::{
@@ -347,8 +347,8 @@ pub(crate) fn place(priority: Priority, sequence: i64) -> i64 {
 pub(crate) const SEQUENCE_MASK: i64 = (1 << SEQUENCE_BITS) - 1;
 
 /// Parses a stored queue name.
-pub(crate) fn queue_name(name: &str) -> Outcome<QueueName> {
-    QueueName::new(name).map_err(|error| Fault::Data(error.to_string()))
+pub(crate) fn queue_name(name: &str) -> JobResult<QueueName> {
+    QueueName::new(name).map_err(|error| JobError::Data(error.to_string()))
 }
 
 /// Converts a number of rows to the parameter of a `LIMIT`.

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use uuid::Uuid;
 
 use super::engine::waiters;
-use super::errors::Fault;
+use super::errors::JobError;
 use super::operations::enqueue;
 use super::*;
 use crate::internal::clock::{Clock, ManualClock};
@@ -104,7 +104,7 @@ async fn a_failing_job_spoils_only_itself() {
     let before = store.enqueue(vec![task()]);
     let bad = store.write("test", move |txn| {
         enqueue::run(txn, &[task()])?;
-        Err::<(), _>(Fault::Data("no".into()))
+        Err::<(), _>(JobError::Data("no".into()))
     });
     let after = store.enqueue(vec![task(), task()]);
     let (before, bad, after) = tokio::join!(before, bad, after);
@@ -119,11 +119,11 @@ async fn a_failing_job_spoils_only_itself() {
 async fn who_looks_without_room_wakes_another() {
     let (store, _) = by_hand();
     store.enqueue(vec![task()]).await.unwrap();
-    let listener = store.inner.signals.listen(&[queue()]);
+    let listener = store.inner.waiters.listen(&[queue()]);
     store.claim(claim(0)).await.unwrap();
     assert_eq!(listener.notified().now_or_never(), Some(waiters::WakeReason::Task));
     one(&store).await;
-    let listener = store.inner.signals.listen(&[queue()]);
+    let listener = store.inner.waiters.listen(&[queue()]);
     store.claim(claim(0)).await.unwrap();
     assert_eq!(listener.notified().now_or_never(), None, "nothing is ready");
 }

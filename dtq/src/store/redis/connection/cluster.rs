@@ -64,6 +64,7 @@ impl Cluster {
         if self.primary(slot).is_none() {
             self.read_slots(operation, None).await?;
         }
+
         let mut node = self.primary(slot).ok_or_else(|| self.not_served(operation, &format!("slot {slot}")))?;
         for _ in 1..MAX_TRIES {
             let error = match node.send(operation, &call).await {

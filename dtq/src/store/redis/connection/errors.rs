@@ -127,6 +127,7 @@ pub(crate) fn explain(operation: &'static str, address: &Address, limit: Duratio
     if error.is_timeout() {
         return StoreError::Timeout { operation, store, after: limit };
     }
+
     let code = error.code().unwrap_or_default();
     let detail = address.scrub(&match error.detail() {
         Some(detail) if !code.is_empty() => format!("{code} {detail}"),
@@ -139,6 +140,7 @@ pub(crate) fn explain(operation: &'static str, address: &Address, limit: Duratio
     let is =
         |name: &str| code == name || detail.contains(&format!("-{name} ")) || detail.starts_with(&format!("{name} "));
     let is_redirection = code == "MOVED" && address.is_node();
+
     if let Some((_, remedy)) = DENIALS.iter().find(|(name, _)| is(name) && !is_redirection) {
         return StoreError::Unusable { store, detail: format!("{remedy} ({detail})") };
     }

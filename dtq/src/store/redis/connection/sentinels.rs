@@ -66,6 +66,7 @@ impl Sentinels {
         let mut links = self.empty_links();
         let hint = store.tls().map_or("", |_| "; if their ports have no TLS, write redis+sentinel://");
         let mut reason = format!("no sentinel replies{hint}");
+
         let attempts = async {
             loop {
                 let error = match self.ask_all(&mut links, limit, GRACE).await {
@@ -95,6 +96,7 @@ impl Sentinels {
             let late = format!("no primary within {}: {reason}", humantime::format_duration(limit));
             return Err(io::Error::new(io::ErrorKind::TimedOut, late).into());
         };
+
         let (connection, host) = found?;
         let sentinels = self.clone();
         let primary = self.record_primary(store, host);
@@ -168,6 +170,7 @@ impl Sentinels {
         for (sentinel, link) in self.addresses.iter().zip(links) {
             replies.push(self.ask(sentinel, link, limit));
         }
+
         let first = errors::first_success(&mut replies, |error| error.kind() == ErrorKind::InvalidClientConfig).await;
         let mut named = vec![first.unwrap_or_else(|| Err(misconfigured("its URL has no sentinel".to_owned())))?];
         let others = async {
@@ -177,6 +180,7 @@ impl Sentinels {
         };
         // A sentinel that is late has no vote.
         let _ = timeout(grace, others).await;
+
         named.sort();
         let most = named.chunk_by(Host::eq).map(<[Host]>::len).max();
         Ok(named.chunk_by(Host::eq).filter(|votes| Some(votes.len()) == most).map(|votes| votes[0].clone()).collect())

@@ -228,6 +228,7 @@ impl Connections {
         let began = Instant::now();
         let (connection, number) =
             self.shared(operation).await.or_else(|error| counted(operation, began, Err(error)))?;
+
         let driver = connection.driver();
         let result = match work(connection).await {
             Ok(answer) => {
@@ -349,6 +350,7 @@ impl Connections {
             }
             _ => self.blocking(operation).await?,
         };
+
         let answer = self.run_blocking(operation, &mut connection, command, block).await?;
         connection.driver().record_reply();
         lock(&self.idle_blocking).push((runtime, connection));

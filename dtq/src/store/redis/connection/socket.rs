@@ -93,6 +93,7 @@ impl Connection {
                 (ProtocolVersion::RESP3, config.set_push_sender(Listener(listener.clone())))
             }
         };
+
         let mut stage = Stage::Credentials;
         let opening = async {
             let address = address.clone().with_protocol(protocol).with_current_login().await?;
@@ -102,6 +103,7 @@ impl Connection {
         if let Ok(opened) = tokio::time::timeout(limit, opening).await {
             return opened;
         }
+
         let limit = humantime::format_duration(limit);
         let late = match stage {
             Stage::Credentials => format!("the credentials callback did not return within {limit}"),
@@ -131,10 +133,12 @@ impl Connection {
                 limit.as_millis()
             ))
         };
+
         let Ok(mut confirmed) = tokio::time::timeout(limit, self.driver.confirmed.lock()).await else { return late() };
         if confirmed.is_some_and(|sent| sent > began) {
             return Ok(());
         }
+
         let sent = Instant::now();
         // Zero would wait without a limit.
         let left = u64::try_from(limit.saturating_sub(sent - began).as_millis()).unwrap_or(u64::MAX).max(1);

@@ -73,11 +73,13 @@ impl Url {
         if url.query().is_some_and(|query| query.contains('@')) {
             return Err(unread(PASSWORD_IN_OPTIONS));
         }
+
         let encrypted = matches!(url.scheme(), "rediss" | "valkeys");
         if encrypted {
             // The client library gets an address without TLS, because dtq encrypts the connection.
             url.set_scheme("redis").map_err(|()| unread(UNREADABLE))?;
         }
+
         let options: Vec<_> = url.query_pairs().into_owned().collect();
         let info = url.into_connection_info().map_err(|_| unread(UNREADABLE))?;
         let store = form.shown(&info, encrypted);
@@ -88,13 +90,16 @@ impl Url {
     fn of(form: Form, info: ConnectionInfo, encrypted: bool, options: &[(String, String)]) -> Result<Self, String> {
         check_names(options, &form.known_options(info.addr(), encrypted))?;
         let option = |name: &str| options.iter().find(|(option, _)| option == name).map(|(_, value)| value.as_str());
+
         let replicas = option("replicas").map_or(Ok(0), str::parse);
         let replicas = replicas.map_err(|_| "its option replicas is not a number: write replicas=1, for example")?;
+
         let tls = encrypted.then(|| Tls::new(option)).transpose()?;
         let file = |name| option(name).map(|path| CredentialsProvider::file(name, path)).transpose();
         if option("password_file").is_some() && info.redis_settings().password().is_some() {
             return Err("its URL has both a password and a password_file: remove one of them".into());
         }
+
         let address = Address::new(&form.shown(&info, encrypted), info, tls).with_credentials(file("password_file")?);
         let servers = match form {
             Form::Single => Servers::Single,

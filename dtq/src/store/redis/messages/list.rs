@@ -173,30 +173,33 @@ impl ListConsumer {
     }
 
     /// Recovers the values of one consumer that is gone. Returns true if there may be more.
-    async fn recover(&self, idle: Duration, remove_consumers: &mut CleanupReport) -> Result<bool> {
+    async fn recover(&self, idle: Duration, report: &mut CleanupReport) -> Result<bool> {
         let ListState { def, consumer, consumers, .. } = &*self.shared;
         let processing = message_keys::processing_of(def.source);
         let deliveries = message_keys::deliveries_of(def.source);
         let script = &SCRIPTS.find_timed_out;
         let mut call = script.call_on(&[consumers]);
         call.arg(consumer).arg(millis(idle)).arg(&processing).arg(BATCH).arg(&deliveries);
+
         let answer = reply::list(self.connections.eval(CLEAN_UP, script, &call).await?).unwrap_or_default();
-        remove_consumers.removed_consumers += super::count(answer.first());
+        report.removed_consumers += super::count(answer.first());
         let mut answer = answer.into_iter().skip(1);
-        let (Some(silent), Some(left)) = (answer.next().and_then(reply::text), answer.next().map(values)) else {
+        let (Some(timed_out), Some(left)) = (answer.next().and_then(reply::text), answer.next().map(values)) else {
             return Ok(false);
         };
+
         // The processing list starts with the newest value. The value that is pushed last is read first.
         let script = &SCRIPTS.recover;
-        let mut call = script.call_on(&[def.source, &(processing + &silent), consumers, &(deliveries + &silent)]);
-        call.arg(&silent).arg(millis(idle));
+        let mut call = script.call_on(&[def.source, &(processing + &timed_out), consumers, &(deliveries + &timed_out)]);
+        call.arg(&timed_out).arg(millis(idle));
         for value in left.iter().rev() {
             let message = self.message(value.clone());
             let copy = message_format::value(&message, &message_format::recovered(def, &message));
             call.arg(value.as_ref()).arg(copy.as_ref());
         }
+
         let put = super::count(Some(&self.connections.eval(CLEAN_UP, script, &call).await?));
-        remove_consumers.recovered += put;
+        report.recovered += put;
         if put > 0 {
             tracing::warn!(list = def.source, values = put, "recovered values of a worker that was idle for min_idle");
         }
@@ -259,16 +262,16 @@ impl Consumer for ListConsumer {
     }
 
     async fn clean_up(&self) -> Result<CleanupReport> {
-        let mut remove_consumers = CleanupReport::default();
+        let mut report = CleanupReport::default();
         if let (Some(_), Some(idle)) = (&self.shared.processing, self.shared.def.min_idle) {
             // Bounded. The next call continues.
             for _ in 0..BATCH {
-                if !self.recover(idle, &mut remove_consumers).await? {
+                if !self.recover(idle, &mut report).await? {
                     break;
                 }
             }
         }
-        Ok(remove_consumers)
+        Ok(report)
     }
 
     async fn deregister(&self) -> Result<()> {

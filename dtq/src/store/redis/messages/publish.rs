@@ -20,6 +20,7 @@ pub(super) async fn publish(
     if messages.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut pipeline = Pipeline::with_capacity(messages.len());
     if atomic {
         pipeline.atomic();
@@ -28,6 +29,7 @@ pub(super) async fn publish(
         let command = command(message).map_err(|detail| rejected(connections, detail))?;
         pipeline.add_command(command);
     }
+
     let answers = connections.run_all(OPERATION, &pipeline).await?;
     let read = |(answer, message): (Value, &OutgoingMessage)| {
         published(answer, message).ok_or_else(|| connections.corrupt(OPERATION, "an unexpected answer"))

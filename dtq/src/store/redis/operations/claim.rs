@@ -34,6 +34,7 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
             call.arg(token.entry);
         }
     }
+
     let answer = store.router.call(OPERATION, &LIBRARY.claim, &call).await?;
     let (claimed, only_others) = read(claim, answer).ok_or_else(|| {
         let detail = format!("the tasks of queue {:?} cannot be read", claim.queue);
@@ -58,11 +59,13 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let next_due = time()?;
     let next_upkeep = time()?;
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
+
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
     let lost = lost(&claim.queue, reply::list(values.next()?)?)?;
     let waiting = reply::texts(values.next()?)?;
     let has_suspects = waiting.iter().any(|word| word == "suspects");
     let needs_threads = waiting.iter().any(|word| word == "functions");
+
     let mut deliveries = Vec::with_capacity(values.len() / 4);
     while let Some(entry) = values.next() {
         let entry = reply::text(entry)?;
@@ -74,6 +77,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
             ),
         }
     }
+
     let claimed = ClaimReply {
         deliveries,
         more: state == "more",

@@ -67,6 +67,7 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     for call in &calls {
         list_queue_once(store, call.queue).await?;
     }
+
     let mut replies: Vec<Option<EnqueueOutcome>> = tasks.iter().map(|_| None).collect();
     // The calls are sent in order on one connection, without waiting for replies. Only the first call is awaited,
     // because it may have to load the library. Two calls that both load the library could be applied in the wrong
@@ -85,6 +86,7 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
             replies[index] = Some(reply);
         }
     }
+
     drop(in_progress);
     let all: Option<Vec<_>> = replies.into_iter().collect();
     all.ok_or_else(|| store.router.corrupt(OPERATION, "a reply is missing"))
@@ -133,8 +135,10 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<
         command.arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
         command.arg(task_format::options(task)).arg(task_format::enqueue_options(task));
     }
+
     let answer = repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await?;
     store.senders.release(sender);
+
     let unexpected = || store.router.corrupt(OPERATION, "an unexpected reply");
     let mut values = reply::list(answer).ok_or_else(unexpected)?.into_iter();
     if values.next().and_then(reply::text).as_deref() == Some("1") {

@@ -149,10 +149,12 @@ async fn page(store: &RedisStore, query: &EventQuery, logs: &[Log], mut cursor: 
         let from = cursor.of(log).map_or_else(|| "-".to_owned(), |id| format!("({id}"));
         commands.cmd("XRANGE").arg(&log.key).arg(from).arg("+").arg("COUNT").arg(count);
     }
+
     let answers = store.router.run_all(OPERATION, &commands).await?;
     let mut entries = merge(logs, answers, count)
         .ok_or_else(|| store.router.corrupt(OPERATION, "an entry of an event log cannot be read"))?
         .into_iter();
+
     let mut events = Vec::new();
     while events.len() < limit
         && let Some(entry) = entries.next()

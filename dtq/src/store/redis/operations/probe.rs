@@ -36,6 +36,7 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
             }
         }
     }
+
     let with_nodes = |(text, nodes): (String, Vec<String>)| {
         if nodes.is_empty() {
             StoreWarning::new(text)
@@ -49,6 +50,7 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
         found.extend((!failing.is_empty()).then(|| (danger.to_owned(), failing)));
     }
     let warnings = found.into_iter().map(with_nodes).collect();
+
     // Finds a server or a user without Lua calls that read undeclared keys. All other problems may be temporary.
     let call = LIBRARY.stats.call(&store.keys.fleet());
     match store.router.call(OPERATION, &LIBRARY.stats, &call).await {
@@ -83,6 +85,7 @@ pub(super) async fn describe(store: &RedisStore) -> Result<StoreInfo> {
     let fullest = primaries.into_iter().max_by_key(|(_, info)| info.as_ref().ok().map(|(_, info)| fullness(info)));
     let (node, info) = fullest.ok_or_else(|| store.router.corrupt(OPERATION, "the cluster lists no primary"))?;
     let (server, info) = info?;
+
     let now = match inspect::now(store, &store.keys.fleet()).await {
         Err(error) if node.is_some() && error.is_transient() => inspect::now_of(&server).await?,
         now => now?,
@@ -91,6 +94,7 @@ pub(super) async fn describe(store: &RedisStore) -> Result<StoreInfo> {
         "" => ("Redis", field(&info, "redis_version")),
         version => ("Valkey", version),
     };
+
     let settings = SETTINGS.map(|name| (name, field(&info, name).to_owned()));
     let url = store.router.url();
     let primary = if let Servers::Sentinel(sentinels) = &url.servers { sentinels.primary() } else { None };

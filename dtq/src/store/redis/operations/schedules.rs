@@ -94,6 +94,7 @@ pub(super) async fn run_schedule(store: &RedisStore, run: &ScheduleRun) -> Resul
     if let Some(by) = &run.requested_by {
         call.arg(run.id.to_string()).arg(&by.actor).arg(&by.reason);
     }
+
     let answer = reply::texts(store.router.call(OPERATION, &LIBRARY.run_schedule, &call).await?);
     let outcome = answer.and_then(|words| {
         let (word, ids) = words.split_first()?;
@@ -164,6 +165,7 @@ fn read(id: ScheduleId, now: Timestamp, text: &Bytes) -> Option<Schedule> {
     let head = line_end(0)?;
     let body = line_end(head + 1)?;
     let state: State = serde_json::from_slice(&text[..head]).ok()?;
+
     let instant = |millis: Option<i64>| millis.map(Timestamp::from_millis);
     let is_declared = !state.left && instant(state.declared_until).is_some_and(|until| now < until);
     let queue = id.queue().clone();

@@ -63,6 +63,7 @@ pub(super) async fn advance(store: &RedisStore, advance: &AdvanceRequest) -> Res
     for other in &others {
         enqueue::list_queue_once(store, other).await?;
     }
+
     let mut call = LIBRARY.advance.call(&store.keys.root(queue));
     call.arg(store.router.options().event_log_size).arg(token.entry).arg(token.task);
     call.arg(advance.known).arg(advance.entries.len());
@@ -78,6 +79,7 @@ pub(super) async fn advance(store: &RedisStore, advance: &AdvanceRequest) -> Res
             task_format::enqueue_options(step)
         });
     }
+
     let answer = store.router.call(OPERATION, &LIBRARY.advance, &call).await?;
     if is_cluster {
         others.into_iter().for_each(|peer| store.exchanges.start(queue, peer));

@@ -7,7 +7,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, MAIN_DB, OpenFlags};
 
 use super::locks;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::options::{SqliteOptions, Synchronous};
 use crate::store::sqlite::schema;
 
@@ -48,7 +48,7 @@ impl Database {
 /// opening does not wait for another process's write lock.
 ///
 /// `limit` is the maximum wait for a lock while opening.
-pub(crate) fn writer(place: &Location, options: &SqliteOptions, limit: Duration) -> Outcome<Database> {
+pub(crate) fn writer(place: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Database> {
     locks::wait_up_to(limit);
     let mut conn = match place {
         Location::File(path) => Connection::open_with_flags(path, flags())?,
@@ -60,16 +60,18 @@ pub(crate) fn writer(place: &Location, options: &SqliteOptions, limit: Duration)
         // This lets the file shrink, see `cleanup.rs`. SQLite ignores it after the first write transaction.
         conn.pragma_update(None, "auto_vacuum", "INCREMENTAL")?;
     }
+
     // Without a handler, a locked file is an error at once.
     conn.busy_timeout(Duration::ZERO)?;
     if is_read_only(&conn) {
         // SQLite opens a file that cannot be written in read-only mode without an error.
-        return Err(Fault::Data(
+        return Err(JobError::Data(
             "it can only be read; the file and its directory must be writable for this user".into(),
         ));
     }
     conn.busy_handler(Some(locks::handler))?;
     set_up(&conn)?;
+
     // Checked first, so that a file of another program stays unchanged, including its journal mode. In one transaction,
     // because another process may be creating the tables.
     let has_tables = schema::check(&*conn.unchecked_transaction()?)?;
@@ -84,7 +86,7 @@ pub(crate) fn writer(place: &Location, options: &SqliteOptions, limit: Duration)
 }
 
 /// Opens a connection that reads. Creates missing tables, because [`writer`] may still be waiting for a lock.
-pub(crate) fn reader(place: &Location, options: &SqliteOptions, limit: Duration) -> Outcome<Database> {
+pub(crate) fn reader(place: &Location, options: &SqliteOptions, limit: Duration) -> JobResult<Database> {
     let database = writer(place, options, limit)?;
     database.conn.pragma_update(None, "query_only", true)?;
     Ok(database)
@@ -104,7 +106,7 @@ fn flags() -> OpenFlags {
     OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX
 }
 
-fn set_up(conn: &Connection) -> Outcome<()> {
+fn set_up(conn: &Connection) -> JobResult<()> {
     conn.set_prepared_statement_cache_capacity(STATEMENTS);
     // Otherwise SQLite compiles some cached statements again whenever a parameter changes.
     conn.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
@@ -115,7 +117,7 @@ fn set_up(conn: &Connection) -> Outcome<()> {
 }
 
 /// Switches to write-ahead logging. Retries by itself, because SQLite does not call the busy handler here.
-fn use_log(conn: &Connection, limit: Duration) -> Outcome<()> {
+fn use_log(conn: &Connection, limit: Duration) -> JobResult<()> {
     let since = Instant::now();
     let mode = loop {
         match conn.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get::<_, String>(0)) {
@@ -126,7 +128,7 @@ fn use_log(conn: &Connection, limit: Duration) -> Outcome<()> {
         }
     };
     if !mode.eq_ignore_ascii_case("wal") {
-        return Err(Fault::Data(format!("the file system does not allow a write-ahead log (journal mode {mode})")));
+        return Err(JobError::Data(format!("the file system does not allow a write-ahead log (journal mode {mode})")));
     }
     conn.pragma_update(None, "wal_autocheckpoint", CHECKPOINT_PAGES)?;
     conn.pragma_update(None, "journal_size_limit", LOG_LIMIT)?;

@@ -8,7 +8,7 @@
 
 use rusqlite::{Connection, params};
 
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::LocalId;
 use crate::types::{Event, EventKind, Priority, QueueName, Timestamp, WorkerId};
 
@@ -47,7 +47,7 @@ pub(crate) fn append(
     batch: &[u8],
     count: u32,
     keep: u64,
-) -> Outcome<()> {
+) -> JobResult<()> {
     let before = newest(conn)?;
     let upto = before + i64::from(count);
     conn.prepare_cached("INSERT INTO events (upto, at, queue, batch) VALUES (?1, ?2, ?3, ?4)")?.execute(params![
@@ -63,13 +63,13 @@ pub(crate) fn append(
 }
 
 /// Returns the number of the newest event, or 0 if the log is empty.
-pub(crate) fn newest(conn: &Connection) -> Outcome<i64> {
+pub(crate) fn newest(conn: &Connection) -> JobResult<i64> {
     let newest: Option<i64> = conn.prepare_cached("SELECT max(upto) FROM events")?.query_row((), |row| row.get(0))?;
     Ok(newest.unwrap_or(0))
 }
 
 /// Deletes events older than the latest `keep`. The newest row is always kept.
-fn trim(conn: &Connection, newest: i64, keep: u64) -> Outcome<()> {
+fn trim(conn: &Connection, newest: i64, keep: u64) -> JobResult<()> {
     let oldest = newest.saturating_sub(i64::try_from(keep.max(1)).unwrap_or(i64::MAX));
     let sql = "DELETE FROM events WHERE upto IN (SELECT upto FROM events WHERE upto <= ?1 ORDER BY upto LIMIT ?2)";
     conn.prepare_cached(sql)?.execute([oldest, TRIM_ROWS])?;
@@ -77,13 +77,13 @@ fn trim(conn: &Connection, newest: i64, keep: u64) -> Outcome<()> {
 }
 
 /// Decodes a batch of task events.
-pub(crate) fn decode(batch: &[u8], at: Timestamp, queue: &QueueName, events: &mut Vec<Event>) -> Outcome<()> {
+pub(crate) fn decode(batch: &[u8], at: Timestamp, queue: &QueueName, events: &mut Vec<Event>) -> JobResult<()> {
     let (entries, rest) = batch.as_chunks::<ENTRY>();
     if !rest.is_empty() {
-        return Err(Fault::Data(format!("an event batch of {} bytes", batch.len())));
+        return Err(JobError::Data(format!("an event batch of {} bytes", batch.len())));
     }
     for entry in entries {
-        let priority = Priority::new(entry[1]).map_err(|error| Fault::Data(error.to_string()))?;
+        let priority = Priority::new(entry[1]).map_err(|error| JobError::Data(error.to_string()))?;
         let enqueued_at = Timestamp::from_millis(number(&entry[6..12]));
         let id = LocalId { seq: number(&entry[12..]), priority, enqueued_at };
         let attempt = u32::try_from(number(&entry[2..6])).unwrap_or(u32::MAX);
@@ -99,14 +99,14 @@ fn number(bytes: &[u8]) -> i64 {
 }
 
 /// Decodes a worker event.
-pub(crate) fn decode_worker(batch: &[u8], at: Timestamp) -> Outcome<Event> {
+pub(crate) fn decode_worker(batch: &[u8], at: Timestamp) -> JobResult<Event> {
     let Some((&code, worker)) = batch.split_first() else {
-        return Err(Fault::Data("an empty event".into()));
+        return Err(JobError::Data("an empty event".into()));
     };
     let worker = WorkerId::named(String::from_utf8_lossy(worker));
     Ok(Event { kind: kind_of(code)?, at, task: None, attempt: 0, worker: Some(worker) })
 }
 
-fn kind_of(code: u8) -> Outcome<EventKind> {
-    EventKind::from_code(char::from(code)).ok_or_else(|| Fault::Data(format!("an event of the unknown kind {code}")))
+fn kind_of(code: u8) -> JobResult<EventKind> {
+    EventKind::from_code(char::from(code)).ok_or_else(|| JobError::Data(format!("an event of the unknown kind {code}")))
 }

@@ -3,7 +3,7 @@
 use rusqlite::Connection;
 
 use super::waiters::Wake;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::status_code;
 use crate::types::Status;
 
@@ -33,7 +33,7 @@ impl Notifications {
     }
 
     /// Returns the calls to wake after all changes are written. `ready` is the number of tasks that may start.
-    pub(crate) fn of(self, conn: &Connection, queue: i64, ready: u64) -> Outcome<Option<Wake>> {
+    pub(crate) fn of(self, conn: &Connection, queue: i64, ready: u64) -> JobResult<Option<Wake>> {
         // Waiting calls already know the first due task. A task that is due later changes nothing for them.
         let first = match self.due {
             Some(due) => first_due(conn, queue)?.is_some_and(|first| due <= first),
@@ -48,7 +48,7 @@ impl Notifications {
 }
 
 /// Returns the due time of the first delayed, retrying or waiting task.
-pub(crate) fn first_due(conn: &Connection, queue: i64) -> Outcome<Option<i64>> {
+pub(crate) fn first_due(conn: &Connection, queue: i64) -> JobResult<Option<i64>> {
     let mut earliest = conn.prepare_cached("SELECT min(key) FROM tasks WHERE queue = ?1 AND status = ?2")?;
     let mut of = |status| earliest.query_row([queue, status_code(status)], |row| row.get::<_, Option<i64>>(0));
     Ok([of(Status::Delayed)?, of(Status::Retrying)?, of(Status::Waiting)?].into_iter().flatten().min())

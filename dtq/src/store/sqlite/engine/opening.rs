@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::connection::Database;
 use super::locks;
 use crate::store::StoreError;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 
 /// Opens a connection. The argument is the maximum wait for a lock.
-type Open = Box<dyn Fn(Duration) -> Outcome<Database> + Send>;
+type Open = Box<dyn Fn(Duration) -> JobResult<Database> + Send>;
 
 /// A connection for one thread. It is open already, unless the file was locked or the disk was full. In that case the
 /// thread's first call opens it.
@@ -37,7 +37,7 @@ impl Opening {
 
     /// Waits for the first call and returns it with the connection. While the file cannot be opened, each call waits
     /// for the busy timeout and then fails. Returns `None` if all callers are gone.
-    pub(crate) fn first_call<C>(mut self, calls: &Receiver<C>, refuse: impl Fn(C, &Fault)) -> Option<(Database, C)> {
+    pub(crate) fn first_call<C>(mut self, calls: &Receiver<C>, refuse: impl Fn(C, &JobError)) -> Option<(Database, C)> {
         loop {
             let call = calls.recv().ok()?;
             let opened = self.database.take().map_or_else(|| (self.open)(self.busy_timeout), Ok);

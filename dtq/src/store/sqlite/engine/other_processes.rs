@@ -14,7 +14,7 @@ pub(crate) const POLL: Duration = Duration::from_millis(3);
 
 /// Detects commits of other processes and wakes waiting calls.
 pub(crate) struct ChangeDetector {
-    pub(crate) signals: Arc<Waiters>,
+    pub(crate) waiters: Arc<Waiters>,
     /// True if other processes can open the database.
     pub(crate) shared: bool,
     /// The last value of `PRAGMA data_version`.
@@ -24,12 +24,12 @@ pub(crate) struct ChangeDetector {
 impl ChangeDetector {
     /// Returns how long the writer may wait for work before the next check; `None` means no limit.
     pub(crate) fn check_interval(&self) -> Option<Duration> {
-        (self.shared && self.signals.continue_checks()).then_some(POLL)
+        (self.shared && self.waiters.continue_checks()).then_some(POLL)
     }
 
     /// Wakes the calls that a transaction of this process affects.
     pub(crate) fn notify(&self, changes: &Changes) {
-        self.signals.notify(changes);
+        self.waiters.notify(changes);
     }
 
     /// Wakes all waiting calls if another process has committed since the last check.
@@ -38,7 +38,7 @@ impl ChangeDetector {
         let version = self.shared.then(|| data_version(conn).ok()).flatten();
         if version.is_some() && version != self.seen {
             self.seen = version;
-            self.signals.notify_all();
+            self.waiters.notify_all();
         }
     }
 }
@@ -62,10 +62,10 @@ mod tests {
         let own = open();
         let other = open();
         own.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t (a);").unwrap();
-        let mut watch = ChangeDetector { signals: Arc::default(), shared: true, seen: None };
+        let mut watch = ChangeDetector { waiters: Arc::default(), shared: true, seen: None };
         watch.check(&own);
         let woken_after = |watch: &mut ChangeDetector, writer: &Connection| {
-            let listener = watch.signals.listen(&[QueueName::new("a").unwrap()]);
+            let listener = watch.waiters.listen(&[QueueName::new("a").unwrap()]);
             writer.execute_batch("INSERT INTO t VALUES (1)").unwrap();
             watch.check(&own);
             listener.notified().now_or_never()
@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(woken_after(&mut watch, &other), Some(WakeReason::Change));
         // A commit of this process must not hide one of another process, in either order.
         for order in [[&other, &own], [&own, &other]] {
-            let listener = watch.signals.listen(&[QueueName::new("a").unwrap()]);
+            let listener = watch.waiters.listen(&[QueueName::new("a").unwrap()]);
             for writer in order {
                 writer.execute_batch("BEGIN IMMEDIATE; INSERT INTO t VALUES (1); COMMIT").unwrap();
             }

@@ -5,7 +5,7 @@ use rusqlite::{Connection, OptionalExtension, Row, params};
 use super::event_log;
 use super::notifications::Notifications;
 use super::waiters::Wake;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::rate_at;
 use crate::store::sqlite::task_format::LocalId;
 use crate::types::{EventKind, QueueName, QueueStats, Rate, Status};
@@ -41,7 +41,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     /// Reads the queue with this name.
-    pub(crate) fn load(conn: &Connection, name: &QueueName) -> Outcome<Option<Self>> {
+    pub(crate) fn load(conn: &Connection, name: &QueueName) -> JobResult<Option<Self>> {
         let sql =
             "SELECT id, sequence, last_dead, schedules_at, paused_at IS NOT NULL, max_depth, concurrency, by_name,
                    rate, tat, retained, prune_from, delayed, queued, running, retrying, waiting, succeeded, failed,
@@ -66,7 +66,7 @@ impl Queue {
     }
 
     /// Creates the queue with this name.
-    pub(crate) fn create(conn: &Connection, name: &QueueName) -> Outcome<Self> {
+    pub(crate) fn create(conn: &Connection, name: &QueueName) -> JobResult<Self> {
         let mut insert = conn.prepare_cached("INSERT INTO queues (name, sequence, last_dead) VALUES (?1, ?2, 0)")?;
         let id = insert.insert(params![name.as_str(), FIRST_SEQUENCE])?;
         Ok(Self::new(id, name.clone(), FIRST_SEQUENCE, 0))
@@ -130,7 +130,7 @@ impl Queue {
     }
 
     /// Writes the row if it changed.
-    pub(crate) fn save(&mut self, conn: &Connection) -> Outcome<()> {
+    pub(crate) fn save(&mut self, conn: &Connection) -> JobResult<()> {
         if !std::mem::take(&mut self.changed) {
             return Ok(());
         }
@@ -234,7 +234,7 @@ impl Queue {
     }
 
     /// Returns the calls to wake after all changes are written.
-    pub(crate) fn take_wake(&mut self, conn: &Connection) -> Outcome<Option<Wake>> {
+    pub(crate) fn take_wake(&mut self, conn: &Connection) -> JobResult<Option<Wake>> {
         let may_start = !self.paused && self.free_permits() != Some(0);
         // Tasks that this transaction claimed are no longer counted as queued.
         let ready = if may_start { self.counts.queued } else { 0 };

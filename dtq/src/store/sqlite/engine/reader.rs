@@ -6,7 +6,7 @@ use rusqlite::Connection;
 
 use super::opening::Opening;
 use crate::internal::clock::Clock;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::types::Timestamp;
 
 /// A consistent snapshot of the database for a read job.
@@ -16,7 +16,7 @@ pub(crate) struct View<'c> {
 }
 
 /// A read job. It sends its own reply, even if the file could not be opened.
-pub(crate) type ReadJob = Box<dyn FnOnce(Result<&Reader, &Fault>) + Send>;
+pub(crate) type ReadJob = Box<dyn FnOnce(Result<&Reader, &JobError>) + Send>;
 
 /// The state of the reader thread.
 pub(crate) struct Reader {
@@ -38,7 +38,7 @@ impl Reader {
     }
 
     /// Runs `work` on one snapshot of the database.
-    pub(crate) fn view<T>(&self, work: impl FnOnce(&View<'_>) -> Outcome<T>) -> Outcome<T> {
+    pub(crate) fn view<T>(&self, work: impl FnOnce(&View<'_>) -> JobResult<T>) -> JobResult<T> {
         let snapshot = self.conn.unchecked_transaction()?;
         let value = work(&View { conn: &self.conn, now: self.clock.now() })?;
         snapshot.commit()?;

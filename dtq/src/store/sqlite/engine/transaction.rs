@@ -9,7 +9,7 @@ use super::event_log;
 use super::queue_row::Queue;
 use super::reader::View;
 use super::waiters::Changes;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::types::{EventKind, QueueName, Timestamp};
 
 /// How often the time is recorded while there are writes. A shorter step of the clock may go unnoticed.
@@ -61,7 +61,7 @@ pub(crate) struct QueueTxn<'t> {
 
 impl<'t> QueueTxn<'t> {
     /// Returns a cached statement.
-    pub(crate) fn prepare(&self, sql: &str) -> Outcome<CachedStatement<'t>> {
+    pub(crate) fn prepare(&self, sql: &str) -> JobResult<CachedStatement<'t>> {
         Ok(self.conn.prepare_cached(sql)?)
     }
 }
@@ -73,7 +73,7 @@ impl<'c> Txn<'c> {
     }
 
     /// Returns access to a queue, or `None` if it does not exist.
-    pub(crate) fn queue(&mut self, name: &QueueName) -> Outcome<Option<QueueTxn<'_>>> {
+    pub(crate) fn queue(&mut self, name: &QueueName) -> JobResult<Option<QueueTxn<'_>>> {
         let index = match self.queues.iter().position(|queue| queue.name == *name) {
             Some(index) => index,
             None => match Queue::load(self.conn, name)? {
@@ -85,7 +85,7 @@ impl<'c> Txn<'c> {
     }
 
     /// Returns access to a queue, and creates it if it does not exist.
-    pub(crate) fn queue_or_create(&mut self, name: &QueueName) -> Outcome<QueueTxn<'_>> {
+    pub(crate) fn queue_or_create(&mut self, name: &QueueName) -> JobResult<QueueTxn<'_>> {
         // Looked up twice, because the borrow of a `QueueTxn` would extend over the other branch.
         if self.queue(name)?.is_none() {
             let queue = Queue::create(self.conn, name)?;
@@ -107,13 +107,13 @@ impl<'c> Txn<'c> {
     }
 
     /// Returns the state within the transaction, for read jobs that share this connection.
-    pub(crate) fn view(&mut self) -> Outcome<View<'c>> {
+    pub(crate) fn view(&mut self) -> JobResult<View<'c>> {
         self.flush()?;
         Ok(View { conn: self.conn, now: self.now })
     }
 
     /// Records the time of a transaction that may have started a wait. See `operations/clock_steps.rs`.
-    pub(crate) fn record_time(&mut self) -> Outcome<()> {
+    pub(crate) fn record_time(&mut self) -> JobResult<()> {
         if self.now >= self.sweeps.clock {
             self.conn.prepare_cached("UPDATE clock SET at = ?1 WHERE at < ?1")?.execute([self.now.as_millis()])?;
             self.sweeps.clock = self.now.plus(CLOCK_INTERVAL);
@@ -122,14 +122,14 @@ impl<'c> Txn<'c> {
     }
 
     /// Writes a worker event.
-    pub(crate) fn worker_event(&mut self, kind: EventKind, worker: &str) -> Outcome<()> {
+    pub(crate) fn worker_event(&mut self, kind: EventKind, worker: &str) -> JobResult<()> {
         self.changes.events = true;
         let batch = event_log::encode_worker(kind, worker);
         event_log::append(self.conn, self.now, None, &batch, 1, self.event_log)
     }
 
     /// Writes the changed queues and their events.
-    pub(crate) fn flush(&mut self) -> Outcome<()> {
+    pub(crate) fn flush(&mut self) -> JobResult<()> {
         for queue in &mut self.queues {
             queue.save(self.conn)?;
             if let Some((batch, count)) = queue.take_events() {

@@ -16,7 +16,7 @@ use super::transaction::{Sweeps, Txn};
 use crate::internal::clock::Clock;
 use crate::internal::failpoint;
 use crate::store::StoreError;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 
 /// Jobs can join a transaction until it is this old. That is long enough to share one sync, and short enough for other
 /// processes.
@@ -30,11 +30,11 @@ const YIELD_TIME: Duration = Duration::from_micros(500);
 /// transaction.
 pub(crate) trait Job: Send {
     /// Runs the job and keeps its result.
-    fn run(&mut self, txn: &mut Txn<'_>) -> Outcome<()>;
+    fn run(&mut self, txn: &mut Txn<'_>) -> JobResult<()>;
     /// Returns the name of the store operation.
     fn operation(&self) -> &'static str;
     /// Replies to the caller. `failure` is set if the job was not committed.
-    fn answer(self: Box<Self>, failure: Option<&Fault>);
+    fn answer(self: Box<Self>, failure: Option<&JobError>);
 }
 
 /// A message to the writer thread.
@@ -66,9 +66,9 @@ pub(crate) struct Call<T, F> {
 impl<T, F> Job for Call<T, F>
 where
     T: Send,
-    F: Fn(&mut Txn<'_>) -> Outcome<T> + Send,
+    F: Fn(&mut Txn<'_>) -> JobResult<T> + Send,
 {
-    fn run(&mut self, txn: &mut Txn<'_>) -> Outcome<()> {
+    fn run(&mut self, txn: &mut Txn<'_>) -> JobResult<()> {
         self.value = Some((self.work)(txn)?);
         Ok(())
     }
@@ -77,7 +77,7 @@ where
         self.operation
     }
 
-    fn answer(self: Box<Self>, failure: Option<&Fault>) {
+    fn answer(self: Box<Self>, failure: Option<&JobError>) {
         if failure.is_none() {
             failpoint::reach(self.operation, "applied");
         }
@@ -105,9 +105,9 @@ pub(crate) struct Writer {
 /// Why a transaction was not committed.
 enum Aborted {
     /// One of its jobs failed.
-    Job(Fault),
+    Job(JobError),
     /// It could not begin or commit.
-    Whole(Fault),
+    Whole(JobError),
 }
 
 impl Writer {
@@ -121,7 +121,7 @@ impl Writer {
         writer: impl FnOnce(Database) -> Self + Send + 'static,
     ) -> std::io::Result<Sender<Message>> {
         let (sender, messages) = channel();
-        let refuse = |message: Message, fault: &Fault| {
+        let refuse = |message: Message, fault: &JobError| {
             if let Some(job) = message.job() {
                 job.answer(Some(fault));
             }
@@ -198,9 +198,9 @@ impl Writer {
         result
     }
 
-    fn begin(&self) -> Outcome<()> {
+    fn begin(&self) -> JobResult<()> {
         if self.database.has_moved() {
-            return Err(Fault::Moved);
+            return Err(JobError::Moved);
         }
         // IMMEDIATE, because a deferred transaction that reads and then writes fails if another process writes.
         execute(&self.database.conn, "BEGIN IMMEDIATE")
@@ -219,6 +219,7 @@ impl Writer {
         if txn.conn.total_changes() != changes_before {
             txn.record_time().map_err(Aborted::Job)?;
         }
+
         let changes = txn.into_changes();
         if failpoint::ENABLED {
             for job in &*group {
@@ -253,7 +254,7 @@ impl Writer {
     }
 }
 
-fn run_group(txn: &mut Txn<'_>, group: &mut Vec<Box<dyn Job>>, arrivals: Option<&Receiver<Message>>) -> Outcome<()> {
+fn run_group(txn: &mut Txn<'_>, group: &mut Vec<Box<dyn Job>>, arrivals: Option<&Receiver<Message>>) -> JobResult<()> {
     let since = Instant::now();
     let mut next = 0;
     loop {
@@ -269,7 +270,7 @@ fn run_group(txn: &mut Txn<'_>, group: &mut Vec<Box<dyn Job>>, arrivals: Option<
     }
 }
 
-fn execute(conn: &Connection, sql: &'static str) -> Outcome<()> {
+fn execute(conn: &Connection, sql: &'static str) -> JobResult<()> {
     conn.prepare_cached(sql)?.execute(())?;
     Ok(())
 }

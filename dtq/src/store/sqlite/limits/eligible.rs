@@ -6,7 +6,7 @@ use super::permits::Permits;
 use super::waiting::{self, Parked};
 use super::{lane, round_robin};
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::{effective_limit, rate_at, read_groups};
 use crate::store::sqlite::task_format::Body;
 use crate::types::{GroupLimits, Rate, Timestamp};
@@ -57,7 +57,7 @@ pub(crate) struct TaskLimits {
 
 impl TaskLimits {
     /// Reads the limits. `unknown` are the names that the worker does not know.
-    pub(crate) fn load(conn: &Connection, now: Timestamp, queue: i64, unknown: &[String]) -> Outcome<Self> {
+    pub(crate) fn load(conn: &Connection, now: Timestamp, queue: i64, unknown: &[String]) -> JobResult<Self> {
         let sql = "SELECT name, declared, setting, coalesce(rate, declared_rate), tat, held_until, groups
                    FROM limits WHERE queue = ?1";
         let names = conn.prepare_cached(sql)?.query_map([queue], NameState::read)?.collect::<rusqlite::Result<_>>()?;
@@ -75,7 +75,7 @@ impl TaskLimits {
     }
 
     /// Returns the parked task of a name that starts next, with or without a group.
-    fn find_candidate(&self, conn: &Connection, state: &NameState) -> Outcome<Option<Parked>> {
+    fn find_candidate(&self, conn: &Connection, state: &NameState) -> JobResult<Option<Parked>> {
         let ungrouped = waiting::first(conn, self.queue, &state.name)?;
         let Some(groups) = state.groups else { return Ok(ungrouped) };
 
@@ -115,7 +115,7 @@ impl TaskLimits {
 
     /// Returns when a suspect may start by the limits of its name and its group; `None` if it needs a permit first. Suspects
     /// are in no lane, so they bypass the round-robin.
-    pub(crate) fn suspect_start_time(&self, conn: &Connection, task: &Body) -> Outcome<Option<Timestamp>> {
+    pub(crate) fn suspect_start_time(&self, conn: &Connection, task: &Body) -> JobResult<Option<Timestamp>> {
         let Some(state) = self.state(&task.name) else { return Ok(Some(self.now)) };
         if !self.permits.is_available(&task.name, state.concurrency) {
             return Ok(None);
@@ -138,7 +138,7 @@ impl TaskLimits {
     }
 
     /// Counts a task that starts towards the limits of its name and its group.
-    pub(crate) fn count_start(&mut self, txn: &mut QueueTxn<'_>, name: &str, group: Option<&str>) -> Outcome<()> {
+    pub(crate) fn count_start(&mut self, txn: &mut QueueTxn<'_>, name: &str, group: Option<&str>) -> JobResult<()> {
         let Some(state) = self.names.iter_mut().find(|state| state.name == name) else { return Ok(()) };
         self.permits.acquire(name, group, 1);
         if let Some(rate) = state.rate {
@@ -168,7 +168,7 @@ impl TaskLimits {
     }
 
     /// Finds the candidate of a name again, after one of its tasks was parked, started or expired.
-    pub(crate) fn refresh(&mut self, conn: &Connection, name: &str) -> Outcome<()> {
+    pub(crate) fn refresh(&mut self, conn: &Connection, name: &str) -> JobResult<()> {
         if let Some(index) = self.names.iter().position(|state| state.name == name) {
             self.names[index].candidate = self.find_candidate(conn, &self.names[index])?;
         }

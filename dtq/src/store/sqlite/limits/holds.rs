@@ -8,7 +8,7 @@ use std::time::Duration;
 use rusqlite::params;
 
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::read_groups;
 use crate::store::sqlite::task_format::{Head, millis};
 use crate::types::GroupLimits;
@@ -16,7 +16,7 @@ use crate::types::GroupLimits;
 impl QueueTxn<'_> {
     /// Lets no task of the same group start for `delay`, or no task of the same name if the task has no group. The latest end
     /// of several holds applies.
-    pub(crate) fn hold(&mut self, head: &Head, delay: Duration) -> Outcome<()> {
+    pub(crate) fn hold(&mut self, head: &Head, delay: Duration) -> JobResult<()> {
         let sql = "SELECT name, grp, (SELECT groups FROM limits WHERE queue = tasks.queue AND name = tasks.name)
                    FROM tasks WHERE seq = ?1";
         let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
@@ -25,6 +25,7 @@ impl QueueTxn<'_> {
         let (Some(group), Some(GroupLimits { rate, .. })) = (group, groups.as_deref().and_then(read_groups)) else {
             return self.hold_name(&name, delay);
         };
+
         let until = self.now.plus(delay);
         // After that time, its tasks start at the even rate.
         let tat = rate.map_or(until.as_millis().saturating_mul(1000), |rate| rate.used_until_for(until));
@@ -47,7 +48,7 @@ impl QueueTxn<'_> {
     }
 
     /// Lets no task with a name start for `delay`, or until the end of an earlier hold if that is later.
-    fn hold_name(&mut self, name: &str, delay: Duration) -> Outcome<()> {
+    fn hold_name(&mut self, name: &str, delay: Duration) -> JobResult<()> {
         let sql = "INSERT INTO limits (queue, name, held_until, held_ms) VALUES (?1, ?2, ?3, ?4)
                    ON CONFLICT (queue, name) DO UPDATE SET held_until = excluded.held_until, held_ms = excluded.held_ms
                    WHERE excluded.held_until > held_until";
@@ -56,20 +57,20 @@ impl QueueTxn<'_> {
     }
 
     /// Releases the names that are held. Returns false if there were none.
-    pub(crate) fn release_held_names(&mut self) -> Outcome<bool> {
+    pub(crate) fn release_held_names(&mut self) -> JobResult<bool> {
         let sql = "UPDATE limits SET held_until = 0 WHERE queue = ?1 AND held_until > ?2";
         Ok(self.prepare(sql)?.execute([self.queue.id, self.now.as_millis()])? > 0)
     }
 
     /// Releases the groups that are held. Returns false if there were none.
-    pub(crate) fn release_held_groups(&self) -> Outcome<bool> {
+    pub(crate) fn release_held_groups(&self) -> JobResult<bool> {
         let sql = "UPDATE round_robin SET next_start = 0, held_until = 0, tat = min(tat, ?2 * 1000)
                    WHERE queue = ?1 AND held_until > ?2";
         Ok(self.prepare(sql)?.execute([self.queue.id, self.now.as_millis()])? > 0)
     }
 
     /// Restarts the holds of task names and groups, and computes again when each group may start a task.
-    pub(crate) fn restart_holds(&self) -> Outcome<()> {
+    pub(crate) fn restart_holds(&self) -> JobResult<()> {
         for table in ["limits", "round_robin"] {
             let sql =
                 format!("UPDATE {table} SET held_until = ?2 + held_ms WHERE queue = ?1 AND held_until - ?2 > held_ms");

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use rusqlite::Connection;
 
 use super::lane;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::status_code;
 use crate::types::Status;
 
@@ -16,7 +16,7 @@ pub(crate) struct Permits(HashMap<String, u64>);
 
 impl Permits {
     /// Counts the permits in use. This reads every running task of the queue.
-    pub(crate) fn count(conn: &Connection, queue: i64) -> Outcome<Self> {
+    pub(crate) fn count(conn: &Connection, queue: i64) -> JobResult<Self> {
         let sql = "SELECT name, grp, count(*) FROM tasks WHERE queue = ?1 AND status = ?2 GROUP BY name, grp";
         let mut select = conn.prepare_cached(sql)?;
         let mut rows = select.query([queue, status_code(Status::Running)])?;

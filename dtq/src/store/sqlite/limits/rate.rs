@@ -7,7 +7,7 @@
 use rusqlite::params;
 
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::types::{Rate, Timestamp};
 
 impl QueueTxn<'_> {
@@ -22,7 +22,7 @@ impl QueueTxn<'_> {
     }
 
     /// Counts tasks that start towards the rate of the queue.
-    pub(crate) fn count_queue_starts(&mut self, count: usize) -> Outcome<()> {
+    pub(crate) fn count_queue_starts(&mut self, count: usize) -> JobResult<()> {
         let Some(rate) = self.queue.rate.filter(|_| count > 0) else { return Ok(()) };
         self.queue.tat = rate.start(self.queue.tat, self.now, u64::try_from(count).unwrap_or(u64::MAX));
         self.prepare("UPDATE queues SET tat = ?2 WHERE id = ?1")?.execute([self.queue.id, self.queue.tat])?;
@@ -30,7 +30,7 @@ impl QueueTxn<'_> {
     }
 
     /// Counts one start towards the rate of a task name. Returns its new TAT.
-    pub(super) fn count_name_start(&self, name: &str, rate: Rate, tat: i64) -> Outcome<i64> {
+    pub(super) fn count_name_start(&self, name: &str, rate: Rate, tat: i64) -> JobResult<i64> {
         let tat = rate.start(tat, self.now, 1);
         let sql = "UPDATE limits SET tat = ?3 WHERE queue = ?1 AND name = ?2";
         self.prepare(sql)?.execute(params![self.queue.id, name, tat])?;

@@ -9,7 +9,7 @@ use super::lane;
 use super::permits::Permits;
 use super::waiting::{self, Parked};
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::read_groups;
 use crate::store::sqlite::task_format::place;
 use crate::types::{Priority, Rate, Timestamp};
@@ -23,7 +23,7 @@ pub(super) fn peek(
     name: &str,
     concurrency: Option<u32>,
     permits: &Permits,
-) -> Outcome<Option<Parked>> {
+) -> JobResult<Option<Parked>> {
     let sql = "SELECT grp, next_start, sequence FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0
                ORDER BY next_start, sequence";
     let mut select = conn.prepare_cached(sql)?;
@@ -47,7 +47,7 @@ pub(super) fn peek(
 }
 
 /// Returns from when the rate and the hold of a group permit a start.
-pub(super) fn next_start(conn: &Connection, queue: i64, name: &str, group: &str) -> Outcome<Timestamp> {
+pub(super) fn next_start(conn: &Connection, queue: i64, name: &str, group: &str) -> JobResult<Timestamp> {
     let mut select = conn.prepare_cached(&format!("SELECT next_start FROM round_robin WHERE {OF_GROUP}"))?;
     let time = select.query_row(params![queue, name, group], |row| row.get(0)).optional()?;
     Ok(Timestamp::from_millis(time.unwrap_or(0)))
@@ -56,7 +56,7 @@ pub(super) fn next_start(conn: &Connection, queue: i64, name: &str, group: &str)
 impl QueueTxn<'_> {
     /// Lets groups start tasks again when their waiting time is over. Deletes groups without parked tasks whose earlier starts
     /// no longer count. Returns false if no task of the queue has groups.
-    pub(crate) fn update_rotation(&self) -> Outcome<bool> {
+    pub(crate) fn update_rotation(&self) -> JobResult<bool> {
         let sql = "SELECT 1 FROM limits WHERE queue = ?1 AND groups IS NOT NULL";
         if !self.queue.by_name || !self.prepare(sql)?.exists([self.queue.id])? {
             return Ok(false);
@@ -71,7 +71,7 @@ impl QueueTxn<'_> {
 
     /// Computes again when the groups of a name may start a task, because their rate changed or the clock was set back.
     /// A group whose parked task may start already keeps its position.
-    pub(crate) fn update_group_starts(&self, name: &str) -> Outcome<()> {
+    pub(crate) fn update_group_starts(&self, name: &str) -> JobResult<()> {
         let sql = "SELECT groups FROM limits WHERE queue = ?1 AND name = ?2";
         let limits: Option<Option<String>> =
             self.prepare(sql)?.query_row(params![self.queue.id, name], |row| row.get(0)).optional()?;
@@ -93,7 +93,7 @@ impl QueueTxn<'_> {
     }
 
     /// Moves a group that has started a task to the back, and counts the start towards its `rate`.
-    pub(crate) fn rotate(&mut self, name: &str, group: &str, rate: Option<Rate>) -> Outcome<()> {
+    pub(crate) fn rotate(&mut self, name: &str, group: &str, rate: Option<Rate>) -> JobResult<()> {
         let sequence = self.queue.next_sequence();
         let Some(rate) = rate else {
             let sql = format!("UPDATE round_robin SET sequence = ?4 WHERE {OF_GROUP}");
@@ -113,7 +113,7 @@ impl QueueTxn<'_> {
     }
 
     /// Called when a parked task of a group starts, or is not ready any more.
-    pub(crate) fn leave_group(&self, name: &str, group: &str) -> Outcome<()> {
+    pub(crate) fn leave_group(&self, name: &str, group: &str) -> JobResult<()> {
         let sql = format!("UPDATE round_robin SET parked = parked - 1 WHERE {OF_GROUP}");
         self.prepare(&sql)?.execute(params![self.queue.id, name, group])?;
         Ok(())

@@ -7,7 +7,7 @@ use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use crate::store::BATCH;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, PARKED, SEQUENCE_MASK, status_code};
 use crate::types::{Status, Timestamp};
 
@@ -28,7 +28,7 @@ pub(crate) struct Parked {
 }
 
 /// Returns the first parked task of a lane.
-pub(super) fn first(conn: &Connection, queue: i64, lane: &str) -> Outcome<Option<Parked>> {
+pub(super) fn first(conn: &Connection, queue: i64, lane: &str) -> JobResult<Option<Parked>> {
     let sql = "SELECT place, task FROM parked WHERE queue = ?1 AND lane = ?2 ORDER BY place LIMIT 1";
     let read = |row: &Row<'_>| Ok(Parked { place: row.get(0)?, row: row.get(1)?, not_before: Timestamp::default() });
     Ok(conn.prepare_cached(sql)?.query_row(params![queue, lane], read).optional()?)
@@ -36,7 +36,7 @@ pub(super) fn first(conn: &Connection, queue: i64, lane: &str) -> Outcome<Option
 
 impl QueueTxn<'_> {
     /// Parks a ready task until its name may start.
-    pub(crate) fn park(&mut self, head: &Head, name: &str) -> Outcome<()> {
+    pub(crate) fn park(&mut self, head: &Head, name: &str) -> JobResult<()> {
         self.prepare("UPDATE tasks SET key = ?2 WHERE seq = ?1")?.execute([head.seq, head.key | PARKED])?;
         let sql = "INSERT INTO parked (queue, lane, place, task) VALUES (?1, ?2, ?3, ?4)";
         self.prepare(sql)?.execute(params![self.queue.id, name, head.key, head.seq])?;
@@ -44,7 +44,7 @@ impl QueueTxn<'_> {
     }
 
     /// Adds a row for a name without a limit, so that other workers find its parked tasks.
-    pub(crate) fn add_name(&mut self, name: &str) -> Outcome<()> {
+    pub(crate) fn add_name(&mut self, name: &str) -> JobResult<()> {
         self.prepare("INSERT OR IGNORE INTO limits (queue, name) VALUES (?1, ?2)")?
             .execute(params![self.queue.id, name])?;
         self.queue.wakes.all();
@@ -52,7 +52,7 @@ impl QueueTxn<'_> {
     }
 
     /// Removes the parking of a task that starts, ends or is delayed.
-    pub(crate) fn unpark(&mut self, head: &Head) -> Outcome<()> {
+    pub(crate) fn unpark(&mut self, head: &Head) -> JobResult<()> {
         if !head.is_parked() {
             return Ok(());
         }
@@ -71,7 +71,7 @@ impl QueueTxn<'_> {
 
     /// Parks all ready tasks, so that the round-robin knows every group. Returns false if there are more than one call
     /// may park.
-    pub(crate) fn park_ready(&mut self) -> Outcome<bool> {
+    pub(crate) fn park_ready(&mut self) -> JobResult<bool> {
         let queue = self.queue.id;
         let status = status_code(Status::Queued);
         let sql = "SELECT count(*), max(key) FROM
@@ -110,7 +110,7 @@ impl QueueTxn<'_> {
     }
 
     /// Moves the parked tasks of a name to their groups, which it had not before.
-    pub(crate) fn move_to_groups(&self, name: &str) -> Outcome<()> {
+    pub(crate) fn move_to_groups(&self, name: &str) -> JobResult<()> {
         let parked = "FROM parked JOIN tasks ON tasks.seq = parked.task
                       WHERE parked.queue = ?1 AND parked.lane = ?2 AND grp IS NOT NULL";
         let groups = format!(

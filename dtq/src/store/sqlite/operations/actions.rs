@@ -5,7 +5,7 @@ use rusqlite::params;
 use super::cancellations;
 use super::transitions::TaskEnd;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{DISCARDED, Head, OPEN, TaskFlags, place, status_code};
 use crate::store::{ActionOutcome, ActionRequest, RequeueFrom, Target, TaskAction};
 use crate::types::{ErrorKind, EventKind, Failure, Status, Timestamp};
@@ -14,11 +14,11 @@ use crate::types::{ErrorKind, EventKind, Failure, Status, Timestamp};
 type Reply = (ActionOutcome, bool);
 
 /// Applies the action to the targets in order and writes one audit entry.
-pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]) -> Outcome<Vec<ActionOutcome>> {
+pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]) -> JobResult<Vec<ActionOutcome>> {
     let Some(mut queue_txn) = txn.queue(&request.queue)? else {
         return Ok(vec![ActionOutcome::NotFound; targets.len()]);
     };
-    let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<Outcome<Vec<_>>>()?;
+    let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<JobResult<Vec<_>>>()?;
     let changed_tasks = replies.iter().filter(|(_, changed)| *changed).count();
     // Workflows cancel their steps without an actor.
     if changed_tasks > 0 && !request.by.actor.is_empty() {
@@ -27,7 +27,7 @@ pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]
     Ok(replies.into_iter().map(|(outcome, _)| outcome).collect())
 }
 
-fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> Outcome<Reply> {
+fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobResult<Reply> {
     let Some(head) = txn.find_task(&target.id)? else {
         return Ok((ActionOutcome::NotFound, false));
     };
@@ -49,7 +49,7 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> Outc
 }
 
 /// Promotes a delayed or retrying task before it is due.
-fn run_now(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<Reply> {
+fn run_now(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<Reply> {
     if !matches!(head.status, Status::Delayed | Status::Retrying) {
         return Ok((ActionOutcome::InvalidStatus(head.status), false));
     }
@@ -61,7 +61,7 @@ fn run_now(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<Reply> {
 }
 
 /// Cancels a waiting task, or requests the cancellation of a running one. The record keeps the reason.
-fn cancel(txn: &mut QueueTxn<'_>, head: &Head, statuses: &[Status], reason: &str) -> Outcome<Reply> {
+fn cancel(txn: &mut QueueTxn<'_>, head: &Head, statuses: &[Status], reason: &str) -> JobResult<Reply> {
     if head.status.is_terminal() || !(statuses.is_empty() || statuses.contains(&head.status)) {
         return Ok((ActionOutcome::InvalidStatus(head.status), false));
     }
@@ -75,7 +75,7 @@ fn cancel(txn: &mut QueueTxn<'_>, head: &Head, statuses: &[Status], reason: &str
 
 /// Requests the cancellation of a running task. Returns false if it was requested before; the first reason is then
 /// kept.
-fn request_cancellation(txn: &mut QueueTxn<'_>, head: &Head, reason: &Failure) -> Outcome<bool> {
+fn request_cancellation(txn: &mut QueueTxn<'_>, head: &Head, reason: &Failure) -> JobResult<bool> {
     let sql = "UPDATE tasks SET cancel_reason = ?2 WHERE seq = ?1 AND cancel_reason IS NULL";
     let first = txn.prepare(sql)?.execute(params![head.seq, reason.message])? > 0;
     if first {
@@ -86,7 +86,7 @@ fn request_cancellation(txn: &mut QueueTxn<'_>, head: &Head, reason: &Failure) -
 }
 
 /// Returns why the action does not apply to this task, or `None` if it applies.
-fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target) -> Outcome<Option<ActionOutcome>> {
+fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target) -> JobResult<Option<ActionOutcome>> {
     if !head.status.is_terminal() {
         return Ok(Some(ActionOutcome::InvalidStatus(head.status)));
     }
@@ -114,13 +114,13 @@ fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target
     Ok(holder.map(|id| ActionOutcome::KeyHeld(id.in_queue(target.id.queue()))))
 }
 
-fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> Outcome<Timestamp> {
+fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestamp> {
     let sql = "SELECT finished_at FROM tasks WHERE seq = ?1";
     Ok(txn.prepare(sql)?.query_row([head.seq], |row| row.get(0).map(Timestamp::from_millis))?)
 }
 
 /// Returns a finished task to the end of its priority level. The record of its attempts is kept.
-pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>) -> Outcome<()> {
+pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>) -> JobResult<()> {
     txn.uncount_record(head.seq)?;
     let key = place(head.ready_priority(), txn.queue.next_sequence());
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
@@ -149,12 +149,12 @@ fn unlist(txn: &mut QueueTxn<'_>, head: &Head) {
     }
 }
 
-fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<()> {
+fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     unlist(txn, head);
     txn.delete(head.seq, true, head.keyed, head.flags)
 }
 
-fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<()> {
+fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     unlist(txn, head);
     let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3 WHERE seq = ?1";
     txn.prepare(sql)?.execute(params![head.seq, DISCARDED, txn.now.as_millis()])?;

@@ -5,7 +5,7 @@ use rusqlite::params;
 use crate::store::AuditQuery;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::types::{AuditAction, AuditEntry, By, Timestamp};
 
 /// How many entries are written between two trims. Each trim scans all entries that are kept.
@@ -13,7 +13,7 @@ const TRIM_EVERY: i64 = 100;
 
 impl QueueTxn<'_> {
     /// Writes an audit entry with the number of tasks that the action changed.
-    pub(super) fn audit(&mut self, action: AuditAction, target: &str, tasks: usize, by: &By) -> Outcome<()> {
+    pub(super) fn audit(&mut self, action: AuditAction, target: &str, tasks: usize, by: &By) -> JobResult<()> {
         let sql = "INSERT INTO audit (queue, at, action, target, tasks, actor, reason)
                    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
         let tasks = i64::try_from(tasks).unwrap_or(i64::MAX);
@@ -26,7 +26,7 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    fn trim_audit(&self) -> Outcome<()> {
+    fn trim_audit(&self) -> JobResult<()> {
         let sql = "DELETE FROM audit WHERE queue = ?1 AND seq <=
                    (SELECT seq FROM audit WHERE queue = ?1 ORDER BY seq DESC LIMIT 1 OFFSET ?2)";
         let kept = i64::try_from(AuditEntry::KEPT).unwrap_or(i64::MAX);
@@ -36,12 +36,12 @@ impl QueueTxn<'_> {
 }
 
 /// Returns a page of a queue's audit log, newest first.
-pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> Outcome<Vec<AuditEntry>> {
+pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> JobResult<Vec<AuditEntry>> {
     let sql = "SELECT seq, at, action, target, tasks, actor, reason FROM audit
                WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND seq < ?2 ORDER BY seq DESC LIMIT ?3";
     let before = match &query.before {
         None => i64::MAX,
-        Some(position) => position.parse().map_err(|_| Fault::InvalidCursor(position.clone()))?,
+        Some(position) => position.parse().map_err(|_| JobError::InvalidCursor(position.clone()))?,
     };
     let read = |row: &rusqlite::Row<'_>| {
         Ok(AuditEntry {

@@ -6,7 +6,7 @@ use super::wait::Deadline;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{Head, LocalId};
 use crate::store::{CancellationQuery, Cancellations, Result};
 use crate::types::QueueName;
@@ -15,7 +15,7 @@ use crate::types::QueueName;
 const PAGE: usize = 1000;
 
 /// Records a requested cancellation. The row is deleted when the attempt ends.
-pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<()> {
+pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     txn.prepare("INSERT OR IGNORE INTO cancellations (task) VALUES (?1)")?.execute([head.seq])?;
     txn.changes.cancellations = true;
     Ok(())
@@ -23,11 +23,11 @@ pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<()> {
 
 impl SqliteStore {
     pub(super) async fn await_cancellations(&self, query: CancellationQuery) -> Result<Cancellations> {
-        let signals = &self.inner.signals;
+        let waiters = &self.inner.waiters;
         let _watcher = self.watch();
         let deadline = Deadline::after(query.wait);
         loop {
-            let mut notified = std::pin::pin!(signals.cancellations.notified());
+            let mut notified = std::pin::pin!(waiters.cancellations.notified());
             // Enabled before the query, so that a later commit wakes this call.
             notified.as_mut().enable();
             let asked = query.clone();
@@ -40,13 +40,14 @@ impl SqliteStore {
     }
 }
 
-fn cancellations(view: &View<'_>, query: &CancellationQuery) -> Outcome<Cancellations> {
+fn cancellations(view: &View<'_>, query: &CancellationQuery) -> JobResult<Cancellations> {
     let after: i64 = match &query.after {
         None => 0,
         Some(place) => {
-            place.parse().map_err(|_| Fault::Data(format!("{place:?} is not a position in the cancellation log")))?
+            place.parse().map_err(|_| JobError::Data(format!("{place:?} is not a position in the cancellation log")))?
         }
     };
+
     let sql = "SELECT s.seq, q.name, t.seq, t.priority, t.enqueued_at
                FROM cancellations s JOIN tasks t ON t.seq = s.task JOIN queues q ON q.id = t.queue
                WHERE s.seq > ?1 ORDER BY s.seq LIMIT ?2";
@@ -54,6 +55,7 @@ fn cancellations(view: &View<'_>, query: &CancellationQuery) -> Outcome<Cancella
     let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?, LocalId::read(row, 2)?));
     let rows = statement.query_map(params![after, i64::try_from(PAGE).unwrap_or(i64::MAX)], read)?;
     let rows = rows.collect::<rusqlite::Result<Vec<(i64, String, LocalId)>>>()?;
+
     let last = rows.last().map_or(after, |(seq, ..)| *seq);
     let of_queue = |(_, name, id): &(i64, String, LocalId)| {
         let queue: Option<&QueueName> = query.queues.iter().find(|queue| queue.as_str() == name);

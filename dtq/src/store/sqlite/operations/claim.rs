@@ -9,7 +9,7 @@ use super::transitions::TaskEnd;
 use super::{clock_steps, reclaim, redelivery, schedule_runs, suspects};
 use crate::store::sqlite::engine::notifications::first_due;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, head, sql_limit, status_code};
 use crate::store::{BATCH, Claim, ClaimReply};
 use crate::types::{EventKind, Status, Timestamp};
@@ -18,7 +18,7 @@ use crate::types::{EventKind, Status, Timestamp};
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Claims tasks of one queue.
-pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<ClaimReply> {
+pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     clock_steps::recover(txn)?;
     let Some(mut queue_txn) = txn.queue(&claim.queue)? else {
         return Ok(ClaimReply::default());
@@ -62,7 +62,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> Outcome<ClaimReply> {
 }
 
 /// Starts a suspect, then other ready tasks, as far as the limits of the queue permit. Returns true if suspects are waiting.
-fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outcome<bool> {
+fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
     let had_more = claimed.more;
     let redelivered = claimed.deliveries.len();
     let is_capped = claimed.limit_to(txn.queue.free_permits().into_iter().chain(txn.available_by_rate()).min());
@@ -91,7 +91,7 @@ fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outcome<
 }
 
 /// Promotes due tasks, earliest first.
-fn promote(txn: &mut QueueTxn<'_>) -> Outcome<()> {
+fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     for head in due(txn)? {
         promote_task(txn, &head)?;
     }
@@ -99,7 +99,7 @@ fn promote(txn: &mut QueueTxn<'_>) -> Outcome<()> {
 }
 
 /// Makes a task ready, or lets it expire if its time to live has ended. Returns true if it is ready.
-pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<bool> {
+pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<bool> {
     if head.expired(txn.now) {
         txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None))?;
         return Ok(false);
@@ -115,7 +115,7 @@ pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> Outcome<bool>
     Ok(true)
 }
 
-fn due(txn: &QueueTxn<'_>) -> Outcome<Vec<Head>> {
+fn due(txn: &QueueTxn<'_>) -> JobResult<Vec<Head>> {
     // The index returns each part in order, so the merge stops at the limit.
     let sql = concat!(
         "SELECT ",
@@ -133,7 +133,7 @@ fn due(txn: &QueueTxn<'_>) -> Outcome<Vec<Head>> {
 
 /// Returns the time until the next task, or the next run of a schedule, is due, or a task may start by
 /// the rate of its name.
-fn next_due(txn: &QueueTxn<'_>, next_start: Option<Timestamp>) -> Outcome<Option<Duration>> {
+fn next_due(txn: &QueueTxn<'_>, next_start: Option<Timestamp>) -> JobResult<Option<Duration>> {
     let due = [first_due(txn.conn, txn.queue.id)?, txn.queue.schedules_at()].into_iter().flatten().min();
     let due = due.map(Timestamp::from_millis).into_iter().chain(next_start).min().filter(|due| *due < Timestamp::NEVER);
     Ok(due.map(|due| due.since(txn.now)))

@@ -8,7 +8,7 @@ use rusqlite::params;
 use super::once;
 use crate::store::BATCH;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{DISCARDED, Keyed, TaskFlags, status_code};
 use crate::types::Status;
 
@@ -27,7 +27,7 @@ impl QueueTxn<'_> {
     /// Deletes up to [`BATCH`] rows whose retention is over, and shrinks the file. Runs once a second, and in each
     /// transaction while more is left, so that deleting keeps pace with finishing. If this sweep left work, returns the time
     /// until the next one.
-    pub(super) fn sweep_expired(&mut self) -> Outcome<Option<Duration>> {
+    pub(super) fn sweep_expired(&mut self) -> JobResult<Option<Duration>> {
         if self.sweeps.next_cleanup.get(&self.queue.id).is_some_and(|&next| self.now < next) {
             return Ok(None);
         }
@@ -45,7 +45,7 @@ impl QueueTxn<'_> {
     }
 
     /// Removes some free pages from the file if it has too many. Returns true if it did.
-    fn shrink(&mut self) -> Outcome<bool> {
+    fn shrink(&mut self) -> JobResult<bool> {
         let free = self.page_count("PRAGMA freelist_count")?;
         if free <= SPARE_PAGES || free <= self.page_count("PRAGMA page_count")? / 4 {
             return Ok(false);
@@ -60,11 +60,11 @@ impl QueueTxn<'_> {
         Ok(pages > 0)
     }
 
-    fn page_count(&self, pragma: &str) -> Outcome<i64> {
+    fn page_count(&self, pragma: &str) -> JobResult<i64> {
         Ok(self.prepare(pragma)?.query_row((), |row| row.get(0))?)
     }
 
-    fn sweep_status(&mut self, code: i64, budget: usize) -> Outcome<usize> {
+    fn sweep_status(&mut self, code: i64, budget: usize) -> JobResult<usize> {
         if budget == 0 {
             return Ok(0);
         }

@@ -7,12 +7,12 @@ use rusqlite::params;
 
 use crate::store::DECLARATION_TTL;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{millis, queue_name, status_code};
 use crate::types::Status;
 
 /// Restarts the waits of all queues if the recorded time is in the future.
-pub(super) fn recover(txn: &mut Txn<'_>) -> Outcome<()> {
+pub(super) fn recover(txn: &mut Txn<'_>) -> JobResult<()> {
     let now = txn.now.as_millis();
     if txn.conn.prepare_cached("UPDATE clock SET at = ?1 WHERE at > ?1")?.execute([now])? == 0 {
         return Ok(());
@@ -32,7 +32,7 @@ pub(super) fn recover(txn: &mut Txn<'_>) -> Outcome<()> {
 }
 
 /// Restarts delays and leases.
-fn restart_tasks(txn: &QueueTxn<'_>) -> Outcome<()> {
+fn restart_tasks(txn: &QueueTxn<'_>) -> JobResult<()> {
     let sql = "UPDATE tasks SET wait_ms = key - started_at WHERE queue = ?1 AND status = ?2 AND wait_ms IS NULL";
     txn.conn.execute(sql, [txn.queue.id, status_code(Status::Running)])?;
 
@@ -45,7 +45,7 @@ fn restart_tasks(txn: &QueueTxn<'_>) -> Outcome<()> {
 
 /// Makes a worker compute the next run of each active schedule again. The new revision rejects a run that was computed
 /// before the step.
-fn restart_schedules(txn: &mut QueueTxn<'_>) -> Outcome<()> {
+fn restart_schedules(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let sql = "UPDATE schedules SET revision = revision + 1, declared_until = min(declared_until, ?2 + ?3),
                    check_at = iif(undeclared_at IS NULL, min(check_at, ?2), check_at)
                WHERE queue = ?1";

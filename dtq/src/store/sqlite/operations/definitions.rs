@@ -6,9 +6,9 @@ use rusqlite::params_from_iter;
 
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::Txn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 
-pub(super) fn define(txn: &Txn<'_>, definitions: &BTreeMap<String, String>) -> Outcome<()> {
+pub(super) fn define(txn: &Txn<'_>, definitions: &BTreeMap<String, String>) -> JobResult<()> {
     let sql = "INSERT INTO definitions (name, json) VALUES (?1, ?2)
                ON CONFLICT (name) DO UPDATE SET json = ?2 WHERE json != ?2";
     let mut insert = txn.conn.prepare_cached(sql)?;
@@ -18,7 +18,7 @@ pub(super) fn define(txn: &Txn<'_>, definitions: &BTreeMap<String, String>) -> O
     Ok(())
 }
 
-pub(super) fn read(view: &View<'_>, name: Option<&str>) -> Outcome<BTreeMap<String, String>> {
+pub(super) fn read(view: &View<'_>, name: Option<&str>) -> JobResult<BTreeMap<String, String>> {
     let mut select = view.conn.prepare_cached(match name {
         Some(_) => "SELECT name, json FROM definitions WHERE name = ?1",
         None => "SELECT name, json FROM definitions",

@@ -5,7 +5,7 @@ use rusqlite::Params;
 use super::transitions::TaskEnd;
 use super::workers;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{
     Body, Grant, Head, OPEN, PARKED, delivery, head_and_body, millis, sql_limit, status_code,
@@ -80,7 +80,7 @@ impl<'a> Deliveries<'a> {
     }
 
     /// Claims ready tasks until the claim is full. Expires up to [`BATCH`] tasks on the way.
-    pub(super) fn take_ready(&mut self, txn: &mut QueueTxn<'_>) -> Outcome<()> {
+    pub(super) fn take_ready(&mut self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
         let mut expiring = BATCH;
         loop {
             // One more than fits, to find out whether more tasks are ready.
@@ -109,7 +109,7 @@ impl<'a> Deliveries<'a> {
 
     /// Claims ready tasks in order until the claim is full, within the limits of their names and groups. Parks or expires up
     /// to [`BATCH`] tasks on the way.
-    pub(super) fn take_within_limits(&mut self, txn: &mut QueueTxn<'_>) -> Outcome<()> {
+    pub(super) fn take_within_limits(&mut self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
         if txn.update_rotation()? && self.free_slots() > 0 && !txn.park_ready()? {
             self.more = true;
             return Ok(());
@@ -139,7 +139,13 @@ impl<'a> Deliveries<'a> {
     }
 
     /// Starts, expires or parks a task. Returns true if it started.
-    fn try_start(&mut self, txn: &mut QueueTxn<'_>, limits: &mut TaskLimits, head: &Head, body: Body) -> Outcome<bool> {
+    fn try_start(
+        &mut self,
+        txn: &mut QueueTxn<'_>,
+        limits: &mut TaskLimits,
+        head: &Head,
+        body: Body,
+    ) -> JobResult<bool> {
         let name = body.name.clone();
         let mut has_started = false;
         if head.expired(txn.now) {
@@ -162,7 +168,7 @@ impl<'a> Deliveries<'a> {
     }
 
     /// Starts a task under a new lease, and adds it to the deliveries.
-    pub(super) fn grant(&mut self, txn: &mut QueueTxn<'_>, head: &Head, body: Body) -> Outcome<()> {
+    pub(super) fn grant(&mut self, txn: &mut QueueTxn<'_>, head: &Head, body: Body) -> JobResult<()> {
         let number = *self.grant.get_or_insert_with(|| txn.queue.next_sequence());
         let worker = match self.worker {
             Some(worker) => worker,
@@ -173,6 +179,7 @@ impl<'a> Deliveries<'a> {
                 self.claim.heartbeat_timeout,
             )?),
         };
+
         let sql = "UPDATE tasks SET status = ?2, key = ?3, token = ?4, settled = ?5, started_at = ?6, worker = ?7
                    WHERE seq = ?1";
         let running = status_code(Status::Running);
@@ -180,6 +187,7 @@ impl<'a> Deliveries<'a> {
         txn.prepare(sql)?.execute([head.seq, running, self.lease_until, number, OPEN, at.as_millis(), worker])?;
         txn.unpark(head)?;
         txn.release_at_start(head)?;
+
         // A redelivered task keeps its attempt.
         if head.status != Status::Running {
             txn.queue.count_transition(Some(head.status), Status::Running);
@@ -188,6 +196,7 @@ impl<'a> Deliveries<'a> {
         if self.is_function(&body.name) {
             self.threads = self.threads.saturating_sub(1);
         }
+
         let id = head.id().in_queue(&self.claim.queue);
         let grant = Grant { worker: &self.claim.worker, number, at };
         self.deliveries.push(delivery(id, head, body, &grant));
@@ -196,7 +205,7 @@ impl<'a> Deliveries<'a> {
 }
 
 /// Returns the first ready task, or an eligible parked one that comes before it.
-fn next_task(txn: &QueueTxn<'_>, limits: &TaskLimits) -> Outcome<Option<(Head, Body)>> {
+fn next_task(txn: &QueueTxn<'_>, limits: &TaskLimits) -> JobResult<Option<(Head, Body)>> {
     let ready = first_by_status(txn, Status::Queued, PARKED - 1, 1)?.pop();
     let first_key = ready.as_ref().map_or(i64::MAX, |(head, _)| head.key);
     let Some(parked) = limits.first_eligible().filter(|parked| parked.place < first_key) else { return Ok(ready) };
@@ -211,7 +220,7 @@ pub(super) fn first_by_status(
     status: Status,
     key: i64,
     count: usize,
-) -> Outcome<Vec<(Head, Body)>> {
+) -> JobResult<Vec<(Head, Body)>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
@@ -222,7 +231,7 @@ pub(super) fn first_by_status(
 }
 
 /// Runs a query that selects the columns of [`head_and_body!`].
-pub(super) fn tasks(txn: &QueueTxn<'_>, sql: &str, params: impl Params) -> Outcome<Vec<(Head, Body)>> {
+pub(super) fn tasks(txn: &QueueTxn<'_>, sql: &str, params: impl Params) -> JobResult<Vec<(Head, Body)>> {
     let read = |row: &rusqlite::Row<'_>| Ok((Head::read(row)?, Body::read(row)?));
     Ok(txn.prepare(sql)?.query_map(params, read)?.collect::<rusqlite::Result<_>>()?)
 }

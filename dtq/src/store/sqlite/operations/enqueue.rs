@@ -6,7 +6,7 @@ use rusqlite::params;
 
 use super::task_keys::Kind;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, Keyed, LocalId, OPEN, millis, place, status_code};
 use crate::store::{EnqueueOutcome, QueueFull, Refusal};
 use crate::types::{Delay, EventKind, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
@@ -18,12 +18,12 @@ const INSERT: &str =
     VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18)";
 
 /// Stores tasks of any number of queues.
-pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> Outcome<Vec<EnqueueOutcome>> {
+pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> JobResult<Vec<EnqueueOutcome>> {
     tasks.iter().map(|task| enqueue(&mut txn.queue_or_create(&task.queue)?, task)).collect()
 }
 
 /// Stores a task, unless another task has one of its keys or the queue is full.
-fn enqueue(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<EnqueueOutcome> {
+fn enqueue(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
     txn.sweep_expired()?;
     if task.has_keys()
         && let Some(reply) = task_of_key(txn, task)?
@@ -41,7 +41,7 @@ fn enqueue(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<EnqueueOutcome> {
 }
 
 /// Returns the reply for a task if another task has one of its keys.
-pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<Option<EnqueueOutcome>> {
+pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
     if let Some(idempotency) = &task.idempotency
         && let Some((holder, Some(head))) = txn.holder_for(task, Kind::Idempotency, &idempotency.key)?
     {
@@ -53,6 +53,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<Opt
             EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
         }));
     }
+
     let Some(unique) = &task.unique else { return Ok(None) };
     let Some((holder, head)) = txn.holder_for(task, Kind::Unique, &unique.key)? else {
         return Ok(None);
@@ -61,6 +62,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<Opt
     if head.is_none() && !holder.has_period() {
         return Ok(None);
     }
+
     // A workflow that has begun is like a running task.
     let waiting = head.filter(|head| head.status != Status::Running && !head.flags.is_workflow());
     // A workflow must get the result of exactly the call that it made.
@@ -77,7 +79,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<Opt
 }
 
 /// Merges a call into the waiting task that holds its unique key.
-fn merge(txn: &mut QueueTxn<'_>, mut head: Head, call: &NewTask, rule: OnConflict) -> Outcome<()> {
+fn merge(txn: &mut QueueTxn<'_>, mut head: Head, call: &NewTask, rule: OnConflict) -> JobResult<()> {
     let is_queued = head.status == Status::Queued;
     // A task that would expire before it is due has no due time to keep.
     let would_expire = !is_queued && head.expires_at() == Some(Timestamp::from_millis(head.key));
@@ -107,7 +109,7 @@ fn merge(txn: &mut QueueTxn<'_>, mut head: Head, call: &NewTask, rule: OnConflic
 }
 
 /// Gives a task the time to live of a call, from now on, and the longer of their retentions.
-fn merge_lifetime(txn: &QueueTxn<'_>, head: &mut Head, call: &Policy) -> Outcome<()> {
+fn merge_lifetime(txn: &QueueTxn<'_>, head: &mut Head, call: &Policy) -> JobResult<()> {
     (head.policy.ttl, head.merged_at) = (call.ttl, Some(txn.now));
     head.policy.retention = head.policy.retention.max(call.retention);
     let sql = "UPDATE tasks SET ttl_ms = ?2, merged_at = ?3, retention_ms = ?4 WHERE seq = ?1";
@@ -117,13 +119,13 @@ fn merge_lifetime(txn: &QueueTxn<'_>, head: &mut Head, call: &Policy) -> Outcome
 }
 
 /// Returns true if a task is in another group than a call.
-pub(super) fn has_other_group(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+pub(super) fn has_other_group(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -> JobResult<bool> {
     let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND grp IS NOT ?2";
     Ok(txn.prepare(sql)?.exists(params![head.seq, call.group])?)
 }
 
 /// Stores a task and its keys.
-pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<TaskId> {
+pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId> {
     let sequence = txn.queue.next_sequence();
     // A task that expires before it is due is checked at its expiry.
     let limit = task.policy.ttl.map(|ttl| txn.now.plus(ttl));
@@ -132,6 +134,7 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> Outcome<TaskId> 
         Some(due) => (Status::Delayed, due.as_millis()),
         None => (Status::Queued, place(task.priority, sequence)),
     };
+
     let policy = &task.policy;
     let keyed = Keyed::of(task);
     let seq = txn.prepare(INSERT)?.insert(params![

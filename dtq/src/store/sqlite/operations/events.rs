@@ -6,7 +6,7 @@ use super::wait::Deadline;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::event_log;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::{EventQuery, Result};
 use crate::types::{EventCursor, EventPage, QueueName, Timestamp};
 
@@ -15,11 +15,11 @@ const READ: &str = "SELECT upto, at, queue, batch FROM events WHERE upto > ?1 OR
 impl SqliteStore {
     /// Returns the events after the cursor. Waits for the first one if there are none.
     pub(super) async fn read_events(&self, mut query: EventQuery) -> Result<EventPage> {
-        let signals = &self.inner.signals;
+        let waiters = &self.inner.waiters;
         let _watcher = self.watch();
         let deadline = Deadline::after(query.wait);
         loop {
-            let mut notified = std::pin::pin!(signals.logged.notified());
+            let mut notified = std::pin::pin!(waiters.logged.notified());
             // Enabled before the query, so that a later commit wakes this call.
             notified.as_mut().enable();
             let asked = query.clone();
@@ -33,12 +33,13 @@ impl SqliteStore {
     }
 }
 
-fn page(view: &View<'_>, query: &EventQuery) -> Outcome<EventPage> {
+fn page(view: &View<'_>, query: &EventQuery) -> JobResult<EventPage> {
     let after = position(view, &query.after)?;
     let wanted = queue_ids(view, &query.queues)?;
     let mut page = EventPage { events: Vec::new(), next: EventCursor(after.to_string()) };
     let mut read = view.conn.prepare_cached(READ)?;
     let mut rows = read.query([after])?;
+
     let mut last = None;
     while let Some(row) = rows.next()? {
         last = Some(row.get::<_, i64>(0)?);
@@ -55,31 +56,32 @@ fn page(view: &View<'_>, query: &EventQuery) -> Outcome<EventPage> {
             break;
         }
     }
+
     if let Some(last) = last {
         page.next = EventCursor(last.to_string());
     }
     Ok(page)
 }
 
-pub(super) fn has_gap(view: &View<'_>, cursor: &EventCursor) -> Outcome<bool> {
+pub(super) fn has_gap(view: &View<'_>, cursor: &EventCursor) -> JobResult<bool> {
     let after = position(view, cursor)?;
     Ok(after > 0 && !view.conn.prepare_cached("SELECT 1 FROM events WHERE upto = ?1")?.exists([after])?)
 }
 
-fn blob<'r>(row: &'r Row<'_>) -> Outcome<&'r [u8]> {
-    row.get_ref(3)?.as_blob().map_err(|error| Fault::Data(format!("an event batch: {error}")))
+fn blob<'r>(row: &'r Row<'_>) -> JobResult<&'r [u8]> {
+    row.get_ref(3)?.as_blob().map_err(|error| JobError::Data(format!("an event batch: {error}")))
 }
 
 /// Parses a cursor: the number of the last event read. An empty cursor starts before the first event.
-fn position(view: &View<'_>, cursor: &EventCursor) -> Outcome<i64> {
+fn position(view: &View<'_>, cursor: &EventCursor) -> JobResult<i64> {
     match cursor.as_str() {
         "" => Ok(0),
         EventCursor::END => Ok(view.conn.query_row("SELECT ifnull(max(upto), 0) FROM events", [], |row| row.get(0))?),
-        text => text.parse().map_err(|_| Fault::InvalidCursor(text.to_owned())),
+        text => text.parse().map_err(|_| JobError::InvalidCursor(text.to_owned())),
     }
 }
 
-fn queue_ids(view: &View<'_>, names: &[QueueName]) -> Outcome<Vec<(i64, QueueName)>> {
+fn queue_ids(view: &View<'_>, names: &[QueueName]) -> JobResult<Vec<(i64, QueueName)>> {
     let mut find = view.conn.prepare_cached("SELECT id FROM queues WHERE name = ?1")?;
     let mut ids = Vec::new();
     for name in names {

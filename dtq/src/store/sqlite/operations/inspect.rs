@@ -11,7 +11,7 @@ use super::task_keys;
 use super::workflows;
 use crate::store::sqlite::engine::queue_row::read_counts;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{
     Body, HEAD_AND_BODY, Head, LocalId, SEQUENCE_MASK, head, head_and_body, queue_name, status_code,
 };
@@ -29,7 +29,7 @@ struct RecordColumns {
 }
 
 /// Returns the record of a task.
-pub(super) fn get(view: &View<'_>, id: &TaskId) -> Outcome<Option<Record>> {
+pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
@@ -96,7 +96,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
     }
 }
 
-fn attempts(view: &View<'_>, seq: i64) -> Outcome<Vec<Attempt>> {
+fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
     let sql = "SELECT number, started_at, ended_at, kind, message FROM attempts WHERE task = ?1 ORDER BY n";
     let read = |row: &Row<'_>| {
         Ok(Attempt {
@@ -115,7 +115,7 @@ pub(super) fn read_failure(row: &Row<'_>, first: usize) -> rusqlite::Result<Fail
 }
 
 /// Returns the counts of a queue. Each transition updates them, so this reads one row.
-pub(super) fn stats(view: &View<'_>, queue: &QueueName) -> Outcome<QueueStats> {
+pub(super) fn stats(view: &View<'_>, queue: &QueueName) -> JobResult<QueueStats> {
     let sql =
         "SELECT delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired,
                retries, dead_letters FROM queues WHERE name = ?1";
@@ -124,7 +124,7 @@ pub(super) fn stats(view: &View<'_>, queue: &QueueName) -> Outcome<QueueStats> {
 }
 
 /// Returns since when the oldest ready task is ready. Reads the first task and the first skipped task of each priority.
-pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Timestamp>> {
+pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Timestamp>> {
     let mut first = view.conn.prepare_cached(concat!(
         "SELECT ",
         head!(),
@@ -142,7 +142,7 @@ pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> Outcome<Option
 }
 
 /// Returns the time until the first task or schedule is due.
-pub(super) fn next_due(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Duration>> {
+pub(super) fn next_due(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Duration>> {
     let sql = "SELECT schedules_at, (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?2),
                (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?3),
                (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?4) FROM queues WHERE name = ?1";
@@ -156,7 +156,7 @@ pub(super) fn next_due(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Dur
 }
 
 /// Returns all queues, sorted by name.
-pub(super) fn queues(view: &View<'_>) -> Outcome<Vec<QueueName>> {
+pub(super) fn queues(view: &View<'_>) -> JobResult<Vec<QueueName>> {
     let mut names = view.conn.prepare_cached("SELECT name FROM queues ORDER BY name")?;
     let names = names.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
     names.iter().map(|name| queue_name(name)).collect()

@@ -5,7 +5,7 @@ use rusqlite::{OptionalExtension, Row, params};
 use super::inspect::read_failure;
 use super::workflows;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{HEAD, Head, PARKED, head, status_code};
 use crate::store::{ListOrder, ListedTasks, MAX_SCAN, TaskQuery};
 use crate::types::{Failure, Status, TaskSummary, Timestamp};
@@ -34,11 +34,11 @@ impl std::fmt::Display for Cursor {
 }
 
 /// Reads tasks until the page is full or [`MAX_SCAN`] were examined.
-pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> Outcome<ListedTasks> {
+pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks> {
     let newest = query.order == ListOrder::NewestFirst;
     let first = if newest { i64::MAX } else { i64::MIN };
     let mut last = match &query.after {
-        Some(cursor) => Cursor::read(cursor).ok_or_else(|| Fault::InvalidCursor(cursor.clone()))?,
+        Some(cursor) => Cursor::read(cursor).ok_or_else(|| JobError::InvalidCursor(cursor.clone()))?,
         None => Cursor { key: first, seq: first },
     };
 
@@ -111,7 +111,7 @@ fn statement(status: Status, newest: bool) -> String {
     }
 }
 
-fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Outcome<TaskSummary> {
+fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> JobResult<TaskSummary> {
     let finished_at = head.status.is_terminal().then_some(row.get(HEAD + 1).map(Timestamp::from_millis)?);
     Ok(TaskSummary {
         id: head.id().in_queue(&query.queue),
@@ -140,7 +140,7 @@ fn payload<'r>(row: &'r Row<'_>) -> rusqlite::Result<&'r [u8]> {
     Ok(row.get_ref(HEAD + 3)?.as_blob()?)
 }
 
-fn last_failure(view: &View<'_>, seq: i64) -> Outcome<Option<Failure>> {
+fn last_failure(view: &View<'_>, seq: i64) -> JobResult<Option<Failure>> {
     let sql = "SELECT kind, message FROM attempts WHERE task = ?1 ORDER BY n DESC LIMIT 1";
     Ok(view.conn.prepare_cached(sql)?.query_row([seq], |row| read_failure(row, 0)).optional()?)
 }

@@ -3,7 +3,7 @@
 use rusqlite::{OptionalExtension, params};
 
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::{Head, LocalId, head};
 use crate::types::{Delivery, Lease};
@@ -22,11 +22,11 @@ const STOPPED: &str = "SELECT 1 FROM tasks JOIN limits ON limits.queue = tasks.q
     WHERE tasks.seq = ?1
       AND (limits.setting = 0 OR limits.held_until > ?2 OR limits.groups IS NOT NULL AND own.held_until > ?2)";
 
-pub(super) fn run(view: &View<'_>, deliveries: &[Delivery]) -> Outcome<Vec<bool>> {
+pub(super) fn run(view: &View<'_>, deliveries: &[Delivery]) -> JobResult<Vec<bool>> {
     deliveries.iter().map(|delivery| may_start(view, &delivery.lease)).collect()
 }
 
-fn may_start(view: &View<'_>, lease: &Lease) -> Outcome<bool> {
+fn may_start(view: &View<'_>, lease: &Lease) -> JobResult<bool> {
     let Ok(token) = lease.token.parse::<Token>() else { return Ok(false) };
     let task = params![token.row, lease.task_id.queue().as_str()];
     let Some(head) = view.conn.prepare_cached(TASK)?.query_row(task, Head::read).optional()? else { return Ok(false) };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rusqlite::{OptionalExtension, params};
 
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::millis;
 use crate::store::{BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OnceState};
@@ -46,14 +46,14 @@ impl Holder {
     }
 
     /// Returns true if the attempt's lease is current.
-    fn is_current(self, txn: &QueueTxn<'_>) -> Outcome<bool> {
+    fn is_current(self, txn: &QueueTxn<'_>) -> JobResult<bool> {
         let head = txn.by_row(self.row)?;
         Ok(head.is_some_and(|head| head.status == Status::Running && head.token == self.grant))
     }
 }
 
 /// Begins the work, if no other attempt did.
-pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<OnceState> {
+pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<OnceState> {
     let Some((queue_txn, attempt)) = requester(txn, request)? else { return Ok(OnceState::Lost) };
     match read_record(&queue_txn, &request.key)? {
         Some(OnceRecord { result: Some(result), .. }) => return Ok(OnceState::Done(result)),
@@ -67,7 +67,7 @@ pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<On
 }
 
 /// Ends the work.
-pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> Outcome<bool> {
+pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> JobResult<bool> {
     let Ok(token) = end.lease.token.parse::<Token>() else { return Ok(false) };
     let attempt = Holder::of(&token, end.run);
     let Some(queue_txn) = txn.queue(end.lease.task_id.queue())? else { return Ok(false) };
@@ -91,14 +91,14 @@ pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> Outcome<bool> {
 }
 
 /// Returns the attempt of the request if its lease is current.
-fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> Outcome<Option<(QueueTxn<'t>, Holder)>> {
+fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<Option<(QueueTxn<'t>, Holder)>> {
     let lease = &request.lease;
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(None) };
     let held = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token));
     Ok(held.map(|(_, token)| (queue_txn, Holder::of(&token, request.run))))
 }
 
-fn read_record(txn: &QueueTxn<'_>, key: &str) -> Outcome<Option<OnceRecord>> {
+fn read_record(txn: &QueueTxn<'_>, key: &str) -> JobResult<Option<OnceRecord>> {
     let sql = "SELECT holder, result FROM once WHERE queue = ?1 AND key = ?2 AND expires_at > ?3";
     let params = params![txn.queue.id, key, txn.now.as_millis()];
     let read = |row: &rusqlite::Row<'_>| {
@@ -109,7 +109,7 @@ fn read_record(txn: &QueueTxn<'_>, key: &str) -> Outcome<Option<OnceRecord>> {
     Ok(found.and_then(|(holder, result)| Some(OnceRecord { holder: Holder::read(&holder)?, result })))
 }
 
-fn write(txn: &QueueTxn<'_>, key: &str, holder: Holder, result: Option<&Bytes>, ttl: Duration) -> Outcome<()> {
+fn write(txn: &QueueTxn<'_>, key: &str, holder: Holder, result: Option<&Bytes>, ttl: Duration) -> JobResult<()> {
     let sql = "INSERT INTO once (queue, key, holder, result, expires_at) VALUES (?1, ?2, ?3, ?4, ?5)
                ON CONFLICT (queue, key) DO UPDATE SET holder = ?3, result = ?4, expires_at = ?5";
     let expires_at = txn.now.as_millis().saturating_add(millis(ttl));
@@ -119,7 +119,7 @@ fn write(txn: &QueueTxn<'_>, key: &str, holder: Holder, result: Option<&Bytes>, 
 }
 
 /// Deletes up to `count` expired records. Returns their number.
-pub(super) fn delete_expired(txn: &QueueTxn<'_>, count: usize) -> Outcome<usize> {
+pub(super) fn delete_expired(txn: &QueueTxn<'_>, count: usize) -> JobResult<usize> {
     let sql = "DELETE FROM once WHERE seq IN
                (SELECT seq FROM once WHERE queue = ?1 AND expires_at <= ?2 ORDER BY expires_at LIMIT ?3)";
     let count = i64::try_from(count).unwrap_or(i64::MAX);

@@ -2,7 +2,7 @@
 
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::options::Synchronous;
 use crate::store::sqlite::schema;
 use crate::store::{Result, StoreInfo, StoreWarning};
@@ -33,7 +33,7 @@ impl SqliteStore {
 }
 
 /// Returns the settings of the file.
-fn settings(view: &View<'_>) -> Outcome<Vec<(&'static str, String)>> {
+fn settings(view: &View<'_>) -> JobResult<Vec<(&'static str, String)>> {
     let text = |name| view.conn.pragma_query_value(None, name, |row| row.get::<_, String>(0));
     let number = |name| view.conn.pragma_query_value(None, name, |row| row.get::<_, i64>(0));
     let size = number("page_count")?.saturating_mul(number("page_size")?);

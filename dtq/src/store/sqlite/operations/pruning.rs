@@ -8,7 +8,7 @@ use fnv::FnvHasher;
 use rusqlite::{OptionalExtension, Row, params};
 
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, Keyed, TaskFlags, sql_limit, status_code};
 use crate::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
 use crate::types::{AuditAction, Status};
@@ -55,7 +55,7 @@ impl Prunable {
     }
 
     /// Deletes the record. If the task has a key, deletes only its payload.
-    fn prune(&self, txn: &mut QueueTxn<'_>) -> Outcome<()> {
+    fn prune(&self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
         txn.queue.set_retained(txn.queue.retained().saturating_sub(self.size));
         if self.keyed == Keyed::No {
             return txn.delete(self.seq, true, self.keyed, self.flags);
@@ -75,7 +75,7 @@ pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
     format!("{PRUNED}{:016x}\"", hash.finish()).into_bytes()
 }
 
-pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> Outcome<PruneReport> {
+pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> JobResult<PruneReport> {
     let Some(mut queue_txn) = txn.queue(&request.queue)? else { return Ok(PruneReport::default()) };
     let before = queue_txn.queue.retained();
     if before <= request.keep {
@@ -105,7 +105,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> Outcome<PruneRep
 }
 
 /// Returns up to `count` records that are at least `min_age` old, starting with those that expire soonest.
-fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> Outcome<Vec<Prunable>> {
+fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResult<Vec<Prunable>> {
     let sql = select_prunable!(
         "queue = ?3 AND key >= ?4 AND NOT (finished_at > ?5 AND finished_at <= ?6) ORDER BY key LIMIT ?7"
     );
@@ -130,20 +130,20 @@ impl QueueTxn<'_> {
     }
 
     /// Stops counting the record of a succeeded task that is about to be deleted or requeued.
-    pub(super) fn uncount_record(&mut self, seq: i64) -> Outcome<()> {
+    pub(super) fn uncount_record(&mut self, seq: i64) -> JobResult<()> {
         let size = self.prunable_size(seq)?;
         self.queue.set_retained(self.queue.retained().saturating_sub(size));
         Ok(())
     }
 
-    fn prunable_size(&self, seq: i64) -> Outcome<u64> {
+    fn prunable_size(&self, seq: i64) -> JobResult<u64> {
         let params = params![status_code(Status::Succeeded), SMALL_PAYLOAD, seq];
         let record = self.prepare(select_prunable!("seq = ?3"))?.query_row(params, Prunable::read).optional()?;
         Ok(record.map_or(0, |record| record.size))
     }
 
     /// Returns true if the payload of a task was pruned.
-    pub(super) fn is_pruned(&self, seq: i64) -> Outcome<bool> {
+    pub(super) fn is_pruned(&self, seq: i64) -> JobResult<bool> {
         let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND status = ?2 AND substr(payload, 1, length(?3)) = ?3";
         Ok(self.prepare(sql)?.exists(params![seq, status_code(Status::Succeeded), PRUNED.as_bytes()])?)
     }

@@ -5,7 +5,7 @@ use rusqlite::{OptionalExtension, params};
 use super::inspect::stats;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::limit_format::{effective_limit, manual_limit, rate_at, read_groups, read_rate};
 use crate::store::sqlite::limits::permits::Permits;
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
@@ -14,12 +14,13 @@ use crate::types::{
 };
 
 /// Pauses or resumes a queue. Returns false if it is already in that state.
-pub(super) fn pause(txn: &mut Txn<'_>, request: &PauseRequest) -> Outcome<bool> {
+pub(super) fn pause(txn: &mut Txn<'_>, request: &PauseRequest) -> JobResult<bool> {
     let mut queue_txn = txn.queue_or_create(&request.queue)?;
     let was_held = !request.pause && (queue_txn.release_held_names()? | queue_txn.release_held_groups()?);
     if queue_txn.queue.paused == request.pause && !was_held {
         return Ok(false);
     }
+
     let since = request.pause.then_some(queue_txn.now.as_millis());
     let by = &request.by;
     let (actor, reason) = if request.pause { (by.actor.as_str(), by.reason.as_str()) } else { ("", "") };
@@ -35,10 +36,11 @@ pub(super) fn pause(txn: &mut Txn<'_>, request: &PauseRequest) -> Outcome<bool> 
 }
 
 /// Changes limits by hand.
-pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> Outcome<()> {
+pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> JobResult<()> {
     let mut queue_txn = txn.queue_or_create(&request.queue)?;
     let changes = &request.changes;
     let mut changed = false;
+
     if let Some(depth) = changes.depth.map(Limit::bound).filter(|depth| *depth != queue_txn.queue.max_depth) {
         queue_txn
             .prepare("UPDATE queues SET max_depth = ?2 WHERE id = ?1")?
@@ -60,6 +62,7 @@ pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> Outcome<()> {
         queue_txn.queue.rate = rate;
         changed = true;
     }
+
     for (name, limit) in &changes.tasks {
         let setting = limit.map(|limit| limit.bound().map_or(-1, i64::from));
         changed |= queue_txn.set_limit(name, "setting", &setting)?;
@@ -68,6 +71,7 @@ pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> Outcome<()> {
         let rate = rate.map(|rate| rate.bound().map_or_else(|| "-1".to_owned(), Rate::write));
         changed |= queue_txn.set_limit(name, "rate", &rate)?;
     }
+
     if changed {
         finish_change(&mut queue_txn, Some((&changes.to_string(), &request.by)))?;
     }
@@ -75,7 +79,7 @@ pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> Outcome<()> {
 }
 
 /// Stores the limits that workers declare.
-pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> Outcome<()> {
+pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> JobResult<()> {
     // A declaration without limits does not create the queue.
     let limited = declaration.tasks.iter().any(|(_, limits)| *limits != DeclaredLimits::default());
     if !limited && txn.queue(&declaration.queue)?.is_none() {
@@ -104,7 +108,7 @@ pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> Out
     if changed { finish_change(&mut queue_txn, None) } else { Ok(()) }
 }
 
-fn finish_change(txn: &mut QueueTxn<'_>, audit: Option<(&str, &By)>) -> Outcome<()> {
+fn finish_change(txn: &mut QueueTxn<'_>, audit: Option<(&str, &By)>) -> JobResult<()> {
     txn.update_by_name()?;
     // Skipped tasks may start under the new limits.
     txn.queue.wakes.all();
@@ -115,7 +119,7 @@ fn finish_change(txn: &mut QueueTxn<'_>, audit: Option<(&str, &By)>) -> Outcome<
 }
 
 /// Returns the limits of a queue and whether it is paused.
-pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> Outcome<QueueLimits> {
+pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimits> {
     let sql =
         "SELECT id, paused_at, paused_by, paused_reason, max_depth, concurrency, rate FROM queues WHERE name = ?1";
     let read = |row: &rusqlite::Row<'_>| {
@@ -137,7 +141,7 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> Outcome<QueueLimits>
     Ok(limits)
 }
 
-fn tasks(view: &View<'_>, queue: i64) -> Outcome<Vec<TaskLimit>> {
+fn tasks(view: &View<'_>, queue: i64) -> JobResult<Vec<TaskLimit>> {
     let sql = "SELECT name, declared, setting, declared_rate, rate,
                       (SELECT count(*) FROM parked WHERE queue = limits.queue AND lane = limits.name), held_until,
                       groups
@@ -155,7 +159,7 @@ fn tasks(view: &View<'_>, queue: i64) -> Outcome<Vec<TaskLimit>> {
         let limited = effective_limit(declared, setting).is_some();
         let running = if limited { permits.in_use(&task) } else { 0 };
         let held_back = u64::try_from(row.get::<_, i64>(5)?).unwrap_or(0);
-        let rate = |column| Ok::<_, Fault>(row.get::<_, Option<String>>(column)?);
+        let rate = |column| Ok::<_, JobError>(row.get::<_, Option<String>>(column)?);
         let set_rate = rate(4)?.map(|text| read_rate(&text).map_or(Limit::Unlimited, Limit::AtMost));
         let declared_rate = rate(3)?.as_deref().and_then(read_rate);
         let set = manual_limit(setting);
@@ -186,7 +190,7 @@ fn tasks(view: &View<'_>, queue: i64) -> Outcome<Vec<TaskLimit>> {
 }
 
 /// Returns the number of groups with waiting tasks, and those of them with the most.
-fn waiting_groups(view: &View<'_>, queue: i64, name: &str) -> Outcome<(u64, Vec<WaitingGroup>)> {
+fn waiting_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec<WaitingGroup>)> {
     let waiting = "FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0";
     let count: i64 = view
         .conn

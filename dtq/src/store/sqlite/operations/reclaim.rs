@@ -8,7 +8,7 @@ use super::deliveries::{Deliveries, first_by_status, tasks};
 use super::suspects;
 use super::transitions::TaskEnd;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Body, Head, OPEN, TaskFlags, head_and_body, sql_limit, status_code};
 use crate::store::{BATCH, LostAttempt};
 use crate::types::{ErrorKind, EventKind, Failure, Status};
@@ -24,7 +24,7 @@ enum Cause {
 }
 
 /// Ends lost attempts, up to [`BATCH`]. Their tasks are ready or finished afterwards.
-pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outcome<()> {
+pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
     if claimed.claim.reclaim_until.is_none_or(|until| until < txn.now) {
         return Ok(());
     }
@@ -44,7 +44,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outco
 
 /// Returns running tasks of workers whose heartbeat timeout has passed. The claiming worker itself counts as alive,
 /// whatever its heartbeats say.
-fn of_timed_out_workers(txn: &QueueTxn<'_>, claimed: &Deliveries<'_>, count: usize) -> Outcome<Vec<(Head, Body)>> {
+fn of_timed_out_workers(txn: &QueueTxn<'_>, claimed: &Deliveries<'_>, count: usize) -> JobResult<Vec<(Head, Body)>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
@@ -57,7 +57,12 @@ fn of_timed_out_workers(txn: &QueueTxn<'_>, claimed: &Deliveries<'_>, count: usi
     tasks(txn, sql, params)
 }
 
-fn reclaim(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>, lost: Vec<(Head, Body)>, cause: Cause) -> Outcome<()> {
+fn reclaim(
+    txn: &mut QueueTxn<'_>,
+    claimed: &mut Deliveries<'_>,
+    lost: Vec<(Head, Body)>,
+    cause: Cause,
+) -> JobResult<()> {
     for (head, body) in lost {
         let failure = failure(txn, &head, cause)?;
         let mut lost = LostAttempt {
@@ -96,7 +101,7 @@ fn task_end(head: &Head, lost: &Failure, is_workflow: bool) -> Option<TaskEnd<'s
     (head.attempt >= head.policy.max_attempts).then(|| TaskEnd::failed(&head.policy, lost.clone(), OPEN))
 }
 
-fn failure(txn: &QueueTxn<'_>, head: &Head, cause: Cause) -> Outcome<Failure> {
+fn failure(txn: &QueueTxn<'_>, head: &Head, cause: Cause) -> JobResult<Failure> {
     let sql = "SELECT id FROM workers WHERE seq = ?1";
     let worker: Option<String> = txn.prepare(sql)?.query_row([head.worker], |row| row.get(0)).optional()?;
     let worker = worker.unwrap_or_else(|| "of an unknown name".to_owned());

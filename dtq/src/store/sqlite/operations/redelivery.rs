@@ -6,13 +6,13 @@ use rusqlite::params;
 
 use super::deliveries::{Deliveries, tasks};
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::{Body, Head, head_and_body, status_code};
 use crate::types::Status;
 
 /// Redelivers tasks that the worker owns in the store and does not list in its claim, up to its free slots.
-pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outcome<()> {
+pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
     let Some(holding) = &claimed.claim.holding else { return Ok(()) };
     let tokens = holding.iter().filter_map(|lease| lease.token.parse::<Token>().ok());
     let known: HashSet<_> = tokens.map(|token| (token.row, token.grant)).collect();
@@ -31,7 +31,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outco
 
 /// Returns all tasks that the worker owns in this queue. This reads all running tasks of the queue, so workers ask for
 /// it only after a lost reply.
-fn of_worker(txn: &QueueTxn<'_>, claimed: &Deliveries<'_>) -> Outcome<Vec<(Head, Body)>> {
+fn of_worker(txn: &QueueTxn<'_>, claimed: &Deliveries<'_>) -> JobResult<Vec<(Head, Body)>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),

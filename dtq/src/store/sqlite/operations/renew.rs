@@ -6,7 +6,7 @@ use rusqlite::params;
 
 use crate::store::RenewOutcome;
 use crate::store::sqlite::engine::transaction::Txn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::millis;
 use crate::types::{Lease, WorkerId};
 
@@ -16,11 +16,11 @@ pub(super) fn run(
     worker: &WorkerId,
     leases: &[Lease],
     duration: Duration,
-) -> Outcome<Vec<RenewOutcome>> {
+) -> JobResult<Vec<RenewOutcome>> {
     leases.iter().map(|lease| renew(txn, worker, lease, duration)).collect()
 }
 
-fn renew(txn: &mut Txn<'_>, worker: &WorkerId, lease: &Lease, duration: Duration) -> Outcome<RenewOutcome> {
+fn renew(txn: &mut Txn<'_>, worker: &WorkerId, lease: &Lease, duration: Duration) -> JobResult<RenewOutcome> {
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else {
         return Ok(RenewOutcome::Lost);
     };

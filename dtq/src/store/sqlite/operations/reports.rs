@@ -6,7 +6,7 @@ use rusqlite::{OptionalExtension, params};
 use crate::store::Report;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, TaskFlags};
 use crate::types::{Fraction, LogLine, Progress, Timestamp};
 
@@ -19,16 +19,17 @@ pub(super) struct Reports {
 }
 
 /// Stores the reports of attempts in any number of queues.
-pub(super) fn run(txn: &mut Txn<'_>, reports: &[Report]) -> Outcome<Vec<bool>> {
+pub(super) fn run(txn: &mut Txn<'_>, reports: &[Report]) -> JobResult<Vec<bool>> {
     reports.iter().map(|report| keep(txn, report)).collect()
 }
 
-fn keep(txn: &mut Txn<'_>, report: &Report) -> Outcome<bool> {
+fn keep(txn: &mut Txn<'_>, report: &Report) -> JobResult<bool> {
     let lease = &report.lease;
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(false) };
     let Some((head, token)) = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token)) else {
         return Ok(false);
     };
+
     let flags = head.flags.with(report);
     if flags != head.flags {
         let sql = "UPDATE tasks SET flags = ?2 WHERE seq = ?1";
@@ -50,12 +51,13 @@ fn keep(txn: &mut Txn<'_>, report: &Report) -> Outcome<bool> {
     Ok(true)
 }
 
-fn write_lines(txn: &QueueTxn<'_>, head: &Head, grant: i64, report: &Report) -> Outcome<()> {
+fn write_lines(txn: &QueueTxn<'_>, head: &Head, grant: i64, report: &Report) -> JobResult<()> {
     let known = "SELECT lines FROM reports WHERE task = ?1 AND lines_of = ?2";
     let known: Option<i64> = txn.prepare(known)?.query_row([head.seq, grant], |row| row.get(0)).optional()?;
     let first = i64::try_from(report.first_line).unwrap_or(i64::MAX);
     // The number of lines that an earlier copy of this call wrote.
     let written = usize::try_from(known.unwrap_or(0).saturating_sub(first)).unwrap_or(0);
+
     let last = "SELECT coalesce(max(n), 0) FROM log WHERE task = ?1";
     let mut n: i64 = txn.prepare(last)?.query_row([head.seq], |row| row.get(0))?;
     let mut insert = txn.prepare("INSERT INTO log (task, n, at, attempt, text) VALUES (?1, ?2, ?3, ?4, ?5)")?;
@@ -63,10 +65,12 @@ fn write_lines(txn: &QueueTxn<'_>, head: &Head, grant: i64, report: &Report) -> 
         n += 1;
         insert.execute(params![head.seq, n, txn.now.as_millis(), head.attempt, text])?;
     }
+
     let kept = i64::try_from(LogLine::MAX_KEPT).unwrap_or(i64::MAX);
     if n > kept {
         txn.prepare("DELETE FROM log WHERE task = ?1 AND n <= ?2")?.execute([head.seq, n - kept])?;
     }
+
     let end = first.saturating_add(i64::try_from(report.lines.len()).unwrap_or(i64::MAX)).max(known.unwrap_or(0));
     let sql = "UPDATE reports SET lines_of = ?2, lines = ?3 WHERE task = ?1";
     txn.prepare(sql)?.execute([head.seq, grant, end])?;
@@ -75,7 +79,7 @@ fn write_lines(txn: &QueueTxn<'_>, head: &Head, grant: i64, report: &Report) -> 
 
 impl QueueTxn<'_> {
     /// Deletes the reported data of a task.
-    pub(super) fn delete_reports(&self, seq: i64, flags: TaskFlags) -> Outcome<()> {
+    pub(super) fn delete_reports(&self, seq: i64, flags: TaskFlags) -> JobResult<()> {
         if flags.has_reports() {
             self.prepare("DELETE FROM reports WHERE task = ?1")?.execute([seq])?;
         }
@@ -96,7 +100,7 @@ impl QueueTxn<'_> {
 }
 
 /// Returns the reported data of a task.
-pub(super) fn of_task(view: &View<'_>, head: &Head) -> Outcome<Reports> {
+pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<Reports> {
     let mut reports = Reports::default();
     if head.flags.has_reports() {
         let sql = "SELECT done, message, attempt, at, checkpoint FROM reports WHERE task = ?1";

@@ -2,7 +2,7 @@
 
 use super::schedules::StoredSchedule;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::millis;
 use crate::store::{
     DECLARATION_TTL, DeclareOutcome, DeclareReply, MAX_SCHEDULES, ScheduleAction, ScheduleDeclaration, ScheduleOutcome,
@@ -11,17 +11,17 @@ use crate::store::{
 use crate::types::ScheduleSpec;
 
 /// Stores the schedules that a worker's code declares.
-pub(super) fn declare(txn: &mut Txn<'_>, declaration: &ScheduleDeclaration) -> Outcome<DeclareReply> {
+pub(super) fn declare(txn: &mut Txn<'_>, declaration: &ScheduleDeclaration) -> JobResult<DeclareReply> {
     let stamp = declaration.stamp.unwrap_or(txn.now);
     let declare = |spec: &ScheduleSpec| {
         let mut queue_txn = txn.queue_or_create(spec.id.queue())?;
         declare_one(&mut queue_txn, spec, stamp.as_millis())
     };
-    let outcomes = declaration.specs.iter().map(declare).collect::<Outcome<_>>()?;
+    let outcomes = declaration.specs.iter().map(declare).collect::<JobResult<_>>()?;
     Ok(DeclareReply { stamp, outcomes })
 }
 
-fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> Outcome<DeclareOutcome> {
+fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> JobResult<DeclareOutcome> {
     let now = txn.now;
     let known = txn.stored_schedule(spec.id.name())?;
     let is_new = known.is_none();
@@ -33,6 +33,7 @@ fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> Outco
     if !stored.in_code {
         return Ok(DeclareOutcome::Taken);
     }
+
     let text = schedule_text::write(spec);
     let other = stored.spec != text || stored.payload != spec.payload;
     if !is_new && other && stamp <= stored.stamp && stored.declared(now) {
@@ -45,6 +46,7 @@ fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> Outco
         // Runs since then were missed, as if no worker had been running.
         stored.check_at = (!stored.paused).then(|| stored.next_at.unwrap_or(now.as_millis()));
     }
+
     stored.undeclared_at = None;
     stored.stamp = stored.stamp.max(stamp);
     stored.declared_until = stored.declared_until.max(now.as_millis() + millis(DECLARATION_TTL));
@@ -53,7 +55,7 @@ fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> Outco
 }
 
 /// Applies an action to a schedule.
-pub(super) fn change(txn: &mut Txn<'_>, request: &ScheduleRequest) -> Outcome<ScheduleOutcome> {
+pub(super) fn change(txn: &mut Txn<'_>, request: &ScheduleRequest) -> JobResult<ScheduleOutcome> {
     let ScheduleRequest { id, action, .. } = request;
     if let ScheduleAction::Add(spec) = action {
         return add(&mut txn.queue_or_create(id.queue())?, spec, request);
@@ -95,12 +97,12 @@ pub(super) fn change(txn: &mut Txn<'_>, request: &ScheduleRequest) -> Outcome<Sc
 }
 
 /// Writes an audit entry for an action that changed something.
-fn done(txn: &mut QueueTxn<'_>, request: &ScheduleRequest) -> Outcome<ScheduleOutcome> {
+fn done(txn: &mut QueueTxn<'_>, request: &ScheduleRequest) -> JobResult<ScheduleOutcome> {
     txn.audit(request.action.audited(), &request.id.to_string(), 0, &request.by)?;
     Ok(ScheduleOutcome::Done)
 }
 
-fn add(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, request: &ScheduleRequest) -> Outcome<ScheduleOutcome> {
+fn add(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, request: &ScheduleRequest) -> JobResult<ScheduleOutcome> {
     let id = &request.id;
     let known = txn.stored_schedule(id.name())?;
     match &known {
@@ -124,6 +126,6 @@ fn has_same_spec(stored: &StoredSchedule, spec: &ScheduleSpec) -> bool {
     !stored.in_code && stored.spec == schedule_text::write(spec) && stored.payload == spec.payload
 }
 
-fn is_full(txn: &QueueTxn<'_>) -> Outcome<bool> {
+fn is_full(txn: &QueueTxn<'_>) -> JobResult<bool> {
     Ok(usize::try_from(txn.count_schedules()?).unwrap_or(usize::MAX) >= MAX_SCHEDULES)
 }

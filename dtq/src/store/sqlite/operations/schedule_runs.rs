@@ -3,7 +3,7 @@
 use super::enqueue;
 use super::schedules::StoredSchedule;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::millis;
 use crate::store::{
     BATCH, DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleRun, UNDECLARED_RETENTION, schedule_text,
@@ -12,7 +12,7 @@ use crate::types::{AuditAction, OverlapPolicy, QueueName, Timestamp};
 
 /// Returns the schedules to check now. Each is hidden from other claims for a while, so that one worker at a time
 /// processes it.
-pub(super) fn due(txn: &mut QueueTxn<'_>, queue: &QueueName) -> Outcome<Vec<DueSchedule>> {
+pub(super) fn due(txn: &mut QueueTxn<'_>, queue: &QueueName) -> JobResult<Vec<DueSchedule>> {
     let now = txn.now.as_millis();
     if txn.queue.schedules_at().is_none_or(|schedules_at| schedules_at > now) {
         return Ok(Vec::new());
@@ -30,7 +30,7 @@ pub(super) fn due(txn: &mut QueueTxn<'_>, queue: &QueueName) -> Outcome<Vec<DueS
             match stored.schedule(queue, txn.now) {
                 Ok(schedule) => due_schedules.push(DueSchedule { schedule, now: txn.now }),
                 // A newer version wrote it. Its workers run the schedule, and this claim continues without it.
-                Err(Fault::Data(problem)) => {
+                Err(JobError::Data(problem)) => {
                     tracing::error!(%queue, problem, "schedule ignored: this version cannot read it");
                 }
                 Err(fault) => return Err(fault),
@@ -43,31 +43,33 @@ pub(super) fn due(txn: &mut QueueTxn<'_>, queue: &QueueName) -> Outcome<Vec<DueS
 }
 
 /// Enqueues the tasks of due runs, unless the schedule has changed since the runs were computed.
-pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> Outcome<RunOutcome> {
+pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<RunOutcome> {
     let Some(mut queue_txn) = txn.queue(run.id.queue())? else { return Ok(RunOutcome::Stale) };
     let Some(mut stored) = queue_txn.stored_schedule(run.id.name())? else { return Ok(RunOutcome::Stale) };
-    let asleep = queue_txn.queue.paused || stored.paused || stored.undeclared_at.is_some();
-    let stands = stored.revision == i64::try_from(run.revision).unwrap_or(i64::MAX)
+    let is_inactive = queue_txn.queue.paused || stored.paused || stored.undeclared_at.is_some();
+    let is_unchanged = stored.revision == i64::try_from(run.revision).unwrap_or(i64::MAX)
         && stored.next_at == run.from.map(Timestamp::as_millis);
-    if !stands || (asleep && run.requested_by.is_none()) {
+    if !is_unchanged || (is_inactive && run.requested_by.is_none()) {
         return Ok(RunOutcome::Stale);
     }
+
     let skipped = !run.tasks.is_empty()
         && run.requested_by.is_none()
         && skips(&stored, run)
         && last_unfinished(&queue_txn, &stored)?;
     stored.skipped += i64::from(run.missed);
-    let mut made = Vec::new();
+    let mut enqueued_ids = Vec::new();
     if skipped {
         stored.skipped += 1;
     } else {
         for task in &run.tasks {
-            made.push(enqueue::insert(&mut queue_txn, task)?);
+            enqueued_ids.push(enqueue::insert(&mut queue_txn, task)?);
         }
-        stored.enqueued += i64::try_from(made.len()).unwrap_or(i64::MAX);
-        stored.last_task = made.last().cloned().or(stored.last_task);
+        stored.enqueued += i64::try_from(enqueued_ids.len()).unwrap_or(i64::MAX);
+        stored.last_task = enqueued_ids.last().cloned().or(stored.last_task);
         stored.last_at = run.latest.map(Timestamp::as_millis).or(stored.last_at);
     }
+
     match &run.requested_by {
         // A requested run does not change the next run, which another worker may be computing.
         Some(by) => queue_txn.audit(AuditAction::RunSchedule, &run.id.to_string(), run.tasks.len(), by)?,
@@ -77,7 +79,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> Outcome<RunO
         }
     }
     queue_txn.save_schedule(&stored)?;
-    Ok(if skipped { RunOutcome::Skipped } else { RunOutcome::Applied(made) })
+    Ok(if skipped { RunOutcome::Skipped } else { RunOutcome::Applied(enqueued_ids) })
 }
 
 fn skips(stored: &StoredSchedule, run: &ScheduleRun) -> bool {
@@ -86,7 +88,7 @@ fn skips(stored: &StoredSchedule, run: &ScheduleRun) -> bool {
 }
 
 /// Returns true if the task of the previous run is unfinished.
-fn last_unfinished(txn: &QueueTxn<'_>, stored: &StoredSchedule) -> Outcome<bool> {
+fn last_unfinished(txn: &QueueTxn<'_>, stored: &StoredSchedule) -> JobResult<bool> {
     let Some(id) = &stored.last_task else { return Ok(false) };
     Ok(txn.find_task(id)?.is_some_and(|head| !head.status.is_terminal()))
 }

@@ -5,7 +5,7 @@ use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::{Schedules, schedule_text};
 use crate::types::{QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
 
@@ -99,10 +99,10 @@ impl StoredSchedule {
     }
 
     /// Returns the schedule, or an error if this version does not support its stored form.
-    pub(super) fn schedule(&self, queue: &QueueName, now: Timestamp) -> Outcome<Schedule> {
+    pub(super) fn schedule(&self, queue: &QueueName, now: Timestamp) -> JobResult<Schedule> {
         let id = ScheduleId::new(queue.clone(), &self.name).ok();
         let spec = id.and_then(|id| schedule_text::read(id, &self.spec, self.payload.clone()));
-        let spec = spec.ok_or_else(|| Fault::Data(format!("the schedule {:?} cannot be read", self.name)))?;
+        let spec = spec.ok_or_else(|| JobError::Data(format!("the schedule {:?} cannot be read", self.name)))?;
         let number = |number| u64::try_from(number).unwrap_or(0);
         Ok(Schedule {
             spec,
@@ -122,13 +122,13 @@ impl StoredSchedule {
 
 impl QueueTxn<'_> {
     /// Returns the schedule with this name.
-    pub(super) fn stored_schedule(&self, name: &str) -> Outcome<Option<StoredSchedule>> {
+    pub(super) fn stored_schedule(&self, name: &str) -> JobResult<Option<StoredSchedule>> {
         let sql = format!("SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND name = ?2");
         Ok(self.prepare(&sql)?.query_row(params![self.queue.id, name], StoredSchedule::read).optional()?)
     }
 
     /// Returns up to `most` schedules that must be checked now.
-    pub(super) fn due_schedules(&self, most: i64) -> Outcome<Vec<StoredSchedule>> {
+    pub(super) fn due_schedules(&self, most: i64) -> JobResult<Vec<StoredSchedule>> {
         let sql =
             format!("SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND check_at <= ?2 ORDER BY check_at LIMIT ?3");
         let params = params![self.queue.id, self.now.as_millis(), most];
@@ -136,14 +136,14 @@ impl QueueTxn<'_> {
     }
 
     /// Returns the number of schedules in the queue.
-    pub(super) fn count_schedules(&self) -> Outcome<i64> {
+    pub(super) fn count_schedules(&self) -> JobResult<i64> {
         Ok(self
             .prepare("SELECT count(*) FROM schedules WHERE queue = ?1")?
             .query_row([self.queue.id], |row| row.get(0))?)
     }
 
     /// Inserts or updates a schedule.
-    pub(super) fn save_schedule(&mut self, stored: &StoredSchedule) -> Outcome<()> {
+    pub(super) fn save_schedule(&mut self, stored: &StoredSchedule) -> JobResult<()> {
         let sql =
             "INSERT OR REPLACE INTO schedules (seq, queue, name, spec, payload, in_code, revision, paused, undeclared_at,
                        stamp, declared_until, since, next_at, check_at, last_at, last_task, enqueued, skipped)
@@ -172,13 +172,13 @@ impl QueueTxn<'_> {
     }
 
     /// Deletes a schedule.
-    pub(super) fn delete_schedule(&mut self, stored: &StoredSchedule) -> Outcome<()> {
+    pub(super) fn delete_schedule(&mut self, stored: &StoredSchedule) -> JobResult<()> {
         self.prepare("DELETE FROM schedules WHERE seq = ?1")?.execute([stored.seq])?;
         self.update_next_check()
     }
 
     /// Updates the queue's next check of schedules. Wakes waiting calls if it is earlier than before.
-    pub(super) fn update_next_check(&mut self) -> Outcome<()> {
+    pub(super) fn update_next_check(&mut self) -> JobResult<()> {
         let sql = "SELECT min(check_at) FROM schedules WHERE queue = ?1";
         let first: Option<i64> = self.prepare(sql)?.query_row([self.queue.id], |row| row.get(0))?;
         if first.is_some_and(|first| self.queue.schedules_at().is_none_or(|known| first < known)) {
@@ -190,15 +190,15 @@ impl QueueTxn<'_> {
 }
 
 /// Returns the schedules of a queue.
-pub(super) fn list(view: &View<'_>, queue: &QueueName) -> Outcome<Schedules> {
+pub(super) fn list(view: &View<'_>, queue: &QueueName) -> JobResult<Schedules> {
     let schedules = stored_schedules(view.conn, queue)?
         .iter()
         .map(|stored| stored.schedule(queue, view.now))
-        .collect::<Outcome<_>>()?;
+        .collect::<JobResult<_>>()?;
     Ok(Schedules { now: view.now, schedules })
 }
 
-fn stored_schedules(conn: &Connection, queue: &QueueName) -> Outcome<Vec<StoredSchedule>> {
+fn stored_schedules(conn: &Connection, queue: &QueueName) -> JobResult<Vec<StoredSchedule>> {
     let sql =
         format!("SELECT {COLUMNS} FROM schedules WHERE queue = (SELECT id FROM queues WHERE name = ?1) ORDER BY name");
     Ok(conn

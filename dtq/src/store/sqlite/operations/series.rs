@@ -6,12 +6,12 @@ use serde_json::Value;
 use crate::store::point_text::{self, Addition};
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::Txn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::{BATCH, Measurement, SeriesQuery, SeriesSelector, StoredPoints};
 use crate::types::{QueueName, SeriesSpan, Timestamp};
 
 /// Merges a measurement into the current points. Deletes expired points of any queue, more than it can add.
-pub(super) fn add(txn: &mut Txn<'_>, queue: &QueueName, measurement: &Measurement) -> Outcome<()> {
+pub(super) fn add(txn: &mut Txn<'_>, queue: &QueueName, measurement: &Measurement) -> JobResult<()> {
     let additions = point_text::additions(measurement);
     let sql = "DELETE FROM series WHERE (queue, span, task, at) IN
                (SELECT queue, span, task, at FROM series WHERE expires_at <= ?1 LIMIT ?2)";
@@ -20,7 +20,7 @@ pub(super) fn add(txn: &mut Txn<'_>, queue: &QueueName, measurement: &Measuremen
     additions.iter().try_for_each(|addition| merge(txn, queue, addition))
 }
 
-fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Addition) -> Outcome<()> {
+fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Addition) -> JobResult<()> {
     let start = span.step_start(txn.now, 0);
     let at = start.as_millis();
     let expires_at = start.plus(span.length()).as_millis();
@@ -39,7 +39,7 @@ fn merge(txn: &Txn<'_>, queue: &QueueName, Addition { task, span, numbers }: &Ad
     Ok(())
 }
 
-pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> Outcome<StoredPoints> {
+pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> JobResult<StoredPoints> {
     let (sign, task) = match &query.of {
         SeriesSelector::Queue => ("=", ""),
         SeriesSelector::Task(name) => ("=", name.as_str()),
@@ -60,7 +60,7 @@ pub(super) fn read(view: &View<'_>, query: &SeriesQuery) -> Outcome<StoredPoints
     Ok(StoredPoints { points, now: view.now })
 }
 
-pub(super) fn try_lock_sampling(txn: &mut Txn<'_>) -> Outcome<Option<Timestamp>> {
+pub(super) fn try_lock_sampling(txn: &mut Txn<'_>) -> JobResult<Option<Timestamp>> {
     let minute = SeriesSpan::Hour.step_start(txn.now, 0).as_millis();
     let changed = txn.conn.prepare_cached("UPDATE sampled SET at = ?1 WHERE at <> ?1")?.execute([minute])?;
     Ok((changed > 0).then_some(txn.now))

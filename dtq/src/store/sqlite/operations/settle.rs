@@ -3,17 +3,17 @@
 use super::suspects;
 use super::transitions::TaskEnd;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, TaskFlags, millis, transition_code};
 use crate::store::{SettleOutcome, Settlement, Transition};
 use crate::types::{ErrorKind, EventKind, Failure, Lease, Status, Timestamp};
 
 /// Settles attempts in any number of queues.
-pub(super) fn run(txn: &mut Txn<'_>, settlements: &[Settlement]) -> Outcome<Vec<SettleOutcome>> {
+pub(super) fn run(txn: &mut Txn<'_>, settlements: &[Settlement]) -> JobResult<Vec<SettleOutcome>> {
     settlements.iter().map(|settlement| settle(txn, settlement)).collect()
 }
 
-fn settle(txn: &mut Txn<'_>, settlement: &Settlement) -> Outcome<SettleOutcome> {
+fn settle(txn: &mut Txn<'_>, settlement: &Settlement) -> JobResult<SettleOutcome> {
     let lease = &settlement.delivery.lease;
     let Some(mut queue_txn) = txn.queue(lease.task_id.queue())? else {
         return Ok(SettleOutcome::Stale);
@@ -33,14 +33,14 @@ fn settle(txn: &mut Txn<'_>, settlement: &Settlement) -> Outcome<SettleOutcome> 
 
 /// Writes the event of a stale settlement. Writes no event if the task is deleted, because this settlement may have
 /// been the one that ended it.
-fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> Outcome<SettleOutcome> {
+fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> JobResult<SettleOutcome> {
     if let Some(head) = txn.find_task(&lease.task_id)? {
         txn.queue.event(EventKind::DuplicateAbsorbed, lease.attempt, head.id());
     }
     Ok(SettleOutcome::Stale)
 }
 
-fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> Outcome<Status> {
+fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
     let Settlement { delivery, transition } = settlement;
     let settled = transition_code(transition);
     if let Some(end) = task_end(head, settlement, settled, txn.has_history(head)?) {
@@ -113,7 +113,7 @@ fn delay_task(
     status: Status,
     delay: std::time::Duration,
     settled: i64,
-) -> Outcome<Status> {
+) -> JobResult<Status> {
     let due = Timestamp::from_millis(txn.now.as_millis().saturating_add(millis(delay)));
     txn.delay(head, status, due, Some(delay), settled)?;
     txn.queue.event(EventKind::RetryScheduled, head.attempt, head.id());

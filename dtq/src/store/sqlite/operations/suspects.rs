@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::deliveries::Deliveries;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{Body, Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, status_code};
 use crate::types::{Status, Timestamp};
@@ -26,14 +26,14 @@ fn parameters(txn: &QueueTxn<'_>) -> [i64; 5] {
 }
 
 /// Makes a running task a suspect that waits for this attempt. `since` is when it became ready.
-pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> Outcome<()> {
+pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> JobResult<()> {
     let key = PARKED | txn.queue.next_sequence();
     txn.make_ready_at(head, key, attempt, settled, since)?;
     txn.set_flags(head.seq, TaskFlags::SUSPECT | TaskFlags::RECLAIMED)
 }
 
 /// Delivers a suspect if the claim accepts one. Returns true if suspects are waiting afterwards.
-pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outcome<bool> {
+pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
     if !any_waiting(txn)? {
         return Ok(false);
     }
@@ -54,13 +54,13 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> Outco
     Ok(has_more)
 }
 
-fn any_waiting(txn: &QueueTxn<'_>) -> Outcome<bool> {
+fn any_waiting(txn: &QueueTxn<'_>) -> JobResult<bool> {
     Ok(txn.prepare(concat!("SELECT 1", waiting!()))?.exists(parameters(txn))?)
 }
 
 /// Returns true if other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
 /// They count only for a while, because a limit may keep them waiting for long.
-fn others_start_first(txn: &QueueTxn<'_>) -> Outcome<bool> {
+fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
     let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?3 | ?4
                AND flags & ?5 = ?6 AND started_at BETWEEN ?7 AND ?8";
     let queued = status_code(Status::Queued);
@@ -79,7 +79,7 @@ fn first_permitted(
     txn: &QueueTxn<'_>,
     limits: &TaskLimits,
     claimed: &mut Deliveries<'_>,
-) -> Outcome<Option<(Head, Body)>> {
+) -> JobResult<Option<(Head, Body)>> {
     let mut select = txn.prepare(concat!("SELECT ", head_and_body!(), waiting!()))?;
     let mut rows = select.query(parameters(txn))?;
     while let Some(row) = rows.next()? {

@@ -7,7 +7,7 @@ use rusqlite::{OptionalExtension, Row, params};
 
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, Keyed, LocalId, millis};
 use crate::types::{Idempotency, NewTask, QueueName, Status, TaskId, Unique, Until};
 
@@ -77,7 +77,7 @@ impl QueueTxn<'_> {
         task: &NewTask,
         kind: Kind,
         key: &str,
-    ) -> Outcome<Option<(KeyHolder, Option<Head>)>> {
+    ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
         for key in scoped_keys(task, key) {
             let found = self.holder(kind, &key)?.filter(|(holder, head)| head.is_some() || holder.has_period());
             if found.is_some() {
@@ -87,7 +87,7 @@ impl QueueTxn<'_> {
         Ok(None)
     }
 
-    fn holder(&self, kind: Kind, key: &str) -> Outcome<Option<(KeyHolder, Option<Head>)>> {
+    fn holder(&self, kind: Kind, key: &str) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
         let sql = "SELECT abs(task), priority, enqueued_at, until FROM keys
                    WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1 AND expires_at > ?4";
         let params = params![self.queue.id, kind as i64, key, self.now.as_millis()];
@@ -97,7 +97,7 @@ impl QueueTxn<'_> {
     }
 
     /// Assigns the keys of a new task. A previous holder loses them.
-    pub(super) fn assign_keys(&self, id: LocalId, task: &NewTask) -> Outcome<()> {
+    pub(super) fn assign_keys(&self, id: LocalId, task: &NewTask) -> JobResult<()> {
         if let Some(Idempotency { key, keep }) = &task.idempotency {
             self.take(id, task, Kind::Idempotency, key, (0, millis(*keep), NEVER))?;
         }
@@ -111,13 +111,13 @@ impl QueueTxn<'_> {
     }
 
     /// Assigns the idempotency key of a call to the task into which the call was merged.
-    pub(super) fn assign_merged_key(&self, id: LocalId, call: &NewTask) -> Outcome<()> {
+    pub(super) fn assign_merged_key(&self, id: LocalId, call: &NewTask) -> JobResult<()> {
         let Some(Idempotency { key, keep }) = &call.idempotency else { return Ok(()) };
         let expires_at = self.now.as_millis().saturating_add(millis(*keep));
         self.take(id, call, Kind::Idempotency, key, (MERGED, millis(*keep), expires_at))
     }
 
-    fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, times: (i64, i64, i64)) -> Outcome<()> {
+    fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, times: (i64, i64, i64)) -> JobResult<()> {
         let sql = "INSERT INTO keys (queue, kind, key, held, task, priority, enqueued_at, until, time_ms, expires_at)
                    VALUES (?1, ?2, ?3, 1, ?4, ?5, ?6, ?7, ?8, ?9)";
         let (until, time, expires_at) = times;
@@ -131,14 +131,14 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    fn free_key(&self, kind: Kind, key: &str) -> Outcome<()> {
+    fn free_key(&self, kind: Kind, key: &str) -> JobResult<()> {
         let free = "UPDATE keys SET held = 0 WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1";
         self.prepare(free)?.execute(params![self.queue.id, kind as i64, key])?;
         Ok(())
     }
 
     /// Releases the key that a task holds only until it starts.
-    pub(super) fn release_at_start(&self, head: &Head) -> Outcome<()> {
+    pub(super) fn release_at_start(&self, head: &Head) -> JobResult<()> {
         if head.keyed == Keyed::UntilStarted {
             self.free(head, until_code(Until::Started), until_code(Until::Started))?;
         }
@@ -146,7 +146,7 @@ impl QueueTxn<'_> {
     }
 
     /// Starts the retention of the idempotency key of a finished task, and releases its unique key.
-    pub(super) fn release_at_end(&self, head: &Head, status: Status) -> Outcome<()> {
+    pub(super) fn release_at_end(&self, head: &Head, status: Status) -> JobResult<()> {
         if head.keyed == Keyed::No {
             return Ok(());
         }
@@ -158,14 +158,14 @@ impl QueueTxn<'_> {
         self.free(head, 0, last)
     }
 
-    fn free(&self, head: &Head, from: i64, to: i64) -> Outcome<()> {
+    fn free(&self, head: &Head, from: i64, to: i64) -> JobResult<()> {
         let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND until BETWEEN ?3 AND ?4 AND held = 1";
         self.prepare(sql)?.execute(params![head.seq, Kind::Unique as i64, from, to])?;
         Ok(())
     }
 
     /// Returns the other task that holds this task's unique key, if there is one.
-    pub(super) fn holder_of_unique(&self, head: &Head) -> Outcome<Option<LocalId>> {
+    pub(super) fn holder_of_unique(&self, head: &Head) -> JobResult<Option<LocalId>> {
         if head.keyed == Keyed::No {
             return Ok(None);
         }
@@ -178,7 +178,7 @@ impl QueueTxn<'_> {
         Ok(None)
     }
 
-    fn other_holder(&self, head: &Head, kind: Kind, key: &str) -> Outcome<Option<LocalId>> {
+    fn other_holder(&self, head: &Head, kind: Kind, key: &str) -> JobResult<Option<LocalId>> {
         let others = |(holder, other): &(KeyHolder, Option<Head>)| {
             holder.task != head.id() && (other.is_some() || holder.has_period())
         };
@@ -186,7 +186,7 @@ impl QueueTxn<'_> {
     }
 
     /// Assigns the keys of a requeued task again, except for keys that another task holds.
-    pub(crate) fn reassign_keys(&self, head: &Head) -> Outcome<()> {
+    pub(crate) fn reassign_keys(&self, head: &Head) -> JobResult<()> {
         if head.keyed == Keyed::No {
             return Ok(());
         }
@@ -207,7 +207,7 @@ impl QueueTxn<'_> {
     }
 
     /// Deletes the keys of a deleted task, except a key whose period has not ended.
-    pub(super) fn delete_keys(&self, seq: i64) -> Outcome<()> {
+    pub(super) fn delete_keys(&self, seq: i64) -> JobResult<()> {
         let sql = "DELETE FROM keys WHERE task = ?1 AND NOT (held = 1 AND until = ?2 AND expires_at > ?3)";
         self.prepare(sql)?.execute(params![seq, UNTIL_PERIOD_ENDS, self.now.as_millis()])?;
         self.prepare("UPDATE keys SET task = -task WHERE task = ?1")?.execute([seq])?;
@@ -215,7 +215,7 @@ impl QueueTxn<'_> {
     }
 
     /// Deletes up to `count` free keys without a task. Returns their number.
-    pub(super) fn sweep_keys(&self, count: usize) -> Outcome<usize> {
+    pub(super) fn sweep_keys(&self, count: usize) -> JobResult<usize> {
         let sql = "DELETE FROM keys WHERE seq IN
                    (SELECT seq FROM keys WHERE task < 0 AND queue = ?1 AND expires_at <= ?2 LIMIT ?3)";
         let count = i64::try_from(count).unwrap_or(i64::MAX);
@@ -224,7 +224,7 @@ impl QueueTxn<'_> {
 }
 
 /// Returns the tasks with an idempotency key, by task name.
-pub(super) fn find(view: &View<'_>, queue: &QueueName, key: &str) -> Outcome<BTreeMap<String, TaskId>> {
+pub(super) fn find(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<BTreeMap<String, TaskId>> {
     let mut found = BTreeMap::new();
     let mut from = String::new();
     while let Some(name) = first_name(view, queue, &from)? {
@@ -238,7 +238,7 @@ pub(super) fn find(view: &View<'_>, queue: &QueueName, key: &str) -> Outcome<BTr
 }
 
 /// Returns the task name of the first stored idempotency key that is not less than `from`.
-fn first_name(view: &View<'_>, queue: &QueueName, from: &str) -> Outcome<Option<String>> {
+fn first_name(view: &View<'_>, queue: &QueueName, from: &str) -> JobResult<Option<String>> {
     let sql = "SELECT key FROM keys WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND kind = ?2 AND key >= ?3
                AND held = 1 ORDER BY key LIMIT 1";
     let params = params![queue.as_str(), Kind::Idempotency as i64, from];
@@ -246,7 +246,7 @@ fn first_name(view: &View<'_>, queue: &QueueName, from: &str) -> Outcome<Option<
     Ok(key.and_then(|key| Some(key.split_once('/')?.0.to_owned())))
 }
 
-fn find_scoped(view: &View<'_>, queue: &QueueName, key: &str) -> Outcome<Option<TaskId>> {
+fn find_scoped(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<Option<TaskId>> {
     let sql = "SELECT t.seq, t.priority, t.enqueued_at, t.status, t.key FROM keys k JOIN tasks t ON t.seq = k.task
                WHERE k.queue = (SELECT id FROM queues WHERE name = ?1) AND k.kind = ?2 AND k.key = ?3 AND k.held = 1
                      AND k.expires_at > ?4";
@@ -261,7 +261,7 @@ fn find_scoped(view: &View<'_>, queue: &QueueName, key: &str) -> Outcome<Option<
 }
 
 /// Returns the idempotency key and the unique key of a task, for its record.
-pub(super) fn of_task(view: &View<'_>, head: &Head) -> Outcome<(Option<String>, Option<String>)> {
+pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>, Option<String>)> {
     if head.keyed == Keyed::No {
         return Ok((None, None));
     }

@@ -6,7 +6,7 @@ use rusqlite::{OptionalExtension, params};
 
 use super::pruning::pruned_payload;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::{Head, Keyed, LocalId, TaskFlags, head, millis, place, status_code};
 use crate::types::{Attempt, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
@@ -66,19 +66,19 @@ fn due_or_expiry(head: &Head, due: Timestamp) -> i64 {
 
 impl QueueTxn<'_> {
     /// Returns the task in a row, if it belongs to this queue.
-    pub(super) fn by_row(&self, seq: i64) -> Outcome<Option<Head>> {
+    pub(super) fn by_row(&self, seq: i64) -> JobResult<Option<Head>> {
         let sql = concat!("SELECT ", head!(), " FROM tasks WHERE seq = ?1 AND queue = ?2");
         Ok(self.prepare(sql)?.query_row([seq, self.queue.id], Head::read).optional()?)
     }
 
     /// Returns the task with an id, unless its retention is over.
-    pub(crate) fn find_task(&self, id: &TaskId) -> Outcome<Option<Head>> {
+    pub(crate) fn find_task(&self, id: &TaskId) -> JobResult<Option<Head>> {
         let id = LocalId::of(id);
         Ok(self.by_row(id.seq)?.filter(|head| head.id() == id && !head.is_past_retention(self.now)))
     }
 
     /// Returns the task and the parsed token of a lease, unless the task's retention is over.
-    pub(super) fn find_lease(&self, lease: &Lease) -> Outcome<Option<(Head, Token)>> {
+    pub(super) fn find_lease(&self, lease: &Lease) -> JobResult<Option<(Head, Token)>> {
         let Ok(token) = lease.token.parse::<Token>() else {
             return Ok(None);
         };
@@ -86,19 +86,19 @@ impl QueueTxn<'_> {
     }
 
     /// Moves a task to the end of its priority level. `since` is when it became ready.
-    pub(super) fn make_ready(&mut self, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> Outcome<()> {
+    pub(super) fn make_ready(&mut self, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> JobResult<()> {
         let key = place(head.ready_priority(), self.queue.next_sequence());
         self.make_ready_at(head, key, attempt, settled, since)
     }
 
     /// Makes a task ready before all others.
-    pub(super) fn make_ready_first(&mut self, head: &Head, attempt: u32, settled: i64) -> Outcome<()> {
+    pub(super) fn make_ready_first(&mut self, head: &Head, attempt: u32, settled: i64) -> JobResult<()> {
         let sequence = self.queue.next_sequence();
         self.make_ready_at(head, sequence, attempt, settled, self.now)
     }
 
     /// Sets bits of [`TaskFlags`].
-    pub(super) fn set_flags(&self, seq: i64, bit: i64) -> Outcome<()> {
+    pub(super) fn set_flags(&self, seq: i64, bit: i64) -> JobResult<()> {
         self.prepare("UPDATE tasks SET flags = flags | ?2 WHERE seq = ?1")?.execute([seq, bit])?;
         Ok(())
     }
@@ -111,7 +111,7 @@ impl QueueTxn<'_> {
         attempt: u32,
         settled: i64,
         since: Timestamp,
-    ) -> Outcome<()> {
+    ) -> JobResult<()> {
         self.move_to_backlog(head, &BacklogState { status: Status::Queued, key, attempt, settled, since, delay: None })
     }
 
@@ -123,7 +123,7 @@ impl QueueTxn<'_> {
         due: Timestamp,
         delay: Option<Duration>,
         settled: i64,
-    ) -> Outcome<()> {
+    ) -> JobResult<()> {
         let key = due_or_expiry(head, due);
         self.move_to_backlog(
             head,
@@ -131,7 +131,7 @@ impl QueueTxn<'_> {
         )
     }
 
-    pub(super) fn move_to_backlog(&mut self, head: &Head, state: &BacklogState) -> Outcome<()> {
+    pub(super) fn move_to_backlog(&mut self, head: &Head, state: &BacklogState) -> JobResult<()> {
         self.unpark(head)?;
         let sql = "UPDATE tasks SET status = ?2, key = ?3, attempt = ?4, settled = ?5, started_at = ?6, wait_ms = ?7,
                        flags = flags & ~?8 WHERE seq = ?1";
@@ -155,7 +155,7 @@ impl QueueTxn<'_> {
 
     /// Ends a task: stores the record, the result and the event. The commit acknowledges it. A task without retention
     /// is deleted.
-    pub(super) fn finish(&mut self, head: &Head, end: &TaskEnd<'_>) -> Outcome<()> {
+    pub(super) fn finish(&mut self, head: &Head, end: &TaskEnd<'_>) -> JobResult<()> {
         self.unpark(head)?;
         if head.cancel_reason.is_some() {
             self.prepare("DELETE FROM cancellations WHERE task = ?1")?.execute([head.seq])?;
@@ -174,14 +174,14 @@ impl QueueTxn<'_> {
     }
 
     /// Returns true if the task has a different payload, or had one before it was pruned.
-    pub(super) fn differs(&self, id: LocalId, payload: &[u8]) -> Outcome<bool> {
+    pub(super) fn differs(&self, id: LocalId, payload: &[u8]) -> JobResult<bool> {
         let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND payload <> ?2";
-        let differs_from = |payload: &[u8]| Outcome::Ok(self.prepare(sql)?.exists(params![id.seq, payload])?);
+        let differs_from = |payload: &[u8]| JobResult::Ok(self.prepare(sql)?.exists(params![id.seq, payload])?);
         Ok(differs_from(payload)? && differs_from(&pruned_payload(payload))?)
     }
 
     /// Changes the due time of a waiting task. A ready task becomes delayed again.
-    pub(super) fn reschedule(&mut self, head: &Head, due: Timestamp, delay: Option<Duration>) -> Outcome<()> {
+    pub(super) fn reschedule(&mut self, head: &Head, due: Timestamp, delay: Option<Duration>) -> JobResult<()> {
         if head.status == Status::Queued {
             self.delay(head, Status::Delayed, due, delay, head.settled)?;
         } else {
@@ -195,7 +195,7 @@ impl QueueTxn<'_> {
     }
 
     /// Sets the due time of a delayed or retrying task.
-    pub(super) fn set_due(&mut self, head: &Head, due: Timestamp) -> Outcome<()> {
+    pub(super) fn set_due(&mut self, head: &Head, due: Timestamp) -> JobResult<()> {
         let key = due_or_expiry(head, due);
         self.prepare("UPDATE tasks SET key = ?2 WHERE seq = ?1")?.execute([head.seq, key])?;
         self.queue.wakes.due_at(key);
@@ -215,7 +215,7 @@ impl QueueTxn<'_> {
         (!retention.is_zero()).then(|| self.now.as_millis().saturating_add(millis(retention)))
     }
 
-    fn keep_finished(&mut self, head: &Head, end: &TaskEnd<'_>, delete_at: i64) -> Outcome<()> {
+    fn keep_finished(&mut self, head: &Head, end: &TaskEnd<'_>, delete_at: i64) -> JobResult<()> {
         if let Some(failure) = &end.failure {
             // A task that was not running has no current attempt, so the recorded one starts now.
             let started_at = if head.status == Status::Running { head.started_at } else { self.now };
@@ -241,7 +241,7 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    fn remove(&mut self, head: &Head) -> Outcome<()> {
+    fn remove(&mut self, head: &Head) -> JobResult<()> {
         // Only failed attempts are recorded. After one, the attempt number has increased or the task is retrying, unless a
         // service refused a call.
         let may_have_attempts =
@@ -250,7 +250,7 @@ impl QueueTxn<'_> {
     }
 
     /// Deletes a task with its attempts, keys and reports.
-    pub(super) fn delete(&mut self, seq: i64, attempts: bool, keyed: Keyed, flags: TaskFlags) -> Outcome<()> {
+    pub(super) fn delete(&mut self, seq: i64, attempts: bool, keyed: Keyed, flags: TaskFlags) -> JobResult<()> {
         if keyed != Keyed::No {
             self.delete_keys(seq)?;
         }
@@ -263,7 +263,7 @@ impl QueueTxn<'_> {
     }
 
     /// Records a failed attempt. The latest [`Attempt::MAX_KEPT`] are kept.
-    pub(super) fn add_attempt(&mut self, head: &Head, started_at: Timestamp, failure: &Failure) -> Outcome<()> {
+    pub(super) fn add_attempt(&mut self, head: &Head, started_at: Timestamp, failure: &Failure) -> JobResult<()> {
         let count = "SELECT coalesce(max(n), 0) + 1 FROM attempts WHERE task = ?1";
         let n: i64 = self.prepare(count)?.query_row([head.seq], |row| row.get(0))?;
         let insert = "INSERT INTO attempts (task, n, number, started_at, ended_at, kind, message)

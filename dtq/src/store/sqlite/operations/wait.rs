@@ -10,7 +10,7 @@ use crate::internal::clock::Clock;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::waiters::WakeReason;
-use crate::store::sqlite::errors::Outcome;
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::rate_at;
 use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{PARKED, status_code};
@@ -27,7 +27,7 @@ impl SqliteStore {
         let deadline = Deadline::after(wait.timeout);
         loop {
             // Registered before the query, so that a later commit wakes this call.
-            let listener = self.inner.signals.listen(&wait.queues);
+            let listener = self.inner.waiters.listen(&wait.queues);
             let wait = wait.clone();
             let Some(sleep) = self.read("wait", move |view| time_until_work(view, &wait)).await? else {
                 return Ok(());
@@ -45,7 +45,7 @@ impl SqliteStore {
 }
 
 /// Returns `None` if there is something to claim, or else the time until the next task or schedule is due.
-fn time_until_work(view: &View<'_>, wait: &WaitRequest) -> Outcome<Option<Option<Duration>>> {
+fn time_until_work(view: &View<'_>, wait: &WaitRequest) -> JobResult<Option<Option<Duration>>> {
     let mut next: Option<i64> = None;
     // Nothing can be claimed from a paused queue.
     for state in wait.queues.iter().filter_map(|queue| QueueState::read(view, queue).transpose()) {
@@ -84,7 +84,7 @@ struct QueueState {
 
 impl QueueState {
     /// Returns `None` if the queue does not exist.
-    fn read(view: &View<'_>, queue: &QueueName) -> Outcome<Option<Self>> {
+    fn read(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Self>> {
         let sql =
             "SELECT id, paused_at IS NOT NULL, coalesce(running >= concurrency, 0), by_name, schedules_at, rate, tat
                    FROM queues WHERE name = ?1";
@@ -102,7 +102,7 @@ impl QueueState {
     }
 
     /// Returns when a ready task may start on a worker that does not know the names `unknown`.
-    fn next_start(&self, view: &View<'_>, unknown: &[String]) -> Outcome<Option<i64>> {
+    fn next_start(&self, view: &View<'_>, unknown: &[String]) -> JobResult<Option<i64>> {
         if self.exhausted {
             return Ok(None);
         }
@@ -117,7 +117,7 @@ impl QueueState {
     }
 }
 
-fn first_key(view: &View<'_>, queue: i64, status: Status) -> Outcome<Option<i64>> {
+fn first_key(view: &View<'_>, queue: i64, status: Status) -> JobResult<Option<i64>> {
     let sql = "SELECT min(key) FROM tasks WHERE queue = ?1 AND status = ?2";
     Ok(view.conn.prepare_cached(sql)?.query_row([queue, status_code(status)], |row| row.get(0))?)
 }

@@ -7,7 +7,7 @@ use rusqlite::{Connection, OptionalExtension, Row, params};
 use crate::store::Heartbeat;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::Txn;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{millis, queue_name};
 use crate::types::{EventKind, ProgramVersion, QueueName, Timestamp, WorkerId, WorkerInfo};
 
@@ -16,7 +16,7 @@ use crate::types::{EventKind, ProgramVersion, QueueName, Timestamp, WorkerId, Wo
 const WORKER_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Stores a heartbeat and returns its time. Sets the worker's start if no earlier heartbeat is current.
-pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> Outcome<Timestamp> {
+pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> JobResult<Timestamp> {
     let Heartbeat { worker, ttl, info, .. } = heartbeat;
     let now = txn.now.as_millis();
     delete_old(txn.conn, now)?;
@@ -48,7 +48,7 @@ pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> Outcome<Tim
 }
 
 /// Records the start of a worker's version, unless it is the latest one, or this worker or a live one has reported it.
-fn record_version(txn: &Txn<'_>, worker: i64, version: &str) -> Outcome<()> {
+fn record_version(txn: &Txn<'_>, worker: i64, version: &str) -> JobResult<()> {
     let sql = "INSERT INTO versions (name, since) SELECT ?1, ?2
                WHERE ?1 IS NOT (SELECT name FROM versions ORDER BY seq DESC LIMIT 1)
                AND NOT EXISTS (SELECT 1 FROM workers WHERE version = ?1 AND (expires_at > ?2 OR seq = ?3))";
@@ -59,13 +59,13 @@ fn record_version(txn: &Txn<'_>, worker: i64, version: &str) -> Outcome<()> {
 }
 
 /// Returns the starts of versions, oldest first.
-pub(super) fn versions(view: &View<'_>) -> Outcome<Vec<ProgramVersion>> {
+pub(super) fn versions(view: &View<'_>) -> JobResult<Vec<ProgramVersion>> {
     let mut statement = view.conn.prepare_cached("SELECT name, since FROM versions ORDER BY seq")?;
     let read = |row: &Row<'_>| Ok(ProgramVersion { name: row.get(0)?, since: Timestamp::from_millis(row.get(1)?) });
     Ok(statement.query_map((), read)?.collect::<rusqlite::Result<_>>()?)
 }
 
-fn delete_old(conn: &Connection, now: i64) -> Outcome<()> {
+fn delete_old(conn: &Connection, now: i64) -> JobResult<()> {
     let sql = "DELETE FROM workers WHERE timeout_at <= ?1";
     conn.prepare_cached(sql)?.execute([now.saturating_sub(millis(WORKER_RETENTION))])?;
     Ok(())
@@ -77,7 +77,7 @@ pub(super) fn extend_timeout(
     now: Timestamp,
     worker: &WorkerId,
     heartbeat_timeout: Duration,
-) -> Outcome<i64> {
+) -> JobResult<i64> {
     let timeout_at = now.as_millis().saturating_add(millis(heartbeat_timeout));
     let find = "SELECT seq, timeout_at FROM workers WHERE id = ?1";
     let read = |row: &Row<'_>| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?));
@@ -100,7 +100,7 @@ pub(super) fn extend_timeout(
 }
 
 /// Removes a heartbeat. The row is kept, because the worker may still own tasks until its heartbeat timeout.
-pub(super) fn deregister_worker(txn: &mut Txn<'_>, worker: &WorkerId) -> Outcome<()> {
+pub(super) fn deregister_worker(txn: &mut Txn<'_>, worker: &WorkerId) -> JobResult<()> {
     let now = txn.now.as_millis();
     let sql = "UPDATE workers SET started_at = NULL, expires_at = 0
                WHERE id = ?1 AND started_at IS NOT NULL AND expires_at > ?2";
@@ -110,7 +110,7 @@ pub(super) fn deregister_worker(txn: &mut Txn<'_>, worker: &WorkerId) -> Outcome
 
 /// Returns the workers with a current heartbeat, sorted by start time. After the clock was set back, a heartbeat may be
 /// in the future. It counts only if it is less than its timeout ahead.
-pub(super) fn workers(view: &View<'_>) -> Outcome<Vec<WorkerInfo>> {
+pub(super) fn workers(view: &View<'_>) -> JobResult<Vec<WorkerInfo>> {
     let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging, version, longest, stalled
                FROM workers WHERE started_at IS NOT NULL AND expires_at > ?1 AND seen_at - ?1 < expires_at - seen_at
                ORDER BY started_at, id";
@@ -123,12 +123,12 @@ pub(super) fn workers(view: &View<'_>) -> Outcome<Vec<WorkerInfo>> {
     Ok(workers)
 }
 
-fn info(row: &Row<'_>) -> Outcome<WorkerInfo> {
+fn info(row: &Row<'_>) -> JobResult<WorkerInfo> {
     let queues: String = row.get(1)?;
     let tasks: String = row.get(6)?;
     Ok(WorkerInfo {
         id: WorkerId::named(row.get::<_, String>(0)?),
-        queues: queues.split(',').filter(|name| !name.is_empty()).map(queue_name).collect::<Outcome<_>>()?,
+        queues: queues.split(',').filter(|name| !name.is_empty()).map(queue_name).collect::<JobResult<_>>()?,
         tasks: tasks.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
         concurrency: row.get(2)?,
         running: row.get(3)?,
@@ -136,7 +136,7 @@ fn info(row: &Row<'_>) -> Outcome<WorkerInfo> {
         stalled: row.get(10)?,
         version: row.get(8)?,
         longest: serde_json::from_str(&row.get::<_, String>(9)?)
-            .map_err(|error| Fault::Data(format!("a heartbeat cannot be read: {error}")))?,
+            .map_err(|error| JobError::Data(format!("a heartbeat cannot be read: {error}")))?,
         started_at: Timestamp::from_millis(row.get(4)?),
         seen_at: Timestamp::from_millis(row.get(5)?),
     })

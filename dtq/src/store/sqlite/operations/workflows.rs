@@ -14,13 +14,13 @@ use crate::internal::codec;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::engine::waiters::Wake;
-use crate::store::sqlite::errors::{Fault, Outcome};
+use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, status_code, status_of};
 use crate::store::{AdvanceRequest, EnqueueOutcome, History, Message, Refusal, Signal, Suspension};
 use crate::types::{EventKind, NewTask, QueueName, Status, TaskId, Timestamp, WorkflowStep};
 
 /// Returns the history of a workflow.
-pub(super) fn history(view: &View<'_>, workflow: &TaskId) -> Outcome<History> {
+pub(super) fn history(view: &View<'_>, workflow: &TaskId) -> JobResult<History> {
     let seq = LocalId::of(workflow).seq;
     let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, Option<i64>>(1)?));
     let sql = "SELECT cancel_reason, (SELECT wakes FROM workflows WHERE task = seq) FROM tasks WHERE seq = ?1";
@@ -42,7 +42,7 @@ pub(super) fn history(view: &View<'_>, workflow: &TaskId) -> Outcome<History> {
 }
 
 /// Returns what a suspended workflow waits for.
-pub(super) fn waits_for(view: &View<'_>, head: &Head) -> Outcome<Option<String>> {
+pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String>> {
     if !head.flags.is_suspended() {
         return Ok(None);
     }
@@ -55,19 +55,21 @@ fn number(stored: i64) -> u64 {
 }
 
 /// Stores what an attempt has done, and enqueues the steps.
-pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> Outcome<bool> {
+pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<bool> {
     let Some(queue_txn) = txn.queue(advance.lease.task_id.queue())? else { return Ok(false) };
     let Some((head, _)) =
         queue_txn.find_lease(&advance.lease)?.filter(|(head, token)| head.held_by(&advance.lease, token))
     else {
         return Ok(false);
     };
+
     queue_txn.begin_workflow(&head)?;
     let count = "SELECT count(*) FROM entries WHERE task = ?1";
     let known: i64 = queue_txn.prepare(count)?.query_row([head.seq], |row| row.get(0))?;
     if known > i64::try_from(advance.known).unwrap_or(i64::MAX) {
         return Ok(true);
     }
+
     for (n, entry) in (known..).zip(&advance.entries) {
         let insert = "INSERT INTO entries (task, n, entry) VALUES (?1, ?2, ?3)";
         queue_txn.prepare(insert)?.execute(params![head.seq, n, &entry[..]])?;
@@ -79,7 +81,7 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> Outcome<bo
 }
 
 /// Enqueues a step, or runs a failed task again.
-fn enqueue_step(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> Outcome<()> {
+fn enqueue_step(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> JobResult<()> {
     if let Some(failed) = task.step.as_ref().and_then(|of| of.repeats.as_ref())
         && let Some(mut queue_txn) = txn.queue(failed.queue())?
         && let Some(head) = queue_txn.find_task(failed)?
@@ -106,7 +108,7 @@ fn enqueue_step(txn: &mut Txn<'_>, workflow: &Head, task: &NewTask) -> Outcome<(
 }
 
 /// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
-fn accepts_arguments(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -> Outcome<bool> {
+fn accepts_arguments(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -> JobResult<bool> {
     if !txn.differs(head.id(), &call.payload)? {
         return Ok(true);
     }
@@ -122,7 +124,7 @@ fn has_failed(head: &Head) -> bool {
 }
 
 /// Runs a failed task again as a step, unless it runs already.
-fn run_again(txn: &mut QueueTxn<'_>, workflow: &Head, task: &NewTask, head: &Head) -> Outcome<()> {
+fn run_again(txn: &mut QueueTxn<'_>, workflow: &Head, task: &NewTask, head: &Head) -> JobResult<()> {
     let queue = txn.queue.name.clone();
     let other = if has_failed(head) { txn.holder_of_unique(head)? } else { Some(head.id()) };
     if has_failed(head) && txn.has_steps(head.seq)? {
@@ -142,7 +144,7 @@ fn end_from_task(
     task: &NewTask,
     id: TaskId,
     why: Option<&str>,
-) -> Outcome<()> {
+) -> JobResult<()> {
     let Some(WorkflowStep { number, part, .. }) = &task.step else { return Ok(()) };
     let sql = "SELECT status, result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
                FROM tasks WHERE seq = ?1";
@@ -162,7 +164,7 @@ fn end_from_task(
 }
 
 /// Returns the unfinished steps of a workflow.
-pub(super) fn unfinished_steps(view: &View<'_>, workflow: &TaskId) -> Outcome<Vec<(u32, TaskId)>> {
+pub(super) fn unfinished_steps(view: &View<'_>, workflow: &TaskId) -> JobResult<Vec<(u32, TaskId)>> {
     let sql = "SELECT steps.number, queues.name, seq, priority, enqueued_at FROM steps JOIN tasks ON seq = task
                JOIN queues ON queues.id = queue WHERE workflow = ?1 ORDER BY number, part";
     let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, String>(1)?, LocalId::read(row, 2)?));
@@ -176,7 +178,7 @@ pub(super) fn unfinished_steps(view: &View<'_>, workflow: &TaskId) -> Outcome<Ve
 }
 
 /// Sends a signal. A call to this store has one reply, so it is never repeated.
-pub(super) fn signal(txn: &mut Txn<'_>, signal: &Signal) -> Outcome<bool> {
+pub(super) fn signal(txn: &mut Txn<'_>, signal: &Signal) -> JobResult<bool> {
     let Some(mut queue_txn) = txn.queue(signal.workflow.queue())? else { return Ok(false) };
     let Some(head) = queue_txn.find_task(&signal.workflow)?.filter(|head| !head.status.is_terminal()) else {
         return Ok(false);
@@ -200,8 +202,8 @@ struct StepEnd {
 
 impl StepEnd {
     /// Returns the text of the [`Message`]. `part`: the position of one of many tasks.
-    fn message(self, number: u32, part: Option<u32>) -> Outcome<Bytes> {
-        let unreadable = |error: String| Fault::Data(format!("the result of {}: {error}", self.id));
+    fn message(self, number: u32, part: Option<u32>) -> JobResult<Bytes> {
+        let unreadable = |error: String| JobError::Data(format!("the result of {}: {error}", self.id));
         let message = if self.status == Status::Succeeded {
             let json = self.result.unwrap_or_else(|| b"null".to_vec());
             let json = codec::decode::<Box<RawValue>>(&json).map_err(unreadable)?;
@@ -210,13 +212,13 @@ impl StepEnd {
             let kind = if self.is_other { Message::Refused } else { Message::Failed };
             kind(number, part, self.id.clone(), self.status.to_string(), self.message)
         };
-        codec::encode(&message).map_err(Fault::Data)
+        codec::encode(&message).map_err(JobError::Data)
     }
 }
 
 impl QueueTxn<'_> {
     /// Creates the rows of a workflow.
-    pub(super) fn begin_workflow(&self, head: &Head) -> Outcome<()> {
+    pub(super) fn begin_workflow(&self, head: &Head) -> JobResult<()> {
         let new =
             self.prepare("INSERT OR IGNORE INTO workflows (task, wakes) VALUES (?1, 0)")?.execute([head.seq])? > 0;
         if new {
@@ -226,7 +228,7 @@ impl QueueTxn<'_> {
     }
 
     /// Stores the step of a workflow that a task performs.
-    fn begin_step(&self, seq: i64, workflow: i64, of: Option<&WorkflowStep>) -> Outcome<()> {
+    fn begin_step(&self, seq: i64, workflow: i64, of: Option<&WorkflowStep>) -> JobResult<()> {
         let Some(WorkflowStep { number, part, .. }) = of else { return Ok(()) };
         let insert = "INSERT INTO steps (task, workflow, number, part) VALUES (?1, ?2, ?3, ?4)";
         self.prepare(insert)?.execute(params![seq, workflow, number, part.map(|(part, _)| part)])?;
@@ -234,12 +236,12 @@ impl QueueTxn<'_> {
     }
 
     /// Returns true if a workflow has unfinished steps.
-    pub(super) fn has_steps(&self, workflow: i64) -> Outcome<bool> {
+    pub(super) fn has_steps(&self, workflow: i64) -> JobResult<bool> {
         Ok(self.prepare("SELECT 1 FROM steps WHERE workflow = ?1")?.exists([workflow])?)
     }
 
     /// Suspends a workflow, unless a message came that it has not read, or its cancellation was requested.
-    pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> Outcome<Status> {
+    pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> JobResult<Status> {
         let sql = "SELECT wakes FROM workflows WHERE task = ?1";
         let wakes: i64 = self.prepare(sql)?.query_row([head.seq], |row| row.get(0))?;
         let waits = number(wakes) == suspension.seen && head.cancel_reason.is_none();
@@ -261,7 +263,7 @@ impl QueueTxn<'_> {
     }
 
     /// Called when a suspended workflow is due: the time has come for which it waits.
-    pub(super) fn end_timer(&mut self, head: &Head) -> Outcome<()> {
+    pub(super) fn end_timer(&mut self, head: &Head) -> JobResult<()> {
         self.send(head.seq, br#""timer""#, false)?;
         self.prepare("UPDATE tasks SET flags = flags & ~?2 WHERE seq = ?1")?
             .execute([head.seq, TaskFlags::SUSPENDED])?;
@@ -269,12 +271,12 @@ impl QueueTxn<'_> {
     }
 
     /// Returns true for a workflow that may have steps. Any task may have messages.
-    pub(super) fn has_history(&self, head: &Head) -> Outcome<bool> {
+    pub(super) fn has_history(&self, head: &Head) -> JobResult<bool> {
         Ok(head.flags.is_workflow() && self.prepare("SELECT 1 FROM entries WHERE task = ?1")?.exists([head.seq])?)
     }
 
     /// Makes a waiting workflow ready whose cancellation was requested, because it has to cancel its steps.
-    pub(super) fn resume_to_cancel(&mut self, head: &Head) -> Outcome<()> {
+    pub(super) fn resume_to_cancel(&mut self, head: &Head) -> JobResult<()> {
         if head.status.has_due_time() {
             let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, flags = flags & ~?3 WHERE seq = ?1";
             let now = self.now.as_millis();
@@ -285,7 +287,7 @@ impl QueueTxn<'_> {
     }
 
     /// Makes a suspended workflow ready. Changes no other task.
-    fn resume(&mut self, seq: i64) -> Outcome<()> {
+    fn resume(&mut self, seq: i64) -> JobResult<()> {
         let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, flags = flags & ~?3
                    WHERE seq = ?1 AND status = ?4 AND flags & ?3 <> 0 RETURNING queue";
         let now = self.now.as_millis();
@@ -307,7 +309,7 @@ impl QueueTxn<'_> {
     }
 
     /// Sends a message to a workflow, unless its record is deleted. `resumes`: it is a reason to resume.
-    pub(super) fn send(&mut self, workflow: i64, message: &[u8], resumes: bool) -> Outcome<()> {
+    pub(super) fn send(&mut self, workflow: i64, message: &[u8], resumes: bool) -> JobResult<()> {
         if !self.prepare("SELECT 1 FROM tasks WHERE seq = ?1")?.exists([workflow])? {
             return Ok(());
         }
@@ -321,7 +323,7 @@ impl QueueTxn<'_> {
     }
 
     /// Tells the workflow of a step how the step ended.
-    pub(super) fn end_step(&mut self, head: &Head, end: &TaskEnd<'_>) -> Outcome<()> {
+    pub(super) fn end_step(&mut self, head: &Head, end: &TaskEnd<'_>) -> JobResult<()> {
         let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
         let delete = "DELETE FROM steps WHERE task = ?1 RETURNING workflow, number, part";
         let txn: Option<(i64, u32, Option<u32>)> = self.prepare(delete)?.query_row([head.seq], read).optional()?;

@@ -209,8 +209,9 @@ impl Consumer for StreamConsumer {
         if def.min_idle.is_none() {
             return Ok(Vec::new());
         }
+
         // Entries whose time is over are renewed once more, so that they are not claimed before their delay ends.
-        let over = parked.take_due(Instant::now());
+        let due_entries = parked.take_due(Instant::now());
         let ids = unsettled.all();
         let mut lost = Vec::new();
         let script = &SCRIPTS.renew;
@@ -223,7 +224,8 @@ impl Consumer for StreamConsumer {
             let answer = self.connections.eval("renew messages", script, &call).await?;
             lost.extend(reply::list(answer).unwrap_or_default().into_iter().filter_map(reply::text));
         }
-        over.iter().for_each(|id| unsettled.release(id.as_bytes()));
+
+        due_entries.iter().for_each(|id| unsettled.release(id.as_bytes()));
         // Entries that were settled in the meantime are not pending either, and are not reported as lost.
         lost.retain(|id| unsettled.holds(id.as_bytes()));
         Ok(lost)
