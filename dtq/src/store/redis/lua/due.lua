@@ -28,13 +28,23 @@ function due.set(q, member, time)
     q.due = {}
     queue.record_time(q)
     queue.defer(q, function()
-      redis.call('ZADD', q.root .. 'due', unpack(q.due))
+      if q.due[1] then redis.call('ZADD', q.root .. 'due', unpack(q.due)) end
       q.due = nil -- A later deferred function may set other times.
       due.refresh(q)
     end)
   end
   q.due[#q.due + 1] = time
   q.due[#q.due + 1] = member
+end
+
+-- Takes back the times that this call has set for a member.
+local function unset(q, member)
+  for i = #(q.due or {}), 2, -2 do
+    if q.due[i] == member then
+      table.remove(q.due, i)
+      table.remove(q.due, i - 1)
+    end
+  end
 end
 
 -- Returns the first of a time and of those that this call sets.
@@ -99,7 +109,7 @@ function due.promote(q, expire, schedule, reached)
   end
 
   for _, task in ipairs(found) do
-    if task.status == 'waiting' and q.due then due.remove(q, task.id) end -- Such an expiry may have resumed it.
+    if task.status == 'waiting' then unset(q, task.id) end -- Such an expiry may have resumed it.
     due.promote_task(q, task, expire)
   end
   due.refresh(q)
