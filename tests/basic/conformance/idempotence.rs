@@ -157,7 +157,7 @@ async fn a_stale_settlement_sent_twice_changes_nothing_twice(w: &World) {
     w.succeed(&taken).await;
 }
 
-async fn heartbeat_and_farewell_can_be_sent_twice(w: &World) {
+async fn heartbeat_and_deregistration_can_be_sent_twice(w: &World) {
     for _ in 0..2 {
         w.beat(info("w1"), MINUTE).await;
     }
@@ -187,5 +187,5 @@ on_both_stores! {
     a_running_task_can_be_asked_twice,
     a_renewal_can_be_sent_twice,
     a_stale_settlement_sent_twice_changes_nothing_twice,
-    heartbeat_and_farewell_can_be_sent_twice,
+    heartbeat_and_deregistration_can_be_sent_twice,
 }

@@ -87,7 +87,7 @@ async fn only_the_first_heartbeat_writes_an_event(w: &World) {
     assert_eq!(event_kinds(w).await, [EventKind::WorkerStarted]);
 }
 
-async fn a_farewell_removes_the_worker_and_writes_an_event(w: &World) {
+async fn a_deregistration_removes_the_worker_and_writes_an_event(w: &World) {
     beat(w, "w1", 0).await;
     beat(w, "w2", 0).await;
     w.store().deregister_worker(&worker("w1")).await.unwrap();
@@ -95,12 +95,12 @@ async fn a_farewell_removes_the_worker_and_writes_an_event(w: &World) {
     assert_eq!(event_kinds(w).await, [EventKind::WorkerStarted, EventKind::WorkerStarted, EventKind::WorkerStopped]);
 }
 
-async fn a_farewell_of_a_stranger_is_no_error(w: &World) {
+async fn a_deregistration_of_a_stranger_is_no_error(w: &World) {
     w.store().deregister_worker(&worker("stranger")).await.unwrap();
     assert_eq!(listed(w).await, []);
 }
 
-async fn leases_stay_after_a_farewell(w: &World) {
+async fn leases_stay_after_a_deregistration(w: &World) {
     beat(w, "w1", 1).await;
     let held = w.running(task("a")).await;
     w.store().deregister_worker(&worker("w1")).await.unwrap();
@@ -155,9 +155,9 @@ on_both_stores! {
     a_dead_worker_is_not_listed_any_more,
     a_worker_that_sends_heartbeats_stays_listed,
     only_the_first_heartbeat_writes_an_event,
-    a_farewell_removes_the_worker_and_writes_an_event,
-    a_farewell_of_a_stranger_is_no_error,
-    leases_stay_after_a_farewell,
+    a_deregistration_removes_the_worker_and_writes_an_event,
+    a_deregistration_of_a_stranger_is_no_error,
+    leases_stay_after_a_deregistration,
     workers_are_listed_by_start_time,
     a_worker_is_seen_by_every_handle,
     a_version_starts_with_its_first_worker_and_again_after_a_rollback,
