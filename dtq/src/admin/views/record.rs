@@ -28,6 +28,7 @@ pub(crate) struct RecordView {
     /// `null` for a workflow.
     max_attempts: Option<u32>,
     priority: Priority,
+    #[cfg_attr(feature = "web", schema(value_type = Option<RawJson>))]
     payload: RawJson,
     result: Option<RawJson>,
     idempotency_key: Option<String>,

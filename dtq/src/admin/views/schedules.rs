@@ -15,6 +15,7 @@ pub(crate) struct ScheduleView {
     queue: QueueName,
     task: String,
     /// `null` for the `read` role.
+    #[cfg_attr(feature = "web", schema(value_type = Option<RawJson>))]
     payload: RawJson,
     /// When it runs, such as `every 15 minutes`.
     description: String,

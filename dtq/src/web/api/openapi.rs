@@ -89,7 +89,7 @@ schemas! {
     OverlapPolicy => one_of(OverlapPolicy::ALL.map(OverlapPolicy::as_str)),
     Priority => integer().maximum(Some(9)).description(Some("From 0 (last) to 9 (first).")),
     QueueName => string().pattern(Some("^[A-Za-z0-9][A-Za-z0-9_.-]*$")).max_length(Some(64)).examples(["default"]),
-    RawJson => ObjectBuilder::new().schema_type(SchemaType::AnyValue).description(Some("Any JSON value.")),
+    RawJson => any_value(),
     Fraction => ObjectBuilder::new().schema_type(Type::Number).minimum(Some(0)).maximum(Some(1)),
     SeriesSpan => one_of(SeriesSpan::ALL.map(SeriesSpan::as_str)),
     Status => one_of(Status::ALL.map(Status::as_str)),
@@ -108,6 +108,12 @@ fn integer() -> ObjectBuilder {
 
 fn one_of<const N: usize>(names: [&str; N]) -> ObjectBuilder {
     string().enum_values(Some(names))
+}
+
+/// Excludes `null`, because the schema of an `Option` is a `oneOf`, whose alternatives must not overlap.
+fn any_value() -> ObjectBuilder {
+    let types = [Type::Object, Type::Array, Type::String, Type::Number, Type::Boolean];
+    ObjectBuilder::new().schema_type(SchemaType::from_iter(types)).description(Some("Any JSON value."))
 }
 
 fn limit() -> Schema {

@@ -71,7 +71,7 @@ pub(super) async fn one(
     operation_id = "getResult",
     params(OneTask, TaskWait),
     responses(
-        (status = 200, body = RawJson, description = "The stored JSON."),
+        (status = 200, body = Option<RawJson>, description = "The stored JSON."),
         (status = 202, body = Unfinished, description = "The task has not finished."),
         (status = 409, description = "The task ended without success."),
     )
