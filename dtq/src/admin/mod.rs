@@ -3,8 +3,6 @@
 //!
 //! [`Client::tasks`](crate::Client::tasks) returns a selection of [`Tasks`], which has the filters and the bulk actions.
 
-#[cfg(any(feature = "cli", feature = "web"))]
-mod audit;
 #[cfg(feature = "web")]
 pub(crate) mod autoscaling;
 pub(crate) mod bulk;
@@ -14,12 +12,18 @@ pub(crate) mod diagnostics;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod enqueue_by_name;
 mod error_groups;
+#[cfg(any(feature = "cli", feature = "web"))]
+pub(crate) mod events;
 pub(crate) mod filter;
 mod key_arguments;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod overview;
+#[cfg(any(feature = "cli", feature = "web"))]
+mod queues;
 pub(crate) mod scan;
 mod series;
+#[cfg(any(feature = "cli", feature = "web"))]
+pub(crate) mod signals;
 #[cfg(feature = "web")]
 pub(crate) mod submission;
 mod tasks;

@@ -1,7 +1,5 @@
 //! The session that every command works with.
 
-use std::collections::BTreeMap;
-
 use super::failure::{Done, Failure};
 use super::output::{Output, note};
 use crate::admin::unavailable::{FLEET, Unavailable};
@@ -10,7 +8,7 @@ use crate::client::Client;
 use crate::internal::suggest;
 use crate::registry::Registry;
 use crate::store::StoreError;
-use crate::types::{QueueName, QueueStats, TaskId, Timestamp};
+use crate::types::{QueueName, TaskId, Timestamp};
 
 /// A client of the store, the program's tasks if it has any, and the output.
 pub(super) struct Session {
@@ -27,34 +25,21 @@ impl Session {
         Ok(self.client.store().now().await?)
     }
 
-    /// Returns the given queues, or all queues when none are given. A queue that does not exist is an error.
-    pub(super) async fn queues(&self, named: &[QueueName]) -> Done<Vec<QueueName>> {
-        if named.is_empty() {
-            return Ok(self.client.queues().await?);
+    /// Returns an error if one of these queues never held a task.
+    pub(super) async fn check_queues_exist(&self, queues: &[QueueName]) -> Done {
+        if queues.is_empty() {
+            return Ok(());
         }
-        let Some(all) = self.client.queues_if_available().await? else { return Ok(named.to_vec()) };
-        let Some(name) = named.iter().find(|name| !all.contains(name)) else { return Ok(named.to_vec()) };
+        let Some(all) = self.client.queues_if_available().await? else { return Ok(()) };
+        let Some(name) = queues.iter().find(|name| !all.contains(name)) else { return Ok(()) };
         let known: Vec<_> = all.iter().map(QueueName::as_str).collect();
         Err(unknown("queue", name.as_str(), &known, &format!("`{} queue list` lists them", self.program)))
     }
 
-    /// Like [`Session::queues`], for a listing. On a cluster, it lacks the queues of a node that is down if that node has
-    /// the list of queues.
-    pub(super) async fn queues_to_list(&mut self, named: &[QueueName]) -> Done<Vec<QueueName>> {
-        if named.is_empty() { Ok(self.unavailable.queues(&self.client).await?) } else { self.queues(named).await }
-    }
-
     /// Returns the tasks that match a filter. A queue that does not exist is an error.
     pub(super) async fn select(&self, filter: TaskFilter) -> Done<Tasks> {
-        if !filter.queue.is_empty() {
-            self.queues(&filter.queue).await?;
-        }
+        self.check_queues_exist(&filter.queue).await?;
         Ok(self.client.tasks_matching(filter))
-    }
-
-    /// Returns what a listing has read from a queue, or `None` if the queue's node is down.
-    pub(super) fn unless_down<T>(&mut self, queue: &QueueName, read: Result<T, StoreError>) -> Done<Option<T>> {
-        Ok(self.unavailable.skip(&self.client, queue, read)?)
     }
 
     /// Returns an error that names the queues which a listing has left out, if there are any.
@@ -90,25 +75,11 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the counts of the given queues, or of all queues.
-    pub(super) async fn counts(&mut self, named: &[QueueName]) -> Done<Vec<(QueueName, QueueStats)>> {
-        let mut counts = Vec::new();
-        for queue in self.queues_to_list(named).await? {
-            let stats = self.client.queue(&queue).stats().await;
-            counts.extend(self.unless_down(&queue, stats)?.map(|stats| (queue, stats)));
-        }
-        Ok(counts)
-    }
-
     /// Returns the task with an idempotency key, among the tasks of these queues and with this name. Without queues, it
     /// searches all of them. A key that does not select exactly one task is an error.
     pub(super) async fn id_by_key(&self, key: &str, queues: &[QueueName], task: Option<&str>) -> Done<TaskId> {
-        let mut names_by_id = BTreeMap::new();
-        for queue in self.queues(queues).await? {
-            let found = self.client.store().find_by_key(&queue, key).await?;
-            let selected = found.into_iter().filter(|(name, _)| task.is_none_or(|task| task == name));
-            names_by_id.extend(selected.map(|(name, id)| (id, name)));
-        }
+        self.check_queues_exist(queues).await?;
+        let names_by_id = self.client.find_by_key(queues, key, task).await?;
 
         if names_by_id.len() > 1 {
             let tasks: Vec<_> = names_by_id.iter().map(|(id, name)| format!("{id} ({name})")).collect();

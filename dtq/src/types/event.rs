@@ -158,7 +158,7 @@ impl EventCursor {
 
     /// Returns the same position, from which a queue that is added to the query is read from its start. On Redis, the cursors
     /// that follow [`EventCursor::end`] would read it from its end.
-    #[cfg(feature = "web")]
+    #[cfg(any(feature = "cli", feature = "web"))]
     pub(crate) fn with_new_queues(&self) -> Self {
         Self::from_text(self.0.strip_prefix("$;").unwrap_or(&self.0))
     }

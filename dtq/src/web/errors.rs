@@ -7,6 +7,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::admin::enqueue_by_name::KeyError;
+use crate::admin::signals::SignalError;
 use crate::admin::submission::SubmitError;
 use crate::admin::views::OutcomeName;
 use crate::admin::{BulkError, RequeueError};
@@ -289,6 +290,16 @@ impl From<SubmitError> for HttpError {
                 Self::invalid(detail).at(field).with(|problem| problem.id = Some(earlier))
             }
             SubmitError::Enqueue(error) => error.into(),
+        }
+    }
+}
+
+impl From<SignalError> for HttpError {
+    fn from(error: SignalError) -> Self {
+        match error {
+            SignalError::NotAWorkflow(_) | SignalError::Finished => Self::conflict(error.to_string()),
+            SignalError::Store(error) => error.into(),
+            SignalError::Enqueue(error) => error.into(),
         }
     }
 }

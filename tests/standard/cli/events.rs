@@ -43,7 +43,7 @@ async fn events_are_filtered_by_queue_task_and_kind(w: &World) {
     let count = |arguments: &[&str]| desk.json(&[&["events"], arguments].concat()).len();
     assert_eq!(count(&["--queue", "default"]), 1, "and not the worker's");
     assert_eq!(count(&["--queue", "default", "--queue", "high"]), 7);
-    assert_eq!(count(&["--task", &one]), 3);
+    assert_eq!(count(&["--task-id", &one]), 3);
     assert_eq!(count(&["--kind", "started"]), 2);
     assert_eq!(count(&["--kind", "TASK_DEAD_LETTERED", "--kind", "worker-started"]), 2);
     let ended = desk.dtq(&["events", "--kind", "done"]);

@@ -83,7 +83,7 @@ fn completions_name_the_program_and_its_verbs() {
 
 #[test]
 fn a_queue_can_be_held_back_before_there_is_a_store() {
-    for verb in [&["queue", "pause", "mail"][..], &["queue", "limits", "mail", "--depth", "9"]] {
+    for verb in [&["queue", "pause", "mail"][..], &["queue", "limits", "mail", "--max-depth", "9"]] {
         let folder = dtq_tests::temp_dir();
         let ended = run(dtq_command(verb).current_dir(folder.path()));
         assert_eq!(ended.code, Some(0), "{verb:?}: {ended:?}");

@@ -13,6 +13,7 @@ mod numbers;
 mod queue_actions;
 mod queues;
 mod schedules;
+mod signal;
 mod status;
 mod unchecked;
 

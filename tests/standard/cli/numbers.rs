@@ -25,7 +25,7 @@ async fn a_task_that_never_started_has_no_attempt(w: &World) {
         let shown = tidy(&desk.answer(&["get", &id]));
         assert!(shown.contains("\nattempts: 0 of 5\n"), "{shown}");
         assert!(!desk.answer(&["list"]).contains("1 of 5"));
-        assert!(!desk.answer(&["events", "--task", &id]).contains("attempt"));
+        assert!(!desk.answer(&["events", "--task-id", &id]).contains("attempt"));
         desk.answer(&["cancel", &id, "--yes"]);
     }
     let shown = tidy(&desk.answer(&["get", &id]));

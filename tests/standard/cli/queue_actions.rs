@@ -80,8 +80,18 @@ async fn limits_are_shown_and_changed(w: &World) {
         ",
     );
     assert_eq!(desk.answer(&["queue", "limits", "high"]), none);
-    let changes =
-        ["--depth", "100", "--concurrency", "5", "--task", "charge=2", "--rate", "charge=100/m", "--reason", "careful"];
+    let changes = [
+        "--max-depth",
+        "100",
+        "--concurrency",
+        "5",
+        "--task-concurrency",
+        "charge=2",
+        "--rate",
+        "charge=100/m",
+        "--reason",
+        "careful",
+    ];
     let shown = lines(
         "
         queue:    high
@@ -101,10 +111,17 @@ async fn limits_are_shown_and_changed(w: &World) {
         (&2.into(), &2.into())
     );
     let back = desk
-        .json(&["queue", "limits", "high", "--depth=none", "--task=charge=declared", "--rate=charge=declared"])
+        .json(&[
+            "queue",
+            "limits",
+            "high",
+            "--max-depth=none",
+            "--task-concurrency=charge=declared",
+            "--rate=charge=declared",
+        ])
         .remove(0);
     assert_eq!((&back["max_depth"], &back["tasks"]), (&Value::Null, &Value::Array(Vec::new())));
-    for wrong in ["--depth=many", "--task=charge", "--concurrency=-1", "--rate=charge=fast"] {
+    for wrong in ["--max-depth=many", "--task-concurrency=charge", "--concurrency=-1", "--rate=charge=fast"] {
         assert_eq!(desk.dtq(&["queue", "limits", "high", wrong]).code, Some(2), "{wrong}");
     }
 }

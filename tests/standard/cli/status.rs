@@ -35,7 +35,7 @@ async fn status_shows_a_summary(w: &World) {
 
 async fn it_may_be_shown_again_and_again(w: &World) {
     let desk = Desk::new(w);
-    let mut command = dtq_command(&["status", "--watch", "--every", "100ms", "--json"]);
+    let mut command = dtq_command(&["status", "--watch", "--interval", "100ms", "--json"]);
     w.enqueue(task("a")).await;
     let program = Program::start_in(temp_dir(), command.env("DTQ_URL", &desk.url));
     program.logs(r#""queued":1"#, 2).await;

@@ -3,6 +3,8 @@
 
 pub(crate) mod doctor;
 pub(crate) mod incident;
+#[cfg(feature = "cli")]
+pub(crate) mod incompatible_tasks;
 mod of_queues;
 mod of_store;
 mod of_workers;

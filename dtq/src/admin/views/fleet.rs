@@ -205,10 +205,10 @@ impl AuditEntryView {
 /// Stored tasks that a program cannot run, for the same reason.
 #[cfg(feature = "cli")]
 #[derive(Serialize)]
-pub(crate) struct IncompatibleTasksView<'a> {
-    pub(crate) queue: &'a QueueName,
-    pub(crate) task: &'a str,
+pub(crate) struct IncompatibleTasksView {
+    pub(crate) queue: QueueName,
+    pub(crate) task: String,
     pub(crate) count: u64,
-    pub(crate) reason: &'a str,
-    pub(crate) example: &'a TaskId,
+    pub(crate) reason: String,
+    pub(crate) example: TaskId,
 }

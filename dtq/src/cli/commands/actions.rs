@@ -101,7 +101,7 @@ impl Selection {
 impl ActionOptions {
     /// Shows what a bulk action would change, asks for confirmation, and applies it to those tasks.
     async fn apply_to_matching(&self, session: &mut Session, action: Action, filter: TaskFilter) -> Done {
-        session.queues(&filter.queue).await?;
+        session.check_queues_exist(&filter.queue).await?;
         let bulk = BulkAction::begin(session.acting().tasks_matching(filter), action, None).await?;
         let preview = with_progress(bulk.tasks(), bulk.preview()).await?;
         if self.dry_run {

@@ -27,8 +27,8 @@ pub(in crate::cli) struct Audit {
 impl Audit {
     /// Lists the entries, newest first.
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let queues = session.queues_to_list(&self.queue).await?;
-        let entries = session.client.latest_actions(&queues, self.limit, &mut session.unavailable).await?;
+        session.check_queues_exist(&self.queue).await?;
+        let entries = session.client.list_audit_entries(&self.queue, self.limit, &mut session.unavailable).await?;
         if self.json {
             return entries.iter().try_for_each(|entry| session.out.json(&views::AuditEntryView::new(entry)));
         }

@@ -1,26 +1,21 @@
 //! The command `events`: prints past and live events.
 
-use std::pin::Pin;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::stream::{SelectAll, Stream, StreamExt, unfold};
 
+use crate::admin::events::EventReader;
 use crate::admin::views;
 use crate::cli::failure::{Done, Failure};
 use crate::cli::output::note;
 use crate::cli::session::Session;
-use crate::client::Client;
 use crate::internal::signals::Signals;
-use crate::store::{EventQuery, StoreError};
-use crate::types::{Event, EventCursor, EventKind, EventPage, QueueName, TaskId};
+use crate::types::{Event, EventCursor, EventKind, QueueName, TaskId};
 
-/// Events read at once.
-const PAGE: usize = 500;
-/// How long one read waits for new events.
-const WAIT: Duration = Duration::from_secs(5);
-/// How often to check for new queues, and how long to pause after an error of the store.
-const PAUSE: Duration = Duration::from_secs(1);
+const PAGE_SIZE: usize = 500;
+
+/// How long one read waits for events before it checks for new queues, and how long to pause after an error of the store.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The events to print.
 #[derive(Debug, Clone, Args)]
@@ -39,7 +34,7 @@ pub(in crate::cli) struct Events {
 
     /// Only the task with this id, such as default:5-1796025140123-7
     #[arg(long, value_name = "ID")]
-    task: Option<TaskId>,
+    task_id: Option<TaskId>,
 
     /// Only this kind, such as TASK_FAILED or failed; can be repeated
     #[arg(long, value_name = "KIND", value_parser = kind)]
@@ -60,105 +55,67 @@ fn kind(text: &str) -> Result<EventKind, String> {
 
 impl Events {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let queues = self.queues(session).await?;
-        match self.follow {
-            true => self.follow(session, queues).await,
-            false => self.kept(session, queues).await,
+        let queues = match &self.task_id {
+            Some(id) => std::slice::from_ref(id.queue()),
+            None => {
+                session.check_queues_exist(&self.queue).await?;
+                &self.queue
+            }
+        };
+        let start = if self.follow && !self.from_start { EventCursor::end() } else { EventCursor::start() };
+        let reader = EventReader::new(&session.client, queues, start, PAGE_SIZE).await?;
+        if !self.follow {
+            return self.print_stored(session, reader).await;
         }
-    }
 
-    async fn queues(&self, session: &Session) -> Done<Vec<QueueName>> {
-        match &self.task {
-            Some(task) => Ok(vec![task.queue().clone()]),
-            None => session.queues(&self.queue).await,
+        let mut signals = Signals::listen().map_err(Failure::work)?;
+        tokio::select! {
+            result = self.print_live(session, reader) => result,
+            () = signals.next() => Ok(()),
         }
     }
 
     /// Prints the events that are still kept, oldest first.
-    async fn kept(&self, session: &mut Session, queues: Vec<QueueName>) -> Done {
-        let mut after = EventCursor::start();
+    async fn print_stored(&self, session: &mut Session, mut reader: EventReader) -> Done {
         loop {
-            let page = read(&session.client, &queues, after, Duration::ZERO).await?;
-            if page.events.is_empty() {
+            let events = reader.next_page(Duration::ZERO).await?;
+            if events.is_empty() {
                 return Ok(());
             }
-            self.print(session, &page.events)?;
-            after = page.next;
+            self.print(session, &events)?;
         }
     }
 
-    async fn follow(&self, session: &mut Session, mut queues: Vec<QueueName>) -> Done {
-        let mut signals = Signals::listen().map_err(Failure::work)?;
-        let mut checks = tokio::time::interval(PAUSE);
-        let begin = if self.from_start { EventCursor::start() } else { EventCursor::end() };
-        let mut pages = SelectAll::new();
-        pages.push(live(session.client.clone(), queues.clone(), begin));
+    async fn print_live(&self, session: &mut Session, mut reader: EventReader) -> Done {
+        // The first read only finds the current end of the log.
+        let mut wait = Duration::ZERO;
         loop {
-            tokio::select! {
-                Some(page) = pages.next() => match page {
-                    Ok(events) => self.print(session, &events)?,
-                    Err(error) if error.is_transient() => note(&format!("{error}; trying again")),
-                    Err(error) => return Err(error.into()),
-                },
-                _ = checks.tick(), if self.queue.is_empty() && self.task.is_none() => {
-                    // An error is reported by the streams of events.
-                    let all = session.client.queues().await.unwrap_or_default();
-                    let new: Vec<_> = all.into_iter().filter(|queue| !queues.contains(queue)).collect();
-                    if !new.is_empty() {
-                        queues.extend(new.iter().cloned());
-                        // All events of a new queue are new.
-                        let of_tasks = live(session.client.clone(), new, EventCursor::start());
-                        pages.push(Box::pin(of_tasks.map(|page| page.map(without_workers))));
-                    }
-                },
-                () = signals.next() => return Ok(()),
+            match reader.next_page(wait).await {
+                Ok(events) => {
+                    self.print(session, &events)?;
+                    wait = POLL_INTERVAL;
+                }
+                Err(error) if error.is_transient() => {
+                    note(&format!("{error}; trying again"));
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                Err(error) => return Err(error.into()),
             }
         }
     }
 
     fn print(&self, session: &mut Session, events: &[Event]) -> Done {
-        events.iter().filter(|event| self.wants(event)).try_for_each(|event| match self.json {
+        events.iter().filter(|event| self.matches(event)).try_for_each(|event| match self.json {
             true => session.out.json(&views::EventView::new(event)),
             false => session.out.line(&line(event)),
         })
     }
 
-    fn wants(&self, event: &Event) -> bool {
-        let narrowed = self.task.is_some() || !self.queue.is_empty();
-        let of_task = self.task.is_none() || event.task == self.task;
+    fn matches(&self, event: &Event) -> bool {
+        let narrowed = self.task_id.is_some() || !self.queue.is_empty();
+        let of_task = self.task_id.is_none() || event.task == self.task_id;
         (self.kind.is_empty() || self.kind.contains(&event.kind)) && of_task && (!narrowed || event.task.is_some())
     }
-}
-
-async fn read(
-    client: &Client,
-    queues: &[QueueName],
-    after: EventCursor,
-    wait: Duration,
-) -> Result<EventPage, StoreError> {
-    client.events(EventQuery::new(queues.to_vec(), after).limit(PAGE).wait(wait)).await
-}
-
-type Pages = Pin<Box<dyn Stream<Item = Result<Vec<Event>, StoreError>>>>;
-
-/// Returns an endless stream of the events of some queues and of workers, starting at a cursor.
-fn live(client: Client, queues: Vec<QueueName>, begin: EventCursor) -> Pages {
-    Box::pin(unfold((client, queues, begin), |(client, queues, after)| async move {
-        let page = read(&client, &queues, after.clone(), WAIT).await;
-        let (events, after) = match page {
-            Ok(page) => (Ok(page.events), page.next),
-            Err(error) => {
-                tokio::time::sleep(PAUSE).await;
-                (Err(error), after)
-            }
-        };
-        Some((events, (client, queues, after)))
-    }))
-}
-
-/// Removes events of workers, which the first stream already contains.
-fn without_workers(events: Vec<Event>) -> Vec<Event> {
-    events.into_iter().filter(|event| event.task.is_some()).collect()
 }
 
 /// Returns false for events that can happen to a task before its first attempt.

@@ -76,7 +76,7 @@ impl QueueVerb {
 
 impl List {
     async fn run(&self, session: &mut Session) -> Done {
-        let counts = session.counts(&[]).await?;
+        let counts = session.client.list_stats(&[], &mut session.unavailable).await?;
         if self.json {
             return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
         }
@@ -152,7 +152,8 @@ fn table(counts: &[(QueueName, QueueStats)]) -> Table {
 
 impl Stats {
     async fn run(&self, session: &mut Session) -> Done {
-        let counts = session.counts(&self.queues).await?;
+        session.check_queues_exist(&self.queues).await?;
+        let counts = session.client.list_stats(&self.queues, &mut session.unavailable).await?;
         if self.json {
             return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
         }

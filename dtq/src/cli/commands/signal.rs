@@ -1,10 +1,10 @@
 //! The command `signal`: sends a signal to a workflow.
 
 use clap::Args;
-use serde_json::Value;
+use serde_json::value::RawValue;
 
-use crate::cli::failure::{Done, Failure, exit};
-use crate::cli::output::note;
+use crate::admin::signals;
+use crate::cli::failure::{Done, Failure};
 use crate::cli::session::Session;
 use crate::types::TaskId;
 
@@ -20,19 +20,21 @@ pub(in crate::cli) struct Signal {
 
     /// Its value as JSON, such as '{"by":"ann"}'
     #[arg(value_name = "JSON", default_value = "null", value_parser = value)]
-    value: Value,
+    value: Box<RawValue>,
 }
 
-fn value(text: &str) -> Result<Value, String> {
+fn value(text: &str) -> Result<Box<RawValue>, String> {
     serde_json::from_str(text).map_err(|error| format!("not JSON: {error}; write text with quotes: '\"yes\"'"))
 }
 
 impl Signal {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        if session.client.signal(&self.id, &self.name, &self.value).await.map_err(Failure::work)? {
-            return Ok(());
-        }
-        note(&format!("{} is finished or unknown: the signal was not sent", self.id));
-        Err(Failure::silent(exit::FAILURE))
+        let id = &self.id;
+        let Some(task) = session.client.get(id).await? else {
+            return Err(Failure::work(format!("{id} is unknown: the signal was not sent")));
+        };
+        let sent =
+            signals::send(&session.client, session.registry.as_ref(), &task, &self.name, Some(&self.value)).await;
+        sent.map_err(|error| Failure::work(format!("{id}: {error}")))
     }
 }

@@ -24,7 +24,7 @@ pub(in crate::cli) struct Status {
 
     /// The time between two refreshes
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration, requires = "watch")]
-    every: Duration,
+    interval: Duration,
 
     /// Print one JSON object per refresh
     #[arg(long)]
@@ -37,7 +37,7 @@ impl Status {
             return self.show(session).await;
         }
         let mut signals = Signals::listen().map_err(Failure::work)?;
-        let mut refreshes = tokio::time::interval(self.every.max(Duration::from_millis(100)));
+        let mut refreshes = tokio::time::interval(self.interval.max(Duration::from_millis(100)));
         loop {
             tokio::select! {
                 _ = refreshes.tick() => {

@@ -12,11 +12,12 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::lists::{chosen, limit};
+use super::lists::{limit, selected_queues};
+use crate::admin::events::EventReader;
 use crate::admin::views::EventView;
-use crate::client::Client;
-use crate::store::{EventQuery, StoreError};
+use crate::store::StoreError;
 use crate::types::{EventCursor, QueueName};
+use crate::web::errors::HttpError;
 use crate::web::extract::{Params, Reply, Shared};
 use crate::web::waits::{WaitPermit, parse_wait};
 use crate::web::{Access, Site};
@@ -65,44 +66,57 @@ pub(super) async fn list(
     let is_stream = header("accept").is_some_and(|formats| formats.contains(STREAM));
     let given = header("last-event-id").map(str::to_owned).or(params.after);
     let start = if is_stream { EventCursor::end() } else { EventCursor::start() };
-    let query = EventQuery::new(
-        chosen(&site.client, params.queue.as_ref()).await?,
-        given.as_ref().map_or(start, EventCursor::from_text),
-    )
-    .limit(limit(params.limit)?)
-    .wait(parse_wait(params.wait.as_ref())?);
-    let permit = if is_stream || !query.wait.is_zero() { Some(site.wait_permits.try_acquire(&access)?) } else { None };
-    let mut reader =
-        Reader { client: site.client.clone(), query, has_all_queues: params.queue.is_none(), _permit: permit };
-    let first = reader.read().await?;
+    let after = given.as_ref().map_or(start, EventCursor::from_text);
+    let queues = selected_queues(params.queue.as_ref())?;
+    let limit = limit(params.limit)?;
+    let wait = parse_wait(params.wait.as_ref())?;
+
+    let permit = if is_stream || !wait.is_zero() { Some(site.wait_permits.try_acquire(&access)?) } else { None };
+    let mut reader = EventReader::new(&site.client, &queues, after, limit).await?;
+    let first = EventPage::read(&mut reader, wait).await.map_err(|error| match error {
+        // The stores cannot read a cursor that they did not write.
+        StoreError::Corrupt { detail, .. } if given.is_some() => HttpError::invalid(format!("after: {detail}")),
+        error => error.into(),
+    })?;
     if is_stream {
         // Without the last header, nginx would buffer the events.
         let headers = [("content-type", STREAM), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
-        return Ok((headers, follow(&site, reader, first)).into_response());
+        return Ok((
+            headers,
+            follow(&site, EventStream { reader, limit, last_page_size: first.items.len(), _permit: permit }, &first),
+        )
+            .into_response());
     }
     Ok(Json(first).into_response())
 }
 
 /// Returns the first page and all later ones. A failure of the store ends the stream.
-fn follow(site: &Site, mut reader: Reader, first: EventPage) -> Body {
-    reader.query.wait = IDLE;
-    let later = stream::unfold((reader, first.items.len()), |(mut reader, sent)| async move {
-        if sent < reader.query.limit {
-            tokio::time::sleep(PAUSE).await;
-        }
-        let page = reader.read().await.inspect_err(|error| tracing::warn!(%error, "an event stream failed")).ok()?;
-        Some((page.text(), (reader, page.items.len())))
+fn follow(site: &Site, events: EventStream, first: &EventPage) -> Body {
+    let later = stream::unfold(events, |mut events| async move {
+        let page =
+            events.next_page().await.inspect_err(|error| tracing::warn!(%error, "an event stream failed")).ok()?;
+        Some((page.text(), events))
     });
     let end = tokio::time::timeout(LIFETIME, site.shutdown.clone());
     Body::from_stream(stream::iter([first.text()]).chain(later).take_until(end).map(Ok::<_, Infallible>))
 }
 
-/// Reads one page after the other.
-struct Reader {
-    client: Client,
-    query: EventQuery,
-    has_all_queues: bool,
+struct EventStream {
+    reader: EventReader,
+    limit: usize,
+    last_page_size: usize,
     _permit: Option<WaitPermit>,
+}
+
+impl EventStream {
+    async fn next_page(&mut self) -> Result<EventPage, StoreError> {
+        if self.last_page_size < self.limit {
+            tokio::time::sleep(PAUSE).await;
+        }
+        let page = EventPage::read(&mut self.reader, IDLE).await?;
+        self.last_page_size = page.items.len();
+        Ok(page)
+    }
 }
 
 /// A page of events.
@@ -115,29 +129,17 @@ struct EventPage {
     gap: bool,
 }
 
-impl Reader {
-    async fn read(&mut self) -> Result<EventPage, StoreError> {
-        let mut found = self.client.events(self.query.clone()).await?;
-        while self.has_all_queues {
-            let queues = self.client.queues().await?;
-            if queues == self.query.queues {
-                break;
-            }
-            // The page may have passed the first events of a new queue.
-            self.query.queues = queues;
-            found = self.client.events(EventQuery { wait: Duration::ZERO, ..self.query.clone() }).await?;
-        }
-        let gap = found.next != self.query.after && self.client.store().has_event_gap(&self.query).await?;
-        self.query.after = found.next.with_new_queues();
-        Ok(EventPage {
-            items: found.events.iter().map(EventView::new).collect(),
-            next: self.query.after.as_str().to_owned(),
-            gap,
+impl EventPage {
+    async fn read(reader: &mut EventReader, wait: Duration) -> Result<Self, StoreError> {
+        let start = reader.cursor().clone();
+        let events = reader.next_page(wait).await?;
+        Ok(Self {
+            items: events.iter().map(EventView::new).collect(),
+            next: reader.cursor().as_str().to_owned(),
+            gap: reader.has_gap_since(start).await?,
         })
     }
-}
 
-impl EventPage {
     /// Formats the page as server-sent events. The last one has the position as its id.
     fn text(&self) -> String {
         let gap = if self.gap { "event: gap\ndata: {}\n\n" } else { "" };

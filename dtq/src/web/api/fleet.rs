@@ -6,7 +6,7 @@ use axum::{Extension, Json};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::lists::{Page, limit, to_list};
+use super::lists::{Page, limit, selected_queues};
 use crate::admin::diagnostics::doctor;
 use crate::admin::enqueue_by_name::all_definitions;
 use crate::admin::unavailable::Unavailable;
@@ -80,8 +80,8 @@ pub(super) async fn audit(
 ) -> Reply {
     let limit = limit(params.limit)?;
     let mut unavailable = Unavailable::default();
-    let queues = to_list(&site.client, params.queue.as_ref(), &mut unavailable).await?;
-    let mut entries = site.client.latest_actions(&queues, limit, &mut unavailable).await?;
+    let queues = selected_queues(params.queue.as_ref())?;
+    let mut entries = site.client.list_audit_entries(&queues, limit, &mut unavailable).await?;
 
     // The filter of an action on many tasks can quote payloads.
     let is_filter = |entry: &&mut AuditEntry| entry.tasks > 0 && entry.target.contains(' ');

@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::fields::{Fields, parse_field};
 use super::filters::{FilterParams, for_dead_letters};
-use super::lists::{Page, chosen, limit};
+use super::lists::{Page, limit, selected_queues};
 use super::request::FromFields;
 use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
 use crate::admin::scan::Scan;
@@ -62,7 +62,7 @@ struct ErrorGroupList {
     params(
         FilterParams,
         Paging,
-        ("idempotency_key" = Option<String>, Query, description = "Finds tasks by their key. Only `queue` may accompany it."),
+        ("idempotency_key" = Option<String>, Query, description = "Needs `operate`, and excludes all filters but `queue`."),
     ),
     responses((status = 200, body = TaskList))
 )]
@@ -152,10 +152,8 @@ async fn reply(client: &Client, listed: TaskPage, now: Timestamp, unavailable: &
 /// Returns the tasks with an idempotency key, in one queue or in all.
 async fn with_key(client: &Client, queue: Option<String>, key: &str) -> Result<Vec<TaskSummary>, HttpError> {
     let mut tasks = Vec::new();
-    for queue in chosen(client, queue.as_ref()).await? {
-        for id in client.queue(queue).find_by_key(key).await? {
-            tasks.extend(client.get(&id).await?.as_ref().map(TaskSummary::from));
-        }
+    for id in client.find_by_key(&selected_queues(queue.as_ref())?, key, None).await?.keys() {
+        tasks.extend(client.get(id).await?.as_ref().map(TaskSummary::from));
     }
     Ok(tasks)
 }

@@ -6,7 +6,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::admin::unavailable::Unavailable;
-use crate::client::Client;
 use crate::types::{QueueName, Timestamp};
 use crate::web::errors::HttpError;
 use crate::web::extract::{parsed, queue_name};
@@ -60,19 +59,7 @@ impl<T: Serialize> IntoResponse for Page<T> {
     }
 }
 
-/// Returns one queue, or all.
-pub(super) async fn chosen(client: &Client, queue: Option<&String>) -> Result<Vec<QueueName>, HttpError> {
-    match parsed("queue", queue, queue_name)? {
-        Some(queue) => Ok(vec![queue]),
-        None => Ok(client.queues().await?),
-    }
-}
-
-/// Like [`chosen`], for a list that continues while a node of a cluster is down.
-pub(super) async fn to_list(
-    client: &Client,
-    queue: Option<&String>,
-    unavailable: &mut Unavailable,
-) -> Result<Vec<QueueName>, HttpError> {
-    if queue.is_some() { chosen(client, queue).await } else { Ok(unavailable.queues(client).await?) }
+/// Parses the `queue` parameter. An empty list selects all queues.
+pub(super) fn selected_queues(queue: Option<&String>) -> Result<Vec<QueueName>, HttpError> {
+    Ok(Vec::from_iter(parsed("queue", queue, queue_name)?))
 }

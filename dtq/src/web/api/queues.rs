@@ -25,11 +25,8 @@ use crate::web::{Access, Site};
 #[utoipa::path(get, path = "/queues", operation_id = "listQueues", responses((status = 200, body = Page<QueueView>)))]
 pub(super) async fn list(State(site): Shared) -> Reply {
     let mut unavailable = Unavailable::default();
-    let mut items = Vec::new();
-    for queue in unavailable.queues(&site.client).await? {
-        let stats = site.client.queue(&queue).stats().await;
-        items.extend(unavailable.skip(&site.client, &queue, stats)?.map(|stats| QueueView::new(&queue, &stats)));
-    }
+    let counts = site.client.list_stats(&[], &mut unavailable).await?;
+    let items = counts.iter().map(|(queue, stats)| QueueView::new(queue, stats));
     Ok(Page::new(items).without(&unavailable).into_response())
 }
 

@@ -9,9 +9,10 @@ use utoipa::{IntoParams, ToSchema};
 use super::body::Body;
 use super::calls::{self, CallFields};
 use super::fields::{Fields, invalid, parse_field};
-use super::lists::{Page, chosen};
+use super::lists::{Page, selected_queues};
 use super::request::{Reason, request_body};
 use crate::admin::enqueue_by_name::NamedCall;
+use crate::admin::unavailable::Unavailable;
 use crate::admin::views::{RemovedScheduleView, ScheduleRunView, ScheduleView};
 use crate::client::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
 use crate::internal::suggest;
@@ -91,11 +92,9 @@ struct TimingFields {
 )]
 pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, params: Fields) -> Reply {
     let ListParams { queue } = params.into_request()?;
-    let mut schedules = Vec::new();
-    for queue in chosen(&site.client, queue.as_ref()).await? {
-        schedules.extend(site.client.queue(&queue).schedules().await?);
-    }
-    Ok(Page::new(schedules.iter().map(|info| view(info, &access))).into_response())
+    let mut unavailable = Unavailable::default();
+    let schedules = site.client.list_schedules(&selected_queues(queue.as_ref())?, &mut unavailable).await?;
+    Ok(Page::new(schedules.iter().map(|info| view(info, &access))).without(&unavailable).into_response())
 }
 
 /// Returns a schedule.

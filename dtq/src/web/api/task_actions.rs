@@ -11,6 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::body::{self, Body};
 use super::request::Reason;
 use crate::admin::bulk::Action;
+use crate::admin::signals;
 use crate::admin::views::{ActionView, CancellationView, RawJson};
 use crate::store::{ActionOutcome, CancelOutcome};
 use crate::types::{Status, TaskId};
@@ -200,13 +201,7 @@ pub(super) async fn signal(
 ) -> Reply {
     let id = path.id()?;
     let value = body::json(request, site.client.limits().max_payload).await?;
-    let task = site.visible_task(&access, &id).await?.task;
-    if site.definition(&task).await?.is_workflow() == Some(false) {
-        return Err(HttpError::conflict(format!("{task} is no workflow, so it receives no signals")));
-    }
-
-    if !site.client.signal(&id, &signal.name, &value).await? {
-        return Err(HttpError::conflict("the workflow is finished: the signal was not sent"));
-    }
+    let task = site.visible_task(&access, &id).await?;
+    signals::send(&site.client, site.registry(), &task, &signal.name, value.as_deref()).await?;
     Ok((StatusCode::ACCEPTED, Json(SentSignal { id, signal: signal.name })).into_response())
 }

@@ -17,7 +17,7 @@ pub(in crate::cli) struct Limits {
 
     /// The depth limit: the maximum number of ready and delayed tasks; none removes it
     #[arg(long, value_name = "N|none", value_parser = limit)]
-    depth: Option<Limit>,
+    max_depth: Option<Limit>,
 
     /// The maximum number of tasks of the queue that run at once, across all workers; none removes it
     #[arg(long, value_name = "N|none", value_parser = limit)]
@@ -26,7 +26,7 @@ pub(in crate::cli) struct Limits {
     /// The maximum number of tasks with this name that run at once; `declared` restores the workers' limit; can be
     /// repeated
     #[arg(long, value_name = "NAME=N|none|declared", value_parser = task_limit)]
-    task: Vec<(String, Option<Limit>)>,
+    task_concurrency: Vec<(String, Option<Limit>)>,
 
     /// How often tasks may start, such as `100/m`, or `100/m,5` to let 5 start at once; `charge=100/m` is for the tasks with
     /// one name; can be repeated
@@ -71,7 +71,7 @@ impl Limits {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
         let changes = self.changes();
         session.warn_about_queues(std::slice::from_ref(&self.queue)).await?;
-        let names = self.task.iter().map(|(name, _)| name).chain(self.rate.iter().map(|(name, _)| name));
+        let names = self.task_concurrency.iter().map(|(name, _)| name).chain(self.rate.iter().map(|(name, _)| name));
         for name in names.filter(|name| !name.is_empty()) {
             session.warn_about_task(name).await?;
         }
@@ -90,7 +90,7 @@ impl Limits {
 
     pub(in crate::cli) fn changes(&self) -> LimitChanges {
         let mut changes = LimitChanges::new();
-        changes = match self.depth {
+        changes = match self.max_depth {
             Some(Limit::AtMost(most)) => changes.depth(most),
             Some(Limit::Unlimited) => changes.no_depth(),
             None => changes,
@@ -100,7 +100,7 @@ impl Limits {
             Some(Limit::Unlimited) => changes.no_concurrency(),
             None => changes,
         };
-        let changes = self.task.iter().fold(changes, |changes, (name, limit)| match limit {
+        let changes = self.task_concurrency.iter().fold(changes, |changes, (name, limit)| match limit {
             Some(Limit::AtMost(most)) => changes.task_concurrency(name, *most),
             Some(Limit::Unlimited) => changes.no_task_concurrency(name),
             None => changes.task_concurrency_as_declared(name),

@@ -40,7 +40,8 @@ pub(in crate::cli) struct Prune {
 
 impl Prune {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let queues = session.queues(&self.queues).await?;
+        session.check_queues_exist(&self.queues).await?;
+        let queues = session.client.queues_or_all(&self.queues).await?;
         if !self.dry_run {
             self.confirm(&queues)?;
         }

@@ -23,11 +23,8 @@ pub(in crate::cli) struct List {
 
 impl List {
     pub(super) async fn run(&self, session: &mut Session) -> Done {
-        let mut schedules = Vec::new();
-        for queue in session.queues_to_list(&self.queue).await? {
-            let found = session.client.queue(&queue).schedules().await;
-            schedules.extend(session.unless_down(&queue, found)?.unwrap_or_default());
-        }
+        session.check_queues_exist(&self.queue).await?;
+        let schedules = session.client.list_schedules(&self.queue, &mut session.unavailable).await?;
         if self.json {
             return schedules.iter().try_for_each(|info| session.out.json(&views::ScheduleView::new(info)));
         }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use maud::{Markup, html};
 use tokio::sync::Mutex;
 
+use crate::admin::unavailable::Unavailable;
 use crate::internal::phrases::{count, minute, time_of_day};
 use crate::internal::times::absolute;
 use crate::store::{EventQuery, StoreError};
@@ -55,13 +56,14 @@ pub(super) async fn actions(visit: &Visit, queues: &[QueueName], rows: usize) ->
 /// Returns manual actions, newest first. The batches of one bulk action become one entry.
 async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Vec<AuditEntry>, StoreError> {
     let limit = (ENTRIES / queues.len().max(1)).clamp(3, 500);
-    let mut entries = visit.client().audit_logs(queues, limit).await?;
+    let mut entries = visit.client().audit_logs(queues, limit, &mut Unavailable::default()).await?;
     entries.dedup_by(|older, newer| {
         let is_same = (&older.queue, older.action, &older.target, &older.by)
             == (&newer.queue, newer.action, &newer.target, &newer.by);
         let is_batch = is_same && older.tasks > 0 && newer.at.since(older.at).as_secs() < 10;
         if is_batch {
-            (newer.at, newer.tasks) = (older.at, newer.tasks + older.tasks);
+            newer.at = older.at;
+            newer.tasks += older.tasks;
         }
         is_batch
     });

@@ -4,7 +4,6 @@ use axum::response::{IntoResponse, Redirect, Response};
 
 use super::tasks::table;
 use crate::admin::TaskFilter;
-use crate::admin::overview::read_each;
 use crate::types::{MAX_KEY_LEN, TaskId, TaskSummary};
 use crate::web::dashboard::fields::{queue_link, task_link, tasks_link};
 use crate::web::dashboard::layout::Page;
@@ -46,9 +45,8 @@ async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
         return Ok(Vec::new());
     }
     let client = visit.client();
-    let queues: Vec<_> = visit.overview().queues.iter().map(|queue| client.queue(&queue.name)).collect();
-    let found = read_each(&queues, |queue| queue.find_by_key(text)).await;
-    Ok(found.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+    let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
+    Ok(client.find_by_key(&queues, text, None).await?.into_keys().collect())
 }
 
 async fn list(visit: &Visit, ids: &[TaskId]) -> Result<Page, HttpError> {
