@@ -80,8 +80,8 @@ impl<'a> Definition<'a> {
     pub(crate) fn check_payload(&self, payload: &[u8]) -> Result<(), PayloadError> {
         match self {
             Self::Own(task) => task.check_payload(payload),
-            Self::Stored(it) => {
-                payload_check::check_names(payload, &texts(&it.arguments), &texts(&it.argument_aliases))
+            Self::Stored(stored) => {
+                payload_check::check_names(payload, &as_strs(&stored.arguments), &as_strs(&stored.argument_aliases))
             }
             Self::Unknown => payload_check::object(payload, EXAMPLE).map(drop),
         }
@@ -91,7 +91,7 @@ impl<'a> Definition<'a> {
     pub(crate) fn is_workflow(&self) -> Option<bool> {
         match self {
             Self::Own(task) => Some(task.def.workflow),
-            Self::Stored(it) => Some(it.workflow),
+            Self::Stored(stored) => Some(stored.workflow),
             Self::Unknown => None,
         }
     }
@@ -100,13 +100,14 @@ impl<'a> Definition<'a> {
     pub(crate) fn new_task(&self, call: NamedCall) -> Result<NewTask, EnqueueError> {
         let (queue, priority, policy) = match self {
             Self::Own(Registration { def, .. }) => (def.queue, def.priority, def.policy()),
-            Self::Stored(it) => (it.queue.as_str(), it.priority, it.policy()),
+            Self::Stored(stored) => (stored.queue.as_str(), stored.priority, stored.policy()),
             Self::Unknown => (QueueName::DEFAULT, Priority::default().level(), Policy::DEFAULT),
         };
         let is_workflow = self.is_workflow() == Some(true);
         let max_attempts = if is_workflow { u32::MAX } else { call.max_attempts.unwrap_or(policy.max_attempts) };
         let policy = Policy { max_attempts, ttl: call.ttl.or(policy.ttl), ..policy };
-        let (queue, priority) = (call.queue.as_deref().unwrap_or(queue), call.priority.unwrap_or(priority));
+        let queue = call.queue.as_deref().unwrap_or(queue);
+        let priority = call.priority.unwrap_or(priority);
         let task = new_task(&call.task, queue, priority, policy, call.payload)?;
         Ok(NewTask { delay: call.delay, aliases: self.other_names(&call.task), ..task })
     }
@@ -115,7 +116,7 @@ impl<'a> Definition<'a> {
     fn other_names(&self, used: &str) -> Vec<String> {
         let names = match self {
             Self::Own(Registration { def, .. }) => def.names().collect(),
-            Self::Stored(stored) => [vec![stored.name.as_str()], texts(&stored.aliases)].concat(),
+            Self::Stored(stored) => [vec![stored.name.as_str()], as_strs(&stored.aliases)].concat(),
             Self::Unknown => Vec::new(),
         };
         names.into_iter().filter(|name| *name != used).map(str::to_owned).collect()
@@ -125,7 +126,9 @@ impl<'a> Definition<'a> {
     fn templates(&self) -> [(&'static str, Option<&str>); 3] {
         let (idempotency, unique, group) = match self {
             Self::Own(Registration { def, .. }) => (def.idempotency_key, def.unique, def.group),
-            Self::Stored(it) => (it.idempotency_key.as_deref(), it.unique.as_deref(), it.group.as_deref()),
+            Self::Stored(stored) => {
+                (stored.idempotency_key.as_deref(), stored.unique.as_deref(), stored.group.as_deref())
+            }
             Self::Unknown => (None, None, None),
         };
         [("idempotency_key", idempotency), ("unique", unique), ("group", group)]
@@ -147,7 +150,9 @@ impl<'a> Definition<'a> {
             }
             _ => Keys::default(),
         };
-        let (idempotency, unique, group) = (given.0.or(built.0), given.1.or(built.1), given.2.or(built.2));
+        let idempotency = given.0.or(built.0);
+        let unique = given.1.or(built.1);
+        let group = given.2.or(built.2);
         let missing = [idempotency.is_none(), unique.is_none(), group.is_none()];
         for ((option, template), is_missing) in self.templates().into_iter().zip(missing) {
             if let Some(template) = template.filter(|_| is_missing) {
@@ -174,17 +179,17 @@ pub(crate) async fn all_definitions(
 }
 
 /// Returns a sentence about a task name that is not among the names of the live workers, if there are any.
-pub(crate) fn no_worker_has(workers: &[WorkerInfo], task: &str) -> Option<String> {
-    let mut known: Vec<_> = workers.iter().flat_map(|worker| texts(&worker.tasks)).collect();
+pub(crate) fn unknown_task_hint(workers: &[WorkerInfo], task: &str) -> Option<String> {
+    let mut known: Vec<_> = workers.iter().flat_map(|worker| as_strs(&worker.tasks)).collect();
     known.sort_unstable();
     known.dedup();
     if known.is_empty() || known.contains(&task) {
         return None;
     }
-    let meant = suggest::nearest(task, &known).map(|name| format!(" Did you mean {name:?}?")).unwrap_or_default();
-    Some(format!(" No live worker has a task with this name.{meant}"))
+    let suggestion = suggest::nearest(task, &known).map(|name| format!(" Did you mean {name:?}?")).unwrap_or_default();
+    Some(format!(" No live worker has a task with this name.{suggestion}"))
 }
 
-fn texts(all: &[String]) -> Vec<&str> {
+fn as_strs(all: &[String]) -> Vec<&str> {
     all.iter().map(String::as_str).collect()
 }

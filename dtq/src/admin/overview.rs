@@ -15,11 +15,11 @@ use crate::types::{
 };
 
 /// The number of queues that are read at the same time.
-const AT_ONCE: usize = 32;
+const CONCURRENT_READS: usize = 32;
 
 /// How many tasks the checks of a queue read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Effort {
+pub(crate) enum CheckDepth {
     /// 1,000 of each queue, for a command that runs once.
     Full,
     /// About 200 of all queues together, for a view that is refreshed.
@@ -43,9 +43,9 @@ pub(crate) struct Overview {
     pub(crate) workers: Vec<WorkerInfo>,
     /// Oldest first.
     pub(crate) versions: Vec<ProgramVersion>,
-    pub(super) effort: Effort,
+    pub(super) depth: CheckDepth,
     /// The number of tasks that a check reads in each queue.
-    pub(super) checked_tasks: usize,
+    pub(super) sample_size: usize,
 }
 
 /// One queue.
@@ -72,7 +72,7 @@ impl QueueState {
 
 impl Overview {
     /// Reads the state from the store.
-    pub(crate) async fn read(client: &Client, effort: Effort) -> Result<Self, StoreError> {
+    pub(crate) async fn read(client: &Client, depth: CheckDepth) -> Result<Self, StoreError> {
         let mut unavailable = Unavailable::default();
         let names = unavailable.queues(client).await?;
         let fleet_error = unavailable.0.pop().map(|(_, error)| error);
@@ -90,10 +90,10 @@ impl Overview {
             fleet_error,
             workers,
             versions,
-            effort,
-            checked_tasks: match effort {
-                Effort::Full => 1000,
-                Effort::Light => (200 / names.len().max(1)).clamp(1, 100),
+            depth,
+            sample_size: match depth {
+                CheckDepth::Full => 1000,
+                CheckDepth::Light => (200 / names.len().max(1)).clamp(1, 100),
             },
         };
         // On a cluster, the outage of a queue does not hide the others.
@@ -116,13 +116,16 @@ impl Overview {
         let queue = client.queue(name);
         // A queue with damaged charts can still be operated.
         let minutes = async {
-            queue.series(SeriesSpan::Hour).await.or_else(|it| if it.is_transient() { Err(it) } else { Ok(Vec::new()) })
+            queue
+                .series(SeriesSpan::Hour)
+                .await
+                .or_else(|error| if error.is_transient() { Err(error) } else { Ok(Vec::new()) })
         };
         let (stats, limits, minutes, schedules) =
             tokio::try_join!(queue.stats(), queue.limits(), minutes, queue.schedules())?;
         let ready_at = if stats.queued > 0 { queue.oldest_ready().await? } else { None };
         let oldest = ready_at.map(|at| self.now().since(at));
-        let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.checked_tasks).await?;
+        let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
         Ok(QueueState { name: name.clone(), stats, limits, oldest, minutes, schedules, unknown })
     }
 
@@ -151,7 +154,7 @@ pub(crate) async fn read_each<'a, I, T, F: Future<Output = Result<T, StoreError>
     read: impl Fn(&'a I) -> F,
 ) -> Vec<Result<T, StoreError>> {
     let mut results = Vec::with_capacity(items.len());
-    for items in items.chunks(AT_ONCE) {
+    for items in items.chunks(CONCURRENT_READS) {
         let reads: Vec<_> = items.iter().map(&read).collect();
         results.extend(join_all(reads).await);
         if matches!(results.last(), Some(Err(error)) if error.is_transient()) {

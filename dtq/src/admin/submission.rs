@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::enqueue_by_name::{Definition, no_worker_has};
+use super::enqueue_by_name::{Definition, unknown_task_hint};
 use super::overview::read_each;
 use super::views::EnqueuedView;
 use crate::client::validation::RESERVED_KEY_PREFIX;
@@ -125,7 +125,7 @@ impl Submission {
             Err(error) => return Err(SubmitError::Enqueue(error)),
         };
         if !self.has_definition {
-            let hint = no_worker_has(workers, task).unwrap_or_default();
+            let hint = unknown_task_hint(workers, task).unwrap_or_default();
             view.warnings.push(format!("{task} has no definition, so it gets default options and no keys.{hint}"));
         }
         Ok(view)

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use super::commands::Verb;
+use super::commands::StoreCommand;
 use super::commands::completions::{Completions, named};
 use super::commands::tasks::Tasks;
 
@@ -44,7 +44,7 @@ pub(super) struct ProgramArgs {
 /// The command line of `dtq`: all commands that do not need the tasks of a program.
 #[derive(Debug, Parser)]
 #[command(name = "dtq", version, about = "Manages a dtq store: its queues, tasks and workers", after_help = EXIT_CODES)]
-#[command(mut_subcommand("worker", |it| it.hide(true)), mut_subcommand("tasks", |it| it.hide(true)))]
+#[command(mut_subcommand("worker", |command| command.hide(true)), mut_subcommand("tasks", |command| command.hide(true)))]
 pub(super) struct ToolArgs {
     #[command(subcommand)]
     pub(super) command: Command,
@@ -192,7 +192,7 @@ pub(super) enum Command {
     /// List the registered tasks with their options
     Tasks(Tasks),
     #[command(flatten)]
-    Verb(Verb),
+    Store(StoreCommand),
     /// Serve the dashboard and the HTTP API without a worker
     Serve(ServeArgs),
     /// Create a key for the dashboard and the HTTP API

@@ -2,24 +2,24 @@
 
 use std::io::{BufRead, IsTerminal, Write};
 
-use super::failure::{Done, Failure};
+use super::error::{CliError, CliResult};
 use super::output::escape;
 
 /// The option to skip the confirmation.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct Consent {
+pub(super) struct Confirmation {
     /// Skip the confirmation, for scripts
     #[arg(long, short = 'y')]
     yes: bool,
 }
 
-impl Consent {
+impl Confirmation {
     /// Describes the action and asks for confirmation at a terminal. Without a terminal, `--yes` is required.
-    pub(super) fn ask(&self, what: &str) -> Done {
+    pub(super) fn ask(&self, what: &str) -> CliResult {
         let stdin = std::io::stdin();
         match (self.yes, stdin.is_terminal()) {
             (true, _) => Ok(()),
-            (false, false) => Err(Failure::usage(format!(
+            (false, false) => Err(CliError::usage(format!(
                 "{}\nNothing was done: a confirmation needs a terminal. Use --yes to skip it",
                 escape_lines(what)
             ))),
@@ -29,13 +29,13 @@ impl Consent {
 }
 
 /// Asks the question. Every answer except yes means no.
-fn ask(what: &str, answers: &mut dyn BufRead, asks: &mut dyn Write) -> Done {
+fn ask(what: &str, answers: &mut dyn BufRead, asks: &mut dyn Write) -> CliResult {
     let mut answer = String::new();
     let asked = write!(asks, "{}\nContinue? [y/N] ", escape_lines(what)).and_then(|()| asks.flush());
-    asked.and_then(|()| answers.read_line(&mut answer)).map_err(Failure::work)?;
+    asked.and_then(|()| answers.read_line(&mut answer)).map_err(CliError::failure)?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(Failure::work("nothing was done")),
+        _ => Err(CliError::failure("nothing was done")),
     }
 }
 
@@ -47,7 +47,7 @@ fn escape_lines(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn answered(answer: &str) -> (Done, String) {
+    fn answered(answer: &str) -> (CliResult, String) {
         let mut asked = Vec::new();
         let done = ask("This drops 3 tasks of \u{1b}[2J:\n  one", &mut answer.as_bytes(), &mut asked);
         (done, String::from_utf8(asked).unwrap())
@@ -67,6 +67,6 @@ mod tests {
 
     #[test]
     fn a_yes_beforehand_asks_nothing() {
-        assert!(Consent { yes: true }.ask("anything").is_ok());
+        assert!(Confirmation { yes: true }.ask("anything").is_ok());
     }
 }

@@ -3,7 +3,7 @@
 mod args;
 mod commands;
 mod confirm;
-mod failure;
+mod error;
 mod filter;
 mod output;
 mod progress;
@@ -27,11 +27,11 @@ use crate::store::connect;
 use crate::worker::app::App;
 
 use args::{Command, ProgramArgs, StoreArgs, ToolArgs, WorkerArgs, parse_as};
-use commands::Verb;
-use failure::{Done, Failure};
+use commands::StoreCommand;
+use error::{CliError, CliResult};
 use output::{Output, note};
 use session::Session;
-use settings::{Found, Settings, Sources};
+use settings::{Setting, Settings, Sources};
 use web::Web;
 
 pub use set_up::{SetUp, setup_result};
@@ -59,7 +59,7 @@ pub fn tool() -> ExitCode {
     finish(NAME, run_tool(NAME, parse_as(NAME)))
 }
 
-fn finish(program: &str, ended: Done<ExitCode>) -> ExitCode {
+fn finish(program: &str, ended: CliResult<ExitCode>) -> ExitCode {
     ended.unwrap_or_else(|failure| {
         for line in failure.message.lines() {
             note(&format!("{program}: {line}"));
@@ -74,46 +74,47 @@ fn run_program(
     connect: Connect,
     args: ProgramArgs,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
-) -> Done<ExitCode> {
-    let choice = StoreChoice::read(&args.store, connect);
+) -> CliResult<ExitCode> {
+    let store = StoreSettings::read(&args.store, connect);
     match args.command.unwrap_or_else(|| Command::Worker(WorkerArgs::default())) {
         Command::Completions(completions) => completions.run::<ProgramArgs>(program)?,
         Command::Worker(flags) => {
-            let choice = choice?;
-            let mut settings = Settings::read(&choice.sources, flags.or(args.worker)).map_err(Failure::usage)?;
+            let store = store?;
+            let mut settings = Settings::read(&store.sources, flags.or(args.worker)).map_err(CliError::usage)?;
             if settings.worker.version.is_empty() {
                 settings.worker.version = version.unwrap_or_default().to_owned();
             }
-            return worker::run(settings, || choice.client(), set_up);
+            return worker::run(settings, || store.client(), set_up);
         }
         Command::Serve(flags) => {
-            serve(&choice?, flags.listen.or(args.worker.listen), flags.label.or(args.worker.label))?;
+            serve(&store?, flags.listen.or(args.worker.listen), flags.label.or(args.worker.label))?;
         }
         Command::Key(key) => web::create_key(&key)?,
         Command::Tasks(tasks) => {
-            let choice = choice?;
-            let registry = registry(&choice, set_up, tasks.set_up)?;
-            match tasks.check {
-                true => on_store(program, &choice, None, async |session| tasks.check(session, &registry).await)?,
-                false => tasks.list(&registry, &mut Output::standard())?,
+            let store = store?;
+            let registry = registry(&store, set_up, tasks.set_up)?;
+            if tasks.check {
+                with_existing_store(program, &store, None, async |session| tasks.check(session, &registry).await)?;
+            } else {
+                tasks.list(&registry, &mut Output::standard())?;
             }
         }
-        Command::Verb(verb) => {
-            let choice = choice?;
-            let registry = match &verb {
+        Command::Store(command) => {
+            let store = store?;
+            let registry = match &command {
                 // The set-up function may open connections that such a command does not need.
-                verb if verb.task().is_none() => App::new().registry().ok(),
-                _ => Some(registry(&choice, set_up, false)?),
+                command if command.task().is_none() => App::new().registry().ok(),
+                _ => Some(registry(&store, set_up, false)?),
             };
-            run_verb(program, verb, &choice, registry)?;
+            run_store_command(program, command, &store, registry)?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn run_tool(name: &'static str, args: ToolArgs) -> Done<ExitCode> {
+fn run_tool(name: &'static str, args: ToolArgs) -> CliResult<ExitCode> {
     let without_tasks = |command| {
-        Failure::usage(format!(
+        CliError::usage(format!(
             "{name} has no tasks: `{command}` is a command of the program that has them (the one with #[dtq::main])"
         ))
     };
@@ -121,102 +122,114 @@ fn run_tool(name: &'static str, args: ToolArgs) -> Done<ExitCode> {
         Command::Worker(_) => return Err(without_tasks("worker")),
         Command::Tasks(_) => return Err(without_tasks("tasks")),
         Command::Completions(completions) => completions.run::<ToolArgs>(name)?,
-        Command::Serve(flags) => serve(&StoreChoice::read(&args.store, Client::connect)?, flags.listen, flags.label)?,
+        Command::Serve(flags) => serve(&StoreSettings::read(&args.store, Client::connect)?, flags.listen, flags.label)?,
         Command::Key(key) => web::create_key(&key)?,
-        Command::Verb(verb) => run_verb(name, verb, &StoreChoice::read(&args.store, Client::connect)?, None)?,
+        Command::Store(command) => {
+            run_store_command(name, command, &StoreSettings::read(&args.store, Client::connect)?, None)?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Runs the HTTP API without a worker, until a signal arrives.
-fn serve(choice: &StoreChoice, listen: Option<String>, label: Option<String>) -> Done {
-    let web = Web::listen(&choice.sources.web(listen, label, "127.0.0.1:8420").map_err(Failure::usage)?)?;
-    choice.exists()?;
+fn serve(store: &StoreSettings, listen: Option<String>, label: Option<String>) -> CliResult {
+    let web = Web::listen(&store.sources.web(listen, label, "127.0.0.1:8420").map_err(CliError::usage)?)?;
+    store.exists()?;
     let _ = tracing::dispatcher::set_global_default(settings::logging(false));
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::work)?;
-    runtime.block_on(async { web.serve(choice.client()?).await })
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
+    runtime.block_on(async { web.serve(store.client()?).await })
 }
 
 /// Runs one command that needs the store.
-fn run_verb(program: &'static str, verb: Verb, choice: &StoreChoice, registry: Option<Registry>) -> Done {
-    let creates = verb.creates();
-    let work = async |session: &mut Session| verb.run(session).await;
-    if creates { with_session(program, choice, registry, work) } else { on_store(program, choice, registry, work) }
+fn run_store_command(
+    program: &'static str,
+    command: StoreCommand,
+    store: &StoreSettings,
+    registry: Option<Registry>,
+) -> CliResult {
+    let creates_store = command.creates_store();
+    let work = async |session: &mut Session| command.run(session).await;
+    if creates_store {
+        with_session(program, store, registry, work)
+    } else {
+        with_existing_store(program, store, registry, work)
+    }
 }
 
 /// Runs a command on a store that must exist.
-fn on_store(
+fn with_existing_store(
     program: &'static str,
-    choice: &StoreChoice,
+    store: &StoreSettings,
     registry: Option<Registry>,
-    work: impl AsyncFnOnce(&mut Session) -> Done,
-) -> Done {
-    choice.exists()?;
-    with_session(program, choice, registry, work)
+    work: impl AsyncFnOnce(&mut Session) -> CliResult,
+) -> CliResult {
+    store.exists()?;
+    with_session(program, store, registry, work)
 }
 
 fn with_session(
     program: &'static str,
-    choice: &StoreChoice,
+    store: &StoreSettings,
     registry: Option<Registry>,
-    work: impl AsyncFnOnce(&mut Session) -> Done,
-) -> Done {
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::work)?;
+    work: impl AsyncFnOnce(&mut Session) -> CliResult,
+) -> CliResult {
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
     runtime.block_on(async {
         let unavailable = Unavailable::default();
-        let mut session = Session { program, client: choice.client()?, registry, out: Output::standard(), unavailable };
+        let mut session = Session { program, client: store.client()?, registry, out: Output::standard(), unavailable };
         work(&mut session).await?;
         session.check_complete()
     })
 }
 
 /// The URL of the store, with the settings that it comes from.
-struct StoreChoice {
+struct StoreSettings {
     sources: Sources,
-    url: Found<String>,
+    url: Setting<String>,
     connect: Connect,
 }
 
-impl StoreChoice {
-    fn read(args: &StoreArgs, connect: Connect) -> Done<Self> {
-        let sources = Sources::read(args).map_err(Failure::usage)?;
-        let url = sources.url(args).map_err(Failure::usage)?;
+impl StoreSettings {
+    fn read(args: &StoreArgs, connect: Connect) -> CliResult<Self> {
+        let sources = Sources::read(args).map_err(CliError::usage)?;
+        let url = sources.url(args).map_err(CliError::usage)?;
         Ok(Self { sources, url, connect })
     }
 
     /// Returns an error if the file of an embedded store does not exist.
-    fn exists(&self) -> Done {
+    fn exists(&self) -> CliResult {
         let Some(file) = connect::missing_file(&self.url.value) else { return Ok(()) };
-        let (file, source) = (file.display(), &self.url.source);
-        Err(Failure::work(format!(
+        let file = file.display();
+        let source = &self.url.source;
+        Err(CliError::failure(format!(
             "there is no store at {file} (from {source}): no task was enqueued there yet. Select another one with --url or \
              DTQ_URL"
         )))
     }
 
-    fn client(&self) -> Done<Client> {
+    fn client(&self) -> CliResult<Client> {
         let source = &self.url.source;
-        (self.connect)(&self.url.value).map_err(|error| Failure::usage(format!("url (from {source}): {error}")))
+        (self.connect)(&self.url.value).map_err(|error| CliError::usage(format!("url (from {source}): {error}")))
     }
 }
 
 /// Returns the program's tasks, for commands other than the worker. The set-up function may enqueue tasks and open
 /// connections. It runs only if `with_set_up` is true, or if the program has no other tasks than those that it registers.
 fn registry(
-    choice: &StoreChoice,
+    store: &StoreSettings,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
     with_set_up: bool,
-) -> Done<Registry> {
+) -> CliResult<Registry> {
     let mut app = App::new();
     match app.registry() {
         Ok(registry) if !with_set_up => return Ok(registry),
         Ok(_) | Err(RegistryError::Empty) => {}
-        Err(error) => return Err(Failure::usage(error)),
+        Err(error) => return Err(CliError::usage(error)),
     }
-    choice.client()?.make_current();
-    let runtime = Runtime::new().map_err(Failure::work)?;
+    store.client()?.make_current();
+    let runtime = Runtime::new().map_err(CliError::failure)?;
     // What set-up returned may need the runtime when it is dropped.
     let _entered = runtime.enter();
-    let _kept = runtime.block_on(set_up(&mut app)).map_err(Failure::set_up)?;
-    app.registry().map_err(Failure::usage)
+    let _kept = runtime.block_on(set_up(&mut app)).map_err(CliError::set_up)?;
+    app.registry().map_err(CliError::usage)
 }

@@ -5,19 +5,19 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use super::args::KeyArgs;
-use super::failure::{Done, Failure};
+use super::error::{CliError, CliResult};
 use super::settings::WebSettings;
 use crate::client::Client;
 use crate::worker::RunningWorker;
 
-fn missing<T>(what: &str) -> Done<T> {
-    Err(Failure::usage(format!("{what}: this program was built without dtq's feature \"web\": add it in Cargo.toml")))
+fn missing<T>(what: &str) -> CliResult<T> {
+    Err(CliError::usage(format!("{what}: this program was built without dtq's feature \"web\": add it in Cargo.toml")))
 }
 
 pub(super) struct Web(Infallible);
 
 impl Web {
-    pub(super) fn listen(settings: &WebSettings) -> Done<Self> {
+    pub(super) fn listen(settings: &WebSettings) -> CliResult<Self> {
         missing(&format!("listen (from {})", settings.listen.source))
     }
 
@@ -25,11 +25,11 @@ impl Web {
         match self.0 {}
     }
 
-    pub(super) fn start(self, _: Client, _: Arc<OnceLock<Unobserved>>) -> Done<()> {
+    pub(super) fn start(self, _: Client, _: Arc<OnceLock<Unobserved>>) -> CliResult<()> {
         match self.0 {}
     }
 
-    pub(super) async fn serve(self, _: Client) -> Done {
+    pub(super) async fn serve(self, _: Client) -> CliResult {
         match self.0 {}
     }
 }
@@ -41,6 +41,6 @@ pub(super) fn observe(_: &RunningWorker) -> Unobserved {
     Unobserved
 }
 
-pub(super) fn create_key(args: &KeyArgs) -> Done {
+pub(super) fn create_key(args: &KeyArgs) -> CliResult {
     missing(&format!("a key for {} as {}", args.name, args.role))
 }

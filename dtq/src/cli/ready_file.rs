@@ -4,8 +4,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use super::Failure;
-use super::settings::Found;
+use super::CliError;
+use super::settings::Setting;
 use crate::worker::Readiness;
 
 /// The path of the ready file. The file is removed when this value is dropped.
@@ -13,11 +13,12 @@ pub(super) struct ReadyFile(PathBuf);
 
 impl ReadyFile {
     /// Removes a file that a killed process left behind, and checks that the file can be created.
-    pub(super) fn claim(found: &Found<PathBuf>) -> Result<Self, Failure> {
+    pub(super) fn claim(found: &Setting<PathBuf>) -> Result<Self, CliError> {
         let path = &found.value;
         prepare(path).map_err(|error| {
-            let (source, path) = (&found.source, path.display());
-            Failure::usage(format!(
+            let source = &found.source;
+            let path = path.display();
+            CliError::usage(format!(
                 "ready-file (from {source}): {path} cannot be created and removed: {error}; its directory must exist and be \
                  writable"
             ))

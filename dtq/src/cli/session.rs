@@ -1,6 +1,6 @@
 //! The session that every command works with.
 
-use super::failure::{Done, Failure};
+use super::error::{CliError, CliResult};
 use super::output::{Output, note};
 use crate::admin::unavailable::{FLEET, Unavailable};
 use crate::admin::{TaskFilter, Tasks};
@@ -21,12 +21,12 @@ pub(super) struct Session {
 
 impl Session {
     /// Returns the time of the store's clock, to which relative times such as `3m ago` refer.
-    pub(super) async fn now(&self) -> Done<Timestamp> {
+    pub(super) async fn now(&self) -> CliResult<Timestamp> {
         Ok(self.client.store().now().await?)
     }
 
     /// Returns an error if one of these queues never held a task.
-    pub(super) async fn check_queues_exist(&self, queues: &[QueueName]) -> Done {
+    pub(super) async fn check_queues_exist(&self, queues: &[QueueName]) -> CliResult {
         if queues.is_empty() {
             return Ok(());
         }
@@ -37,64 +37,65 @@ impl Session {
     }
 
     /// Returns the tasks that match a filter. A queue that does not exist is an error.
-    pub(super) async fn select(&self, filter: TaskFilter) -> Done<Tasks> {
+    pub(super) async fn select(&self, filter: TaskFilter) -> CliResult<Tasks> {
         self.check_queues_exist(&filter.queue).await?;
         Ok(self.client.tasks_matching(filter))
     }
 
     /// Returns an error that names the queues which a listing has left out, if there are any.
-    pub(super) fn check_complete(&self) -> Done {
+    pub(super) fn check_complete(&self) -> CliResult {
         let line = |(name, error): &(String, StoreError)| match name.as_str() {
             FLEET => format!("the list of queues is unavailable, so the output may lack queues: {error}"),
             _ => format!("the output lacks queue {name}: {error}"),
         };
         let lines: Vec<_> = self.unavailable.0.iter().map(line).collect();
-        if lines.is_empty() { Ok(()) } else { Err(Failure::work(lines.join("\n"))) }
+        if lines.is_empty() { Ok(()) } else { Err(CliError::failure(lines.join("\n"))) }
     }
 
     /// Prints a warning when a queue never held a task. The command continues, but the name may be misspelled.
-    pub(super) async fn warn_about_queues(&self, named: &[QueueName]) -> Done {
+    pub(super) async fn warn_about_queues(&self, named: &[QueueName]) -> CliResult {
         let Some(all) = self.client.queues_if_available().await? else { return Ok(()) };
         let known: Vec<_> = all.iter().map(QueueName::as_str).collect();
         for name in named.iter().filter(|name| !all.contains(name)) {
-            let meant = suggest::nearest(name.as_str(), &known).map(|it| format!("; did you mean {it:?}?"));
-            note(&format!("no task was ever enqueued in the queue {name:?}{}", meant.unwrap_or_default()));
+            let suggestion =
+                suggest::nearest(name.as_str(), &known).map(|nearest| format!("; did you mean {nearest:?}?"));
+            note(&format!("no task was ever enqueued in the queue {name:?}{}", suggestion.unwrap_or_default()));
         }
         Ok(())
     }
 
     /// Prints a warning when neither this program nor a live worker has a task with this name.
-    pub(super) async fn warn_about_task(&self, name: &str) -> Done {
+    pub(super) async fn warn_about_task(&self, name: &str) -> CliResult {
         let workers = self.client.workers_if_available().await?;
         let own = self.registry.iter().flat_map(Registry::iter).map(|task| task.def.name);
         let known: Vec<_> = workers.iter().flat_map(|worker| &worker.tasks).map(String::as_str).chain(own).collect();
         if !known.is_empty() && !known.contains(&name) {
-            let meant = suggest::nearest(name, &known).map(|it| format!("; did you mean {it:?}?"));
-            note(&format!("no live worker has a task named {name:?}{}", meant.unwrap_or_default()));
+            let suggestion = suggest::nearest(name, &known).map(|nearest| format!("; did you mean {nearest:?}?"));
+            note(&format!("no live worker has a task named {name:?}{}", suggestion.unwrap_or_default()));
         }
         Ok(())
     }
 
     /// Returns the task with an idempotency key, among the tasks of these queues and with this name. Without queues, it
     /// searches all of them. A key that does not select exactly one task is an error.
-    pub(super) async fn id_by_key(&self, key: &str, queues: &[QueueName], task: Option<&str>) -> Done<TaskId> {
+    pub(super) async fn id_by_key(&self, key: &str, queues: &[QueueName], task: Option<&str>) -> CliResult<TaskId> {
         self.check_queues_exist(queues).await?;
         let names_by_id = self.client.find_by_key(queues, key, task).await?;
 
         if names_by_id.len() > 1 {
             let tasks: Vec<_> = names_by_id.iter().map(|(id, name)| format!("{id} ({name})")).collect();
             let tasks = tasks.join(", ");
-            return Err(Failure::usage(format!("several tasks have the key {key:?}: {tasks}; add --task or --queue")));
+            return Err(CliError::usage(format!("several tasks have the key {key:?}: {tasks}; add --task or --queue")));
         }
         names_by_id.into_keys().next().ok_or_else(|| {
-            Failure::work(format!(
+            CliError::failure(format!(
                 "no matching task has the idempotency key {key:?}: it was never used, or has expired"
             ))
         })
     }
 
     /// Returns a client whose name in the audit log is `DTQ_ACTOR` or the user who is logged in.
-    pub(super) fn acting(&self) -> Client {
+    pub(super) fn client_with_actor(&self) -> Client {
         let named = |name| std::env::var(name).ok().filter(|name: &String| !name.trim().is_empty());
         let user = || ["USER", "LOGNAME", "USERNAME"].into_iter().find_map(named);
         match named("DTQ_ACTOR").or_else(user) {
@@ -105,7 +106,7 @@ impl Session {
 }
 
 /// Returns the error for an unknown name, with a suggestion.
-pub(super) fn unknown(what: &str, name: &str, known: &[&str], remedy: &str) -> Failure {
-    let meant = suggest::nearest(name, known).map(|name| format!("did you mean {name:?}? ")).unwrap_or_default();
-    Failure::usage(format!("no {what} is named {name:?}: {meant}{remedy}"))
+pub(super) fn unknown(what: &str, name: &str, known: &[&str], remedy: &str) -> CliError {
+    let suggestion = suggest::nearest(name, known).map(|name| format!("did you mean {name:?}? ")).unwrap_or_default();
+    CliError::usage(format!("no {what} is named {name:?}: {suggestion}{remedy}"))
 }

@@ -12,17 +12,17 @@ use tracing::subscriber::NoSubscriber;
 use crate::types::task_error::{BoxError, IntoTaskError};
 
 /// The future of the set-up function.
-pub type SetUp<'a> = Pin<Box<dyn Future<Output = Result<Kept, BoxError>> + 'a>>;
+pub type SetUp<'a> = Pin<Box<dyn Future<Output = Result<SetUpValue, BoxError>> + 'a>>;
 
 /// The value that a set-up function returned. It is dropped when the program ends.
-pub(crate) type Kept = Box<dyn Any>;
+pub(crate) type SetUpValue = Box<dyn Any>;
 
 /// How long the set-up function may run before a warning is logged.
-const LONG: Duration = Duration::from_secs(5);
+const SLOW_SET_UP: Duration = Duration::from_secs(5);
 
 /// Runs the set-up function. Then `logging` becomes the program's `tracing` subscriber, unless the function has installed
 /// one.
-pub(super) async fn run(set_up: SetUp<'_>, logging: Dispatch) -> Result<Kept, BoxError> {
+pub(super) async fn run(set_up: SetUp<'_>, logging: Dispatch) -> Result<SetUpValue, BoxError> {
     let mut set_up = pin!(warn_if_long(set_up));
     let done = std::future::poll_fn(|cx| {
         // A global subscriber cannot be replaced, so `logging` is not one yet.
@@ -35,12 +35,12 @@ pub(super) async fn run(set_up: SetUp<'_>, logging: Dispatch) -> Result<Kept, Bo
 }
 
 /// Logs a warning when the set-up function delays the worker.
-async fn warn_if_long(mut set_up: SetUp<'_>) -> Result<Kept, BoxError> {
-    if let Ok(done) = tokio::time::timeout(LONG, &mut set_up).await {
+async fn warn_if_long(mut set_up: SetUp<'_>) -> Result<SetUpValue, BoxError> {
+    if let Ok(done) = tokio::time::timeout(SLOW_SET_UP, &mut set_up).await {
         return done;
     }
     tracing::warn!(
-        after = ?LONG,
+        after = ?SLOW_SET_UP,
         "the set-up function is still running, and the worker starts when it returns. Do not wait for results there, and \
          use `tokio::spawn` for long-running work"
     );
@@ -51,7 +51,7 @@ async fn warn_if_long(mut set_up: SetUp<'_>) -> Result<Kept, BoxError> {
 ///
 /// # Errors
 /// Returns the error of the set-up function.
-pub fn setup_result<R: SetUpResult<M>, M>(returned: R) -> Result<Kept, BoxError> {
+pub fn setup_result<R: SetUpResult<M>, M>(returned: R) -> Result<SetUpValue, BoxError> {
     returned.into_result()
 }
 
@@ -66,21 +66,21 @@ pub trait SetUpResult<M> {
     ///
     /// # Errors
     /// Returns the error of the set-up function.
-    fn into_result(self) -> Result<Kept, BoxError>;
+    fn into_result(self) -> Result<SetUpValue, BoxError>;
 }
 
 /// Marker for a set-up function that cannot fail.
 #[derive(Debug)]
-pub struct Unfailing;
+pub struct Infallible;
 
-impl SetUpResult<Unfailing> for () {
-    fn into_result(self) -> Result<Kept, BoxError> {
+impl SetUpResult<Infallible> for () {
+    fn into_result(self) -> Result<SetUpValue, BoxError> {
         Ok(Box::new(()))
     }
 }
 
 impl<T: 'static, E: IntoTaskError<M>, M> SetUpResult<M> for Result<T, E> {
-    fn into_result(self) -> Result<Kept, BoxError> {
+    fn into_result(self) -> Result<SetUpValue, BoxError> {
         match self {
             Ok(kept) => Ok(Box::new(kept)),
             Err(error) => Err(error.into_task_error().to_string().into()),

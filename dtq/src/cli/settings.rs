@@ -21,7 +21,7 @@ const ATTEMPT_SPANS: &str = "dtq::attempt=error";
 
 /// A value and its source.
 #[derive(Debug)]
-pub(super) struct Found<T> {
+pub(super) struct Setting<T> {
     pub(super) value: T,
     pub(super) source: String,
 }
@@ -42,12 +42,13 @@ impl Sources {
     }
 
     /// Returns the store's URL. An empty URL counts as not set, so that the next source applies.
-    pub(super) fn url(&self, args: &StoreArgs) -> Result<Found<String>, String> {
+    pub(super) fn url(&self, args: &StoreArgs) -> Result<Setting<String>, String> {
         let given = |url: &String| !url.is_empty();
-        let (flag, file) = (args.url.clone().filter(given), self.file.url().map(str::to_owned));
+        let flag = args.url.clone().filter(given);
+        let file = self.file.url().map(str::to_owned);
         let found = self.pick("url", flag, None)?.filter(|found| given(&found.value));
-        let found = found.or(file.map(|value| Found { value, source: self.path.display().to_string() }));
-        Ok(found.unwrap_or_else(|| Found { value: DEFAULT_URL.into(), source: "the default".into() }))
+        let found = found.or(file.map(|value| Setting { value, source: self.path.display().to_string() }));
+        Ok(found.unwrap_or_else(|| Setting { value: DEFAULT_URL.into(), source: "the default".into() }))
     }
 
     /// Returns the settings of the HTTP API. Without an address, it gets the given one.
@@ -61,22 +62,22 @@ impl Sources {
     ) -> Result<WebSettings, String> {
         let in_file = self.file.listen.clone().filter(|_| cfg!(feature = "web"));
         let listen = self.pick("listen", flag, in_file)?.filter(|found| !found.value.is_empty());
-        let listen = listen.unwrap_or_else(|| Found { value: default.into(), source: "the default".into() });
+        let listen = listen.unwrap_or_else(|| Setting { value: default.into(), source: "the default".into() });
         let label = self.pick("label", label, self.file.label.clone())?.map(|found| found.value).unwrap_or_default();
         Ok(WebSettings { listen, label, keys: self.pick("keys", None, self.file.keys.clone())? })
     }
 
     /// Returns the value from the first source that has one.
-    fn pick<T: Variable>(&self, name: &str, flag: Option<T>, file: Option<T>) -> Result<Option<Found<T>>, String> {
+    fn pick<T: Variable>(&self, name: &str, flag: Option<T>, file: Option<T>) -> Result<Option<Setting<T>>, String> {
         if let Some(value) = flag {
-            return Ok(Some(Found { value, source: format!("--{name}") }));
+            return Ok(Some(Setting { value, source: format!("--{name}") }));
         }
         let source = format!("DTQ_{}", name.to_uppercase().replace('-', "_"));
         if let Some(text) = std::env::var_os(&source) {
             let value = T::read(text).ok_or_else(|| format!("{name} (from {source}): it is not UTF-8"))?;
-            return Ok(Some(Found { value, source }));
+            return Ok(Some(Setting { value, source }));
         }
-        Ok(file.map(|value| Found { value, source: self.path.display().to_string() }))
+        Ok(file.map(|value| Setting { value, source: self.path.display().to_string() }))
     }
 }
 
@@ -107,18 +108,18 @@ impl Variable for Vec<String> {
 /// The settings of the HTTP API.
 #[derive(Debug)]
 pub(super) struct WebSettings {
-    pub(super) listen: Found<String>,
+    pub(super) listen: Setting<String>,
     #[cfg_attr(not(feature = "web"), expect(dead_code, reason = "no server reads it"))]
     pub(super) label: String,
     #[cfg_attr(not(feature = "web"), expect(dead_code, reason = "no server reads them"))]
-    pub(super) keys: Option<Found<Vec<String>>>,
+    pub(super) keys: Option<Setting<Vec<String>>>,
 }
 
 /// The settings of a worker.
 #[derive(Debug)]
 pub(super) struct Settings {
     pub(super) worker: WorkerConfig,
-    pub(super) ready_file: Option<Found<PathBuf>>,
+    pub(super) ready_file: Option<Setting<PathBuf>>,
     pub(super) web: Option<WebSettings>,
     json_logs: bool,
 }
@@ -161,8 +162,9 @@ impl Settings {
                 size(&found.value).map_err(|error| format!("retention-size (from {}): {error}", found.source))?;
             worker.retention_size = Some(bytes);
         }
-        let unknown = (flags.unknown_task_timeout, file.unknown_task_timeout.clone());
-        if let Some(found) = sources.pick("unknown-task-timeout", unknown.0, unknown.1)? {
+        if let Some(found) =
+            sources.pick("unknown-task-timeout", flags.unknown_task_timeout, file.unknown_task_timeout.clone())?
+        {
             worker.unknown_task_timeout = duration("unknown-task-timeout", &found)?;
         }
         if let Some(found) = sources.pick("subscribe-url", flags.subscribe_url, file.subscribe_url.clone())? {
@@ -197,7 +199,7 @@ pub(super) fn logging(json: bool) -> Dispatch {
     if json { builder.json().into() } else { builder.into() }
 }
 
-fn duration(name: &str, found: &Found<String>) -> Result<Duration, String> {
+fn duration(name: &str, found: &Setting<String>) -> Result<Duration, String> {
     humantime::parse_duration(&found.value).map_err(|error| {
         format!("{name} (from {}): {:?} is not a duration such as 30s or 1m30s: {error}", found.source, found.value)
     })
@@ -208,7 +210,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
     text.parse().map(|ByteSize(bytes)| bytes).map_err(|_| format!("{text:?} is not a size such as 100MiB or 2GB"))
 }
 
-fn count(name: &str, found: &Found<String>) -> Result<usize, String> {
+fn count(name: &str, found: &Setting<String>) -> Result<usize, String> {
     match found.value.trim().parse() {
         Ok(0) => Err(format!("{name} (from {}): it must be at least 1", found.source)),
         Ok(count) => Ok(count),
@@ -216,7 +218,7 @@ fn count(name: &str, found: &Found<String>) -> Result<usize, String> {
     }
 }
 
-fn json(name: &str, found: &Found<String>) -> Result<bool, String> {
+fn json(name: &str, found: &Setting<String>) -> Result<bool, String> {
     match found.value.as_str() {
         "json" => Ok(true),
         "text" => Ok(false),
@@ -224,25 +226,25 @@ fn json(name: &str, found: &Found<String>) -> Result<bool, String> {
     }
 }
 
-fn queues(config: WorkerConfig, found: &Found<Vec<String>>) -> Result<WorkerConfig, String> {
-    let wrong = |text: &str, rule: String| format!("queues (from {}): {text:?}: {rule}", found.source);
+fn queues(config: WorkerConfig, found: &Setting<Vec<String>>) -> Result<WorkerConfig, String> {
+    let invalid = |text: &str, rule: String| format!("queues (from {}): {text:?}: {rule}", found.source);
     let mut plain = Vec::new();
     let mut weighted = Vec::new();
     for text in &found.value {
         let (name, weight) = text.split_once('=').map_or((text.as_str(), None), |(name, weight)| (name, Some(weight)));
-        let name = QueueName::new(name.trim()).map_err(|error| wrong(text, error.to_string()))?;
+        let name = QueueName::new(name.trim()).map_err(|error| invalid(text, error.to_string()))?;
         match weight {
             None => plain.push(name),
             Some(weight) => match weight.trim().parse::<u32>() {
                 Ok(weight @ 1..) => weighted.push((name, weight)),
-                _ => return Err(wrong(text, "a weight is a whole number from 1".into())),
+                _ => return Err(invalid(text, "a weight is a whole number from 1".into())),
             },
         }
     }
     match (plain.is_empty(), weighted.is_empty()) {
-        (true, true) => Err(wrong("", "name at least one queue".into())),
+        (true, true) => Err(invalid("", "name at least one queue".into())),
         (false, true) => Ok(config.queues(plain)),
         (true, false) => Ok(config.weighted_queues(weighted)),
-        (false, false) => Err(wrong(&found.value.join(","), "give every queue a weight, or none".into())),
+        (false, false) => Err(invalid(&found.value.join(","), "give every queue a weight, or none".into())),
     }
 }

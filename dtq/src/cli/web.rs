@@ -4,14 +4,14 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
 
 use super::args::KeyArgs;
-use super::failure::{Done, Failure};
+use super::error::{CliError, CliResult};
 use super::output::{Output, note};
-use super::settings::{Found, WebSettings};
+use super::settings::{Setting, WebSettings};
 use crate::client::Client;
 use crate::internal::signals::Signals;
 use crate::store::sampling;
-use crate::web::Ready;
-use crate::web::access::{Access, Gate, Key};
+use crate::web::ReadinessSource;
+use crate::web::access::{Access, Authenticator, Key};
 use crate::web::server::Server;
 use crate::worker::RunningWorker;
 use crate::worker::lifecycle::Observed;
@@ -20,29 +20,30 @@ use crate::worker::lifecycle::Observed;
 pub(super) struct Web {
     listener: TcpListener,
     address: SocketAddr,
-    gate: Gate,
+    authenticator: Authenticator,
     label: String,
 }
 
 impl Web {
-    pub(super) fn listen(settings: &WebSettings) -> Done<Self> {
+    pub(super) fn listen(settings: &WebSettings) -> CliResult<Self> {
         let WebSettings { listen, label, keys } = settings;
-        let wrong = |error: &dyn std::fmt::Display| Failure::usage(format!("listen (from {}): {error}", listen.source));
+        let invalid =
+            |error: &dyn std::fmt::Display| CliError::usage(format!("listen (from {}): {error}", listen.source));
         let address: SocketAddr = listen.value.parse().map_err(|_| {
-            wrong(&format!("{:?} is no address with a port, such as 127.0.0.1:8420 or [::]:8420", listen.value))
+            invalid(&format!("{:?} is no address with a port, such as 127.0.0.1:8420 or [::]:8420", listen.value))
         })?;
-        let gate = match keys {
-            Some(found) => Gate::Keys(read_keys(found)?),
-            None if address.ip().is_loopback() => Gate::Machine,
+        let authenticator = match keys {
+            Some(found) => Authenticator::Keys(read_keys(found)?),
+            None if address.ip().is_loopback() => Authenticator::Loopback,
             None => {
                 let remedy = "other machines need a key: the command `key NAME --role read` prints one";
-                return Err(wrong(&format!("{address}: {remedy}, and its line for dtq.toml or DTQ_KEYS")));
+                return Err(invalid(&format!("{address}: {remedy}, and its line for dtq.toml or DTQ_KEYS")));
             }
         };
-        let listener = TcpListener::bind(address).map_err(|error| wrong(&format!("{address}: {error}")))?;
+        let listener = TcpListener::bind(address).map_err(|error| invalid(&format!("{address}: {error}")))?;
         // The port 0 stands for any free one.
         let address = listener.local_addr().unwrap_or(address);
-        Ok(Self { listener, address, gate, label: label.clone() })
+        Ok(Self { listener, address, authenticator, label: label.clone() })
     }
 
     /// Returns the address of the server.
@@ -51,16 +52,18 @@ impl Web {
     }
 
     /// Starts the server of a worker, which can be observed later.
-    pub(super) fn start(self, client: Client, worker: Arc<OnceLock<Observed>>) -> Done<Server> {
-        Server::start(self.listener, client, self.gate, self.label, Ready::Worker(worker)).map_err(Failure::work)
+    pub(super) fn start(self, client: Client, worker: Arc<OnceLock<Observed>>) -> CliResult<Server> {
+        Server::start(self.listener, client, self.authenticator, self.label, ReadinessSource::Worker(worker))
+            .map_err(CliError::failure)
     }
 
     /// Runs the command `serve`, until a signal arrives.
-    pub(super) async fn serve(self, client: Client) -> Done {
-        let mut signals = Signals::listen().map_err(Failure::work)?;
+    pub(super) async fn serve(self, client: Client) -> CliResult {
+        let mut signals = Signals::listen().map_err(CliError::failure)?;
         tracing::info!("dashboard and HTTP API on http://{}/", self.address);
         let _server =
-            Server::start(self.listener, client.clone(), self.gate, self.label, Ready::Store).map_err(Failure::work)?;
+            Server::start(self.listener, client.clone(), self.authenticator, self.label, ReadinessSource::Store)
+                .map_err(CliError::failure)?;
         tokio::select! {
             () = signals.next() => {}
             // Charts show a growing backlog also when no worker runs.
@@ -75,24 +78,24 @@ pub(super) fn observe(running: &RunningWorker) -> Observed {
     running.observed()
 }
 
-fn read_keys(found: &Found<Vec<String>>) -> Done<Vec<Key>> {
+fn read_keys(found: &Setting<Vec<String>>) -> CliResult<Vec<Key>> {
     let read = |(index, text): (usize, &String)| {
-        let wrong = |error| Failure::usage(format!("keys (from {}): number {}: {error}", found.source, index + 1));
-        text.parse().map_err(wrong)
+        let invalid = |error| CliError::usage(format!("keys (from {}): number {}: {error}", found.source, index + 1));
+        text.parse().map_err(invalid)
     };
     found.value.iter().enumerate().map(read).collect()
 }
 
 /// Runs the command `key`: prints a new key, and the settings that permit it.
-pub(super) fn create_key(args: &KeyArgs) -> Done {
+pub(super) fn create_key(args: &KeyArgs) -> CliResult {
     if args.name.is_empty() || args.name.contains([',', '=', '"', '\\', '\n']) {
-        return Err(Failure::usage(format!(
+        return Err(CliError::usage(format!(
             "the name {:?} is empty, or has a comma, an equals sign, a quote or a backslash",
             args.name
         )));
     }
     let tasks: Vec<_> = args.tasks.iter().map(String::as_str).collect();
-    let access = Access::parse(&args.name, &args.role, &tasks).map_err(Failure::usage)?;
+    let access = Access::parse(&args.name, &args.role, &tasks).map_err(CliError::usage)?;
     let (key, secret) = Key::create(access);
     Output::standard().line(&secret)?;
     note(&format!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
-use super::failure::{Done, Failure, exit};
+use super::error::{CliError, CliResult, exit};
 use super::ready_file::ReadyFile;
 use super::set_up;
 use super::set_up::SetUp;
@@ -19,17 +19,17 @@ use crate::worker::app::App;
 use crate::worker::{RunningWorker, ShutdownReport, Worker};
 
 /// Signals within this time count as one.
-const SAME_SIGNAL: Duration = Duration::from_millis(250);
+const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(250);
 
 /// How long the exit waits for blocking work that handlers have spawned, because such work cannot be cancelled.
 const BLOCKING_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(super) fn run(
     settings: Settings,
-    client: impl FnOnce() -> Done<Client>,
+    client: impl FnOnce() -> CliResult<Client>,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
-) -> Done<ExitCode> {
-    let handlers = Runtime::new().map_err(Failure::work)?;
+) -> CliResult<ExitCode> {
+    let handlers = Runtime::new().map_err(CliError::failure)?;
     let done = work(&handlers, settings, client, set_up);
     handlers.shutdown_timeout(BLOCKING_TIMEOUT);
     done
@@ -38,9 +38,9 @@ pub(super) fn run(
 fn work(
     handlers: &Runtime,
     settings: Settings,
-    client: impl FnOnce() -> Done<Client>,
+    client: impl FnOnce() -> CliResult<Client>,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
-) -> Done<ExitCode> {
+) -> CliResult<ExitCode> {
     // This comes first: a file that a crashed worker left behind must not report this worker as ready during set-up.
     let ready_file = settings.ready_file.as_ref().map(ReadyFile::claim).transpose()?;
     let web = settings.web.as_ref().map(Web::listen).transpose()?;
@@ -53,15 +53,15 @@ fn work(
     let mut app = App::new();
     // What set-up returned, such as an error reporter, is dropped after the worker, and may need the runtime.
     let _runtime = handlers.enter();
-    let _kept = handlers.block_on(set_up::run(set_up(&mut app), settings.logging())).map_err(Failure::set_up)?;
+    let _kept = handlers.block_on(set_up::run(set_up(&mut app), settings.logging())).map_err(CliError::set_up)?;
     if let Some(address) = address {
         tracing::info!("dashboard and HTTP API on http://{address}/");
     }
     // Signals and the time limits of the shutdown are handled on this thread. Handlers that block every thread of their
     // runtime therefore cannot delay the exit.
-    let control = Builder::new_current_thread().enable_all().build().map_err(Failure::work)?;
-    let mut signals = control.block_on(async { Signals::listen() }).map_err(Failure::work)?;
-    let worker = Worker::new(client, app, settings.worker).map_err(Failure::usage)?;
+    let control = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
+    let mut signals = control.block_on(async { Signals::listen() }).map_err(CliError::failure)?;
+    let worker = Worker::new(client, app, settings.worker).map_err(CliError::usage)?;
     let starting = handlers.spawn(worker.start());
     let started = control.block_on(async {
         tokio::select! {
@@ -71,7 +71,7 @@ fn work(
         }
     });
     let Some(started) = started else { return Ok(ExitCode::SUCCESS) };
-    let running = started.map_err(Failure::work)?.map_err(Failure::usage)?;
+    let running = started.map_err(CliError::failure)?.map_err(CliError::usage)?;
     let readiness = running.readiness();
     let _ = observed.set(observe(&running));
     control.spawn(systemd::follow(readiness.clone(), running.liveness()));
@@ -96,7 +96,7 @@ async fn run_until_signal(running: RunningWorker, mut signals: Signals) -> u8 {
     systemd::stopping();
     let second = async {
         // A signal to a process and its group arrives twice and must count once.
-        tokio::time::sleep(SAME_SIGNAL).await;
+        tokio::time::sleep(SIGNAL_DEBOUNCE).await;
         // A new listener ignores the signals that have arrived by now.
         Signals::listen().unwrap_or(signals).next().await;
     };

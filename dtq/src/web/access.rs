@@ -114,7 +114,7 @@ impl Access {
     }
 
     /// Returns an error if the visitor has none of these roles.
-    pub(super) fn needs(&self, roles: &[Role]) -> Result<(), HttpError> {
+    pub(super) fn require(&self, roles: &[Role]) -> Result<(), HttpError> {
         if roles.contains(&self.role) {
             return Ok(());
         }
@@ -175,16 +175,16 @@ impl FromStr for Key {
 type AccessOf = dyn Fn(&Parts) -> Option<Access> + Send + Sync;
 
 /// Decides who may use the API.
-pub(crate) enum Gate {
+pub(crate) enum Authenticator {
     /// The application decides.
     Application(Box<AccessOf>),
     /// Visitors with a key.
     Keys(Vec<Key>),
     /// All programs of this machine.
-    Machine,
+    Loopback,
 }
 
-impl Gate {
+impl Authenticator {
     pub(super) fn has_keys(&self) -> bool {
         matches!(self, Self::Keys(_))
     }
@@ -197,14 +197,14 @@ impl Gate {
     }
 
     /// Returns the access of a request, or refuses it.
-    pub(super) fn open(&self, request: &Parts) -> Result<Access, HttpError> {
+    pub(super) fn authenticate(&self, request: &Parts) -> Result<Access, HttpError> {
         let access = match self {
             Self::Application(access) => access(request),
-            Self::Keys(_) => sent_key(request).and_then(|secret| self.access_of_key(secret)),
+            Self::Keys(_) => presented_key(request).and_then(|secret| self.access_of_key(secret)),
             // A page of another site can make a browser send requests to this machine, but under the name of that site.
             // Behind a proxy, all visitors seem to be on this machine.
-            Self::Machine if !is_this_machine(request) => return Err(HttpError::misdirected()),
-            Self::Machine => Some(Access::new("", Role::Operate)),
+            Self::Loopback if !is_loopback_request(request) => return Err(HttpError::misdirected()),
+            Self::Loopback => Some(Access::new("", Role::Operate)),
         };
         access.ok_or_else(HttpError::unauthorized)
     }
@@ -214,14 +214,14 @@ impl Gate {
 pub(super) const KEY_COOKIE: &str = "dtq_key";
 
 /// Returns the key in the header of a program, or in the cookie of a browser.
-fn sent_key(request: &Parts) -> Option<&str> {
+fn presented_key(request: &Parts) -> Option<&str> {
     let values = |name| request.headers.get_all(name).iter().filter_map(|value| str::from_utf8(value.as_bytes()).ok());
     let mut cookies = values(COOKIE).flat_map(|cookies| cookies.split(';'));
     let in_cookie = || cookies.find_map(|cookie| cookie.trim().strip_prefix(KEY_COOKIE)?.strip_prefix('='));
     values(AUTHORIZATION).find_map(|value| value.strip_prefix("Bearer ")).or_else(in_cookie)
 }
 
-fn is_this_machine(request: &Parts) -> bool {
+fn is_loopback_request(request: &Parts) -> bool {
     if [FORWARDED.as_str(), VIA.as_str(), "x-forwarded-for"].iter().any(|name| request.headers.contains_key(*name)) {
         return false;
     }
@@ -235,21 +235,25 @@ fn is_this_machine(request: &Parts) -> bool {
 }
 
 /// Adds the access of the visitor to the request, or refuses it.
-pub(super) async fn check(State(site): State<Arc<Site>>, request: Request, next: Next) -> Result<Response, HttpError> {
+pub(super) async fn authenticate(
+    State(site): State<Arc<Site>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, HttpError> {
     let (mut parts, body) = request.into_parts();
-    let access = site.gate.open(&parts)?;
+    let access = site.authenticator.authenticate(&parts)?;
     parts.extensions.insert(access);
     Ok(next.run(Request::from_parts(parts, body)).await)
 }
 
 /// Refuses visitors without one of these roles.
-pub(super) async fn only(
+pub(super) async fn require_role(
     State(roles): State<&'static [Role]>,
     Extension(access): Extension<Access>,
     request: Request,
     next: Next,
 ) -> Result<Response, HttpError> {
-    access.needs(roles)?;
+    access.require(roles)?;
     Ok(next.run(request).await)
 }
 
@@ -290,7 +294,7 @@ mod tests {
             ("[::2]", false),
         ] {
             let (parts, ()) = axum::http::Request::builder().header(HOST, host).body(()).unwrap().into_parts();
-            assert_eq!(is_this_machine(&parts), is_local, "{host}");
+            assert_eq!(is_loopback_request(&parts), is_local, "{host}");
         }
     }
 }

@@ -7,7 +7,7 @@ use axum::response::Response;
 
 use super::errors::HttpError;
 
-pub(super) async fn refuse_writes(request: Request, next: Next) -> Result<Response, HttpError> {
+pub(super) async fn reject_cross_site_writes(request: Request, next: Next) -> Result<Response, HttpError> {
     if !request.method().is_safe() && is_cross_site(&request) {
         let remedy = "a proxy must keep the header Host with its port, or send it as X-Forwarded-Host";
         return Err(HttpError::forbidden(format!("a page of another site may not change anything; {remedy}")));

@@ -14,13 +14,13 @@ use super::Site;
 use super::errors::HttpError;
 use crate::types::{ParseTaskIdError, QueueName, TaskId};
 
-pub(super) type Shared = State<Arc<Site>>;
-pub(super) type Reply = Result<Response, HttpError>;
+pub(super) type SiteState = State<Arc<Site>>;
+pub(super) type HandlerResult = Result<Response, HttpError>;
 
 /// The parameters of a request. Unknown ones are an error, because a misspelled filter would show too much.
-pub(super) struct Params<T>(pub(super) T);
+pub(super) struct QueryParams<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
@@ -30,9 +30,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
 }
 
 /// A part of the path. An application may have parameters of its own before it.
-pub(super) struct Part<T>(pub(super) T);
+pub(super) struct PathParams<T>(pub(super) T);
 
-impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Part<T> {
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathParams<T> {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
@@ -43,32 +43,32 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Part<T>
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub(super) struct OneQueue {
+pub(super) struct QueuePath {
     #[param(value_type = QueueName)]
     pub(super) queue: String,
 }
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub(super) struct OneTask {
+pub(super) struct TaskPath {
     #[param(value_type = TaskId)]
     pub(super) id: String,
 }
 
-impl OneQueue {
+impl QueuePath {
     pub(super) fn name(&self) -> Result<QueueName, HttpError> {
         queue_name(&self.queue).map_err(HttpError::invalid)
     }
 }
 
-impl OneTask {
+impl TaskPath {
     pub(super) fn id(&self) -> Result<TaskId, HttpError> {
         self.id.parse().map_err(|error: ParseTaskIdError| HttpError::invalid(error.to_string()))
     }
 }
 
 /// Parses a parameter that may be missing.
-pub(super) fn parsed<T>(
+pub(super) fn parse_param<T>(
     name: &str,
     text: Option<&String>,
     parse: impl FnOnce(&str) -> Result<T, String>,

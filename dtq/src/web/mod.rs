@@ -34,7 +34,7 @@ use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::types::{Record, TaskId, Timestamp};
 use crate::worker::lifecycle::Observed;
-use access::Gate;
+use access::Authenticator;
 pub use access::{Access, Role};
 use dashboard::Dashboard;
 use errors::HttpError;
@@ -85,8 +85,8 @@ pub fn router<S>(client: Client, access: impl Fn(&Parts) -> Option<Access> + Sen
 /// ```
 pub struct Site {
     client: Client,
-    gate: Gate,
-    ready: Ready,
+    authenticator: Authenticator,
+    ready: ReadinessSource,
     /// The names that metrics have shown.
     labels: std::sync::Mutex<Labels>,
     wait_permits: WaitPermits,
@@ -95,14 +95,14 @@ pub struct Site {
     /// The tasks that are linked into this program.
     linked: Option<Registry>,
     /// Held by a request that reads much, so that visitors cannot keep the store busy.
-    reads_much: Mutex<()>,
+    scan_lock: Mutex<()>,
     overviews: Cache<(), Result<Arc<Overview>, StoreError>>,
     snapshots: Cache<(), Result<Arc<Snapshot>, StoreError>>,
     dashboard: Dashboard,
 }
 
 /// What `/readyz` reports.
-pub(crate) enum Ready {
+pub(crate) enum ReadinessSource {
     /// Whether the store answers.
     Store,
     /// Whether the worker of this process is ready. It can be observed after its start.
@@ -113,19 +113,19 @@ impl Site {
     /// Creates the dashboard and the HTTP API of a client's store. `access` decides what a visitor may do. A request for
     /// which it returns `None` gets the status 401.
     pub fn new(client: Client, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Self {
-        Self::with(client, Gate::Application(Box::new(access)), Ready::Store)
+        Self::with(client, Authenticator::Application(Box::new(access)), ReadinessSource::Store)
     }
 
-    pub(crate) fn with(client: Client, gate: Gate, ready: Ready) -> Self {
+    pub(crate) fn with(client: Client, authenticator: Authenticator, ready: ReadinessSource) -> Self {
         Self {
             client,
-            gate,
+            authenticator,
             ready,
             labels: Default::default(),
             wait_permits: WaitPermits::default(),
             shutdown: std::future::pending().boxed().shared(),
             linked: Registry::with_linked([]).ok(),
-            reads_much: Mutex::default(),
+            scan_lock: Mutex::default(),
             overviews: Cache::default(),
             snapshots: Cache::default(),
             dashboard: Dashboard::default(),
@@ -155,19 +155,19 @@ impl Site {
             .route("/metrics/fleet", get(metrics::fleet::get));
         Router::new()
             .nest("/api/v1", api::routes())
-            .merge(metrics.route_layer(from_fn_with_state(Role::READERS, access::only)))
-            .route_layer(from_fn_with_state(site.clone(), access::check))
+            .merge(metrics.route_layer(from_fn_with_state(Role::READERS, access::require_role)))
+            .route_layer(from_fn_with_state(site.clone(), access::authenticate))
             .merge(dashboard::routes())
             .route("/livez", get(probes::live))
             .route("/readyz", get(probes::ready))
             .method_not_allowed_fallback(async || HttpError::not_allowed())
-            .layer(from_fn(within_time))
-            .layer(from_fn(cross_site::refuse_writes))
+            .layer(from_fn(enforce_timeout))
+            .layer(from_fn(cross_site::reject_cross_site_writes))
             .with_state(site)
     }
 
     /// Returns a client with the name of the visitor in the audit log.
-    fn acting(&self, access: &Access) -> Client {
+    fn client_for(&self, access: &Access) -> Client {
         self.client.acting_as(if access.name().is_empty() { "http" } else { access.name() })
     }
 
@@ -188,7 +188,7 @@ impl Site {
 
     /// Returns the tasks of this program. A worker also has those that its set-up function registered.
     fn registry(&self) -> Option<&Registry> {
-        let worker = if let Ready::Worker(worker) = &self.ready { worker.get() } else { None };
+        let worker = if let ReadinessSource::Worker(worker) = &self.ready { worker.get() } else { None };
         worker.map(|worker| &worker.registry).or(self.linked.as_ref())
     }
 
@@ -202,7 +202,7 @@ impl Site {
     }
 }
 
-async fn within_time(request: Request, next: Next) -> Result<Response, HttpError> {
+async fn enforce_timeout(request: Request, next: Next) -> Result<Response, HttpError> {
     tokio::time::timeout(TIMEOUT, next.run(request))
         .await
         .map_err(|_| HttpError::unavailable("it took longer than 60 s"))

@@ -5,26 +5,26 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use super::Ready;
-use super::extract::Shared;
+use super::ReadinessSource;
+use super::extract::SiteState;
 
 /// How long the store may take for a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The probe `/livez`.
-pub(super) async fn live(State(site): Shared) -> (StatusCode, String) {
-    let worker = if let Ready::Worker(worker) = &site.ready { worker.get() } else { None };
+pub(super) async fn live(State(site): SiteState) -> (StatusCode, String) {
+    let worker = if let ReadinessSource::Worker(worker) = &site.ready { worker.get() } else { None };
     match worker.and_then(|worker| worker.liveness.stalled()) {
         None => (StatusCode::OK, "ok\n".into()),
-        Some(doing) => (StatusCode::SERVICE_UNAVAILABLE, format!("stalled: {doing}\n")),
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("stalled: {reason}\n")),
     }
 }
 
 /// The probe `/readyz`.
-pub(super) async fn ready(State(site): Shared) -> (StatusCode, &'static str) {
+pub(super) async fn ready(State(site): SiteState) -> (StatusCode, &'static str) {
     let is_ready = match &site.ready {
-        Ready::Worker(worker) => worker.get().is_some_and(|worker| worker.readiness.is_ready()),
-        Ready::Store => {
+        ReadinessSource::Worker(worker) => worker.get().is_some_and(|worker| worker.readiness.is_ready()),
+        ReadinessSource::Store => {
             let answer = tokio::time::timeout(PROBE_TIMEOUT, site.client.store().now()).await;
             answer.is_ok_and(|answer| answer.is_ok())
         }

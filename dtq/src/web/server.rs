@@ -17,25 +17,25 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::access::Gate;
+use super::access::Authenticator;
 use super::errors::HttpError;
-use super::{Ready, Site, TIMEOUT};
+use super::{ReadinessSource, Site, TIMEOUT};
 use crate::client::Client;
 
 /// The maximum number of connections. Others wait.
-const CONNECTIONS: usize = 512;
+const MAX_CONNECTIONS: usize = 512;
 
 /// How long a client may take to send the headers of a request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After this time, a connection ends with its current request.
-const LIFETIME: Duration = Duration::from_secs(300);
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(300);
 
 /// How long a stop waits for responses.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause after a connection could not be accepted, such as when the process has too many open files.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A running server. It stops when this value is dropped.
 pub(crate) struct Server {
@@ -48,9 +48,9 @@ impl Server {
     pub(crate) fn start(
         listener: StdListener,
         client: Client,
-        gate: Gate,
+        authenticator: Authenticator,
         label: String,
-        ready: Ready,
+        ready: ReadinessSource,
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -59,7 +59,7 @@ impl Server {
         let serve = async move {
             let listener = TcpListener::from_std(listener)?;
             let store = client.store().dedicated().await.map_err(io::Error::other)?;
-            let router = Site::with(Client::with_store(store), gate, ready)
+            let router = Site::with(Client::with_store(store), authenticator, ready)
                 .label(label)
                 .shutdown(stop.clone().cancelled_owned())
                 .router();
@@ -88,7 +88,8 @@ impl Drop for Server {
 
 /// Accepts connections until the server stops.
 async fn run(listener: &TcpListener, router: Router, stopping: &CancellationToken) {
-    let (connections, open) = (Arc::new(Semaphore::new(CONNECTIONS)), TaskTracker::new());
+    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let open = TaskTracker::new();
     let accepted = async {
         loop {
             let Ok(permit) = connections.clone().acquire_owned().await else { return };
@@ -96,11 +97,12 @@ async fn run(listener: &TcpListener, router: Router, stopping: &CancellationToke
                 Ok((stream, _)) => stream,
                 Err(error) => {
                     tracing::warn!(%error, "an HTTP connection could not be accepted");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 }
             };
-            let (router, stopping) = (router.clone(), stopping.clone());
+            let router = router.clone();
+            let stopping = stopping.clone();
             open.spawn(async move {
                 serve(stream, router, &stopping).await;
                 drop(permit);
@@ -121,7 +123,7 @@ async fn serve(stream: TcpStream, router: Router, stopping: &CancellationToken) 
     tokio::select! {
         _ = &mut connection => return,
         () = stopping.cancelled() => {}
-        () = tokio::time::sleep(LIFETIME) => {}
+        () = tokio::time::sleep(MAX_CONNECTION_AGE) => {}
     }
     connection.as_mut().graceful_shutdown();
     // A client that reads no response would keep the connection for ever.

@@ -9,12 +9,12 @@ use tokio::sync::OnceCell;
 
 use super::Site;
 use crate::admin::diagnostics::{self, Finding};
-use crate::admin::overview::{Effort, Overview};
+use crate::admin::overview::{CheckDepth, Overview};
 use crate::internal::lock;
 use crate::store::StoreError;
 
 /// How long a value is used.
-const FRESH: Duration = Duration::from_secs(2);
+const CACHE_TTL: Duration = Duration::from_secs(2);
 
 /// The state of the store, and its problems.
 pub(super) struct Snapshot {
@@ -26,7 +26,7 @@ pub(super) struct Snapshot {
 impl Site {
     /// Returns a state that is at most two seconds old.
     pub(super) async fn overview(&self) -> Result<Arc<Overview>, StoreError> {
-        let read = async { Overview::read(&self.client, Effort::Light).await.map(Arc::new) };
+        let read = async { Overview::read(&self.client, CheckDepth::Light).await.map(Arc::new) };
         self.overviews.get((), Box::pin(read)).await
     }
 
@@ -58,7 +58,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         let entry = {
             let mut entries = lock(&self.0);
             entries.retain(|_, entry| match entry.get() {
-                Some((read_at, _)) => read_at.elapsed() < FRESH,
+                Some((read_at, _)) => read_at.elapsed() < CACHE_TTL,
                 None => Arc::strong_count(entry) > 1,
             });
             entries.entry(key).or_default().clone()

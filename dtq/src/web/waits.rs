@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::errors::HttpError;
-use super::extract::parsed;
+use super::extract::parse_param;
 use super::{Access, Role};
 use crate::internal::lock;
 use crate::internal::times::duration;
@@ -20,7 +20,7 @@ const PERMITS_PER_VISITOR: usize = 32;
 
 /// Parses the `wait` parameter.
 pub(super) fn parse_wait(text: Option<&String>) -> Result<Duration, HttpError> {
-    Ok(parsed("wait", text, duration)?.unwrap_or_default().min(MAX_WAIT))
+    Ok(parse_param("wait", text, duration)?.unwrap_or_default().min(MAX_WAIT))
 }
 
 /// The role and the name of a visitor.

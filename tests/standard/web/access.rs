@@ -175,6 +175,19 @@ async fn a_reader_learns_nothing_about_keys(w: &World) {
     }
 }
 
+async fn a_reader_does_not_see_the_filter_of_a_bulk_action(w: &World) {
+    let api = Api::new(w).await;
+    let single = w.enqueue(task("x")).await;
+    w.enqueue_many(2, || task("x").payload(r#"{"card":"secret"}"#)).await;
+    api.expect(200, "POST /tasks/cancel", json!({ "filter": { "queue": "default", "search": "secret" } })).await;
+    api.expect(200, &format!("POST /tasks/{single}/cancel"), json!({})).await;
+    assert!(api.get("/audit").await.to_string().contains("secret"));
+
+    let audit = api.send_as("read", "GET /audit", &Value::Null).await.body;
+    assert_eq!([&audit["items"][0]["target"], &audit["items"][1]["target"]], [&json!(single), &json!("tasks")]);
+    assert!(!http::get(&api.address, "/dtq/activity", &["role: read"]).await.text.contains("secret"));
+}
+
 async fn no_visitor_takes_all_permits_for_waiting(w: &World) {
     let api = Api::new(w).await;
     let id = api.submit(SHOP, &json!({ "task": "x" })).await;
@@ -207,5 +220,6 @@ on_both_stores!(
     keys_do_not_reach_the_tasks_of_other_callers,
     a_submitter_is_restricted_to_task_names,
     a_reader_learns_nothing_about_keys,
+    a_reader_does_not_see_the_filter_of_a_bulk_action,
     no_visitor_takes_all_permits_for_waiting,
 );

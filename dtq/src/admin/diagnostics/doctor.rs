@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::admin::diagnostics::{self, Finding, Kind};
-use crate::admin::overview::{Effort, Overview};
+use crate::admin::overview::{CheckDepth, Overview};
 use crate::client::Client;
 use crate::internal::clock::Clock;
 use crate::internal::times::span;
@@ -13,7 +13,7 @@ use crate::store::{StoreError, StoreInfo};
 use crate::types::{Timestamp, WorkerInfo};
 
 /// Clock differences above this limit are reported.
-const SKEW: Duration = Duration::from_secs(2);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
 /// `ok` and `note` need no action. A `problem` has a remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
@@ -84,7 +84,7 @@ async fn check_all(
     program: &str,
 ) -> Result<Vec<CheckResult>, StoreError> {
     let began = Instant::now();
-    let overview = Overview::read(client, Effort::Full).await?;
+    let overview = Overview::read(client, CheckDepth::Full).await?;
     let Overview { store, address, latency, workers, queues, .. } = &overview;
     let mut results = vec![
         CheckResult::ok("store", format!("{address} answers within {:.1} ms", latency.as_secs_f64() * 1000.0)),
@@ -105,12 +105,16 @@ async fn check_all(
     results.extend(workers.iter().filter_map(hanging));
     results.extend(findings.iter().map(|finding| problem(finding, program)));
     results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
-        let (count, queue) = (queue.stats.dead_letters, &queue.name);
+        let count = queue.stats.dead_letters;
+        let queue = &queue.name;
         let message = format!("{count} in queue {queue:?}: `{program} dlq group --queue {queue}` shows their errors");
         CheckResult::note("dead letters", message)
     }));
-    let fine = queues.iter().filter(|queue| findings.iter().all(|it| it.queue.as_ref() != Some(&queue.name))).count();
-    results.extend((fine > 0).then(|| CheckResult::ok("queues", format!("{fine} with nothing wrong"))));
+    let healthy = queues
+        .iter()
+        .filter(|queue| findings.iter().all(|finding| finding.queue.as_ref() != Some(&queue.name)))
+        .count();
+    results.extend((healthy > 0).then(|| CheckResult::ok("queues", format!("{healthy} with nothing wrong"))));
     results.extend(registry.and_then(|registry| undeployed(registry, workers)));
     Ok(results)
 }
@@ -128,18 +132,26 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
     };
     let mut message = format!("{} {}", finding.headline, finding.detail);
     if let Some(incident) = &finding.incident {
-        let (start, cause, change) = (incident.start, incident.cause.as_ref(), incident.change.as_ref());
-        message.extend(cause.map(|it| format!(" Cause: {:?} ({}), such as {}.", it.error, it.tasks, it.latest)));
-        message.extend(change.map(|it| format!(" It began {} {} {}.", it.distance(start), it.subject, it.rest)));
+        let start = incident.start;
+        let cause = incident.cause.as_ref();
+        let change = incident.change.as_ref();
+        message.extend(
+            cause.map(|cause| format!(" Cause: {:?} ({}), such as {}.", cause.error, cause.tasks, cause.latest)),
+        );
+        message
+            .extend(change.map(|change| {
+                format!(" It began {} {} {}.", change.distance(start), change.subject, change.predicate)
+            }));
     }
     CheckResult::problem(check, message, finding.remedy(program))
 }
 
 /// Compares the clocks of the store and of this machine. Only log lines use the clock of this machine.
-fn clock(there: Timestamp, here: Timestamp, took: Duration) -> CheckResult {
-    let (ahead, behind) = (there.since(here), here.since(there).saturating_sub(took));
+fn clock(store_time: Timestamp, local_time: Timestamp, elapsed: Duration) -> CheckResult {
+    let ahead = store_time.since(local_time);
+    let behind = local_time.since(store_time).saturating_sub(elapsed);
     match ahead.max(behind) {
-        skew if skew <= SKEW => CheckResult::ok("clock", "the store's clock and this machine's agree"),
+        skew if skew <= MAX_CLOCK_SKEW => CheckResult::ok("clock", "the store's clock and this machine's agree"),
         skew => CheckResult::note(
             "clock",
             format!(
@@ -182,12 +194,12 @@ mod tests {
     #[test]
     fn clocks_that_differ_are_a_note_and_no_more() {
         let at = Timestamp::from_millis;
-        let took = Duration::from_secs(3);
-        assert_eq!(clock(at(10_000), at(9_000), took).level, Level::Ok);
-        assert_eq!(clock(at(10_000), at(14_000), took).level, Level::Ok, "the answer took its time");
-        let ahead = clock(at(100_000), at(10_000), took);
+        let elapsed = Duration::from_secs(3);
+        assert_eq!(clock(at(10_000), at(9_000), elapsed).level, Level::Ok);
+        assert_eq!(clock(at(10_000), at(14_000), elapsed).level, Level::Ok, "the answer took its time");
+        let ahead = clock(at(100_000), at(10_000), elapsed);
         assert_eq!((ahead.level, ahead.message.contains("1m 30s ahead of")), (Level::Note, true), "{ahead:?}");
-        let behind = clock(at(10_000), at(103_000), took);
+        let behind = clock(at(10_000), at(103_000), elapsed);
         assert!(behind.message.contains("1m 30s behind"), "{behind:?}");
     }
 }

@@ -14,28 +14,28 @@ use crate::types::{
     AttemptCounts, ErrorKind, Failure, SeriesPoint, SeriesSpan, Status, TaskId, TaskSummary, Timestamp,
 };
 
-/// A queue fails if, within `WINDOW`, `FAILURES` attempts and `SHARE` percent of all attempts fail.
+/// A queue fails if, within `WINDOW`, `MIN_FAILURES` attempts and `MIN_FAILURE_PERCENT` percent of all attempts fail.
 const WINDOW: Duration = Duration::from_secs(5 * 60);
-pub(super) const FAILURES: u64 = 5;
-pub(super) const SHARE: u64 = 20;
+pub(super) const MIN_FAILURES: u64 = 5;
+pub(super) const MIN_FAILURE_PERCENT: u64 = 20;
 
 /// So many successes end an incident early, after a whole minute with few failures.
-const RECOVERY: u64 = 10;
+const MIN_RECOVERY_SUCCESSES: u64 = 10;
 
 /// A time without failures that does not end an incident.
-const GAP: Duration = Duration::from_secs(3 * 60);
+const MAX_GAP: Duration = Duration::from_secs(3 * 60);
 
 /// How long before the start a change counts as a possible cause.
-const SUSPECT: Duration = Duration::from_secs(15 * 60);
+const CHANGE_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 /// How much later than its end an attempt may be counted.
-const COUNTED_WITHIN: Duration = Duration::from_secs(15);
+const MAX_COUNT_DELAY: Duration = Duration::from_secs(15);
 
 /// The number of dead letters, and of manual actions, that are read.
-const EXAMINED: usize = 200;
+const MAX_SCAN: usize = 200;
 
 /// The number of retries that are read. They are fewer, because Redis reads them with their payloads.
-const RETRIES: usize = 25;
+const MAX_RETRIES_SCANNED: usize = 25;
 
 /// A time in which many attempts of a queue failed.
 #[derive(Debug, Clone)]
@@ -74,7 +74,7 @@ pub(crate) struct Change {
     /// Such as `version 1.8.0`.
     pub(crate) subject: String,
     /// Such as `started on 6 workers`.
-    pub(crate) rest: String,
+    pub(crate) predicate: String,
     pub(crate) is_version: bool,
 }
 
@@ -99,21 +99,22 @@ pub(super) async fn find(
 ) -> Result<Option<Incident>, StoreError> {
     let queue = client.queue(&state.name);
     let Some(period) = latest_period(&queue, state).await? else { return Ok(None) };
-    let Period { start, end, lasts, counts, .. } = extend_start(&queue, period).await?;
-    let from = start.minus(COUNTED_WITHIN);
-    let mut letters = queue.dead_letters().newest_first().list(EXAMINED).await?;
+    let Period { start, end, is_ongoing, counts, .. } = extend_start(&queue, period).await?;
+    let from = start.minus(MAX_COUNT_DELAY);
+    let mut letters = queue.dead_letters().newest_first().list(MAX_SCAN).await?;
     letters.retain(|letter| letter.finished_at >= Some(from));
     let dead_letters = match letters.len() {
-        EXAMINED => many_dead_letters(&queue, state, from, &counts).await?,
+        MAX_SCAN => many_dead_letters(&queue, state, from, &counts).await?,
         all => all as u64,
     };
-    letters.retain(|letter| lasts || letter.finished_at <= Some(end.plus(WINDOW)));
-    if !lasts && letters.is_empty() {
+    letters.retain(|letter| is_ongoing || letter.finished_at <= Some(end.plus(WINDOW)));
+    if !is_ongoing && letters.is_empty() {
         return Ok(None);
     }
-    let cause = cause(&failed_tasks(&queue, letters, lasts).await?);
+    let cause = cause(&failed_tasks(&queue, letters, is_ongoing).await?);
     let change = last_change(&queue, overview, start).await?;
-    let (end, age) = (Some(end).filter(|_| !lasts), overview.now().since(from));
+    let end = Some(end).filter(|_| !is_ongoing);
+    let age = overview.now().since(from);
     Ok(Some(Incident { start, end, failures: counts.failures(), dead_letters, age, cause, change }))
 }
 
@@ -124,18 +125,22 @@ async fn many_dead_letters(
     from: Timestamp,
     counts: &AttemptCounts,
 ) -> Result<u64, StoreError> {
-    let oldest = queue.dead_letters().list(EXAMINED).await?;
+    let oldest = queue.dead_letters().list(MAX_SCAN).await?;
     let older = oldest.iter().filter(|letter| letter.finished_at < Some(from)).count();
     let others = state.stats.dead_letters.saturating_sub(older as u64);
-    Ok(if older < EXAMINED { others } else { others.min(counts.failed) })
+    Ok(if older < MAX_SCAN { others } else { others.min(counts.failed) })
 }
 
 /// Returns the tasks that show the cause: dead letters, and while there are few of them, retries.
-async fn failed_tasks(queue: &Queue, mut tasks: Vec<TaskSummary>, lasts: bool) -> Result<Vec<FailedTask>, StoreError> {
-    if lasts && tasks.len() < RETRIES {
+async fn failed_tasks(
+    queue: &Queue,
+    mut tasks: Vec<TaskSummary>,
+    is_ongoing: bool,
+) -> Result<Vec<FailedTask>, StoreError> {
+    if is_ongoing && tasks.len() < MAX_RETRIES_SCANNED {
         // Retries that are due wait at the end of the queue.
         let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
-        tasks.extend(retries.list(RETRIES).await?);
+        tasks.extend(retries.list(MAX_RETRIES_SCANNED).await?);
     }
     Ok(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.failure?))).collect())
 }
@@ -146,7 +151,7 @@ struct Period {
     start: Timestamp,
     end: Timestamp,
     /// True if it reaches the last five minutes, and the queue has not recovered since.
-    lasts: bool,
+    is_ongoing: bool,
     /// True if it reaches the beginning of the series.
     may_start_earlier: bool,
     counts: AttemptCounts,
@@ -157,13 +162,13 @@ impl Period {
         let (first, last) = latest_run(points, span.step())?.into_inner();
         let later = &points[last + 1..];
         let has_recovered =
-            later.len() > 1 && later.iter().map(|point| point.counts.succeeded).sum::<u64>() >= RECOVERY;
+            later.len() > 1 && later.iter().map(|point| point.counts.succeeded).sum::<u64>() >= MIN_RECOVERY_SUCCESSES;
         Some(Self {
             span,
             start: points[first].at,
             end: points[last].at.plus(span.step()),
-            lasts: span == SeriesSpan::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_recovered,
-            may_start_earlier: first <= steps(GAP, span.step()),
+            is_ongoing: span == SeriesSpan::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_recovered,
+            may_start_earlier: first <= steps(MAX_GAP, span.step()),
             counts: points[first..=last].iter().map(|point| &point.counts).sum(),
         })
     }
@@ -183,8 +188,10 @@ async fn extend_start(queue: &Queue, mut period: Period) -> Result<Period, Store
         if span > period.span && period.may_start_earlier {
             // Sums over longer steps can hide a short period, and show another one.
             let longer = Period::latest(&queue.series(span).await?, span);
-            let Some(longer) = longer.filter(|it| (it.start..=it.end).contains(&period.start)) else { break };
-            period = Period { end: period.end, lasts: period.lasts, ..longer };
+            let Some(longer) = longer.filter(|longer| (longer.start..=longer.end).contains(&period.start)) else {
+                break;
+            };
+            period = Period { end: period.end, is_ongoing: period.is_ongoing, ..longer };
         }
     }
     Ok(period)
@@ -198,13 +205,15 @@ fn steps(time: Duration, step: Duration) -> usize {
 fn latest_run(points: &[SeriesPoint], step: Duration) -> Option<RangeInclusive<usize>> {
     let have_failures = |points: &[SeriesPoint], at_least: u64| {
         let failures = points.iter().map(|point| point.counts.failures()).sum();
-        failures >= at_least && percent(failures, points.iter().map(|point| point.counts.attempts()).sum()) >= SHARE
+        failures >= at_least
+            && percent(failures, points.iter().map(|point| point.counts.attempts()).sum()) >= MIN_FAILURE_PERCENT
     };
     let is_failing = |at: &usize| have_failures(&points[*at..=*at], 1);
     let width = steps(WINDOW, step).max(1);
-    let window = points.windows(width).rposition(|window| have_failures(window, FAILURES))?;
-    let (mut first, last) = ((window..window + width).find(is_failing)?, (window..window + width).rfind(is_failing)?);
-    while let Some(earlier) = (first.saturating_sub(steps(GAP, step) + 1)..first).find(is_failing) {
+    let window = points.windows(width).rposition(|window| have_failures(window, MIN_FAILURES))?;
+    let mut first = (window..window + width).find(is_failing)?;
+    let last = (window..window + width).rfind(is_failing)?;
+    while let Some(earlier) = (first.saturating_sub(steps(MAX_GAP, step) + 1)..first).find(is_failing) {
         first = earlier;
     }
     Some(first..=last)
@@ -218,7 +227,7 @@ fn cause(failed: &[FailedTask]) -> Option<Cause> {
     let latest = alike.peek()?.0.clone();
     let names = by_frequency(alike.map(|(_, name, _)| name));
     let mut tasks = names.iter().take(3).map(|(name, tasks)| format!("{tasks} {name}")).collect::<Vec<_>>().join(", ");
-    if failed.len() >= RETRIES {
+    if failed.len() >= MAX_RETRIES_SCANNED {
         tasks = format!("in the latest {}: {tasks}", failed.len());
     }
     let kinds = by_frequency(failed.iter().filter_map(|(.., failure)| plural(failure.kind)));
@@ -249,16 +258,16 @@ fn plural(kind: ErrorKind) -> Option<&'static str> {
 }
 
 async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Result<Option<Change>, StoreError> {
-    let actions = queue.audit(None, EXAMINED).await?.into_iter().map(|entry| Change {
+    let actions = queue.audit(None, MAX_SCAN).await?.into_iter().map(|entry| Change {
         at: entry.at,
         subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
-        rest: format!("by {}", entry.by.actor),
+        predicate: format!("by {}", entry.by.actor),
         is_version: false,
     });
     let versions = overview.versions.iter().map(|version| Change {
         at: version.since,
         subject: format!("version {}", version.name),
-        rest: match overview.workers.iter().filter(|worker| worker.version == version.name).count() {
+        predicate: match overview.workers.iter().filter(|worker| worker.version == version.name).count() {
             0 => "started, which no longer runs".into(),
             workers => format!("started on {}", count(workers as u64, "worker")),
         },
@@ -267,8 +276,9 @@ async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Re
     // The start is rounded down to a step of its span. A version within that step may be the cause, while a manual action
     // there is more likely a response.
     let step = span_since(start, overview.now()).step();
-    let before = actions.filter(|it| it.at < start).chain(versions.filter(|it| it.at < start.plus(step)));
-    Ok(before.filter(|change| start.since(change.at) <= SUSPECT).max_by_key(|change| change.at))
+    let before =
+        actions.filter(|change| change.at < start).chain(versions.filter(|change| change.at < start.plus(step)));
+    Ok(before.filter(|change| start.since(change.at) <= CHANGE_WINDOW).max_by_key(|change| change.at))
 }
 
 /// Returns the shortest span that contains an instant.

@@ -51,7 +51,7 @@ pub(crate) async fn find(
 }
 
 /// Returns why the program cannot run a task; `None` when it can.
-async fn undecodable_message(
+async fn incompatibility(
     client: &Client,
     registry: &Registry,
     task: &TaskSummary,

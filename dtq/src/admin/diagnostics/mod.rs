@@ -5,10 +5,10 @@ pub(crate) mod doctor;
 pub(crate) mod incident;
 #[cfg(feature = "cli")]
 pub(crate) mod incompatible_tasks;
-mod of_queues;
-mod of_store;
-mod of_workers;
+mod queues;
+mod store;
 pub(crate) mod unknown_tasks;
+mod workers;
 
 use crate::admin::overview::{Overview, read_each};
 use crate::client::Client;
@@ -140,17 +140,17 @@ impl Finding {
 
 /// Returns all problems, the most urgent first. Returns an error if the store does not reply.
 pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Finding>, StoreError> {
-    let mut found = of_store::find(client, overview).await?;
+    let mut found = store::find(client, overview).await?;
     found.extend(overview.unreadable.iter().map(|(queue, error)| unreadable(queue, error)));
-    let of_queues = read_each(&overview.queues, |queue| of_queues::find(client, overview, queue)).await;
-    for (queue, findings) in overview.queues.iter().zip(of_queues) {
+    let by_queue = read_each(&overview.queues, |queue| queues::find(client, overview, queue)).await;
+    for (queue, findings) in overview.queues.iter().zip(by_queue) {
         match findings {
             Ok(findings) => found.extend(findings),
             Err(error) if error.is_transient() => return Err(error),
             Err(error) => found.push(unreadable(&queue.name, &error)),
         }
     }
-    found.extend(of_workers::find(overview));
+    found.extend(workers::find(overview));
     if rejects_all_writes(&found) {
         found.retain(|finding| !finding.kind.blames_workers());
     }

@@ -46,13 +46,13 @@ pub(crate) async fn find(
     queue: &QueueName,
     stats: &QueueStats,
     workers: &[WorkerInfo],
-    most: usize,
+    limit: usize,
 ) -> Result<Vec<UnknownTasks>, StoreError> {
     // Skips the listing when no worker reads the queue, or when one does not report its task names.
     if stats.unfinished() == stats.running || !is_unknown(workers, queue, "") {
         return Ok(Vec::new());
     }
-    let backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(most).await?;
+    let backlog = client.queue(queue).tasks().status(Status::Queued).backlog().list(limit).await?;
     Ok(by_name(backlog.into_iter().filter(|task| is_unknown(workers, queue, &task.task))))
 }
 

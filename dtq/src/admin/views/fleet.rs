@@ -200,6 +200,17 @@ impl AuditEntryView {
             reason: entry.by.reason.clone(),
         }
     }
+
+    /// Returns the view without the filter of a bulk action, which can quote payloads.
+    #[cfg(feature = "web")]
+    pub(crate) fn redacted(entry: &AuditEntry) -> Self {
+        use crate::types::AuditAction::{Cancel, Discard, Other, PurgeDeadLetters, Requeue, RunNow};
+
+        let may_have_filter = matches!(entry.action, Cancel | Requeue | RunNow | Discard | PurgeDeadLetters | Other);
+        let is_task_id = entry.target.parse().is_ok_and(|id: TaskId| *id.queue() == entry.queue);
+        let target = if may_have_filter && !is_task_id { "tasks".to_owned() } else { entry.target.clone() };
+        Self { target, ..Self::new(entry) }
+    }
 }
 
 /// Stored tasks that a program cannot run, for the same reason.

@@ -6,8 +6,8 @@ use serde::Serialize;
 use crate::admin::bulk::{Action, BulkAction, Preview};
 use crate::admin::views::{self, ActionView, BulkReportView};
 use crate::admin::{ActionOutcome, BulkError, BulkReport, RequeueError, TaskFilter};
-use crate::cli::confirm::Consent;
-use crate::cli::failure::{Done, Failure, exit};
+use crate::cli::confirm::Confirmation;
+use crate::cli::error::{CliError, CliResult, exit};
 use crate::cli::filter::FilterArgs;
 use crate::cli::output::note;
 use crate::cli::progress::with_progress;
@@ -49,7 +49,7 @@ struct ActionOptions {
     dry_run: bool,
 
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 
     /// Print one JSON object per line
     #[arg(long)]
@@ -61,17 +61,17 @@ struct ActionOptions {
 }
 
 impl Selection {
-    pub(super) async fn run(&self, session: &mut Session, action: Action) -> Done {
+    pub(super) async fn run(&self, session: &mut Session, action: Action) -> CliResult {
         self.run_with(session, action, self.filter.0.clone()).await
     }
 
     /// Applies the action, and lets the filter select only dead letters.
-    pub(super) async fn run_on_dead_letters(&self, session: &mut Session, action: Action) -> Done {
-        let filter = self.filter.0.clone().for_dead_letters().map_err(Failure::usage)?;
+    pub(super) async fn run_on_dead_letters(&self, session: &mut Session, action: Action) -> CliResult {
+        let filter = self.filter.0.clone().for_dead_letters().map_err(CliError::usage)?;
         self.run_with(session, action, filter).await
     }
 
-    async fn run_with(&self, session: &mut Session, action: Action, filter: TaskFilter) -> Done {
+    async fn run_with(&self, session: &mut Session, action: Action, filter: TaskFilter) -> CliResult {
         let ids = self.ids(session).await?;
         let options = &self.options;
         if ids.is_empty() {
@@ -82,14 +82,14 @@ impl Selection {
         }
 
         if !matches!(action, Action::Requeue | Action::RunNow) {
-            options.consent.ask(&describe_ids(session, action, &ids).await?)?;
+            options.confirmation.ask(&describe_ids(session, action, &ids).await?)?;
         }
-        let outcomes = session.acting().act_on_ids(&ids, &action.by_id(), &options.reason).await?;
+        let outcomes = session.client_with_actor().act_on_ids(&ids, &action.by_id(), &options.reason).await?;
         options.print_outcomes(session, action, &ids, &outcomes)
     }
 
     /// Returns the selected ids, or none if the tasks are selected by a filter.
-    async fn ids(&self, session: &Session) -> Done<Vec<TaskId>> {
+    async fn ids(&self, session: &Session) -> CliResult<Vec<TaskId>> {
         let filter = &self.filter.0;
         match &self.key {
             Some(key) => Ok(vec![session.id_by_key(key, &filter.queue, filter.task.as_deref()).await?]),
@@ -100,9 +100,9 @@ impl Selection {
 
 impl ActionOptions {
     /// Shows what a bulk action would change, asks for confirmation, and applies it to those tasks.
-    async fn apply_to_matching(&self, session: &mut Session, action: Action, filter: TaskFilter) -> Done {
+    async fn apply_to_matching(&self, session: &mut Session, action: Action, filter: TaskFilter) -> CliResult {
         session.check_queues_exist(&filter.queue).await?;
-        let bulk = BulkAction::begin(session.acting().tasks_matching(filter), action, None).await?;
+        let bulk = BulkAction::begin(session.client_with_actor().tasks_matching(filter), action, None).await?;
         let preview = with_progress(bulk.tasks(), bulk.preview()).await?;
         if self.dry_run {
             return self.print_dry_run(session, action, preview.counts.values().sum());
@@ -112,12 +112,12 @@ impl ActionOptions {
             return if self.json { self.print_report(session, action, BulkReport::default()) } else { Ok(()) };
         }
 
-        self.consent.ask(&describe_preview(action, bulk.tasks().filter(), &preview))?;
+        self.confirmation.ask(&describe_preview(action, bulk.tasks().filter(), &preview))?;
         let report = with_progress(bulk.tasks(), bulk.run(&self.reason)).await?;
         self.print_report(session, action, report)
     }
 
-    fn print_dry_run(&self, session: &mut Session, action: Action, selected: u64) -> Done {
+    fn print_dry_run(&self, session: &mut Session, action: Action, selected: u64) -> CliResult {
         #[derive(Serialize)]
         struct DryRun {
             selected: u64,
@@ -130,7 +130,7 @@ impl ActionOptions {
     }
 
     /// Prints the result of a bulk action. The exit code is 1 if a task could not be requeued.
-    fn print_report(&self, session: &mut Session, action: Action, report: BulkReport) -> Done {
+    fn print_report(&self, session: &mut Session, action: Action, report: BulkReport) -> CliResult {
         let has_conflicts = !report.key_conflicts.is_empty();
         if self.json {
             session.out.json(&BulkReportView::from(report))?;
@@ -142,7 +142,7 @@ impl ActionOptions {
                 session.out.line(&report.summary(action))?;
             }
         }
-        if has_conflicts { Err(Failure::silent(exit::FAILURE)) } else { Ok(()) }
+        if has_conflicts { Err(CliError::silent(exit::FAILURE)) } else { Ok(()) }
     }
 
     /// Prints the outcome for each task. The exit code is 1 if the action did not apply to one. Cancelling a finished task
@@ -153,7 +153,7 @@ impl ActionOptions {
         action: Action,
         ids: &[TaskId],
         outcomes: &[ActionOutcome],
-    ) -> Done {
+    ) -> CliResult {
         let mut all_succeeded = true;
         for (id, outcome) in ids.iter().zip(outcomes) {
             let view = ActionView::new(id, action, outcome);
@@ -170,12 +170,12 @@ impl ActionOptions {
                 session.out.line(&format!("{id}: {}", view.message))?;
             }
         }
-        if all_succeeded { Ok(()) } else { Err(Failure::silent(exit::FAILURE)) }
+        if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
     }
 }
 
 /// Describes tasks for a confirmation.
-async fn describe_ids(session: &Session, action: Action, ids: &[TaskId]) -> Done<String> {
+async fn describe_ids(session: &Session, action: Action, ids: &[TaskId]) -> CliResult<String> {
     let mut lines = vec![format!("{} will be {}:", count(ids.len() as u64, "task"), action.past_participle())];
     for id in ids {
         lines.push(match session.client.get(id).await? {
@@ -218,16 +218,16 @@ pub(in crate::cli) struct Requeue {
 }
 
 impl Requeue {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         if self.arguments.is_none() && !self.even_succeeded {
             return self.selection.run(session, Action::Requeue).await;
         }
         let ids = self.selection.ids(session).await?;
         if ids.is_empty() {
-            return Err(Failure::usage("--arguments and --even-succeeded apply to single tasks: give ids or --key"));
+            return Err(CliError::usage("--arguments and --even-succeeded apply to single tasks: give ids or --key"));
         }
 
-        let mut requeue = session.acting().requeue(ids.clone());
+        let mut requeue = session.client_with_actor().requeue(ids.clone());
         if let Some(arguments) = &self.arguments {
             check_arguments(session, &ids, arguments).await?;
             requeue = requeue.arguments(arguments.clone());
@@ -242,13 +242,13 @@ impl Requeue {
 }
 
 /// Checks new arguments against the task functions of the given tasks, if this program has them.
-async fn check_arguments(session: &Session, ids: &[TaskId], arguments: &str) -> Done {
+async fn check_arguments(session: &Session, ids: &[TaskId], arguments: &str) -> CliResult {
     for id in ids {
         let Some(record) = session.client.get(id).await? else { continue };
         match session.registry.as_ref().and_then(|registry| registry.get(&record.task)) {
             Some(task) => task
                 .check_payload(arguments.as_bytes())
-                .map_err(|error| Failure::usage(format!("task {:?}: {error}", record.task)))?,
+                .map_err(|error| CliError::usage(format!("task {:?}: {error}", record.task)))?,
             None => note(&format!(
                 "{id}: {} does not have the task {:?}: its arguments are not checked",
                 session.program, record.task
@@ -278,7 +278,7 @@ pub(in crate::cli) struct PurgeQueue {
 }
 
 impl PurgeQueue {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let filter = TaskFilter {
             queue: vec![self.queue.clone()],
             status: if self.stop_running { Status::UNFINISHED.to_vec() } else { Status::BACKLOG.to_vec() },
@@ -289,7 +289,7 @@ impl PurgeQueue {
     }
 }
 
-impl From<BulkError> for Failure {
+impl From<BulkError> for CliError {
     fn from(error: BulkError) -> Self {
         match error {
             BulkError::Store(error) => error.into(),
@@ -298,7 +298,7 @@ impl From<BulkError> for Failure {
     }
 }
 
-impl From<RequeueError> for Failure {
+impl From<RequeueError> for CliError {
     fn from(error: RequeueError) -> Self {
         match error {
             RequeueError::Store(error) => error.into(),

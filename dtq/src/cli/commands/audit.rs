@@ -3,8 +3,8 @@
 use clap::Args;
 
 use crate::admin::views;
-use crate::cli::failure::Done;
-use crate::cli::output::{Table, instant, number, prose, word};
+use crate::cli::error::CliResult;
+use crate::cli::output::{Table, instant, name_column, number_column, text_column};
 use crate::cli::session::Session;
 use crate::types::QueueName;
 
@@ -26,15 +26,22 @@ pub(in crate::cli) struct Audit {
 
 impl Audit {
     /// Lists the entries, newest first.
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         session.check_queues_exist(&self.queue).await?;
         let entries = session.client.list_audit_entries(&self.queue, self.limit, &mut session.unavailable).await?;
         if self.json {
             return entries.iter().try_for_each(|entry| session.out.json(&views::AuditEntryView::new(entry)));
         }
         let now = session.now().await?;
-        let headings =
-            [word("when"), word("queue"), word("action"), number("tasks"), word("by"), word("target"), prose("reason")];
+        let headings = [
+            name_column("when"),
+            name_column("queue"),
+            name_column("action"),
+            number_column("tasks"),
+            name_column("by"),
+            name_column("target"),
+            text_column("reason"),
+        ];
         let mut table = Table::new(&headings);
         for entry in &entries {
             table.row([

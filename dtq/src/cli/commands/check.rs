@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::admin::diagnostics::incompatible_tasks;
 use crate::admin::views::IncompatibleTasksView;
-use crate::cli::failure::{Done, Failure, exit};
-use crate::cli::output::{Table, note, number, prose, word};
+use crate::cli::error::{CliError, CliResult, exit};
+use crate::cli::output::{Table, name_column, note, number_column, text_column};
 use crate::cli::session::Session;
 use crate::client::Client;
 use crate::registry::Registry;
@@ -14,7 +14,12 @@ use crate::types::QueueName;
 
 /// Lists the tasks that `registry` cannot run. The exit code is 1 when there are some. Without `queues`, it checks the
 /// queues of the program's tasks.
-pub(in crate::cli) async fn run(session: &mut Session, registry: &Registry, queues: &[QueueName], json: bool) -> Done {
+pub(in crate::cli) async fn run(
+    session: &mut Session,
+    registry: &Registry,
+    queues: &[QueueName],
+    json: bool,
+) -> CliResult {
     let queues = match queues {
         [] => {
             let own = registry.queues();
@@ -34,7 +39,7 @@ pub(in crate::cli) async fn run(session: &mut Session, registry: &Registry, queu
         found.extend(incompatible_tasks::find(&session.client, registry, &queue).await?);
     }
     print(session, &found, json)?;
-    if found.is_empty() { Ok(()) } else { Err(Failure::silent(exit::FAILURE)) }
+    if found.is_empty() { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
 }
 
 /// Names the queues that hold unfinished tasks and are not checked. Another program may read them, or this one did
@@ -52,11 +57,17 @@ async fn note_unchecked(client: &Client, queues: &[QueueName]) -> Result<(), Sto
     Ok(())
 }
 
-fn print(session: &mut Session, found: &[IncompatibleTasksView], json: bool) -> Done {
+fn print(session: &mut Session, found: &[IncompatibleTasksView], json: bool) -> CliResult {
     if json {
         return found.iter().try_for_each(|tasks| session.out.json(tasks));
     }
-    let mut table = Table::new(&[word("queue"), word("task"), number("count"), word("example"), prose("reason")]);
+    let mut table = Table::new(&[
+        name_column("queue"),
+        name_column("task"),
+        number_column("count"),
+        name_column("example"),
+        text_column("reason"),
+    ]);
     for IncompatibleTasksView { queue, task, count, reason, example } in found {
         table.row([queue.into(), task.into(), count.into(), example.into(), reason.into()]);
     }

@@ -2,7 +2,7 @@
 
 use clap::{Args, CommandFactory};
 
-use crate::cli::failure::Done;
+use crate::cli::error::CliResult;
 use crate::cli::output::Output;
 
 /// Print shell completions. Load them, for example, with: source <(dtq completions bash)
@@ -14,7 +14,7 @@ pub(in crate::cli) struct Completions {
 
 impl Completions {
     /// Prints the completions for a program with this name.
-    pub(in crate::cli) fn run<A: CommandFactory>(&self, program: &'static str) -> Done {
+    pub(in crate::cli) fn run<A: CommandFactory>(&self, program: &'static str) -> CliResult {
         let mut text = Vec::new();
         clap_complete::generate(self.shell, &mut named::<A>(program), program, &mut text);
         Output::standard().write(&String::from_utf8_lossy(&text))

@@ -7,9 +7,9 @@ use super::list::List;
 use crate::admin::bulk::Action;
 use crate::admin::scan::Scan;
 use crate::admin::views;
-use crate::cli::failure::{Done, Failure};
+use crate::cli::error::{CliError, CliResult};
 use crate::cli::filter::FilterArgs;
-use crate::cli::output::{Table, ago, note, number, prose, word};
+use crate::cli::output::{Table, ago, name_column, note, number_column, text_column};
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
 
@@ -40,7 +40,7 @@ fn hide(arg: clap::Arg) -> clap::Arg {
 }
 
 impl DlqCommand {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         match self {
             Self::List(command) => command.run_on_dead_letters(session).await,
             Self::Group(command) => command.run(session).await,
@@ -64,8 +64,8 @@ pub(in crate::cli) struct Group {
 }
 
 impl Group {
-    async fn run(&self, session: &mut Session) -> Done {
-        let tasks = session.select(self.filter.0.clone().for_dead_letters().map_err(Failure::usage)?).await?;
+    async fn run(&self, session: &mut Session) -> CliResult {
+        let tasks = session.select(self.filter.0.clone().for_dead_letters().map_err(CliError::usage)?).await?;
         let scan = Scan::start(&tasks, Some(&mut session.unavailable)).await?;
         let errors = with_progress(&tasks, scan.error_groups()).await?;
         if errors.others > 0 {
@@ -77,13 +77,13 @@ impl Group {
 
         let now = session.now().await?;
         let columns = [
-            number("count"),
-            word("queue"),
-            word("task"),
-            word("kind"),
-            word("latest"),
-            word("example"),
-            prose("pattern"),
+            number_column("count"),
+            name_column("queue"),
+            name_column("task"),
+            name_column("kind"),
+            name_column("latest"),
+            name_column("example"),
+            text_column("pattern"),
         ];
         let mut table = Table::new(&columns);
         for group in &errors.groups {

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::admin::diagnostics::doctor;
 use crate::admin::diagnostics::doctor::{CheckResult, Level};
 use crate::admin::views;
-use crate::cli::failure::{Done, Failure, exit};
+use crate::cli::error::{CliError, CliResult, exit};
 use crate::cli::session::Session;
 
 /// Output options.
@@ -22,7 +22,7 @@ pub(in crate::cli) struct Doctor {
 
 impl Doctor {
     /// Runs all checks. The exit code is 1 when there is a problem.
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let results = doctor::report(&session.client, session.registry.as_ref(), session.program).await;
         for result in results.iter().filter(|result| !self.quiet || result.level == Level::Problem) {
             self.print(session, result)?;
@@ -30,17 +30,17 @@ impl Doctor {
         let found = results.iter().filter(|result| result.level == Level::Problem).count();
         match found {
             0 => Ok(()),
-            _ => Err(Failure::silent(exit::FAILURE)),
+            _ => Err(CliError::silent(exit::FAILURE)),
         }
     }
 
-    fn print(&self, session: &mut Session, result: &CheckResult) -> Done {
+    fn print(&self, session: &mut Session, result: &CheckResult) -> CliResult {
         if self.json {
             return session.out.json(&views::CheckView::new(result));
         }
         let CheckResult { level, check, message, remedy } = result;
-        let word = if *level == Level::Problem { "PROBLEM" } else { level.as_str() };
-        session.out.line(&format!("{word:<7}  {check:<12}  {message}"))?;
+        let label = if *level == Level::Problem { "PROBLEM" } else { level.as_str() };
+        session.out.line(&format!("{label:<7}  {check:<12}  {message}"))?;
         remedy.as_ref().map_or(Ok(()), |remedy| session.out.line(&format!("{:23}-> {remedy}", "")))
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::admin::enqueue_by_name::{Definition, EXAMPLE, NamedCall, no_worker_has};
+use crate::admin::enqueue_by_name::{Definition, EXAMPLE, NamedCall, unknown_task_hint};
 use crate::admin::views::EnqueuedView;
-use crate::cli::failure::{Done, Failure};
+use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::note;
 use crate::cli::session::{Session, unknown};
 use crate::client::EnqueueError;
@@ -84,10 +84,10 @@ pub(in crate::cli) struct Enqueue {
 
 impl Enqueue {
     /// Enqueues the task and prints its id.
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let (definition, call) = self.call.checked(session).await?;
         let call = NamedCall { ttl: self.ttl, delay: self.delay(), ..call };
-        let task = definition.new_task(call).map_err(Failure::usage)?;
+        let task = definition.new_task(call).map_err(CliError::usage)?;
         let idempotency = self.idempotency_key.as_deref().map(Idempotency::from);
         let keys = (idempotency, self.unique.as_deref().map(Unique::from), self.call.group.clone());
         let task = definition.with_keys(task, keys).map_err(|error| self.call.refused(error))?;
@@ -97,15 +97,16 @@ impl Enqueue {
             EnqueueError::Store { .. }
             | EnqueueError::InProgress { .. }
             | EnqueueError::Unique { .. }
-            | EnqueueError::QueueFull { .. } => Failure::work(error),
+            | EnqueueError::QueueFull { .. } => CliError::failure(error),
             // The client rejected the task before sending it.
-            error => Failure::usage(error),
+            error => CliError::usage(error),
         })?;
         for handle in handles {
             let id = handle.id();
-            match self.json {
-                true => session.out.json(&EnqueuedView::new(&self.call.task, &handle))?,
-                false => session.out.line(&id.to_string())?,
+            if self.json {
+                session.out.json(&EnqueuedView::new(&self.call.task, &handle))?;
+            } else {
+                session.out.line(&id.to_string())?;
             }
             if handle.is_duplicate() && !self.json {
                 let other = if handle.has_other_arguments() { ", with other arguments" } else { "" };
@@ -124,59 +125,63 @@ impl Enqueue {
 
 impl CallArgs {
     /// Returns the arguments, from the command line, a file or standard input.
-    fn payload(&self) -> Done<String> {
-        let (read, place) = match &self.payload_file {
+    fn payload(&self) -> CliResult<String> {
+        let (read, index) = match &self.payload_file {
             Some(path) => (std::fs::read_to_string(path), path.display().to_string()),
             None if self.payload == "-" => (std::io::read_to_string(std::io::stdin()), "standard input".to_owned()),
             None => return Ok(self.payload.clone()),
         };
-        let text = read.map_err(|error| self.refused(format!("its arguments cannot be read from {place}: {error}")))?;
+        let text = read.map_err(|error| self.refused(format!("its arguments cannot be read from {index}: {error}")))?;
         Ok(text.trim().to_owned())
     }
 
     /// Returns the task of the call, for a schedule.
-    pub(super) async fn scheduled(&self, session: &Session) -> Done<NewTask> {
+    pub(super) async fn scheduled(&self, session: &Session) -> CliResult<NewTask> {
         let (definition, call) = self.checked(session).await?;
-        let task = definition.new_task(call).map_err(Failure::usage)?;
+        let task = definition.new_task(call).map_err(CliError::usage)?;
         definition.scheduled(task, self.group.clone()).map_err(|error| self.refused(error))
     }
 
     /// Returns the definition of the task, and the call with checked arguments.
-    async fn checked<'a>(&self, session: &'a Session) -> Done<(Definition<'a>, NamedCall)> {
+    async fn checked<'a>(&self, session: &'a Session) -> CliResult<(Definition<'a>, NamedCall)> {
         match &session.registry {
             Some(registry) => self.one_object(&self.registration(registry)?.example())?,
             None => self.one_object(EXAMPLE)?,
         }
-        let (task, payload) = (self.task.clone(), self.payload()?);
+        let task = self.task.clone();
+        let payload = self.payload()?;
         let definition = Definition::find(&session.client, session.registry.as_ref(), &task).await?;
         definition.check_payload(payload.as_bytes()).map_err(|error| self.refused(error))?;
         if matches!(definition, Definition::Unknown) {
-            let doubt = no_worker_has(&session.client.workers().await?, &task).unwrap_or_default();
+            let hint = unknown_task_hint(&session.client.workers().await?, &task).unwrap_or_default();
             note(&format!(
-                "{task}: sent by name, with default options: {} does not have this task and cannot check its arguments.{doubt}",
+                "{task}: sent by name, with default options: {} does not have this task and cannot check its arguments.{hint}",
                 session.program
             ));
         }
-        let (queue, priority, max_attempts) = (self.queue.clone(), self.priority, self.max_attempts);
+        let queue = self.queue.clone();
+        let priority = self.priority;
+        let max_attempts = self.max_attempts;
         Ok((definition, NamedCall { task, payload, queue, priority, max_attempts, ..NamedCall::default() }))
     }
 
     /// Returns an error when there are several arguments, because the shell has split an unquoted JSON object.
-    fn one_object(&self, example: &str) -> Done {
-        match self.stray.is_empty() {
-            true => Ok(()),
-            false => Err(self.refused(format!("its arguments are one JSON object, in quotes: '{example}'"))),
+    fn one_object(&self, example: &str) -> CliResult {
+        if self.stray.is_empty() {
+            Ok(())
+        } else {
+            Err(self.refused(format!("its arguments are one JSON object, in quotes: '{example}'")))
         }
     }
 
-    fn registration<'a>(&self, registry: &'a Registry) -> Done<&'a Registration> {
+    fn registration<'a>(&self, registry: &'a Registry) -> CliResult<&'a Registration> {
         registry.get(&self.task).ok_or_else(|| {
             let known: Vec<_> = registry.iter().map(|task| task.def.name).collect();
             unknown("task", &self.task, &known, "The command `tasks` lists them")
         })
     }
 
-    fn refused(&self, error: impl ToString) -> Failure {
-        Failure::usage(format!("task {:?}: {}", self.task, error.to_string()))
+    fn refused(&self, error: impl ToString) -> CliError {
+        CliError::usage(format!("task {:?}: {}", self.task, error.to_string()))
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::admin::events::EventReader;
 use crate::admin::views;
-use crate::cli::failure::{Done, Failure};
+use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::note;
 use crate::cli::session::Session;
 use crate::internal::signals::Signals;
@@ -54,7 +54,7 @@ fn kind(text: &str) -> Result<EventKind, String> {
 }
 
 impl Events {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let queues = match &self.task_id {
             Some(id) => std::slice::from_ref(id.queue()),
             None => {
@@ -68,7 +68,7 @@ impl Events {
             return self.print_stored(session, reader).await;
         }
 
-        let mut signals = Signals::listen().map_err(Failure::work)?;
+        let mut signals = Signals::listen().map_err(CliError::failure)?;
         tokio::select! {
             result = self.print_live(session, reader) => result,
             () = signals.next() => Ok(()),
@@ -76,7 +76,7 @@ impl Events {
     }
 
     /// Prints the events that are still kept, oldest first.
-    async fn print_stored(&self, session: &mut Session, mut reader: EventReader) -> Done {
+    async fn print_stored(&self, session: &mut Session, mut reader: EventReader) -> CliResult {
         loop {
             let events = reader.next_page(Duration::ZERO).await?;
             if events.is_empty() {
@@ -86,7 +86,7 @@ impl Events {
         }
     }
 
-    async fn print_live(&self, session: &mut Session, mut reader: EventReader) -> Done {
+    async fn print_live(&self, session: &mut Session, mut reader: EventReader) -> CliResult {
         // The first read only finds the current end of the log.
         let mut wait = Duration::ZERO;
         loop {
@@ -104,10 +104,9 @@ impl Events {
         }
     }
 
-    fn print(&self, session: &mut Session, events: &[Event]) -> Done {
-        events.iter().filter(|event| self.matches(event)).try_for_each(|event| match self.json {
-            true => session.out.json(&views::EventView::new(event)),
-            false => session.out.line(&line(event)),
+    fn print(&self, session: &mut Session, events: &[Event]) -> CliResult {
+        events.iter().filter(|event| self.matches(event)).try_for_each(|event| {
+            if self.json { session.out.json(&views::EventView::new(event)) } else { session.out.line(&line(event)) }
         })
     }
 

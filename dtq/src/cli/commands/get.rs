@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 
 use crate::admin::views;
-use crate::cli::failure::{Done, Failure as Ended, exit};
-use crate::cli::output::{Cell, Output, Paint, ago, instant, note, span};
+use crate::cli::error::{CliError, CliResult, exit};
+use crate::cli::output::{Cell, Output, Style, ago, instant, note, span};
 use crate::cli::session::Session;
 use crate::internal::times::duration;
 use crate::types::{
@@ -44,48 +44,45 @@ pub(in crate::cli) struct Get {
 }
 
 impl Get {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let mut ids = self.ids.clone();
         if let Some(key) = &self.key {
             ids.push(session.id_by_key(key, &self.queue, self.task.as_deref()).await?);
         }
 
-        let mut well = true;
-        for (place, id) in ids.iter().enumerate() {
+        let mut all_succeeded = true;
+        for (index, id) in ids.iter().enumerate() {
             let Some(record) = session.client.get_after(id, self.wait.unwrap_or_default()).await? else {
                 note(&format!("{id} is unknown: it never existed, or its retention is over"));
-                well = false;
+                all_succeeded = false;
                 continue;
             };
-            well &= self.wait.is_none() || record.status == Status::Succeeded;
-            match self.json {
-                true => {
-                    let steps = session.client.steps(id).await?;
-                    session.out.json(&views::RecordView::new(&record, steps))?;
-                }
-                false => {
-                    // Read after the wait, so that all times in the record are in the past.
-                    let now = session.now().await?;
-                    session.out.write(if place > 0 { "\n" } else { "" })?;
-                    let steps = session.client.steps(id).await?;
-                    show(&mut session.out, &record, &steps, now)?;
-                }
+            all_succeeded &= self.wait.is_none() || record.status == Status::Succeeded;
+            if self.json {
+                let steps = session.client.steps(id).await?;
+                session.out.json(&views::RecordView::new(&record, steps))?;
+            } else {
+                // Read after the wait, so that all times in the record are in the past.
+                let now = session.now().await?;
+                session.out.write(if index > 0 { "\n" } else { "" })?;
+                let steps = session.client.steps(id).await?;
+                show(&mut session.out, &record, &steps, now)?;
             }
         }
-        if well { Ok(()) } else { Err(Ended::silent(exit::FAILURE)) }
+        if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
     }
 }
 
-fn show(out: &mut Output, record: &Record, steps: &[StepSummary], now: Timestamp) -> Done {
+fn show(out: &mut Output, record: &Record, steps: &[StepSummary], now: Timestamp) -> CliResult {
     let text = |bytes: &[u8]| Cell::from(String::from_utf8_lossy(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
-    let asked = if record.cancel_requested { ", cancellation requested" } else { "" };
+    let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
     // Only a waiting task can expire.
     let ttl = record.policy.ttl.filter(|_| record.due_at.is_some() || precedes_attempt(record.status));
     let mut rows = vec![
         ("id", (&record.id).into()),
         ("task", (&record.task).into()),
-        ("status", Cell::painted(format!("{}{asked}", record.status), paint(record.status))),
+        ("status", Cell::styled(format!("{}{cancellation}", record.status), style(record.status))),
         ("attempts", attempts(record).into()),
         ("priority", record.priority.into()),
         ("arguments", text(&record.payload)),
@@ -102,24 +99,24 @@ fn show(out: &mut Output, record: &Record, steps: &[StepSummary], now: Timestamp
     rows.extend(
         ttl.map(|ttl| ("expires", at(record.requeued.map_or(record.enqueued_at, |requeue| requeue.at).plus(ttl)))),
     );
-    rows.extend(steps.iter().map(|one| ("step", step(one))));
-    rows.extend(record.progress.as_ref().map(|it| ("progress", progress(it, now))));
+    rows.extend(steps.iter().map(|entry| ("step", step(entry))));
+    rows.extend(record.progress.as_ref().map(|latest| ("progress", progress(latest, now))));
     rows.extend(record.checkpoint.as_ref().map(|state| ("checkpoint", text(state))));
     rows.extend(record.result.as_ref().map(|result| ("result", text(result))));
     for attempt in &record.attempts {
-        let (number, ended) = (attempt.number, instant(attempt.ended_at, now));
-        let line = match began(attempt) {
-            true => {
-                format!("attempt {number} ended {ended} after {}", span(attempt.ended_at.since(attempt.started_at)))
-            }
-            false => format!("{ended}, while it waited"),
+        let number = attempt.number;
+        let ended = instant(attempt.ended_at, now);
+        let line = if has_started(attempt) {
+            format!("attempt {number} ended {ended} after {}", span(attempt.ended_at.since(attempt.started_at)))
+        } else {
+            format!("{ended}, while it waited")
         };
-        rows.push((if began(attempt) { "failed" } else { "ended" }, Cell::painted(line, Paint::Bad)));
-        rows.push(("  error", why(&attempt.failure)));
+        rows.push((if has_started(attempt) { "failed" } else { "ended" }, Cell::styled(line, Style::Error)));
+        rows.push(("  error", failure_cell(&attempt.failure)));
     }
     let lines = record.log.iter().map(|line| format!("{} attempt {}: {}", line.at, line.attempt, line.text));
     rows.extend(lines.map(|line| ("log", line.into())));
-    out.sheet(&rows)
+    out.key_values(&rows)
 }
 
 /// Formats a step of a workflow.
@@ -132,24 +129,24 @@ fn step(StepSummary { name, tasks, ended, error, failed }: &StepSummary) -> Cell
         _ => format!("{ended} of {tasks} tasks have ended, {failed} without success, such as "),
     };
     let error = error.as_ref().map(|error| format!("{}: {} ({})", error.status, error.message, error.id));
-    let paint = if error.is_some() { Paint::Bad } else { Paint::Plain };
-    Cell::painted(format!("{name} {state}{}", error.unwrap_or_default()), paint)
+    let style = if error.is_some() { Style::Error } else { Style::Plain };
+    Cell::styled(format!("{name} {state}{}", error.unwrap_or_default()), style)
 }
 
 /// Formats the number of started attempts and the maximum. While the task waits, the record's `attempt` is the next
 /// one.
 fn attempts(record: &Record) -> String {
-    let begun = match record.status {
-        Status::Cancelled => record.attempts.iter().any(|one| one.number == record.attempt && began(one)),
+    let is_started = match record.status {
+        Status::Cancelled => record.attempts.iter().any(|entry| entry.number == record.attempt && has_started(entry)),
         status => !precedes_attempt(status),
     };
-    let count = record.attempt.saturating_sub(u32::from(!begun));
-    of_most(count, record.policy.max_attempts)
+    let count = record.attempt.saturating_sub(u32::from(!is_started));
+    attempts_of_max(count, record.policy.max_attempts)
 }
 
 /// Formats a number of attempts and the maximum, which a workflow does not have.
-pub(super) fn of_most(count: u32, most: u32) -> String {
-    attempt_limit(most).map_or_else(|| count.to_string(), |most| format!("{count} of {most}"))
+pub(super) fn attempts_of_max(count: u32, max: u32) -> String {
+    attempt_limit(max).map_or_else(|| count.to_string(), |max| format!("{count} of {max}"))
 }
 
 /// Returns true when the current attempt of a task has not started.
@@ -158,7 +155,7 @@ pub(super) fn precedes_attempt(status: Status) -> bool {
 }
 
 /// Returns false for the entry of a task that was cancelled while it waited.
-fn began(attempt: &Attempt) -> bool {
+fn has_started(attempt: &Attempt) -> bool {
     attempt.failure.kind != ErrorKind::Cancelled || attempt.started_at < attempt.ended_at
 }
 
@@ -170,7 +167,7 @@ fn requeued(requeue: RequeueInfo, now: Timestamp) -> Cell {
 }
 
 /// Formats a failure. The kind is omitted for an ordinary error.
-fn why(failure: &Failure) -> Cell {
+fn failure_cell(failure: &Failure) -> Cell {
     match failure.kind {
         ErrorKind::Error => failure.message.as_str().into(),
         _ => failure.into(),
@@ -183,11 +180,11 @@ fn progress(progress: &Progress, now: Timestamp) -> Cell {
 }
 
 /// Returns the colour of a status.
-pub(super) fn paint(status: Status) -> Paint {
+pub(super) fn style(status: Status) -> Style {
     match status {
-        Status::Succeeded => Paint::Good,
-        Status::Running | Status::Retrying => Paint::Busy,
-        Status::Failed | Status::DeadLettered | Status::Expired => Paint::Bad,
-        Status::Delayed | Status::Queued | Status::Waiting | Status::Cancelled => Paint::Plain,
+        Status::Succeeded => Style::Success,
+        Status::Running | Status::Retrying => Style::Warning,
+        Status::Failed | Status::DeadLettered | Status::Expired => Style::Error,
+        Status::Delayed | Status::Queued | Status::Waiting | Status::Cancelled => Style::Plain,
     }
 }

@@ -2,14 +2,14 @@
 
 use clap::Args;
 
-use super::get::{of_most, paint, precedes_attempt};
+use super::get::{attempts_of_max, precedes_attempt, style};
 use crate::admin::TaskFilter;
 use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
 use crate::admin::scan::Scan;
 use crate::admin::views;
-use crate::cli::failure::{Done, Failure};
+use crate::cli::error::{CliError, CliResult};
 use crate::cli::filter::FilterArgs;
-use crate::cli::output::{Cell, Table, ago, note, prose, relative, word};
+use crate::cli::output::{Cell, Table, ago, name_column, note, relative, text_column};
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
 use crate::types::{Status, TaskSummary, Timestamp};
@@ -34,16 +34,16 @@ pub(in crate::cli) struct List {
 }
 
 impl List {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         self.print(session, self.filter.0.clone(), "no task matches").await
     }
 
-    pub(super) async fn run_on_dead_letters(&self, session: &mut Session) -> Done {
-        let filter = self.filter.0.clone().for_dead_letters().map_err(Failure::usage)?;
+    pub(super) async fn run_on_dead_letters(&self, session: &mut Session) -> CliResult {
+        let filter = self.filter.0.clone().for_dead_letters().map_err(CliError::usage)?;
         self.print(session, filter, "no dead letter matches").await
     }
 
-    async fn print(&self, session: &mut Session, filter: TaskFilter, if_empty: &str) -> Done {
+    async fn print(&self, session: &mut Session, filter: TaskFilter, if_empty: &str) -> CliResult {
         let mut selected = session.select(filter).await?;
         if self.newest_first {
             selected = selected.newest_first();
@@ -74,8 +74,15 @@ impl List {
 }
 
 fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -> bool) -> Table {
-    let headings =
-        [word("id"), word("task"), word("status"), word("attempts"), word("enqueued"), word("next"), prose("error")];
+    let headings = [
+        name_column("id"),
+        name_column("task"),
+        name_column("status"),
+        name_column("attempts"),
+        name_column("enqueued"),
+        name_column("next"),
+        text_column("error"),
+    ];
     let mut table = Table::new(&headings);
     for task in tasks {
         let waits_for = task.waits_for.as_deref().unwrap_or_default();
@@ -93,7 +100,7 @@ fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -
         table.row([
             (&task.id).into(),
             (&task.task).into(),
-            Cell::painted(task.status, paint(task.status)),
+            Cell::styled(task.status, style(task.status)),
             attempts(task).into(),
             ago(task.enqueued_at, now).into(),
             next.into(),
@@ -110,5 +117,5 @@ fn attempts(task: &TaskSummary) -> String {
         Status::Cancelled => return String::new(),
         status => task.attempt.saturating_sub(u32::from(precedes_attempt(status))),
     };
-    of_most(begun, task.max_attempts)
+    attempts_of_max(begun, task.max_attempts)
 }

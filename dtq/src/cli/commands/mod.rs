@@ -20,13 +20,13 @@ mod workers;
 
 use clap::Subcommand;
 
-use super::failure::Done;
+use super::error::CliResult;
 use super::session::Session;
 use crate::admin::bulk::Action;
 
 /// The commands that use a store.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum StoreCommand {
     /// Enqueue one task and print its id
     Enqueue(enqueue::Enqueue),
     /// Show the records of tasks: status, arguments, result, failed attempts
@@ -44,10 +44,10 @@ pub(super) enum Verb {
     Dlq(dlq::DlqCommand),
     /// List, pause, purge and limit queues
     #[command(subcommand)]
-    Queue(queue::QueueVerb),
+    Queue(queue::QueueCommand),
     /// List and manage schedules
     #[command(subcommand)]
-    Schedule(schedule::ScheduleVerb),
+    Schedule(schedule::ScheduleCommand),
     /// Send a signal to a workflow
     Signal(signal::Signal),
     /// List the live workers
@@ -62,41 +62,41 @@ pub(super) enum Verb {
     Doctor(doctor::Doctor),
 }
 
-impl Verb {
+impl StoreCommand {
     /// Returns the name of the task that the command enqueues, if any.
     pub(super) fn task(&self) -> Option<&str> {
         match self {
-            Self::Enqueue(verb) => Some(&verb.call.task),
-            Self::Schedule(verb) => verb.task(),
+            Self::Enqueue(command) => Some(&command.call.task),
+            Self::Schedule(command) => command.task(),
             _ => None,
         }
     }
 
     /// Returns true for commands that create the store when it does not exist.
-    pub(super) fn creates(&self) -> bool {
+    pub(super) fn creates_store(&self) -> bool {
         match self {
-            Self::Queue(verb) => verb.creates(),
-            verb => verb.task().is_some(),
+            Self::Queue(command) => command.creates_store(),
+            command => command.task().is_some(),
         }
     }
 
-    pub(super) async fn run(self, session: &mut Session) -> Done {
+    pub(super) async fn run(self, session: &mut Session) -> CliResult {
         match self {
-            Self::Enqueue(verb) => verb.run(session).await,
-            Self::Get(verb) => verb.run(session).await,
-            Self::List(verb) => verb.run(session).await,
+            Self::Enqueue(command) => command.run(session).await,
+            Self::Get(command) => command.run(session).await,
+            Self::List(command) => command.run(session).await,
             Self::Cancel(selection) => selection.run(session, Action::Cancel).await,
             Self::RunNow(selection) => selection.run(session, Action::RunNow).await,
-            Self::Requeue(verb) => verb.run(session).await,
-            Self::Dlq(verb) => verb.run(session).await,
-            Self::Queue(verb) => verb.run(session).await,
-            Self::Schedule(verb) => verb.run(session).await,
-            Self::Signal(verb) => verb.run(session).await,
-            Self::Workers(verb) => verb.run(session).await,
-            Self::Events(verb) => verb.run(session).await,
-            Self::Audit(verb) => verb.run(session).await,
-            Self::Status(verb) => verb.run(session).await,
-            Self::Doctor(verb) => verb.run(session).await,
+            Self::Requeue(command) => command.run(session).await,
+            Self::Dlq(command) => command.run(session).await,
+            Self::Queue(command) => command.run(session).await,
+            Self::Schedule(command) => command.run(session).await,
+            Self::Signal(command) => command.run(session).await,
+            Self::Workers(command) => command.run(session).await,
+            Self::Events(command) => command.run(session).await,
+            Self::Audit(command) => command.run(session).await,
+            Self::Status(command) => command.run(session).await,
+            Self::Doctor(command) => command.run(session).await,
         }
     }
 }

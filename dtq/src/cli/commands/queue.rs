@@ -7,14 +7,14 @@ mod prune;
 use clap::{Args, Subcommand};
 
 use crate::admin::views;
-use crate::cli::failure::Done;
-use crate::cli::output::{Cell, Paint, Table, escape, instant, number, span, word};
+use crate::cli::error::CliResult;
+use crate::cli::output::{Cell, Style, Table, escape, instant, name_column, number_column, span};
 use crate::cli::session::Session;
 use crate::types::{By, PauseInfo, QueueLimits, QueueName, QueueStats, Status, Timestamp};
 
 /// Commands for queues.
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum QueueVerb {
+pub(in crate::cli) enum QueueCommand {
     /// List all queues with their counts
     List(List),
     /// Show all counts of queues
@@ -51,9 +51,9 @@ pub(in crate::cli) struct Stats {
     json: bool,
 }
 
-impl QueueVerb {
+impl QueueCommand {
     /// Returns true for commands that can be used before the first task is enqueued, and so before the store exists.
-    pub(in crate::cli) fn creates(&self) -> bool {
+    pub(in crate::cli) fn creates_store(&self) -> bool {
         match self {
             Self::Pause(_) => true,
             Self::Limits(limits) => !limits.changes().is_empty(),
@@ -61,21 +61,21 @@ impl QueueVerb {
         }
     }
 
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         match self {
-            Self::List(verb) => verb.run(session).await,
-            Self::Stats(verb) => verb.run(session).await,
-            Self::Pause(verb) => verb.run(session, true).await,
-            Self::Resume(verb) => verb.run(session, false).await,
-            Self::Purge(verb) => verb.run(session).await,
-            Self::Prune(verb) => verb.run(session).await,
-            Self::Limits(verb) => verb.run(session).await,
+            Self::List(command) => command.run(session).await,
+            Self::Stats(command) => command.run(session).await,
+            Self::Pause(command) => command.run(session, true).await,
+            Self::Resume(command) => command.run(session, false).await,
+            Self::Purge(command) => command.run(session).await,
+            Self::Prune(command) => command.run(session).await,
+            Self::Limits(command) => command.run(session).await,
         }
     }
 }
 
 impl List {
-    async fn run(&self, session: &mut Session) -> Done {
+    async fn run(&self, session: &mut Session) -> CliResult {
         let counts = session.client.list_stats(&[], &mut session.unavailable).await?;
         if self.json {
             return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
@@ -91,17 +91,23 @@ impl List {
 }
 
 /// Prints why tasks wait: a line if the queue is paused, and one for each task whose calls a service refuses.
-pub(super) fn print_pauses(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> Done {
+pub(super) fn print_pauses(
+    session: &mut Session,
+    queue: &QueueName,
+    limits: &QueueLimits,
+    now: Timestamp,
+) -> CliResult {
     if let Some(pause) = &limits.paused {
         session.out.line(&format!("{queue:?} is paused {}", since(pause, now)))?;
     }
-    print_held(session, queue, limits, now)
+    print_rate_limited(session, queue, limits, now)
 }
 
-fn print_held(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> Done {
+fn print_rate_limited(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
     for task in &limits.tasks {
         if let Some(until) = task.held_until.filter(|until| *until > now) {
-            let (name, left) = (escape(&task.task), span(until.since(now)));
+            let name = escape(&task.task);
+            let left = span(until.since(now));
             let line =
                 format!("no {name} starts in {queue:?} for {left}: a service refused a call; `queue resume` ends this");
             session.out.line(&line)?;
@@ -118,21 +124,21 @@ fn since(pause: &PauseInfo, now: Timestamp) -> String {
 }
 
 pub(super) fn dead_letters(stats: &QueueStats) -> Cell {
-    Cell::painted(stats.dead_letters, if stats.dead_letters > 0 { Paint::Bad } else { Paint::Plain })
+    Cell::styled(stats.dead_letters, if stats.dead_letters > 0 { Style::Error } else { Style::Plain })
 }
 
 /// Formats queues as a table.
 fn table(counts: &[(QueueName, QueueStats)]) -> Table {
     let mut table = Table::new(&[
-        word("queue"),
-        number("queued"),
-        number("running"),
-        number("delayed"),
-        number("retrying"),
-        number("waiting"),
-        number("succeeded"),
-        number("failed"),
-        number("dead letters"),
+        name_column("queue"),
+        number_column("queued"),
+        number_column("running"),
+        number_column("delayed"),
+        number_column("retrying"),
+        number_column("waiting"),
+        number_column("succeeded"),
+        number_column("failed"),
+        number_column("dead letters"),
     ]);
     for (queue, stats) in counts {
         table.row([
@@ -143,7 +149,7 @@ fn table(counts: &[(QueueName, QueueStats)]) -> Table {
             stats.retrying.into(),
             stats.waiting.into(),
             stats.succeeded.into(),
-            Cell::painted(stats.failed, if stats.failed > 0 { Paint::Bad } else { Paint::Plain }),
+            Cell::styled(stats.failed, if stats.failed > 0 { Style::Error } else { Style::Plain }),
             dead_letters(stats),
         ]);
     }
@@ -151,20 +157,20 @@ fn table(counts: &[(QueueName, QueueStats)]) -> Table {
 }
 
 impl Stats {
-    async fn run(&self, session: &mut Session) -> Done {
+    async fn run(&self, session: &mut Session) -> CliResult {
         session.check_queues_exist(&self.queues).await?;
         let counts = session.client.list_stats(&self.queues, &mut session.unavailable).await?;
         if self.json {
             return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
         }
-        for (place, (queue, stats)) in counts.iter().enumerate() {
-            session.out.write(if place > 0 { "\n" } else { "" })?;
+        for (index, (queue, stats)) in counts.iter().enumerate() {
+            session.out.write(if index > 0 { "\n" } else { "" })?;
             let mut rows = vec![("queue", Cell::from(queue))];
             rows.extend(
                 Status::ALL.map(|status| (status.as_str(), count(status, stats.of(status), stats.dead_letters).into())),
             );
             rows.push(("retries", format!("{} ever", stats.retries).into()));
-            session.out.sheet(&rows)?;
+            session.out.key_values(&rows)?;
         }
         Ok(())
     }

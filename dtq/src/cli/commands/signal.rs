@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::value::RawValue;
 
 use crate::admin::signals;
-use crate::cli::failure::{Done, Failure};
+use crate::cli::error::{CliError, CliResult};
 use crate::cli::session::Session;
 use crate::types::TaskId;
 
@@ -28,13 +28,13 @@ fn value(text: &str) -> Result<Box<RawValue>, String> {
 }
 
 impl Signal {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let id = &self.id;
         let Some(task) = session.client.get(id).await? else {
-            return Err(Failure::work(format!("{id} is unknown: the signal was not sent")));
+            return Err(CliError::failure(format!("{id} is unknown: the signal was not sent")));
         };
         let sent =
             signals::send(&session.client, session.registry.as_ref(), &task, &self.name, Some(&self.value)).await;
-        sent.map_err(|error| Failure::work(format!("{id}: {error}")))
+        sent.map_err(|error| CliError::failure(format!("{id}: {error}")))
     }
 }

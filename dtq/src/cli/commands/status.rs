@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::Args;
 
 use super::{queue, workers};
-use crate::admin::overview::{Effort, Overview, QueueState};
+use crate::admin::overview::{CheckDepth, Overview, QueueState};
 use crate::admin::unavailable::FLEET;
 use crate::admin::views::OverviewView;
-use crate::cli::failure::{Done, Failure};
-use crate::cli::output::{Table, ago, number, prose, span, word};
+use crate::cli::error::{CliError, CliResult};
+use crate::cli::output::{Table, ago, name_column, number_column, span, text_column};
 use crate::cli::session::Session;
 use crate::internal::signals::Signals;
 use crate::internal::times::{absolute, duration};
@@ -32,11 +32,11 @@ pub(in crate::cli) struct Status {
 }
 
 impl Status {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         if !self.watch {
             return self.show(session).await;
         }
-        let mut signals = Signals::listen().map_err(Failure::work)?;
+        let mut signals = Signals::listen().map_err(CliError::failure)?;
         let mut refreshes = tokio::time::interval(self.interval.max(Duration::from_millis(100)));
         loop {
             tokio::select! {
@@ -52,66 +52,63 @@ impl Status {
         }
     }
 
-    async fn show(&self, session: &mut Session) -> Done {
-        let it = Overview::read(&session.client, Effort::Light).await?;
+    async fn show(&self, session: &mut Session) -> CliResult {
+        let overview = Overview::read(&session.client, CheckDepth::Light).await?;
         if self.json {
-            session.out.json(&OverviewView::new(&it))?;
+            session.out.json(&OverviewView::new(&overview))?;
         } else {
-            Self::print(session, &it)?;
-            for (name, error) in it.missing() {
+            Self::print(session, &overview)?;
+            for (name, error) in overview.missing() {
                 let what =
                     if name == FLEET { "the lists of queues and workers".into() } else { format!("queue {name}") };
                 session.out.line(&format!("{what} cannot be read: {error}"))?;
             }
         }
-        match it.missing().next() {
+        match overview.missing().next() {
             Some((_, error)) if !self.watch => Err(error.clone().into()),
             _ => Ok(()),
         }
     }
 
-    fn print(session: &mut Session, it: &Overview) -> Done {
-        let Overview { store, address, queues, workers, .. } = it;
-        let (running, slots) = (sum(workers, |it| it.running), sum(workers, |it| it.concurrency));
+    fn print(session: &mut Session, overview: &Overview) -> CliResult {
+        let Overview { store, address, queues, workers, .. } = overview;
+        let running = sum(workers, |worker| worker.running);
+        let slots = sum(workers, |worker| worker.concurrency);
         session.out.line(&format!("{} {} at {address}, {}", store.product, store.version, absolute(store.now)))?;
         session.out.write("\n")?;
-        match queues.is_empty() && it.missing().next().is_none() {
-            true => session.out.line("no queue ever held a task")?,
-            false => {
-                session.out.table(&queue_table(queues), "")?;
-                for QueueState { name: queue, limits, unknown: tasks, .. } in queues {
-                    queue::print_pauses(session, queue, limits, store.now)?;
-                    if tasks.is_empty() {
-                        continue;
-                    }
-                    let names = tasks.iter().map(|tasks| tasks.line(store.now)).collect::<Vec<_>>().join(", ");
-                    session.out.line(&format!("{queue}: no live worker has {names}"))?;
+        if queues.is_empty() && overview.missing().next().is_none() {
+            session.out.line("no queue ever held a task")?;
+        } else {
+            session.out.table(&queue_table(queues), "")?;
+            for QueueState { name: queue, limits, unknown: tasks, .. } in queues {
+                queue::print_pauses(session, queue, limits, store.now)?;
+                if tasks.is_empty() {
+                    continue;
                 }
+                let names = tasks.iter().map(|tasks| tasks.line(store.now)).collect::<Vec<_>>().join(", ");
+                session.out.line(&format!("{queue}: no live worker has {names}"))?;
             }
         }
         session.out.write("\n")?;
-        match workers.is_empty() {
-            true if it.fleet_error.is_some() => Ok(()),
-            true => session.out.line("no worker is alive"),
-            false => {
-                let fleet = if workers.len() == 1 { "1 worker".into() } else { format!("{} workers", workers.len()) };
-                session.out.line(&format!("{fleet}, {running} of {slots} slots busy"))?;
-                session.out.table(&table(workers, store.now), "")
-            }
+        if workers.is_empty() {
+            return if overview.fleet_error.is_some() { Ok(()) } else { session.out.line("no worker is alive") };
         }
+        let fleet = if workers.len() == 1 { "1 worker".into() } else { format!("{} workers", workers.len()) };
+        session.out.line(&format!("{fleet}, {running} of {slots} slots busy"))?;
+        session.out.table(&table(workers, store.now), "")
     }
 }
 
 fn queue_table(queues: &[QueueState]) -> Table {
     let mut table = Table::new(&[
-        word("queue"),
-        number("queued"),
-        number("oldest"),
-        number("running"),
-        number("delayed"),
-        number("retrying"),
-        number("waiting"),
-        number("dead letters"),
+        name_column("queue"),
+        number_column("queued"),
+        number_column("oldest"),
+        number_column("running"),
+        number_column("delayed"),
+        number_column("retrying"),
+        number_column("waiting"),
+        number_column("dead letters"),
     ]);
     for QueueState { name, stats, oldest, .. } in queues {
         table.row([
@@ -134,7 +131,8 @@ fn sum(workers: &[WorkerInfo], number: impl Fn(&WorkerInfo) -> u32) -> u64 {
 
 /// Formats workers as a short table.
 fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
-    let mut table = Table::new(&[word("worker"), word("running"), word("seen"), prose("queues")]);
+    let mut table =
+        Table::new(&[name_column("worker"), name_column("running"), name_column("seen"), text_column("queues")]);
     for worker in workers {
         let queues: Vec<_> = worker.queues.iter().map(QueueName::as_str).collect();
         table.row([

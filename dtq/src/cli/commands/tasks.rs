@@ -3,8 +3,8 @@
 use clap::Args;
 
 use super::check;
-use crate::cli::failure::Done;
-use crate::cli::output::{Output, Table, number, prose, word};
+use crate::cli::error::CliResult;
+use crate::cli::output::{Output, Table, name_column, number_column, text_column};
 use crate::cli::session::Session;
 use crate::registry::Registry;
 use crate::task::definition::TaskDef;
@@ -34,22 +34,22 @@ pub(in crate::cli) struct Tasks {
 
 impl Tasks {
     /// Lists stored tasks that this program cannot run.
-    pub(in crate::cli) async fn check(&self, session: &mut Session, registry: &Registry) -> Done {
+    pub(in crate::cli) async fn check(&self, session: &mut Session, registry: &Registry) -> CliResult {
         check::run(session, registry, &self.queue, self.json).await
     }
 
-    pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> Done {
+    pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> CliResult {
         if self.json {
             return registry.iter().try_for_each(|task| out.json(&DefinitionView::new(&task.def)));
         }
         let headings = [
-            word("task"),
-            word("queue"),
-            number("priority"),
-            number("attempts"),
-            word("backoff"),
-            word("arguments"),
-            prose("more"),
+            name_column("task"),
+            name_column("queue"),
+            number_column("priority"),
+            number_column("attempts"),
+            name_column("backoff"),
+            name_column("arguments"),
+            text_column("more"),
         ];
         let mut table = Table::new(&headings);
         for def in registry.iter().map(|task| &task.def) {
@@ -70,7 +70,7 @@ impl Tasks {
 /// Formats the schedule, aliases, concurrency limit and keys of a task.
 fn details(def: &TaskDef) -> String {
     let aliases = (!def.aliases.is_empty()).then(|| format!("alias {}", def.aliases.join(", ")));
-    let limit = def.concurrency.map(|most| format!("{most} at once"));
+    let limit = def.concurrency.map(|max| format!("{max} at once"));
     let unique = def.unique.map(|key| format!("unique {key:?}"));
     let key = def.idempotency_key.map(|key| format!("idempotency key {key:?}"));
     [definition_json::recurrence(def), aliases, limit, unique, key].into_iter().flatten().collect::<Vec<_>>().join("; ")

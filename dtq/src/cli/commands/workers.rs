@@ -1,8 +1,8 @@
 //! The command `workers`: lists live workers.
 
 use crate::admin::views;
-use crate::cli::failure::Done;
-use crate::cli::output::{Table, ago, instant, prose, word};
+use crate::cli::error::CliResult;
+use crate::cli::output::{Table, ago, instant, name_column, text_column};
 use crate::cli::session::Session;
 use crate::types::{QueueName, Timestamp, WorkerInfo};
 use clap::Args;
@@ -16,7 +16,7 @@ pub(in crate::cli) struct Workers {
 }
 
 impl Workers {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let workers = session.client.workers().await?;
         if self.json {
             return workers.iter().try_for_each(|worker| session.out.json(&views::WorkerView::new(worker)));
@@ -28,7 +28,14 @@ impl Workers {
 
 /// Formats workers as a table.
 pub(super) fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
-    let headings = [word("worker"), word("running"), word("started"), word("seen"), prose("queues"), prose("tasks")];
+    let headings = [
+        name_column("worker"),
+        name_column("running"),
+        name_column("started"),
+        name_column("seen"),
+        text_column("queues"),
+        text_column("tasks"),
+    ];
     let mut table = Table::new(&headings);
     for worker in workers {
         table.row([

@@ -9,10 +9,11 @@ pub(in crate::cli) fn escape(text: &str) -> Cow<'_, str> {
     }
     let mut shown = String::with_capacity(text.len() + 16);
     for char in text.chars() {
-        match is_invisible(char) {
+        if is_invisible(char) {
             // `\n`, `\t`, `\r` or `\u{1b}`.
-            true => shown.extend(char.escape_default()),
-            false => shown.push(char),
+            shown.extend(char.escape_default());
+        } else {
+            shown.push(char);
         }
     }
     Cow::Owned(shown)

@@ -7,11 +7,11 @@ use std::io::{ErrorKind, IsTerminal, Write};
 
 use serde::Serialize;
 
-use super::failure::{Done, Failure};
+use super::error::{CliError, CliResult};
 
 pub(super) use crate::internal::times::{ago, instant, relative, span};
 pub(super) use escape::escape;
-pub(super) use table::{Cell, Paint, Table, number, prose, word};
+pub(super) use table::{Cell, Style, Table, name_column, number_column, text_column};
 
 /// Standard output. Each write is flushed at once, because a program may read the output while it is written.
 pub(super) struct Output {
@@ -43,36 +43,37 @@ impl Output {
     }
 
     /// Prints one line of text, with control characters escaped.
-    pub(super) fn line(&mut self, text: &str) -> Done {
+    pub(super) fn line(&mut self, text: &str) -> CliResult {
         self.write(&format!("{}\n", escape(text)))
     }
 
     /// Prints a table. If the table is empty, prints `nothing` to standard error instead.
-    pub(super) fn table(&mut self, table: &Table, nothing: &str) -> Done {
-        match table.is_empty() {
-            true => note(nothing),
-            false => self.write(&table.render(self.width, self.colours))?,
+    pub(super) fn table(&mut self, table: &Table, nothing: &str) -> CliResult {
+        if table.is_empty() {
+            note(nothing);
+        } else {
+            self.write(&table.render(self.width, self.colours))?;
         }
         Ok(())
     }
 
     /// Prints names and values, one pair per line.
-    pub(super) fn sheet(&mut self, rows: &[(&str, Cell)]) -> Done {
-        self.write(&table::render_sheet(rows, self.colours))
+    pub(super) fn key_values(&mut self, rows: &[(&str, Cell)]) -> CliResult {
+        self.write(&table::render_key_values(rows, self.colours))
     }
 
     /// Prints one JSON object on one line.
-    pub(super) fn json(&mut self, value: &impl Serialize) -> Done {
-        let text = serde_json::to_string(value).map_err(Failure::work)?;
+    pub(super) fn json(&mut self, value: &impl Serialize) -> CliResult {
+        let text = serde_json::to_string(value).map_err(CliError::failure)?;
         self.write(&(text + "\n"))
     }
 
     /// Prints text unchanged.
-    pub(super) fn write(&mut self, text: &str) -> Done {
+    pub(super) fn write(&mut self, text: &str) -> CliResult {
         match self.sink.write_all(text.as_bytes()).and_then(|()| self.sink.flush()) {
             // The reader closed the pipe, as `head` does. This is not an error, but the command ends.
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::silent(0)),
-            Err(error) => Err(Failure::work(format!("the output cannot be written: {error}"))),
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(CliError::silent(0)),
+            Err(error) => Err(CliError::failure(format!("the output cannot be written: {error}"))),
             Ok(()) => Ok(()),
         }
     }

@@ -15,29 +15,29 @@ const MAX_CELL_CHARS: usize = 30_000;
 
 /// The colour of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum Paint {
+pub(in crate::cli) enum Style {
     Plain,
-    Good,
-    Busy,
-    Bad,
+    Success,
+    Warning,
+    Error,
 }
 
-impl Paint {
+impl Style {
     const fn colour(self) -> Option<Color> {
         match self {
             Self::Plain => None,
-            Self::Good => Some(Color::DarkGreen),
-            Self::Busy => Some(Color::DarkYellow),
-            Self::Bad => Some(Color::DarkRed),
+            Self::Success => Some(Color::DarkGreen),
+            Self::Warning => Some(Color::DarkYellow),
+            Self::Error => Some(Color::DarkRed),
         }
     }
 
     const fn code(self) -> &'static str {
         match self {
             Self::Plain => "",
-            Self::Good => "\x1b[32m",
-            Self::Busy => "\x1b[33m",
-            Self::Bad => "\x1b[31m",
+            Self::Success => "\x1b[32m",
+            Self::Warning => "\x1b[33m",
+            Self::Error => "\x1b[31m",
         }
     }
 }
@@ -46,13 +46,13 @@ impl Paint {
 #[derive(Debug, Clone)]
 pub(in crate::cli) struct Cell {
     text: String,
-    paint: Paint,
+    style: Style,
 }
 
 impl Cell {
     /// Creates a cell with a colour.
-    pub(in crate::cli) fn painted(text: impl ToString, paint: Paint) -> Self {
-        Self { text: text.to_string(), paint }
+    pub(in crate::cli) fn styled(text: impl ToString, style: Style) -> Self {
+        Self { text: text.to_string(), style }
     }
 
     fn escaped(&self, max_chars: usize) -> comfy_table::Cell {
@@ -60,24 +60,24 @@ impl Cell {
         if let Some((end, _)) = text.char_indices().nth(max_chars) {
             text.replace_range(end.., "…");
         }
-        self.paint.colour().into_iter().fold(comfy_table::Cell::new_owned(text), comfy_table::Cell::fg)
+        self.style.colour().into_iter().fold(comfy_table::Cell::new_owned(text), comfy_table::Cell::fg)
     }
 }
 
 impl<T: ToString> From<T> for Cell {
     fn from(text: T) -> Self {
-        Self::painted(text, Paint::Plain)
+        Self::styled(text, Style::Plain)
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// Names and ids. They are never truncated, so that they can be copied.
-    Word,
+    Name,
     /// Numbers, aligned to the right.
     Number,
     /// Text that is truncated to fit the terminal.
-    Prose,
+    Text,
 }
 
 /// The heading and the kind of a column.
@@ -85,18 +85,18 @@ enum Kind {
 pub(in crate::cli) struct Column(&'static str, Kind);
 
 /// Returns a column of names or ids.
-pub(in crate::cli) const fn word(heading: &'static str) -> Column {
-    Column(heading, Kind::Word)
+pub(in crate::cli) const fn name_column(heading: &'static str) -> Column {
+    Column(heading, Kind::Name)
 }
 
 /// Returns a column of numbers.
-pub(in crate::cli) const fn number(heading: &'static str) -> Column {
+pub(in crate::cli) const fn number_column(heading: &'static str) -> Column {
     Column(heading, Kind::Number)
 }
 
 /// Returns a column of text that may be truncated.
-pub(in crate::cli) const fn prose(heading: &'static str) -> Column {
-    Column(heading, Kind::Prose)
+pub(in crate::cli) const fn text_column(heading: &'static str) -> Column {
+    Column(heading, Kind::Text)
 }
 
 /// Rows with headings.
@@ -143,7 +143,7 @@ impl Table {
             let gap = if index == 0 { 0 } else { GAP };
             let Column(_, kind) = self.columns[index];
             column.set_padding((gap, 0));
-            if kind == Kind::Prose && content_widths[index] > MIN_WIDTH {
+            if kind == Kind::Text && content_widths[index] > MIN_WIDTH {
                 column.set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(gap + MIN_WIDTH)));
             } else {
                 column.set_constraint(ColumnConstraint::ContentWidth);
@@ -160,7 +160,7 @@ impl Table {
         row.max_height(1);
         for (cell, Column(_, kind)) in cells.iter().zip(&self.columns) {
             // comfy-table wraps the whole text before it drops the other lines, in quadratic time.
-            let visible = width.filter(|_| *kind == Kind::Prose).map(|width| 2 * usize::from(width.max(MIN_WIDTH)));
+            let visible = width.filter(|_| *kind == Kind::Text).map(|width| 2 * usize::from(width.max(MIN_WIDTH)));
             row.add_cell(cell.escaped(visible.unwrap_or(MAX_CELL_CHARS).min(MAX_CELL_CHARS)));
         }
         row
@@ -168,12 +168,12 @@ impl Table {
 }
 
 /// Returns names and values, one pair per line. This is not a table, because values such as payloads are never truncated.
-pub(super) fn render_sheet(rows: &[(&str, Cell)], colours: bool) -> String {
+pub(super) fn render_key_values(rows: &[(&str, Cell)], colours: bool) -> String {
     let label_width = rows.iter().map(|(name, _)| name.len() + ":".len()).max().unwrap_or_default() + usize::from(GAP);
     let line = |(name, cell): &(&str, Cell)| {
         let mut value = escape(&cell.text);
-        if colours && cell.paint != Paint::Plain {
-            value = format!("{}{value}\x1b[0m", cell.paint.code()).into();
+        if colours && cell.style != Style::Plain {
+            value = format!("{}{value}\x1b[0m", cell.style.code()).into();
         }
         let line = format!("{:label_width$}{value}", format!("{name}:"));
         format!("{}\n", line.trim_end_matches(' '))
@@ -186,9 +186,9 @@ mod tests {
     use super::*;
 
     fn table() -> Table {
-        let mut table = Table::new(&[word("queue"), number("ready"), prose("error")]);
+        let mut table = Table::new(&[name_column("queue"), number_column("ready"), text_column("error")]);
         table.row(["high".into(), 7.into(), "it failed\nqueue 9 fine \u{1b}[2J".into()]);
-        table.row(["default".into(), 1200.into(), Cell::painted("日本語 is wide", Paint::Bad)]);
+        table.row(["default".into(), 1200.into(), Cell::styled("日本語 is wide", Style::Error)]);
         table
     }
 
@@ -216,20 +216,20 @@ mod tests {
 
     #[test]
     fn colours_take_no_room() {
-        let mut table = Table::new(&[word("status"), word("id")]);
-        table.row([Cell::painted("failed", Paint::Bad), "a".into()]);
+        let mut table = Table::new(&[name_column("status"), name_column("id")]);
+        table.row([Cell::styled("failed", Style::Error), "a".into()]);
         assert_eq!(table.render(None, true), "status  id\n\x1b[38;5;1mfailed\x1b[39m  a\n");
     }
 
     #[test]
     fn a_huge_cell_is_truncated_in_a_table_and_whole_in_a_sheet() {
         let huge = "語".repeat(100_000);
-        let mut table = Table::new(&[word("id"), prose("reason")]);
+        let mut table = Table::new(&[name_column("id"), text_column("reason")]);
         table.row(["a".into(), (&huge).into()]);
         for width in [None, Some(0), Some(80)] {
             let text = table.render(width, false);
             assert!(text.lines().count() == 2 && text.ends_with("語…\n"), "{width:?}");
         }
-        assert!(render_sheet(&[("result", (&huge).into())], false) == format!("result:  {huge}\n"));
+        assert!(render_key_values(&[("result", (&huge).into())], false) == format!("result:  {huge}\n"));
     }
 }

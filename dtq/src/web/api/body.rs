@@ -21,7 +21,7 @@ impl<const EXTRA: usize> FromRequest<Arc<Site>> for Body<EXTRA> {
 
     async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, HttpError> {
         let json = json(request, site.client.limits().max_payload.saturating_add(EXTRA)).await?;
-        Fields::of_json(json.as_deref().filter(|json| json.get() != "null")).map(Self)
+        Fields::from_json(json.as_deref().filter(|json| json.get() != "null")).map(Self)
     }
 }
 
@@ -29,7 +29,8 @@ impl<const EXTRA: usize> FromRequest<Arc<Site>> for Body<EXTRA> {
 pub(super) async fn json(request: Request, limit: usize) -> Result<Option<Box<RawValue>>, HttpError> {
     let (head, body) = request.into_parts();
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+    let mut chunks = body.into_data_stream();
+    let mut bytes = Vec::new();
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|_| HttpError::new(StatusCode::BAD_REQUEST, "the body is incomplete"))?;
         bytes.extend_from_slice(&chunk);

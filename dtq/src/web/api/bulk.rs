@@ -19,7 +19,7 @@ use crate::admin::views::BulkReportView;
 use crate::internal::times::{duration, utc};
 use crate::types::{Status, Timestamp};
 use crate::web::errors::HttpError;
-use crate::web::extract::{OneQueue, Part, Reply, Shared};
+use crate::web::extract::{HandlerResult, PathParams, QueuePath, SiteState};
 use crate::web::{Access, Site};
 
 /// After this time, a request begins no further page.
@@ -72,7 +72,11 @@ struct BulkReply {
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn cancel(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+pub(super) async fn cancel(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> HandlerResult {
     on_tasks(&site, &access, Action::Cancel, body.into_request()?).await
 }
 
@@ -84,7 +88,11 @@ pub(super) async fn cancel(State(site): Shared, Extension(access): Extension<Acc
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn run_now(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+pub(super) async fn run_now(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> HandlerResult {
     on_tasks(&site, &access, Action::RunNow, body.into_request()?).await
 }
 
@@ -96,7 +104,11 @@ pub(super) async fn run_now(State(site): Shared, Extension(access): Extension<Ac
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn requeue(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+pub(super) async fn requeue(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> HandlerResult {
     on_tasks(&site, &access, Action::Requeue, body.into_request()?).await
 }
 
@@ -109,10 +121,10 @@ pub(super) async fn requeue(State(site): Shared, Extension(access): Extension<Ac
     responses((status = 200, body = BulkReply))
 )]
 pub(super) async fn requeue_dead_letters(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     on_dead_letters(&site, &access, Action::Requeue, body.into_request()?).await
 }
 
@@ -124,7 +136,11 @@ pub(super) async fn requeue_dead_letters(
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn discard(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+pub(super) async fn discard(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> HandlerResult {
     on_dead_letters(&site, &access, Action::Discard, body.into_request()?).await
 }
 
@@ -136,7 +152,11 @@ pub(super) async fn discard(State(site): Shared, Extension(access): Extension<Ac
     request_body = BulkRequest,
     responses((status = 200, body = BulkReply))
 )]
-pub(super) async fn purge(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+pub(super) async fn purge(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> HandlerResult {
     on_dead_letters(&site, &access, Action::Purge, body.into_request()?).await
 }
 
@@ -145,16 +165,16 @@ pub(super) async fn purge(State(site): Shared, Extension(access): Extension<Acce
     post,
     path = "/queues/{queue}/purge",
     operation_id = "purgeQueue",
-    params(OneQueue),
+    params(QueuePath),
     request_body = Option<PurgeRequest>,
     responses((status = 200, body = BulkReply))
 )]
 pub(super) async fn purge_queue(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneQueue>,
+    PathParams(path): PathParams<QueuePath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let PurgeRequest { name, part } = body.into_request()?;
     let filter = TaskFilter {
         queue: vec![path.name()?],
@@ -165,17 +185,17 @@ pub(super) async fn purge_queue(
     apply(&site, &access, Action::Cancel, filter, part).await
 }
 
-async fn on_tasks(site: &Site, access: &Access, action: Action, request: BulkRequest) -> Reply {
+async fn on_tasks(site: &Site, access: &Access, action: Action, request: BulkRequest) -> HandlerResult {
     apply(site, access, action, request.filter.0, request.part).await
 }
 
-async fn on_dead_letters(site: &Site, access: &Access, action: Action, request: BulkRequest) -> Reply {
+async fn on_dead_letters(site: &Site, access: &Access, action: Action, request: BulkRequest) -> HandlerResult {
     let filter = for_dead_letters(request.filter.0).map_err(|error| error.at("filter"))?;
     apply(site, access, action, filter, request.part).await
 }
 
 /// Applies one part of a bulk action.
-async fn apply(site: &Site, access: &Access, action: Action, filter: TaskFilter, part: PartFields) -> Reply {
+async fn apply(site: &Site, access: &Access, action: Action, filter: TaskFilter, part: PartFields) -> HandlerResult {
     let time_limit = parse_field("time_limit", part.time_limit.as_deref(), duration)?;
     let time_limit = time_limit.map_or(MAX_TIME_LIMIT, |limit| limit.min(MAX_TIME_LIMIT));
     let as_of = parse_field("as_of", part.as_of.as_deref(), utc)?;
@@ -187,7 +207,7 @@ async fn apply(site: &Site, access: &Access, action: Action, filter: TaskFilter,
     }
 
     let as_of = site.as_of(as_of).await?;
-    let bulk = BulkAction::begin(site.acting(access).tasks_matching(filter), action, Some(as_of)).await?;
+    let bulk = BulkAction::begin(site.client_for(access).tasks_matching(filter), action, Some(as_of)).await?;
     let applied = bulk.run_part(&part.reason.unwrap_or_default(), part.after.as_deref(), time_limit).await;
     let (report, next) = applied.map_err(|error| HttpError::from(error).with(|problem| problem.as_of = Some(as_of)))?;
     Ok(Json(BulkReply { report: report.into(), as_of, next }).into_response())

@@ -26,7 +26,7 @@ use crate::internal::times::{duration, utc};
 use crate::registry::Keys;
 use crate::types::{Delay, Idempotency, Unique};
 use crate::web::errors::{HttpError, Problem};
-use crate::web::extract::{Reply, Shared};
+use crate::web::extract::{HandlerResult, SiteState};
 use crate::web::{Access, Site};
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -122,11 +122,11 @@ enum BatchItem {
     )
 )]
 pub(super) async fn one(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
     headers: HeaderMap,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let request: EnqueueRequest = body.into_request()?;
     let token = request.token.or_random()?;
     let (call, mut keys) = request.task.parse(&access)?;
@@ -160,11 +160,11 @@ pub(super) async fn one(
     responses((status = 202, body = BatchReply, description = "The result of each task, in order."))
 )]
 pub(super) async fn batch(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
     headers: HeaderMap,
     Body(body): Body<BATCH_EXTRA>,
-) -> Reply {
+) -> HandlerResult {
     let request: BatchRequest = body.into_request()?;
     let token = request.token.or_random()?;
     let Batch(tasks) = request.tasks.tasks;
@@ -220,7 +220,7 @@ async fn check_batch(
     token: &str,
 ) -> Result<Vec<Submission>, HttpError> {
     let at_task = |index: usize| move |error: HttpError| error.at(&index.to_string()).at("tasks");
-    let parse = |json| Fields::of_json(Some(json))?.into_request::<TaskRequest>()?.parse(access);
+    let parse = |json| Fields::from_json(Some(json))?.into_request::<TaskRequest>()?.parse(access);
     let mut calls = Vec::with_capacity(tasks.len());
     for (index, json) in tasks.iter().enumerate() {
         calls.push(parse(json).map_err(at_task(index))?);

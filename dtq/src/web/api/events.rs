@@ -18,20 +18,20 @@ use crate::admin::views::EventView;
 use crate::store::StoreError;
 use crate::types::{EventCursor, QueueName};
 use crate::web::errors::HttpError;
-use crate::web::extract::{Params, Reply, Shared};
+use crate::web::extract::{HandlerResult, QueryParams, SiteState};
 use crate::web::waits::{WaitPermit, parse_wait};
 use crate::web::{Access, Site};
 
 const STREAM: &str = "text/event-stream";
 
 /// After this time, a stream ends. The client connects again, and its access is checked again.
-const LIFETIME: Duration = Duration::from_secs(300);
+const MAX_STREAM_DURATION: Duration = Duration::from_secs(300);
 
 /// How often an idle stream looks for new queues, and writes a line that keeps proxies from closing params.
-const IDLE: Duration = Duration::from_secs(5);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The pause of a stream that has sent all events. It limits the calls to the store.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -57,11 +57,11 @@ pub(super) struct EventParams {
     responses((status = 200, content((EventPage = "application/json"), ("text/event-stream"))))
 )]
 pub(super) async fn list(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
     headers: HeaderMap,
-    Params(params): Params<EventParams>,
-) -> Reply {
+    QueryParams(params): QueryParams<EventParams>,
+) -> HandlerResult {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let is_stream = header("accept").is_some_and(|formats| formats.contains(STREAM));
     let given = header("last-event-id").map(str::to_owned).or(params.after);
@@ -97,7 +97,7 @@ fn follow(site: &Site, events: EventStream, first: &EventPage) -> Body {
             events.next_page().await.inspect_err(|error| tracing::warn!(%error, "an event stream failed")).ok()?;
         Some((page.text(), events))
     });
-    let end = tokio::time::timeout(LIFETIME, site.shutdown.clone());
+    let end = tokio::time::timeout(MAX_STREAM_DURATION, site.shutdown.clone());
     Body::from_stream(stream::iter([first.text()]).chain(later).take_until(end).map(Ok::<_, Infallible>))
 }
 
@@ -111,9 +111,9 @@ struct EventStream {
 impl EventStream {
     async fn next_page(&mut self) -> Result<EventPage, StoreError> {
         if self.last_page_size < self.limit {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_DELAY).await;
         }
-        let page = EventPage::read(&mut self.reader, IDLE).await?;
+        let page = EventPage::read(&mut self.reader, KEEP_ALIVE_INTERVAL).await?;
         self.last_page_size = page.items.len();
         Ok(page)
     }

@@ -12,7 +12,7 @@ use super::request::FromFields;
 use crate::internal::suggest;
 use crate::registry::payload_check::without_position;
 use crate::web::errors::HttpError;
-use crate::web::extract::Params;
+use crate::web::extract::QueryParams;
 
 /// The fields of a JSON object. As an extractor, the parameters of the query, which are all texts.
 pub(super) struct Fields {
@@ -23,7 +23,7 @@ pub(super) struct Fields {
 
 impl Fields {
     /// Parses an object. `None` has no fields.
-    pub(super) fn of_json(json: Option<&RawValue>) -> Result<Self, HttpError> {
+    pub(super) fn from_json(json: Option<&RawValue>) -> Result<Self, HttpError> {
         let values = serde_json::from_str(json.map_or("{}", RawValue::get));
         Ok(Self { values: values.map_err(|_| HttpError::invalid("send a JSON object"))?, known: Vec::new() })
     }
@@ -56,7 +56,7 @@ impl Fields {
         read: impl FnOnce(&mut Self) -> Result<T, HttpError>,
     ) -> Result<T, HttpError> {
         let json: Option<Box<RawValue>> = self.take(name)?;
-        Self::of_json(json.as_deref()).and_then(|fields| fields.read(read)).map_err(|error| error.at(name))
+        Self::from_json(json.as_deref()).and_then(|fields| fields.read(read)).map_err(|error| error.at(name))
     }
 
     /// Reads the remaining fields. A field that `read` does not take is an error, because it may be a misspelled filter.
@@ -64,7 +64,7 @@ impl Fields {
         let value = read(&mut self)?;
         let Some(name) = self.values.keys().find(|name| !self.known.contains(&name.as_str())) else { return Ok(value) };
         let hint = match suggest::nearest(name, &self.known) {
-            Some(meant) => format!("did you mean `{meant}`?"),
+            Some(suggestion) => format!("did you mean `{suggestion}`?"),
             None => format!("the fields are {}", suggest::list(&self.known)),
         };
         Err(HttpError::invalid(format!("unknown field `{name}`: {hint}")).at(name))
@@ -75,7 +75,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Fields {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
-        let Params(pairs) = Params::<Vec<(String, String)>>::from_request_parts(parts, state).await?;
+        let QueryParams(pairs) = QueryParams::<Vec<(String, String)>>::from_request_parts(parts, state).await?;
         let mut values = BTreeMap::new();
         for (name, text) in pairs {
             let json = to_raw_value(&text).map_err(|error| invalid(&name, error))?;

@@ -12,13 +12,13 @@ use crate::admin::enqueue_by_name::all_definitions;
 use crate::admin::unavailable::Unavailable;
 use crate::admin::views::{AuditEntryView, CheckView, OverviewView, WorkerView};
 use crate::task::definition_json::DefinitionView;
-use crate::types::{AuditEntry, QueueName};
-use crate::web::extract::{Params, Reply, Shared};
+use crate::types::QueueName;
+use crate::web::extract::{HandlerResult, QueryParams, SiteState};
 use crate::web::{Access, Role};
 
 /// Returns the queues, the workers and the store.
 #[utoipa::path(get, path = "/status", operation_id = "getStatus", responses((status = 200, body = OverviewView)))]
-pub(super) async fn status(State(site): Shared, Extension(access): Extension<Access>) -> Reply {
+pub(super) async fn status(State(site): SiteState, Extension(access): Extension<Access>) -> HandlerResult {
     let overview = site.overview().await?;
     if let Some((_, damaged)) = overview.missing().find(|(_, error)| !error.is_transient()) {
         return Err(damaged.clone().into());
@@ -38,7 +38,7 @@ pub(super) async fn status(State(site): Shared, Extension(access): Extension<Acc
     operation_id = "listWorkers",
     responses((status = 200, body = Page<WorkerView>))
 )]
-pub(super) async fn workers(State(site): Shared) -> Reply {
+pub(super) async fn workers(State(site): SiteState) -> HandlerResult {
     let workers = site.client.workers().await?;
     Ok(Page::new(workers.iter().map(WorkerView::new)).into_response())
 }
@@ -50,7 +50,7 @@ pub(super) async fn workers(State(site): Shared) -> Reply {
     operation_id = "listDefinitions",
     responses((status = 200, body = Page<DefinitionView>))
 )]
-pub(super) async fn definitions(State(site): Shared) -> Reply {
+pub(super) async fn definitions(State(site): SiteState) -> HandlerResult {
     Ok(Page::new(all_definitions(&site.client, site.registry()).await?).into_response())
 }
 
@@ -74,27 +74,24 @@ pub(super) struct AuditParams {
     responses((status = 200, body = Page<AuditEntryView>))
 )]
 pub(super) async fn audit(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Params(params): Params<AuditParams>,
-) -> Reply {
+    QueryParams(params): QueryParams<AuditParams>,
+) -> HandlerResult {
     let limit = limit(params.limit)?;
     let mut unavailable = Unavailable::default();
     let queues = selected_queues(params.queue.as_ref())?;
-    let mut entries = site.client.list_audit_entries(&queues, limit, &mut unavailable).await?;
+    let entries = site.client.list_audit_entries(&queues, limit, &mut unavailable).await?;
 
-    // The filter of an action on many tasks can quote payloads.
-    let is_filter = |entry: &&mut AuditEntry| entry.tasks > 0 && entry.target.contains(' ');
-    if access.role() == Role::Read {
-        entries.iter_mut().filter(is_filter).for_each(|entry| entry.target = "tasks".into());
-    }
-    Ok(Page::new(entries.iter().map(AuditEntryView::new)).without(&unavailable).into_response())
+    let view =
+        |entry| if access.role() == Role::Read { AuditEntryView::redacted(entry) } else { AuditEntryView::new(entry) };
+    Ok(Page::new(entries.iter().map(view)).without(&unavailable).into_response())
 }
 
 /// Returns the results of the `doctor` command.
 #[utoipa::path(get, path = "/doctor", operation_id = "listChecks", responses((status = 200, body = Page<CheckView>)))]
-pub(super) async fn doctor(State(site): Shared) -> Reply {
-    let _alone = site.reads_much.lock().await;
+pub(super) async fn doctor(State(site): SiteState) -> HandlerResult {
+    let _scan_guard = site.scan_lock.lock().await;
     let results = doctor::report(&site.client, None, "dtq").await;
     Ok(Page::new(results.iter().map(CheckView::new)).into_response())
 }

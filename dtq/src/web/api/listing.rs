@@ -20,7 +20,7 @@ use crate::admin::{TaskFilter, TaskPage, Tasks};
 use crate::client::Client;
 use crate::types::{TaskSummary, Timestamp};
 use crate::web::errors::HttpError;
-use crate::web::extract::{Reply, Shared};
+use crate::web::extract::{HandlerResult, SiteState};
 use crate::web::{Access, Role, Site};
 
 /// The parameters that select a page.
@@ -66,10 +66,14 @@ struct ErrorGroupList {
     ),
     responses((status = 200, body = TaskList))
 )]
-pub(super) async fn tasks(State(site): Shared, Extension(access): Extension<Access>, mut params: Fields) -> Reply {
+pub(super) async fn tasks(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    mut params: Fields,
+) -> HandlerResult {
     if let Some(key) = params.take::<String>("idempotency_key")? {
         // Keys are built from arguments, which a reader could guess.
-        access.needs(&[Role::Operate])?;
+        access.require(&[Role::Operate])?;
         let now = site.as_of(None).await?;
         let tasks = with_key(&site.client, params.read(|params| params.take("queue"))?, &key).await?;
         let page = TaskPage { tasks, next: None, incomplete: false };
@@ -90,10 +94,10 @@ pub(super) async fn tasks(State(site): Shared, Extension(access): Extension<Acce
     responses((status = 200, body = TaskList))
 )]
 pub(super) async fn dead_letters(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
     mut params: Fields,
-) -> Reply {
+) -> HandlerResult {
     let paging = Paging::from_fields(&mut params)?;
     let FilterParams(filter) = params.into_request()?;
     page(&site, select(&site, &access, for_dead_letters(filter)?)?, paging, true).await
@@ -107,10 +111,14 @@ pub(super) async fn dead_letters(
     params(FilterParams),
     responses((status = 200, body = ErrorGroupList))
 )]
-pub(super) async fn error_groups(State(site): Shared, Extension(access): Extension<Access>, params: Fields) -> Reply {
+pub(super) async fn error_groups(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    params: Fields,
+) -> HandlerResult {
     let FilterParams(filter) = params.into_request()?;
     let tasks = select(&site, &access, for_dead_letters(filter)?)?;
-    let _alone = site.reads_much.lock().await;
+    let _scan_guard = site.scan_lock.lock().await;
     let now = site.as_of(None).await?;
     let mut unavailable = Unavailable::default();
     let mut errors = Scan::start(&tasks, Some(&mut unavailable)).await?.error_groups().await?;
@@ -123,12 +131,12 @@ pub(super) async fn error_groups(State(site): Shared, Extension(access): Extensi
 /// Returns the matching tasks, if the caller may use this filter.
 fn select(site: &Site, access: &Access, filter: TaskFilter) -> Result<Tasks, HttpError> {
     if filter.reveals_payloads() {
-        access.needs(&[Role::Operate])?;
+        access.require(&[Role::Operate])?;
     }
     Ok(site.client.tasks_matching(filter))
 }
 
-async fn page(site: &Site, mut tasks: Tasks, paging: Paging, newest_first_by_default: bool) -> Reply {
+async fn page(site: &Site, mut tasks: Tasks, paging: Paging, newest_first_by_default: bool) -> HandlerResult {
     let limit = limit(parse_field("limit", paging.limit.as_deref(), str::parse)?)?;
     if parse_field("newest_first", paging.newest_first.as_deref(), str::parse)?.unwrap_or(newest_first_by_default) {
         tasks = tasks.newest_first();
@@ -142,7 +150,7 @@ async fn page(site: &Site, mut tasks: Tasks, paging: Paging, newest_first_by_def
     reply(&site.client, page, now, &unavailable).await
 }
 
-async fn reply(client: &Client, listed: TaskPage, now: Timestamp, unavailable: &Unavailable) -> Reply {
+async fn reply(client: &Client, listed: TaskPage, now: Timestamp, unavailable: &Unavailable) -> HandlerResult {
     let workers = client.workers_if_available().await?;
     let items = listed.tasks.iter().map(|task| TaskView::new(task, waits_for_worker(&workers, task)));
     let page = Page::new(items).at(listed.next, now).without(unavailable);

@@ -8,16 +8,16 @@ use utoipa::ToSchema;
 use crate::admin::unavailable::Unavailable;
 use crate::types::{QueueName, Timestamp};
 use crate::web::errors::HttpError;
-use crate::web::extract::{parsed, queue_name};
+use crate::web::extract::{parse_param, queue_name};
 
 /// The number of items on a page without a `limit`, and the maximum.
-const PAGE: usize = 50;
-const MOST: usize = 500;
+const DEFAULT_PAGE_SIZE: usize = 50;
+const MAX_PAGE_SIZE: usize = 500;
 
 pub(super) fn limit(given: Option<usize>) -> Result<usize, HttpError> {
-    match given.unwrap_or(PAGE) {
-        limit @ 1..=MOST => Ok(limit),
-        _ => Err(HttpError::invalid(format!("limit: write a number from 1 to {MOST}"))),
+    match given.unwrap_or(DEFAULT_PAGE_SIZE) {
+        limit @ 1..=MAX_PAGE_SIZE => Ok(limit),
+        _ => Err(HttpError::invalid(format!("limit: write a number from 1 to {MAX_PAGE_SIZE}"))),
     }
 }
 
@@ -61,5 +61,5 @@ impl<T: Serialize> IntoResponse for Page<T> {
 
 /// Parses the `queue` parameter. An empty list selects all queues.
 pub(super) fn selected_queues(queue: Option<&String>) -> Result<Vec<QueueName>, HttpError> {
-    Ok(Vec::from_iter(parsed("queue", queue, queue_name)?))
+    Ok(Vec::from_iter(parse_param("queue", queue, queue_name)?))
 }

@@ -33,7 +33,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Site;
-use super::access::{Role, only};
+use super::access::{Role, require_role};
 
 type Routes = OpenApiRouter<Arc<Site>>;
 
@@ -96,7 +96,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
 /// Restricts routes to some roles, in the router and in the document.
 fn restrict(mut routes: Routes, roles: &'static [Role]) -> Routes {
     openapi::complete_routes(routes.get_openapi_mut(), roles);
-    routes.route_layer(from_fn_with_state(roles, only))
+    routes.route_layer(from_fn_with_state(roles, require_role))
 }
 
 /// Returns this document.

@@ -18,12 +18,12 @@ use crate::admin::unavailable::Unavailable;
 use crate::admin::views::{LimitView, LimitsView, PauseOutcomeView, QueueView};
 use crate::types::{Limit, LimitChanges, QueueName, Rate, Status, TaskId, Timestamp};
 use crate::web::errors::HttpError;
-use crate::web::extract::{OneQueue, Part, Reply, Shared};
+use crate::web::extract::{HandlerResult, PathParams, QueuePath, SiteState};
 use crate::web::{Access, Site};
 
 /// Lists queues with their counts.
 #[utoipa::path(get, path = "/queues", operation_id = "listQueues", responses((status = 200, body = Page<QueueView>)))]
-pub(super) async fn list(State(site): Shared) -> Reply {
+pub(super) async fn list(State(site): SiteState) -> HandlerResult {
     let mut unavailable = Unavailable::default();
     let counts = site.client.list_stats(&[], &mut unavailable).await?;
     let items = counts.iter().map(|(queue, stats)| QueueView::new(queue, stats));
@@ -51,10 +51,10 @@ struct NextTask {
     get,
     path = "/queues/{queue}",
     operation_id = "getQueue",
-    params(OneQueue),
+    params(QueuePath),
     responses((status = 200, body = QueueDetails))
 )]
-pub(super) async fn one(State(site): Shared, Part(path): Part<OneQueue>) -> Reply {
+pub(super) async fn one(State(site): SiteState, PathParams(path): PathParams<QueuePath>) -> HandlerResult {
     let name = path.name()?;
     must_exist(&site, &name).await?;
 
@@ -80,18 +80,18 @@ pub(super) async fn must_exist(site: &Site, name: &QueueName) -> Result<(), Http
     post,
     path = "/queues/{queue}/pause",
     operation_id = "pauseQueue",
-    params(OneQueue),
+    params(QueuePath),
     request_body = Option<Reason>,
     responses((status = 200, body = PauseOutcomeView))
 )]
 pub(super) async fn pause(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneQueue>,
+    PathParams(path): PathParams<QueuePath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let queue = path.name()?;
-    let changed = site.acting(&access).queue(&queue).pause(body.into_request::<Reason>()?).await?;
+    let changed = site.client_for(&access).queue(&queue).pause(body.into_request::<Reason>()?).await?;
     Ok(Json(PauseOutcomeView { queue, paused: true, changed }).into_response())
 }
 
@@ -100,18 +100,18 @@ pub(super) async fn pause(
     post,
     path = "/queues/{queue}/resume",
     operation_id = "resumeQueue",
-    params(OneQueue),
+    params(QueuePath),
     request_body = Option<Reason>,
     responses((status = 200, body = PauseOutcomeView))
 )]
 pub(super) async fn resume(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneQueue>,
+    PathParams(path): PathParams<QueuePath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let queue = path.name()?;
-    let changed = site.acting(&access).queue(&queue).resume(body.into_request::<Reason>()?).await?;
+    let changed = site.client_for(&access).queue(&queue).resume(body.into_request::<Reason>()?).await?;
     Ok(Json(PauseOutcomeView { queue, paused: false, changed }).into_response())
 }
 
@@ -120,7 +120,7 @@ pub(super) async fn resume(
     patch,
     path = "/queues/{queue}/limits",
     operation_id = "setLimits",
-    params(OneQueue),
+    params(QueuePath),
     request_body(
         content = Option<LimitsRequest>,
         example = json!({"rate": "100/m", "tasks": {"charge": {"concurrency": 4}}})
@@ -128,16 +128,16 @@ pub(super) async fn resume(
     responses((status = 200, body = LimitsView))
 )]
 pub(super) async fn set_limits(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneQueue>,
+    PathParams(path): PathParams<QueuePath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let name = path.name()?;
     let LimitsRequest { limits, reason } = body.into_request()?;
     let changes = limits.into_changes()?;
 
-    let queue = site.acting(&access).queue(&name);
+    let queue = site.client_for(&access).queue(&name);
     if !changes.is_empty() {
         queue.set_limits(changes, reason).await?;
     }
@@ -192,7 +192,7 @@ impl QueueLimitFields {
         changes.rate = self.rate.map(|rate| rate.unwrap_or(Limit::Unlimited));
 
         for (task, json) in self.tasks.unwrap_or_default() {
-            let limits = Fields::of_json(Some(&json)).and_then(Fields::into_request);
+            let limits = Fields::from_json(Some(&json)).and_then(Fields::into_request);
             let TaskLimitFields { concurrency, rate } = limits.map_err(|error| error.at(&task).at("tasks"))?;
             changes.tasks.extend(concurrency.map(|limit| (task.clone(), limit)));
             changes.rates.extend(rate.map(|rate| (task, rate)));

@@ -20,18 +20,18 @@ use crate::internal::times::duration;
 use crate::schedule::Recurrence;
 use crate::types::{MissedRunPolicy, OverlapPolicy, QueueName, ScheduleId, Timing};
 use crate::web::errors::HttpError;
-use crate::web::extract::{Part, Reply, Shared};
+use crate::web::extract::{HandlerResult, PathParams, SiteState};
 use crate::web::{Access, Role, Site};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub(super) struct OneSchedule {
+pub(super) struct SchedulePath {
     /// The queue and the name.
     #[param(example = "default:nightly")]
     id: String,
 }
 
-impl OneSchedule {
+impl SchedulePath {
     fn id(&self) -> Result<ScheduleId, ScheduleError> {
         Ok(self.id.parse()?)
     }
@@ -90,7 +90,11 @@ struct TimingFields {
     params(ListParams),
     responses((status = 200, body = Page<ScheduleView>))
 )]
-pub(super) async fn list(State(site): Shared, Extension(access): Extension<Access>, params: Fields) -> Reply {
+pub(super) async fn list(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    params: Fields,
+) -> HandlerResult {
     let ListParams { queue } = params.into_request()?;
     let mut unavailable = Unavailable::default();
     let schedules = site.client.list_schedules(&selected_queues(queue.as_ref())?, &mut unavailable).await?;
@@ -102,14 +106,14 @@ pub(super) async fn list(State(site): Shared, Extension(access): Extension<Acces
     get,
     path = "/schedules/{id}",
     operation_id = "getSchedule",
-    params(OneSchedule),
+    params(SchedulePath),
     responses((status = 200, body = ScheduleView))
 )]
 pub(super) async fn one(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneSchedule>,
-) -> Reply {
+    PathParams(path): PathParams<SchedulePath>,
+) -> HandlerResult {
     show(&site, &access, path.id()?).await
 }
 
@@ -124,10 +128,14 @@ pub(super) async fn one(
     ),
     responses((status = 200, body = ScheduleView), (status = 409, description = "Another schedule has the name."))
 )]
-pub(super) async fn add(State(site): Shared, Extension(access): Extension<Access>, Body(body): Body) -> Reply {
+pub(super) async fn add(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> HandlerResult {
     let AddScheduleRequest { name, change: request } = body.into_request()?;
     let schedule = request.schedule(&site, &name.name, request.call.parse()?).await?;
-    let id = acting(&site, &access, request.reason).add(schedule).await?;
+    let id = schedules_for(&site, &access, request.reason).add(schedule).await?;
     show(&site, &access, id).await
 }
 
@@ -136,7 +144,7 @@ pub(super) async fn add(State(site): Shared, Extension(access): Extension<Access
     put,
     path = "/schedules/{id}",
     operation_id = "changeSchedule",
-    params(OneSchedule),
+    params(SchedulePath),
     request_body(
         content = ChangeScheduleRequest,
         example = json!({"task": "report", "every": "12h"})
@@ -147,11 +155,11 @@ pub(super) async fn add(State(site): Shared, Extension(access): Extension<Access
     )
 )]
 pub(super) async fn change(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneSchedule>,
+    PathParams(path): PathParams<SchedulePath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let id = path.id()?;
     let request: ChangeScheduleRequest = body.into_request()?;
     let mut call = request.call.parse()?;
@@ -160,7 +168,7 @@ pub(super) async fn change(
     }
 
     let schedule = request.schedule(&site, id.name(), call).await?;
-    acting(&site, &access, request.reason).change(schedule).await?;
+    schedules_for(&site, &access, request.reason).change(schedule).await?;
     show(&site, &access, id).await
 }
 
@@ -169,20 +177,20 @@ pub(super) async fn change(
     delete,
     path = "/schedules/{id}",
     operation_id = "removeSchedule",
-    params(OneSchedule, ("reason" = Option<String>, Query, description = "For the audit log.")),
+    params(SchedulePath, ("reason" = Option<String>, Query, description = "For the audit log.")),
     responses(
         (status = 200, body = RemovedScheduleView),
         (status = 409, description = "The schedule is declared in code."),
     )
 )]
 pub(super) async fn remove(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneSchedule>,
+    PathParams(path): PathParams<SchedulePath>,
     params: Fields,
-) -> Reply {
+) -> HandlerResult {
     let id = path.id()?;
-    acting(&site, &access, params.into_request()?).remove(&id).await?;
+    schedules_for(&site, &access, params.into_request()?).remove(&id).await?;
     Ok(Json(RemovedScheduleView::new(&id)).into_response())
 }
 
@@ -191,18 +199,18 @@ pub(super) async fn remove(
     post,
     path = "/schedules/{id}/pause",
     operation_id = "pauseSchedule",
-    params(OneSchedule),
+    params(SchedulePath),
     request_body = Option<Reason>,
     responses((status = 200, body = ScheduleView))
 )]
 pub(super) async fn pause(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneSchedule>,
+    PathParams(path): PathParams<SchedulePath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let id = path.id()?;
-    acting(&site, &access, body.into_request()?).pause(&id).await?;
+    schedules_for(&site, &access, body.into_request()?).pause(&id).await?;
     show(&site, &access, id).await
 }
 
@@ -211,18 +219,18 @@ pub(super) async fn pause(
     post,
     path = "/schedules/{id}/resume",
     operation_id = "resumeSchedule",
-    params(OneSchedule),
+    params(SchedulePath),
     request_body = Option<Reason>,
     responses((status = 200, body = ScheduleView))
 )]
 pub(super) async fn resume(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneSchedule>,
+    PathParams(path): PathParams<SchedulePath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let id = path.id()?;
-    acting(&site, &access, body.into_request()?).resume(&id).await?;
+    schedules_for(&site, &access, body.into_request()?).resume(&id).await?;
     show(&site, &access, id).await
 }
 
@@ -231,26 +239,26 @@ pub(super) async fn resume(
     post,
     path = "/schedules/{id}/run",
     operation_id = "runSchedule",
-    params(OneSchedule),
+    params(SchedulePath),
     request_body = Option<Reason>,
     responses((status = 200, body = ScheduleRunView))
 )]
 pub(super) async fn run(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneSchedule>,
+    PathParams(path): PathParams<SchedulePath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let id = path.id()?;
-    let task = acting(&site, &access, body.into_request()?).run_now(&id).await?;
+    let task = schedules_for(&site, &access, body.into_request()?).run_now(&id).await?;
     Ok(Json(ScheduleRunView::new(&id, task.id())).into_response())
 }
 
-fn acting(site: &Site, access: &Access, reason: Reason) -> Schedules {
-    site.acting(access).schedules().reason(reason)
+fn schedules_for(site: &Site, access: &Access, reason: Reason) -> Schedules {
+    site.client_for(access).schedules().reason(reason)
 }
 
-async fn show(site: &Site, access: &Access, id: ScheduleId) -> Reply {
+async fn show(site: &Site, access: &Access, id: ScheduleId) -> HandlerResult {
     let info = site.client.schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?;
     Ok(Json(view(&info, access)).into_response())
 }

@@ -9,7 +9,7 @@ use utoipa::IntoParams;
 use crate::admin::autoscaling::desired_slots;
 use crate::admin::views::{ScaleView, SeriesView};
 use crate::types::SeriesSpan;
-use crate::web::extract::{OneQueue, Params, Part, Reply, Shared, parsed};
+use crate::web::extract::{HandlerResult, PathParams, QueryParams, QueuePath, SiteState, parse_param};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -27,16 +27,16 @@ pub(super) struct SeriesParams {
     get,
     path = "/queues/{queue}/series",
     operation_id = "getSeries",
-    params(OneQueue, SeriesParams),
+    params(QueuePath, SeriesParams),
     responses((status = 200, body = SeriesView))
 )]
 pub(super) async fn points(
-    State(site): Shared,
-    Part(path): Part<OneQueue>,
-    Params(params): Params<SeriesParams>,
-) -> Reply {
+    State(site): SiteState,
+    PathParams(path): PathParams<QueuePath>,
+    QueryParams(params): QueryParams<SeriesParams>,
+) -> HandlerResult {
     let queue = site.client.queue(path.name()?);
-    let span: SeriesSpan = parsed("span", params.span.as_ref(), str::parse)?.unwrap_or_default();
+    let span: SeriesSpan = parse_param("span", params.span.as_ref(), str::parse)?.unwrap_or_default();
     let view = match &params.task {
         Some(task) => SeriesView::new(span, span.of_tasks().step(), &queue.task_series(task, span).await?),
         None => SeriesView::new(span, span.step(), &queue.series(span).await?),
@@ -49,10 +49,10 @@ pub(super) async fn points(
     get,
     path = "/queues/{queue}/scale",
     operation_id = "getScale",
-    params(OneQueue),
+    params(QueuePath),
     responses((status = 200, body = ScaleView))
 )]
-pub(super) async fn scale(State(site): Shared, Part(path): Part<OneQueue>) -> Reply {
+pub(super) async fn scale(State(site): SiteState, PathParams(path): PathParams<QueuePath>) -> HandlerResult {
     let name = path.name()?;
     let queue = site.client.queue(&name);
     let (stats, limits, minutes) = tokio::try_join!(queue.stats(), queue.limits(), queue.series(SeriesSpan::Hour))?;

@@ -16,7 +16,7 @@ use crate::admin::views::{ActionView, CancellationView, RawJson};
 use crate::store::{ActionOutcome, CancelOutcome};
 use crate::types::{Status, TaskId};
 use crate::web::errors::HttpError;
-use crate::web::extract::{OneTask, Part, Reply, Shared};
+use crate::web::extract::{HandlerResult, PathParams, SiteState, TaskPath};
 use crate::web::{Access, Site};
 
 /// Cancels a task.
@@ -24,7 +24,7 @@ use crate::web::{Access, Site};
     post,
     path = "/tasks/{id}/cancel",
     operation_id = "cancelTask",
-    params(OneTask),
+    params(TaskPath),
     request_body = Option<Reason>,
     responses(
         (status = 200, body = CancellationView, description = "The task is finished."),
@@ -32,13 +32,13 @@ use crate::web::{Access, Site};
     )
 )]
 pub(super) async fn cancel(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneTask>,
+    PathParams(path): PathParams<TaskPath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let id = path.id()?;
-    let outcome = site.acting(&access).cancel(&id, body.into_request::<Reason>()?).await?;
+    let outcome = site.client_for(&access).cancel(&id, body.into_request::<Reason>()?).await?;
     let status = match outcome {
         CancelOutcome::NotFound => return Err(HttpError::task_not_found()),
         CancelOutcome::Requested => StatusCode::ACCEPTED,
@@ -64,21 +64,21 @@ struct RequeueRequest {
     post,
     path = "/tasks/{id}/requeue",
     operation_id = "requeueTask",
-    params(OneTask),
+    params(TaskPath),
     request_body = Option<RequeueRequest>,
     responses((status = 200, body = ActionView), (status = 409, description = "The task cannot be requeued now."))
 )]
 pub(super) async fn requeue(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneTask>,
+    PathParams(path): PathParams<TaskPath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     let id = path.id()?;
     let request: RequeueRequest = body.into_request()?;
     let record = site.client.get(&id).await?.ok_or_else(HttpError::task_not_found)?;
 
-    let mut requeue = site.acting(&access).requeue([id.clone()]);
+    let mut requeue = site.client_for(&access).requeue([id.clone()]);
     if let Some(payload) = request.payload {
         site.check_payload(&record.task, payload.get().as_bytes()).await?;
         requeue = requeue.arguments(payload.get().to_owned());
@@ -95,16 +95,16 @@ pub(super) async fn requeue(
     post,
     path = "/tasks/{id}/run-now",
     operation_id = "runTaskNow",
-    params(OneTask),
+    params(TaskPath),
     request_body = Option<Reason>,
     responses((status = 200, body = ActionView), (status = 409, description = "The task has another status."))
 )]
 pub(super) async fn run_now(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneTask>,
+    PathParams(path): PathParams<TaskPath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     apply(&site, &access, Action::RunNow, &path.id()?, body.into_request()?).await
 }
 
@@ -113,16 +113,16 @@ pub(super) async fn run_now(
     post,
     path = "/tasks/{id}/discard",
     operation_id = "discardTask",
-    params(OneTask),
+    params(TaskPath),
     request_body = Option<Reason>,
     responses((status = 200, body = ActionView), (status = 409, description = "The task has another status."))
 )]
 pub(super) async fn discard(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneTask>,
+    PathParams(path): PathParams<TaskPath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     apply(&site, &access, Action::Discard, &path.id()?, body.into_request()?).await
 }
 
@@ -131,28 +131,28 @@ pub(super) async fn discard(
     post,
     path = "/tasks/{id}/purge",
     operation_id = "purgeTask",
-    params(OneTask),
+    params(TaskPath),
     request_body = Option<Reason>,
     responses((status = 200, body = ActionView), (status = 409, description = "The task has another status."))
 )]
 pub(super) async fn purge(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneTask>,
+    PathParams(path): PathParams<TaskPath>,
     Body(body): Body,
-) -> Reply {
+) -> HandlerResult {
     apply(&site, &access, Action::Purge, &path.id()?, body.into_request()?).await
 }
 
 /// Applies an action that takes only a reason.
-async fn apply(site: &Site, access: &Access, action: Action, id: &TaskId, reason: Reason) -> Reply {
+async fn apply(site: &Site, access: &Access, action: Action, id: &TaskId, reason: Reason) -> HandlerResult {
     let status = site.client.get(id).await?.ok_or_else(HttpError::task_not_found)?.status;
-    let outcome = site.acting(access).act_on(id, action.by_id(), reason).await?;
+    let outcome = site.client_for(access).act_on(id, action.by_id(), reason).await?;
     reply(id, action, &outcome, status)
 }
 
 /// Returns the outcome, or a conflict if nothing changed. `status_before` is the status of the task before the action.
-fn reply(id: &TaskId, action: Action, outcome: &ActionOutcome, status_before: Status) -> Reply {
+fn reply(id: &TaskId, action: Action, outcome: &ActionOutcome, status_before: Status) -> HandlerResult {
     let view = ActionView::new(id, action, outcome);
     let status = match outcome {
         ActionOutcome::Done => return Ok(Json(view).into_response()),
@@ -168,7 +168,7 @@ fn reply(id: &TaskId, action: Action, outcome: &ActionOutcome, status_before: St
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-pub(super) struct OneSignal {
+pub(super) struct SignalPath {
     name: String,
 }
 
@@ -185,7 +185,7 @@ struct SentSignal {
     post,
     path = "/tasks/{id}/signals/{name}",
     operation_id = "signal",
-    params(OneTask, OneSignal),
+    params(TaskPath, SignalPath),
     request_body = Option<RawJson>,
     responses(
         (status = 202, body = SentSignal, description = "The signal was stored."),
@@ -193,12 +193,12 @@ struct SentSignal {
     )
 )]
 pub(super) async fn signal(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneTask>,
-    Part(signal): Part<OneSignal>,
+    PathParams(path): PathParams<TaskPath>,
+    PathParams(signal): PathParams<SignalPath>,
     request: Request,
-) -> Reply {
+) -> HandlerResult {
     let id = path.id()?;
     let value = body::json(request, site.client.limits().max_payload).await?;
     let task = site.visible_task(&access, &id).await?;

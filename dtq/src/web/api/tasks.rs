@@ -10,14 +10,14 @@ use utoipa::{IntoParams, ToSchema};
 use crate::admin::views::{RawJson, RecordView};
 use crate::types::{Record, Status};
 use crate::web::errors::HttpError;
-use crate::web::extract::{OneTask, Params, Part, Reply, Shared};
+use crate::web::extract::{HandlerResult, PathParams, QueryParams, SiteState, TaskPath};
 use crate::web::waits::parse_wait;
 use crate::web::{Access, Role, Site};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-pub(super) struct TaskWait {
+pub(super) struct WaitParams {
     /// How long to wait for the end of the task: a duration of at most `50s`.
     wait: Option<String>,
 }
@@ -29,7 +29,7 @@ struct Unfinished {
 }
 
 /// Returns a task when it is finished, or after the wait.
-async fn find(site: &Site, access: &Access, path: &OneTask, params: &TaskWait) -> Result<Record, HttpError> {
+async fn find(site: &Site, access: &Access, path: &TaskPath, params: &WaitParams) -> Result<Record, HttpError> {
     let id = path.id()?;
     let wait = parse_wait(params.wait.as_ref())?;
     // The access is checked before the wait, whose length would reveal that the task exists.
@@ -47,15 +47,15 @@ async fn find(site: &Site, access: &Access, path: &OneTask, params: &TaskWait) -
     get,
     path = "/tasks/{id}",
     operation_id = "getTask",
-    params(OneTask, TaskWait),
+    params(TaskPath, WaitParams),
     responses((status = 200, body = RecordView))
 )]
 pub(super) async fn one(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneTask>,
-    Params(params): Params<TaskWait>,
-) -> Reply {
+    PathParams(path): PathParams<TaskPath>,
+    QueryParams(params): QueryParams<WaitParams>,
+) -> HandlerResult {
     let record = find(&site, &access, &path, &params).await?;
     let mut view = RecordView::new(&record, site.client.steps(&record.id).await?);
     if access.role() == Role::Read {
@@ -69,7 +69,7 @@ pub(super) async fn one(
     get,
     path = "/tasks/{id}/result",
     operation_id = "getResult",
-    params(OneTask, TaskWait),
+    params(TaskPath, WaitParams),
     responses(
         (status = 200, body = Option<RawJson>, description = "The stored JSON."),
         (status = 202, body = Unfinished, description = "The task has not finished."),
@@ -77,11 +77,11 @@ pub(super) async fn one(
     )
 )]
 pub(super) async fn result(
-    State(site): Shared,
+    State(site): SiteState,
     Extension(access): Extension<Access>,
-    Part(path): Part<OneTask>,
-    Params(params): Params<TaskWait>,
-) -> Reply {
+    PathParams(path): PathParams<TaskPath>,
+    QueryParams(params): QueryParams<WaitParams>,
+) -> HandlerResult {
     let record = find(&site, &access, &path, &params).await?;
     match record.status {
         Status::Succeeded => Ok(Json(record.result.as_deref().map(RawJson::new)).into_response()),

@@ -14,10 +14,12 @@ use crate::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
 use crate::web::errors::HttpError;
 
 pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
-    let (fields, client) = (&visit.fields, visit.client());
+    let fields = &visit.fields;
+    let client = visit.client();
     let reason = fields.text("reason");
     let queue = || fields.required::<QueueName>("queue").map(|name| client.queue(name));
-    let (schedules, schedule) = (client.schedules().reason(reason), || fields.required::<ScheduleId>("schedule"));
+    let schedules = client.schedules().reason(reason);
+    let schedule = || fields.required::<ScheduleId>("schedule");
     let mut back = fields.back();
     match fields.text("action") {
         "pause" => _ = queue()?.pause(reason).await?,
@@ -56,7 +58,8 @@ fn check_applied(action: Action, outcome: &ActionOutcome) -> Result<(), HttpErro
 
 /// Requeues a task with another payload.
 async fn requeue_changed(visit: &Visit) -> Result<(), HttpError> {
-    let (record, payload) = (super::pages::task::requested(visit).await?, visit.fields.text("payload"));
+    let record = super::pages::task::requested(visit).await?;
+    let payload = visit.fields.text("payload");
     visit.site.check_payload(&record.task, payload.as_bytes()).await?;
     let requeue = visit.client().requeue([record.id]).arguments(payload.to_owned());
     requeue

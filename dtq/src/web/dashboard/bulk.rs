@@ -9,7 +9,7 @@ use maud::html;
 
 use super::fields::parse_filter;
 use super::layout::Page;
-use super::parts::{Tone, next, sentence};
+use super::parts::{Severity, next, sentence};
 use super::visit::Visit;
 use crate::admin::bulk::{Action, BulkAction};
 use crate::internal::phrases::number;
@@ -79,7 +79,7 @@ impl Progress {
 
     fn page(&self, visit: &Visit, detail: &str, buttons: maud::Markup) -> Response {
         let headline = format!("{} {}.", number(self.done), self.action.past_participle());
-        let page = Page::new("", &headline, sentence(Tone::Plain, &headline, detail, next(buttons)));
+        let page = Page::new("", &headline, sentence(Severity::Plain, &headline, detail, next(buttons)));
         visit.render(Page { is_live: false, ..page }).into_response()
     }
 }

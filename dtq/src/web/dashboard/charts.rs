@@ -59,7 +59,8 @@ impl Series {
 
     /// Returns the values for the script, which shows the one at the pointer.
     fn data(&self) -> Option<String> {
-        let text = |value: &Option<f64>| value.map_or("-".into(), |it| ((it * 1000.0).round() / 1000.0).to_string());
+        let text =
+            |value: &Option<f64>| value.map_or("-".into(), |value| ((value * 1000.0).round() / 1000.0).to_string());
         (self.highest() > 0.0).then(|| self.values.iter().map(text).collect::<Vec<_>>().join(" "))
     }
 
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn small_values_stay_visible_and_the_current_bar_is_marked() {
-        let (up, down) = (Series::counts("succeeded", [9000, 1, 0, 4500]), Series::counts("failed", [1, 0, 9000, 0]));
+        let up = Series::counts("succeeded", [9000, 1, 0, 4500]);
+        let down = Series::counts("failed", [1, 0, 9000, 0]);
         let chart = Bars { up, down, ..Bars::default() }.draw(Row::PLAIN).0;
         for path in [r#""up" d="M0.5 30v-22M1.5 30v-1""#, r#""up now" d="M3.5 30v-11""#, r#"d="M0.5 31v2M2.5 31v4""#] {
             assert!(chart.contains(path), "{path} is not in {chart}");

@@ -54,9 +54,10 @@ impl Fields {
     /// Returns the page to show after a form. It is always a page of the dashboard.
     pub(super) fn back(&self) -> String {
         let (page, query) = self.text("back").split_once('?').unwrap_or((self.text("back"), ""));
-        match !page.is_empty() && page.bytes().all(|byte| byte.is_ascii_lowercase()) {
-            true => link(page, Self::read(query.as_bytes()).iter()),
-            false => "overview".into(),
+        if !page.is_empty() && page.bytes().all(|byte| byte.is_ascii_lowercase()) {
+            link(page, Self::read(query.as_bytes()).iter())
+        } else {
+            "overview".into()
         }
     }
 }

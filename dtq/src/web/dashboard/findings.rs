@@ -4,13 +4,13 @@ use maud::{Markup, html};
 
 use super::fields::{queue_link, task_link, tasks_link};
 use super::forms::{Form, pause_or_resume, requeue_all};
-use super::parts::{Tone, fact, next, sentence};
+use super::parts::{Severity, fact, next, sentence};
 use super::visit::Visit;
 use crate::admin::diagnostics::incident::Incident;
 use crate::admin::diagnostics::{Finding, Kind};
 use crate::internal::phrases::minute;
 
-pub(super) fn tone(finding: &Finding) -> Tone {
+pub(super) fn severity(finding: &Finding) -> Severity {
     match finding.kind {
         Kind::RejectedWrites
         | Kind::Unavailable
@@ -18,8 +18,8 @@ pub(super) fn tone(finding: &Finding) -> Tone {
         | Kind::NoWorker
         | Kind::Stalled
         | Kind::StalledWorker
-        | Kind::Failing => Tone::Bad,
-        _ => Tone::Warning,
+        | Kind::Failing => Severity::Bad,
+        _ => Severity::Warning,
     }
 }
 
@@ -31,13 +31,13 @@ pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Mar
         @if !matches!(finding.kind, Kind::Paused | Kind::Failed) { (fact("Remedy", finding.remedy("dtq"))) }
         (next(buttons))
     };
-    sentence(tone(finding), &finding.headline, detail(visit, finding), facts)
+    sentence(severity(finding), &finding.headline, detail(visit, finding), facts)
 }
 
 /// Returns a further problem, on one line.
 pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
     html! {
-        section.problem.(tone(finding).class()) {
+        section.problem.(severity(finding).class()) {
             h2 { b { (finding.headline) } " " (detail(visit, finding)) }
             div.actions { (buttons) }
         }
@@ -47,7 +47,7 @@ pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup 
 fn detail<'a>(visit: &Visit, finding: &'a Finding) -> &'a str {
     let may_have_address =
         matches!(finding.kind, Kind::RejectedWrites | Kind::Unavailable | Kind::Unreadable | Kind::Settings);
-    if may_have_address && !visit.operates() { "The role operate sees the details." } else { &finding.detail }
+    if may_have_address && !visit.is_operator() { "The role operate sees the details." } else { &finding.detail }
 }
 
 fn cause_and_start(visit: &Visit, incident: &Incident) -> Markup {
@@ -55,7 +55,7 @@ fn cause_and_start(visit: &Visit, incident: &Incident) -> Markup {
         (minute(incident.start, visit.now())) ", "
         @if let Some(change) = &incident.change {
             (change.distance(incident.start)) " "
-            a href=(if change.is_version { "workers" } else { "activity" }) { (change.subject) } " " (change.rest)
+            a href=(if change.is_version { "workers" } else { "activity" }) { (change.subject) } " " (change.predicate)
         } @else {
             "no change before"
         }
@@ -113,7 +113,7 @@ pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
 /// Returns the problem of a queue in a few words, with its shape.
 pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
     let pause = finding.queue.as_ref().and_then(|name| visit.queue(name)?.limits.paused.as_ref());
-    let (shape, words, since) = match finding.kind {
+    let (shape, label, since) = match finding.kind {
         Kind::Failing => ("failing", "failing", finding.incident.as_ref().map(|incident| incident.start)),
         Kind::Paused => ("paused", "paused", pause.map(|pause| pause.since)),
         Kind::NoWorker => ("failing", "no worker", None),
@@ -129,6 +129,6 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         _ => ("retrying", "needs attention", None),
     };
     html! {
-        span.status.(shape) { (words) @if let Some(since) = since { span.wide { " since " (minute(since, visit.now())) } } }
+        span.status.(shape) { (label) @if let Some(since) = since { span.wide { " since " (minute(since, visit.now())) } } }
     }
 }

@@ -9,7 +9,7 @@ use crate::internal::phrases::{count, minute, number, time_of_day};
 use crate::types::QueueName;
 
 /// An action on more tasks asks for the name of the queue.
-const MANY: u64 = 1000;
+const CONFIRMATION_THRESHOLD: u64 = 1000;
 
 /// A form for `actions.rs` or `bulk.rs`.
 pub(super) struct Form<'a> {
@@ -35,7 +35,7 @@ impl<'a> Form<'a> {
         let form = form.hidden("filter", filter).hidden("as_of", visit.now().as_millis());
         let confirm =
             html! { label { "Type “" (word) "” to confirm" input name="confirm" required autocomplete="off"; } };
-        if tasks > MANY { form.hidden("word", word).with(confirm) } else { form }
+        if tasks > CONFIRMATION_THRESHOLD { form.hidden("word", word).with(confirm) } else { form }
     }
 
     pub(super) fn with(mut self, input: Markup) -> Self {
@@ -71,7 +71,7 @@ impl<'a> Form<'a> {
     /// Returns a button that applies an action at once.
     pub(super) fn button(self, action: &str, label: &str) -> Markup {
         html! {
-            @if self.visit.operates() {
+            @if self.visit.is_operator() {
                 form method="post" action=(self.path) {
                     (self.inputs())
                     button name="action" value=(action) { (label) }
@@ -83,7 +83,7 @@ impl<'a> Form<'a> {
     /// Returns a button that first shows the effect and asks for a reason. `actions` are names with their labels.
     pub(super) fn ask(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
         html! {
-            @if self.visit.operates() {
+            @if self.visit.is_operator() {
                 details.ask name="ask" {
                     summary class=(self.class) { (label) }
                     form id=[self.id] method="post" action=(self.path) {
@@ -104,11 +104,12 @@ impl<'a> Form<'a> {
 pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
     let form = Form::new(visit).hidden("queue", &queue.name);
     if queue.limits.paused.is_some() {
-        let (label, effect) =
-            (format!("Resume {}", queue.name), format!("{} can start.", count(queue.stats.queued, "queued task")));
+        let label = format!("Resume {}", queue.name);
+        let effect = format!("{} can start.", count(queue.stats.queued, "queued task"));
         return form.ask(&label, &effect, &[("resume", &label)]);
     }
-    let (running, ready) = (count(queue.stats.running, "running task"), count(queue.stats.queued, "queued task"));
+    let running = count(queue.stats.running, "running task");
+    let ready = count(queue.stats.queued, "queued task");
     let label = format!("Pause {}", queue.name);
     let effect = format!("{running} will continue. {ready} will wait until you resume the queue.");
     form.ask(&label, &effect, &[("pause", &label)])
@@ -116,7 +117,8 @@ pub(super) fn pause_or_resume(visit: &Visit, queue: &QueueState) -> Markup {
 
 /// Returns the button that requeues or discards the dead letters since the start of an incident.
 pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, incident: &Incident) -> Markup {
-    let (from, until) = (minute(incident.start, visit.now()), time_of_day(visit.now()));
+    let from = minute(incident.start, visit.now());
+    let until = time_of_day(visit.now());
     let filter = format!("queue:{queue} status:dead_lettered finished_since:{}ms", incident.age.as_millis());
     let form = Form::bulk(visit, &filter, incident.dead_letters, queue.as_str());
     requeue_or_discard(

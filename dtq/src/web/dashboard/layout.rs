@@ -5,7 +5,7 @@ use axum::response::Html;
 use bytes::Bytes;
 use maud::{DOCTYPE, Markup, html};
 
-use super::parts::{Tone, sentence};
+use super::parts::{Severity, sentence};
 use crate::admin::overview::{Overview, QueueState};
 use crate::internal::phrases::{number, percent, time_of_day};
 use crate::store::StoreError;
@@ -34,20 +34,20 @@ impl From<HttpError> for Page {
             StatusCode::NOT_FOUND => ("Not found:", error.detail()),
             _ => ("That did not work:", error.detail()),
         };
-        let tone = if error.status().is_server_error() { Tone::Bad } else { Tone::Plain };
-        let main = sentence(tone, headline, detail, html! {});
+        let severity = if error.status().is_server_error() { Severity::Bad } else { Severity::Plain };
+        let main = sentence(severity, headline, detail, html! {});
         Self { status: error.status(), is_live: error.status().is_server_error(), ..Self::new("", headline, main) }
     }
 }
 
 impl Page {
     /// Returns the page for a store whose state cannot be read.
-    pub(super) fn of_store_error(error: &StoreError, role: Role) -> Self {
+    pub(super) fn from_store_error(error: &StoreError, role: Role) -> Self {
         let refuses = matches!(error, StoreError::Refused { .. });
         let headline = if refuses { "The store rejects writes." } else { "The store does not reply." };
         // The error has the address of the store.
         let detail = if role == Role::Operate { error.to_string() } else { String::new() };
-        let page = Self::new("", headline, sentence(Tone::Bad, headline, &detail, html! {}));
+        let page = Self::new("", headline, sentence(Severity::Bad, headline, &detail, html! {}));
         Self { status: StatusCode::SERVICE_UNAVAILABLE, ..page }
     }
 
@@ -59,7 +59,8 @@ impl Page {
     /// Returns the document. `state` is `None` if the visitor may not see the store, or if the store does not reply.
     pub(super) fn render(self, site: &Site, state: Option<(&Snapshot, Role)>) -> (StatusCode, Html<Bytes>) {
         let label = &site.dashboard.label;
-        let has_problems = self.status.is_server_error() || state.is_some_and(|(it, _)| !it.findings.is_empty());
+        let has_problems =
+            self.status.is_server_error() || state.is_some_and(|(snapshot, _)| !snapshot.findings.is_empty());
         let document = html! {
             (DOCTYPE)
             html lang="en" {
@@ -72,17 +73,17 @@ impl Page {
                     script src="dtq.js" defer {}
                 }
                 body {
-                    (header(label, self.section, state.map(|(it, _)| &*it.overview)))
+                    (header(label, self.section, state.map(|(snapshot, _)| &*snapshot.overview)))
                     main data-live[self.is_live] {
                         // The overview has these queues among its problems.
-                        @if let Some((it, _)) = state.filter(|_| self.section != "Overview") { (missing_queues(&it.overview)) }
+                        @if let Some((snapshot, _)) = state.filter(|_| self.section != "Overview") { (missing_queues(&snapshot.overview)) }
                         (self.main)
                     }
                     footer {
-                        @if let Some((it, role)) = state {
-                            (about_store(&it.overview, role))
+                        @if let Some((snapshot, role)) = state {
+                            (about_store(&snapshot.overview, role))
                             span { "dtq " (env!("CARGO_PKG_VERSION")) }
-                            @if site.gate.has_keys() { form method="post" action="logout" { button.plain { "Log out" } } }
+                            @if site.authenticator.has_keys() { form method="post" action="logout" { button.plain { "Log out" } } }
                         }
                     }
                     (shortcuts())
@@ -101,7 +102,7 @@ fn missing_queues(overview: &Overview) -> Markup {
 }
 
 fn header(label: &str, current: &str, overview: Option<&Overview>) -> Markup {
-    let failures: u64 = overview.iter().flat_map(|it| &it.queues).map(new_dead_letters).sum();
+    let failures: u64 = overview.iter().flat_map(|overview| &overview.queues).map(new_dead_letters).sum();
     html! {
         header {
             a.home href="overview" { b { "dtq" } span { (label) } }
@@ -117,7 +118,7 @@ fn header(label: &str, current: &str, overview: Option<&Overview>) -> Markup {
             form action="search" {
                 input name="q" type="search" placeholder="Search  /" aria-label="Search a task id, key, queue or task name";
             }
-            @if let Some(it) = overview { time datetime=(it.now()) { (time_of_day(it.now())) " UTC" } }
+            @if let Some(overview) = overview { time datetime=(overview.now()) { (time_of_day(overview.now())) " UTC" } }
         }
     }
 }
@@ -127,12 +128,12 @@ fn new_dead_letters(queue: &QueueState) -> u64 {
     queue.minutes.iter().map(|point| point.counts.failed).sum::<u64>().min(queue.stats.dead_letters)
 }
 
-fn about_store(it: &Overview, role: Role) -> Markup {
+fn about_store(overview: &Overview, role: Role) -> Markup {
     html! {
-        span { (it.store.product) " " (it.store.version) }
-        @if role == Role::Operate { span { (it.address) } }
-        span { (format!("replies in {:.1} ms", it.latency.as_secs_f64() * 1000.0)) }
-        @if let Some((used, limit)) = it.memory() {
+        span { (overview.store.product) " " (overview.store.version) }
+        @if role == Role::Operate { span { (overview.address) } }
+        span { (format!("replies in {:.1} ms", overview.latency.as_secs_f64() * 1000.0)) }
+        @if let Some((used, limit)) = overview.memory() {
             span { "uses " (percent(used, limit)) " % of " (number(limit >> 20)) " MiB" }
         }
     }

@@ -11,7 +11,7 @@ use maud::html;
 
 use super::fields::Fields;
 use super::layout::Page;
-use super::parts::{Tone, sentence};
+use super::parts::{Severity, sentence};
 use crate::web::access::KEY_COOKIE;
 use crate::web::{Role, Site};
 
@@ -23,17 +23,18 @@ const LIFETIME: u32 = 30 * 86_400;
 
 pub(super) async fn show(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Response {
     let fields = Fields::read(query.unwrap_or_default().as_bytes());
-    match site.gate.has_keys() {
-        true => page(Tone::Plain, "Log in with your key.", &fields).render(&site, None).into_response(),
-        false => Redirect::to(&fields.back()).into_response(),
+    if site.authenticator.has_keys() {
+        page(Severity::Plain, "Log in with your key.", &fields).render(&site, None).into_response()
+    } else {
+        Redirect::to(&fields.back()).into_response()
     }
 }
 
 pub(super) async fn log_in(State(site): State<Arc<Site>>, headers: HeaderMap, form: Bytes) -> Response {
     let fields = Fields::read(&form);
     let key = fields.text("key");
-    if site.gate.access_of_key(key).is_none_or(|access| access.needs(Role::READERS).is_err()) {
-        let page = page(Tone::Bad, "This key is unknown, or may only enqueue tasks.", &fields);
+    if site.authenticator.access_of_key(key).is_none_or(|access| access.require(Role::READERS).is_err()) {
+        let page = page(Severity::Bad, "This key is unknown, or may only enqueue tasks.", &fields);
         return Page { status: StatusCode::FORBIDDEN, ..page }.render(&site, None).into_response();
     }
     let is_https = headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
@@ -46,9 +47,9 @@ pub(super) async fn log_out() -> impl IntoResponse {
     ([(SET_COOKIE, format!("{KEY_COOKIE}=; {ATTRIBUTES}; Max-Age=0"))], Redirect::to("login"))
 }
 
-fn page(tone: Tone, headline: &str, fields: &Fields) -> Page {
+fn page(severity: Severity, headline: &str, fields: &Fields) -> Page {
     let main = html! {
-        (sentence(tone, headline, "", html! {}))
+        (sentence(severity, headline, "", html! {}))
         div.filter {
             label for="key" { "Key" }
             form #login method="post" action="login" {

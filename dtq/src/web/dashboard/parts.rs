@@ -13,13 +13,13 @@ pub(super) const NONE: &str = "–";
 
 /// The colour of a sentence. Only problems have one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tone {
+pub(super) enum Severity {
     Plain,
     Warning,
     Bad,
 }
 
-impl Tone {
+impl Severity {
     pub(super) fn class(self) -> &'static str {
         match self {
             Self::Plain => "",
@@ -30,9 +30,9 @@ impl Tone {
 }
 
 /// Returns the first sentence of a page, which answers its question. `facts` are from [`fact`] and [`next`].
-pub(super) fn sentence(tone: Tone, headline: &str, detail: &str, facts: Markup) -> Markup {
+pub(super) fn sentence(severity: Severity, headline: &str, detail: &str, facts: Markup) -> Markup {
     html! {
-        section.problem.(tone.class()) {
+        section.problem.(severity.class()) {
             h1 { b { (headline) } " " (detail) }
             @if !facts.0.is_empty() { dl { (facts) } }
         }

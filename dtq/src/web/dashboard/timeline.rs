@@ -15,10 +15,10 @@ use crate::web::errors::HttpError;
 const DAY: i64 = 86_400;
 
 /// The distances between labels that an axis can have, in seconds. Longer ones are whole days.
-const DISTANCES: [i64; 13] = [1, 2, 5, 15, 30, 60, 120, 300, 600, 1800, 3600, 7200, 14_400];
+const LABEL_INTERVALS: [i64; 13] = [1, 2, 5, 15, 30, 60, 120, 300, 600, 1800, 3600, 7200, 14_400];
 
 /// The maximum number of labels.
-const LABELS: i64 = 7;
+const MAX_LABELS: i64 = 7;
 
 pub(super) struct Timeline {
     start: Timestamp,
@@ -34,14 +34,15 @@ pub(super) struct Timeline {
 
 /// Returns the span that the visitor chose, or the one that contains the start of a problem.
 pub(super) fn chosen_span(visit: &Visit, problem: Option<&Finding>) -> Result<SeriesSpan, HttpError> {
-    let start = problem.and_then(|it| it.incident.as_ref()).map_or(visit.now(), |incident| incident.start);
+    let start = problem.and_then(|finding| finding.incident.as_ref()).map_or(visit.now(), |incident| incident.start);
     Ok(visit.fields.optional("span")?.unwrap_or_else(|| span_since(start, visit.now())))
 }
 
 impl Timeline {
     /// Creates an axis that ends now, with one unit for each bar. It marks new versions.
     pub(super) fn of_span(visit: &Visit, span: SeriesSpan) -> Self {
-        let (step, width) = (span.step().as_millis() as i64, span.points());
+        let step = span.step().as_millis() as i64;
+        let width = span.points();
         let start = span.step_start(visit.now(), width - 1);
         let versions = visit.overview().versions.iter().filter(|version| version.since >= start);
         let events = versions.map(|version| (version.since, format!("version {}", version.name))).collect();
@@ -95,7 +96,8 @@ impl Timeline {
 
     /// Returns the data of a horizontal line. It is visible however short the time is.
     pub(super) fn line(&self, from: Timestamp, to: Timestamp, y: f64) -> String {
-        let (from, to) = (self.x(from), self.x(to));
+        let from = self.x(from);
+        let to = self.x(to);
         format!("M{from} {y}H{:.2}", to.max(from + self.width as f64 / 300.0))
     }
 
@@ -127,7 +129,8 @@ impl Timeline {
         html! {
             svg.axis height="36" aria-hidden="true" {
                 @if let Some((at, name)) = self.events.last() {
-                    @let (x, is_late) = (format!("{:.2}%", share(*at)), share(*at) > 75.0);
+                    @let x = format!("{:.2}%", share(*at));
+                    @let is_late = share(*at) > 75.0;
                     line.event x1=(x) x2=(x) y1="4" y2="36" {}
                     text.event.end[is_late] x=(x) dx=(if is_late { -5 } else { 5 }) y="12" { (name) }
                 }
@@ -142,9 +145,11 @@ impl Timeline {
 
     /// Returns round times with their text.
     fn labels(&self) -> impl Iterator<Item = (Timestamp, String)> {
-        let (start, length) = (self.start.as_millis(), self.step * self.width as i64);
-        let least = length / 1000 / LABELS;
-        let distance = DISTANCES.into_iter().find(|it| *it > least).unwrap_or((least + DAY - 1) / DAY * DAY);
+        let start = self.start.as_millis();
+        let length = self.step * self.width as i64;
+        let least = length / 1000 / MAX_LABELS;
+        let distance =
+            LABEL_INTERVALS.into_iter().find(|distance| *distance > least).unwrap_or((least + DAY - 1) / DAY * DAY);
         let first = start + (-start).rem_euclid(distance * 1000);
         (first..start + length).step_by(distance as usize * 1000).map(Timestamp::from_millis).map(move |at| {
             match distance {

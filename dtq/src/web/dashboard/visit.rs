@@ -41,11 +41,14 @@ impl FromRequest<Arc<Site>> for Visit {
         let is_form = request.method == Method::POST;
         let mut fields = Fields::read(request.uri.query().unwrap_or_default().as_bytes());
         let mut here = link(request.uri.path().trim_start_matches('/'), fields.iter());
-        let access = site.gate.open(&request).map_err(|error| match site.gate.has_keys() {
-            true => Redirect::to(&link("login", [("back", here.as_str())])).into_response(),
-            false => refuse(error),
+        let access = site.authenticator.authenticate(&request).map_err(|error| {
+            if site.authenticator.has_keys() {
+                Redirect::to(&link("login", [("back", here.as_str())])).into_response()
+            } else {
+                refuse(error)
+            }
         })?;
-        access.needs(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
+        access.require(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
         if is_form {
             let form = axum::body::to_bytes(body, MAX_FORM).await;
             fields = Fields::read(&form.map_err(|error| refuse(HttpError::invalid(format!("the form: {error}"))))?);
@@ -54,8 +57,8 @@ impl FromRequest<Arc<Site>> for Visit {
         // An action must not wait for the search for problems.
         let without_findings = |overview| Arc::new(Snapshot { overview, findings: Vec::new() });
         let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
-        let snapshot =
-            snapshot.map_err(|error| Page::of_store_error(&error, access.role()).render(site, None).into_response())?;
+        let snapshot = snapshot
+            .map_err(|error| Page::from_store_error(&error, access.role()).render(site, None).into_response())?;
         Ok(Self { site: site.clone(), access, snapshot, fields, here })
     }
 }
@@ -63,11 +66,11 @@ impl FromRequest<Arc<Site>> for Visit {
 impl Visit {
     /// Returns a client whose actions have the visitor's name in the audit log.
     pub(super) fn client(&self) -> Client {
-        self.site.acting(&self.access)
+        self.site.client_for(&self.access)
     }
 
     /// Returns true if the visitor may see payloads and use buttons.
-    pub(super) fn operates(&self) -> bool {
+    pub(super) fn is_operator(&self) -> bool {
         self.access.role() == Role::Operate
     }
 

@@ -11,45 +11,48 @@ use crate::internal::labels::Labels;
 use crate::internal::lock;
 use crate::store::call_counts;
 use crate::types::{AttemptCounts, Histogram};
-use crate::web::Ready;
-use crate::web::extract::Shared;
+use crate::web::ReadinessSource;
+use crate::web::extract::SiteState;
 use crate::worker::health::counts::ByTask;
 use crate::worker::lifecycle::Observed;
 
-pub(in crate::web) async fn get(State(site): Shared) -> Response {
-    let mut all = Metrics::default();
-    all.gauge("dtq_build_info", "The version of dtq.").value(&[("version", env!("CARGO_PKG_VERSION"))], 1);
-    calls(&mut all);
-    if let Ready::Worker(worker) = &site.ready
+pub(in crate::web) async fn get(State(site): SiteState) -> Response {
+    let mut metrics = Metrics::default();
+    metrics.gauge("dtq_build_info", "The version of dtq.").value(&[("version", env!("CARGO_PKG_VERSION"))], 1);
+    calls(&mut metrics);
+    if let ReadinessSource::Worker(worker) = &site.ready
         && let Some(worker) = worker.get()
     {
-        all.gauge("dtq_worker_ready", "Whether the worker is ready.").value(&[], u8::from(worker.readiness.is_ready()));
-        all.gauge("dtq_worker_slots", "How many tasks the worker runs at once.").value(&[], worker.concurrency);
-        all.gauge("dtq_worker_busy_slots", "How many slots are in use.").value(&[], worker.slots.taken());
-        attempts(&mut all, &worker.counts.all(), &mut lock(&site.labels));
-        messages(&mut all, worker);
+        metrics
+            .gauge("dtq_worker_ready", "Whether the worker is ready.")
+            .value(&[], u8::from(worker.readiness.is_ready()));
+        metrics.gauge("dtq_worker_slots", "How many tasks the worker runs at once.").value(&[], worker.concurrency);
+        metrics.gauge("dtq_worker_busy_slots", "How many slots are in use.").value(&[], worker.slots.taken());
+        attempts(&mut metrics, &worker.counts.all(), &mut lock(&site.labels));
+        messages(&mut metrics, worker);
     }
-    all.into_response()
+    metrics.into_response()
 }
 
-fn calls(all: &mut Metrics) {
-    all.counter("dtq_enqueued_total", "Tasks that clients of this process have created.");
+fn calls(metrics: &mut Metrics) {
+    metrics.counter("dtq_enqueued_total", "Tasks that clients of this process have created.");
     for (queue, task, count) in enqueue_counts::all() {
-        all.value(&[("queue", &queue), ("task", &task)], count);
+        metrics.value(&[("queue", &queue), ("task", &task)], count);
     }
     let operations = call_counts::all();
-    all.histogram("dtq_store_call_duration_seconds", "How long store calls took.");
+    metrics.histogram("dtq_store_call_duration_seconds", "How long store calls took.");
     for (operation, calls) in &operations {
-        all.times(&[("operation", operation)], &calls.durations);
+        metrics.observations(&[("operation", operation)], &calls.durations);
     }
-    all.counter("dtq_store_errors_total", "Store calls that failed.");
+    metrics.counter("dtq_store_errors_total", "Store calls that failed.");
     for (operation, calls) in &operations {
-        calls.errors.iter().for_each(|(kind, count)| all.value(&[("operation", operation), ("kind", kind)], count));
+        calls.errors.iter().for_each(|(kind, count)| metrics.value(&[("operation", operation), ("kind", kind)], count));
     }
 }
 
-fn attempts(all: &mut Metrics, counts: &ByTask, labels: &mut Labels) {
-    let (mut by_task, mut waits) = (BTreeMap::<_, AttemptCounts>::new(), BTreeMap::<_, Histogram>::new());
+fn attempts(metrics: &mut Metrics, counts: &ByTask, labels: &mut Labels) {
+    let mut by_task = BTreeMap::<_, AttemptCounts>::new();
+    let mut waits = BTreeMap::<_, Histogram>::new();
     for (queue, tasks) in counts {
         let queue = labels.queue(queue.as_str());
         for (task, counts) in tasks {
@@ -57,31 +60,36 @@ fn attempts(all: &mut Metrics, counts: &ByTask, labels: &mut Labels) {
             waits.entry(queue).or_default().add(&counts.waits);
         }
     }
-    all.counter("dtq_attempts_total", "Attempts that ended.");
-    for ((queue, task), it) in &by_task {
-        let outcomes =
-            [("succeeded", it.succeeded), ("retried", it.retried), ("failed", it.failed), ("other", it.other)];
+    metrics.counter("dtq_attempts_total", "Attempts that ended.");
+    for ((queue, task), counts) in &by_task {
+        let outcomes = [
+            ("succeeded", counts.succeeded),
+            ("retried", counts.retried),
+            ("failed", counts.failed),
+            ("other", counts.other),
+        ];
         for (outcome, count) in outcomes {
-            all.value(&[("queue", queue), ("task", task), ("outcome", outcome)], count);
+            metrics.value(&[("queue", queue), ("task", task), ("outcome", outcome)], count);
         }
     }
-    all.histogram("dtq_attempt_duration_seconds", "How long task functions ran.");
+    metrics.histogram("dtq_attempt_duration_seconds", "How long task functions ran.");
     for ((queue, task), counts) in &by_task {
-        all.times(&[("queue", queue), ("task", task)], &counts.durations);
+        metrics.observations(&[("queue", queue), ("task", task)], &counts.durations);
     }
-    all.histogram("dtq_wait_duration_seconds", "How long ready tasks waited for a worker.");
-    for (queue, times) in &waits {
-        all.times(&[("queue", queue)], times);
+    metrics.histogram("dtq_wait_duration_seconds", "How long ready tasks waited for a worker.");
+    for (queue, observations) in &waits {
+        metrics.observations(&[("queue", queue)], observations);
     }
 }
 
-fn messages(all: &mut Metrics, worker: &Observed) {
-    all.counter("dtq_messages_total", "Attempts of subscribers that ended.");
-    for it in worker.subscribers.iter().map(|counters| *lock(counters)) {
-        let failed = it.dead_lettered + it.dropped;
-        let outcomes = [("succeeded", it.acked), ("retried", it.retried), ("failed", failed), ("other", it.lost)];
+fn messages(metrics: &mut Metrics, worker: &Observed) {
+    metrics.counter("dtq_messages_total", "Attempts of subscribers that ended.");
+    for stats in worker.subscribers.iter().map(|counters| *lock(counters)) {
+        let failed = stats.dead_lettered + stats.dropped;
+        let outcomes =
+            [("succeeded", stats.acked), ("retried", stats.retried), ("failed", failed), ("other", stats.lost)];
         for (outcome, count) in outcomes {
-            all.value(&[("subscriber", it.subscriber), ("outcome", outcome)], count);
+            metrics.value(&[("subscriber", stats.subscriber), ("outcome", outcome)], count);
         }
     }
 }

@@ -42,14 +42,14 @@ impl Metrics {
     }
 
     /// Adds a value of a histogram.
-    pub(super) fn times(&mut self, labels: &[(&str, &str)], times: &Histogram) {
+    pub(super) fn observations(&mut self, labels: &[(&str, &str)], observations: &Histogram) {
         let mut count = 0;
         let limits = Histogram::BOUNDS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
-        for (limit, bucket) in limits.zip(times.buckets) {
+        for (limit, bucket) in limits.zip(observations.buckets) {
             count += bucket;
             self.sample("_bucket", &[labels, &[("le", &limit)]].concat(), count);
         }
-        self.sample("_sum", labels, times.sum.as_secs_f64());
+        self.sample("_sum", labels, observations.sum.as_secs_f64());
         self.sample("_count", labels, count);
     }
 

@@ -3,8 +3,8 @@
 use clap::Args;
 
 use crate::admin::views;
-use crate::cli::failure::Done;
-use crate::cli::output::{Cell, Paint, Table, escape, number, span, word};
+use crate::cli::error::CliResult;
+use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
 use crate::cli::session::Session;
 use crate::types::{Limit, LimitChanges, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup};
 
@@ -68,7 +68,7 @@ fn task_rate(text: &str) -> Result<(String, Option<Limit<Rate>>), String> {
 
 impl Limits {
     /// Changes the given limits, and prints all limits of the queue.
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let changes = self.changes();
         session.warn_about_queues(std::slice::from_ref(&self.queue)).await?;
         let names = self.task_concurrency.iter().map(|(name, _)| name).chain(self.rate.iter().map(|(name, _)| name));
@@ -76,32 +76,31 @@ impl Limits {
             session.warn_about_task(name).await?;
         }
         if !changes.is_empty() {
-            session.acting().queue(&self.queue).set_limits(changes, &*self.reason).await?;
+            session.client_with_actor().queue(&self.queue).set_limits(changes, &*self.reason).await?;
         }
         let limits = session.client.queue(&self.queue).limits().await?;
-        match self.json {
-            true => session.out.json(&views::LimitsView::new(&self.queue, &limits)),
-            false => {
-                let now = session.now().await?;
-                show(session, &self.queue, &limits, now)
-            }
+        if self.json {
+            session.out.json(&views::LimitsView::new(&self.queue, &limits))
+        } else {
+            let now = session.now().await?;
+            show(session, &self.queue, &limits, now)
         }
     }
 
     pub(in crate::cli) fn changes(&self) -> LimitChanges {
         let mut changes = LimitChanges::new();
         changes = match self.max_depth {
-            Some(Limit::AtMost(most)) => changes.depth(most),
+            Some(Limit::AtMost(max)) => changes.depth(max),
             Some(Limit::Unlimited) => changes.no_depth(),
             None => changes,
         };
         changes = match self.concurrency {
-            Some(Limit::AtMost(most)) => changes.concurrency(most),
+            Some(Limit::AtMost(max)) => changes.concurrency(max),
             Some(Limit::Unlimited) => changes.no_concurrency(),
             None => changes,
         };
         let changes = self.task_concurrency.iter().fold(changes, |changes, (name, limit)| match limit {
-            Some(Limit::AtMost(most)) => changes.task_concurrency(name, *most),
+            Some(Limit::AtMost(max)) => changes.task_concurrency(name, *max),
             Some(Limit::Unlimited) => changes.no_task_concurrency(name),
             None => changes.task_concurrency_as_declared(name),
         });
@@ -115,14 +114,14 @@ impl Limits {
     }
 }
 
-fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> Done {
+fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
     let of = |count: u64, bound: Option<u32>| match bound {
         Some(bound) => format!("{count} of {bound}"),
         None => format!("{count}, no limit"),
     };
     let paused = match &limits.paused {
         None => Cell::from("no"),
-        Some(pause) => Cell::painted(super::since(pause, now), Paint::Busy),
+        Some(pause) => Cell::styled(super::since(pause, now), Style::Warning),
     };
     let mut rows = vec![
         ("queue", queue.into()),
@@ -131,18 +130,18 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
         ("running", of(limits.running, limits.concurrency).into()),
     ];
     rows.extend(limits.rate.map(|rate| ("rate", rate.to_string().into())));
-    session.out.sheet(&rows)?;
+    session.out.key_values(&rows)?;
     if limits.tasks.is_empty() {
         return Ok(());
     }
     let headings = [
-        word("task"),
-        number("running"),
-        number("limit"),
-        number("declared"),
-        number("set"),
-        number("rate"),
-        number("queued"),
+        name_column("task"),
+        number_column("running"),
+        number_column("limit"),
+        number_column("declared"),
+        number_column("set"),
+        number_column("rate"),
+        number_column("queued"),
     ];
     let mut table = Table::new(&headings);
     for task in &limits.tasks {
@@ -158,13 +157,13 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
     }
     session.out.write("\n")?;
     session.out.table(&table, "")?;
-    super::print_held(session, queue, limits, now)?;
+    super::print_rate_limited(session, queue, limits, now)?;
     limits.tasks.iter().filter(|task| task.waiting_groups > 0).try_for_each(|task| show_groups(session, task, now))
 }
 
 /// Prints the groups of a task with the most waiting tasks.
-fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> Done {
-    let mut table = Table::new(&[word("group"), number("queued"), word("held for")]);
+fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> CliResult {
+    let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("held for")]);
     for WaitingGroup { group, waiting, held_until } in &task.busiest_groups {
         let held = held_until.map(|until| span(until.since(now))).unwrap_or_default();
         table.row([group.into(), (*waiting).into(), held.into()]);

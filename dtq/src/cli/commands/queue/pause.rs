@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::admin::views::PauseOutcomeView;
-use crate::cli::failure::Done;
+use crate::cli::error::CliResult;
 use crate::cli::session::Session;
 use crate::types::QueueName;
 
@@ -25,24 +25,22 @@ pub(in crate::cli) struct Pause {
 
 impl Pause {
     /// Pauses or resumes the queues.
-    pub(super) async fn run(&self, session: &mut Session, pause: bool) -> Done {
+    pub(super) async fn run(&self, session: &mut Session, pause: bool) -> CliResult {
         session.warn_about_queues(&self.queues).await?;
-        let client = session.acting();
+        let client = session.client_with_actor();
         for name in &self.queues {
             let queue = client.queue(name);
-            let changed = match pause {
-                true => queue.pause(&*self.reason).await?,
-                false => queue.resume(&*self.reason).await?,
-            };
-            let words = match (pause, changed) {
+            let changed = if pause { queue.pause(&*self.reason).await? } else { queue.resume(&*self.reason).await? };
+            let message = match (pause, changed) {
                 (true, true) => "paused: running tasks finish, no more tasks start",
                 (true, false) => "nothing to do: it is paused already",
                 (false, true) => "resumed",
                 (false, false) => "nothing to do: it is not paused",
             };
-            match self.json {
-                true => session.out.json(&PauseOutcomeView { queue: name.clone(), paused: pause, changed })?,
-                false => session.out.line(&format!("{name}: {words}"))?,
+            if self.json {
+                session.out.json(&PauseOutcomeView { queue: name.clone(), paused: pause, changed })?;
+            } else {
+                session.out.line(&format!("{name}: {message}"))?;
             }
         }
         Ok(())

@@ -4,8 +4,8 @@ use bytesize::ByteSize;
 use clap::Args;
 
 use crate::admin::views::PrunedView;
-use crate::cli::confirm::Consent;
-use crate::cli::failure::Done;
+use crate::cli::confirm::Confirmation;
+use crate::cli::error::CliResult;
 use crate::cli::session::Session;
 use crate::cli::settings::size;
 use crate::internal::phrases::count;
@@ -31,7 +31,7 @@ pub(in crate::cli) struct Prune {
     reason: String,
 
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 
     /// Print one JSON object per line
     #[arg(long)]
@@ -39,7 +39,7 @@ pub(in crate::cli) struct Prune {
 }
 
 impl Prune {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         session.check_queues_exist(&self.queues).await?;
         let queues = session.client.queues_or_all(&self.queues).await?;
         if !self.dry_run {
@@ -47,7 +47,7 @@ impl Prune {
         }
         let keep = if self.dry_run { u64::MAX } else { self.keep };
         for queue in queues {
-            let pruned = session.acting().queue(&queue).prune(keep, &self.reason).await?;
+            let pruned = session.client_with_actor().queue(&queue).prune(keep, &self.reason).await?;
             let kept = ByteSize(pruned.kept_bytes);
             if self.json {
                 session.out.json(&PrunedView::new(&queue, &pruned))?;
@@ -62,12 +62,12 @@ impl Prune {
         Ok(())
     }
 
-    fn confirm(&self, queues: &[QueueName]) -> Done {
+    fn confirm(&self, queues: &[QueueName]) -> CliResult {
         let names: Vec<_> = queues.iter().map(QueueName::as_str).collect();
         let names = if names.is_empty() { "all queues".into() } else { names.join(", ") };
         let kept =
             if self.keep > 0 { format!(", except the newest {} of each", ByteSize(self.keep)) } else { String::new() };
-        self.consent.ask(&format!(
+        self.confirmation.ask(&format!(
             "This deletes the records and results of succeeded tasks in {names}{kept}. Tasks with a key lose only their \
              arguments."
         ))

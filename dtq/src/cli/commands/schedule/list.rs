@@ -3,8 +3,8 @@
 use clap::Args;
 
 use crate::admin::views;
-use crate::cli::failure::Done;
-use crate::cli::output::{Cell, Paint, Table, ago, instant, number, prose, word};
+use crate::cli::error::CliResult;
+use crate::cli::output::{Cell, Style, Table, ago, instant, name_column, number_column, text_column};
 use crate::cli::session::Session;
 use crate::client::ScheduleInfo;
 use crate::types::{QueueName, Timestamp};
@@ -22,7 +22,7 @@ pub(in crate::cli) struct List {
 }
 
 impl List {
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         session.check_queues_exist(&self.queue).await?;
         let schedules = session.client.list_schedules(&self.queue, &mut session.unavailable).await?;
         if self.json {
@@ -35,21 +35,22 @@ impl List {
 
 fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
     let headings = [
-        word("schedule"),
-        word("task"),
-        word("next"),
-        word("last"),
-        number("tasks"),
-        number("skipped"),
-        word("from"),
-        prose("runs"),
+        name_column("schedule"),
+        name_column("task"),
+        name_column("next"),
+        name_column("last"),
+        number_column("tasks"),
+        number_column("skipped"),
+        name_column("from"),
+        text_column("runs"),
     ];
     let mut table = Table::new(&headings);
     for info in schedules {
-        let (schedule, spec) = (&info.schedule, &info.schedule.spec);
+        let schedule = &info.schedule;
+        let spec = &info.schedule.spec;
         let next = match info.next {
-            _ if schedule.paused => Cell::painted("paused", Paint::Busy),
-            _ if !schedule.declared => Cell::painted("not declared", Paint::Busy),
+            _ if schedule.paused => Cell::styled("paused", Style::Warning),
+            _ if !schedule.declared => Cell::styled("not declared", Style::Warning),
             Some(next) => instant(next, now).into(),
             None => "never".into(),
         };

@@ -13,7 +13,7 @@ use crate::store::{EventQuery, StoreError};
 use crate::types::{AuditAction, AuditEntry, Event, EventCursor, QueueName};
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Tone, excerpt, or_notice, sentence};
+use crate::web::dashboard::parts::{Severity, excerpt, or_notice, sentence};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
@@ -21,10 +21,10 @@ use crate::web::errors::HttpError;
 const ROWS: usize = 30;
 
 /// The number of entries that are read from the audit logs of all queues together.
-const ENTRIES: usize = 3000;
+const MAX_AUDIT_ENTRIES: usize = 3000;
 
 /// After this time without a visitor, the list of events starts again.
-const UNWATCHED: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
@@ -39,7 +39,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     };
     let events = visit.site.dashboard.events.read(&visit, queues).await;
     let main = html! {
-        (sentence(Tone::Plain, &headline, &detail, html! {}))
+        (sentence(Severity::Plain, &headline, &detail, html! {}))
         div.two {
             div { (or_notice("Manual actions", entries.map(|entries| action_table(&visit, &entries)))) }
             div { (or_notice("Events", events.map(|events| event_table(&events)))) }
@@ -55,7 +55,7 @@ pub(super) async fn actions(visit: &Visit, queues: &[QueueName], rows: usize) ->
 
 /// Returns manual actions, newest first. The batches of one bulk action become one entry.
 async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Vec<AuditEntry>, StoreError> {
-    let limit = (ENTRIES / queues.len().max(1)).clamp(3, 500);
+    let limit = (MAX_AUDIT_ENTRIES / queues.len().max(1)).clamp(3, 500);
     let mut entries = visit.client().audit_logs(queues, limit, &mut Unavailable::default()).await?;
     entries.dedup_by(|older, newer| {
         let is_same = (&older.queue, older.action, &older.target, &older.by)
@@ -106,7 +106,7 @@ fn action_table(visit: &Visit, entries: &[AuditEntry]) -> Markup {
                 tbody { @for entry in entries { tr {
                     td title=(absolute(entry.at)) { (minute(entry.at, visit.now())) }
                     td title=(entry.by.actor) { (entry.by.actor) }
-                    td title=[visit.operates().then_some(&entry.target)] { (describe(entry)) }
+                    td title=[visit.is_operator().then_some(&entry.target)] { (describe(entry)) }
                 } } }
             }
         }
@@ -144,7 +144,7 @@ struct Tail {
 impl LatestEvents {
     async fn read(&self, visit: &Visit, queues: Vec<QueueName>) -> Result<Vec<Event>, StoreError> {
         let mut tail = self.0.lock().await;
-        let watched = tail.take().filter(|tail| tail.read_at.elapsed() < UNWATCHED);
+        let watched = tail.take().filter(|tail| tail.read_at.elapsed() < IDLE_TIMEOUT);
         let (mut events, after) = watched.map_or((Vec::new(), EventCursor::end()), |tail| (tail.events, tail.cursor));
         let query = EventQuery::new(queues, after).limit(ROWS);
         let mut page = visit.client().events(query.clone()).await?;

@@ -16,7 +16,7 @@ use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::forms::{Form, requeue_or_discard};
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, Tone, heads, or_notice, sentence};
+use crate::web::dashboard::parts::{Cell, Severity, heads, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
@@ -45,7 +45,9 @@ struct SameError<'a> {
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let span = chosen_span(&visit, visit.snapshot.findings.first())?;
-    let (shares, mut errors, mut notices) = (shares(&visit.overview().queues), Vec::new(), Vec::new());
+    let shares = shares(&visit.overview().queues);
+    let mut errors = Vec::new();
+    let mut notices = Vec::new();
     let read = read_each(&shares, |(queue, share)| errors_of(&visit, queue, *share)).await;
     for ((queue, _), found) in shares.iter().zip(read) {
         match found {
@@ -74,7 +76,8 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
 fn shares(queues: &[QueueState]) -> Vec<(&QueueState, usize)> {
     let mut queues: Vec<_> = queues.iter().filter(|queue| queue.stats.dead_letters > 0).collect();
     queues.sort_by_key(|queue| queue.stats.dead_letters);
-    let (mut left, mut shares) = (EXAMINED, Vec::new());
+    let mut left = EXAMINED;
+    let mut shares = Vec::new();
     for (index, queue) in queues.iter().enumerate() {
         let share = (left / (queues.len() - index)).max(1);
         left = left.saturating_sub(share.min(queue.stats.dead_letters as usize));
@@ -112,23 +115,25 @@ async fn errors_of<'a>(visit: &Visit, queue: &'a QueueState, most: usize) -> Res
 
 fn head(visit: &Visit, errors: &[SameError<'_>], total: u64) -> Markup {
     let recent: u64 = errors.iter().map(|error| error.last_hour).sum();
-    let (tone, headline, detail) =
+    let (severity, headline, detail) =
         match errors.first().zip(errors.iter().filter_map(|error| error.latest.finished_at).max()) {
-            None if total == 0 => (Tone::Plain, "No dead letters.".into(), "They are kept for 30 days.".into()),
-            None => (Tone::Plain, format!("{}.", count(total, "dead letter")), String::new()),
+            None if total == 0 => (Severity::Plain, "No dead letters.".into(), "They are kept for 30 days.".into()),
+            None => (Severity::Plain, format!("{}.", count(total, "dead letter")), String::new()),
             Some((_, latest)) if recent == 0 => {
                 let older = format!("The latest of {} is from {}.", number(total), minute(latest, visit.now()));
-                (Tone::Plain, "No dead letters in the last hour.".into(), older)
+                (Severity::Plain, "No dead letters in the last hour.".into(), older)
             }
             Some((first, _)) => {
-                let alike = errors.iter().filter(|it| it.pattern == first.pattern && it.queue.name == first.queue.name);
+                let alike = errors
+                    .iter()
+                    .filter(|error| error.pattern == first.pattern && error.queue.name == first.queue.name);
                 let share = percent(alike.map(|error| error.last_hour).sum(), recent);
                 let at_least = if errors.iter().any(SameError::may_have_more_recent) { "At least " } else { "" };
                 let headline = format!("{at_least}{} in the last hour.", count(recent, "dead letter"));
-                (Tone::Bad, headline, format!("{share} % have the same error in {}.", first.queue.name))
+                (Severity::Bad, headline, format!("{share} % have the same error in {}.", first.queue.name))
             }
         };
-    sentence(tone, &headline, &detail, html! {})
+    sentence(severity, &headline, &detail, html! {})
 }
 
 fn table(visit: &Visit, span: SeriesSpan, errors: &[SameError<'_>]) -> Markup {
@@ -155,7 +160,8 @@ impl SameError<'_> {
 
     fn row(&self, visit: &Visit, chart: Markup) -> Markup {
         let at_least = |letters, has_more| format!("{}{}", number(letters), if has_more { "+" } else { "" });
-        let (link, letters) = (task_link(&self.latest.id), at_least(self.times.len() as u64, self.unread > 0));
+        let link = task_link(&self.latest.id);
+        let letters = at_least(self.times.len() as u64, self.unread > 0);
         let cells = html! {
             (Cell::text(&letters).on_phones(""))
             (Cell::text(at_least(self.last_hour, self.may_have_more_recent())))
@@ -169,7 +175,9 @@ impl SameError<'_> {
     }
 
     fn form(&self, visit: &Visit, letters: &str) -> Markup {
-        let (queue, task, most) = (&self.queue.name, &self.latest.task, self.times.len() as u64 + self.unread);
+        let queue = &self.queue.name;
+        let task = &self.latest.task;
+        let most = self.times.len() as u64 + self.unread;
         let mut effect = format!("All dead letters of {task} with this error, until {}.", time_of_day(visit.now()));
         if self.unread > 0 {
             effect += &format!(" There may be up to {}.", number(most));

@@ -13,14 +13,14 @@ use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::queue_link;
 use crate::web::dashboard::findings;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, Tone, fact, heads, or_notice, sentence};
+use crate::web::dashboard::parts::{Cell, Severity, fact, heads, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
 /// The numbers of problems and of queues that are shown until the visitor asks for all.
-const PROBLEMS: usize = 5;
-const QUEUES: usize = 40;
+const MAX_PROBLEMS: usize = 5;
+const MAX_QUEUES: usize = 40;
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let first = visit.snapshot.findings.first();
@@ -37,7 +37,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
 
 fn problems(visit: &Visit) -> Markup {
     let all = &visit.snapshot.findings;
-    let shown = if visit.fields.text("problems") == "all" { all.len() } else { PROBLEMS.min(all.len()) };
+    let shown = if visit.fields.text("problems") == "all" { all.len() } else { MAX_PROBLEMS.min(all.len()) };
     html! {
         @for (index, finding) in all[..shown].iter().enumerate() {
             @let buttons = html! { (findings::next_steps(visit, finding)) (findings::queue_step(visit, finding)) };
@@ -50,11 +50,12 @@ fn problems(visit: &Visit) -> Markup {
 }
 
 fn no_problems(visit: &Visit) -> Markup {
-    let it = visit.overview();
-    let tasks = it.queues.iter().flat_map(|queue| &queue.minutes).map(|point| point.counts.succeeded).sum();
-    let (workers, queues) = (count(it.workers.len() as u64, "worker"), count(it.queues.len() as u64, "queue"));
+    let overview = visit.overview();
+    let tasks = overview.queues.iter().flat_map(|queue| &queue.minutes).map(|point| point.counts.succeeded).sum();
+    let workers = count(overview.workers.len() as u64, "worker");
+    let queues = count(overview.queues.len() as u64, "queue");
     let detail = format!("{workers}, {queues}, {} succeeded in the last hour.", count(tasks, "task"));
-    sentence(Tone::Plain, "No problems.", &detail, html! {})
+    sentence(Severity::Plain, "No problems.", &detail, html! {})
 }
 
 fn no_tasks(visit: &Visit) -> Markup {
@@ -65,7 +66,7 @@ fn no_tasks(visit: &Visit) -> Markup {
         (fact("In a shell", html! { code { (command) } }))
     };
     let workers = format!("{} ready.", count_are(visit.overview().workers.len() as u64, "worker"));
-    sentence(Tone::Plain, "No tasks yet.", &workers, examples)
+    sentence(Severity::Plain, "No tasks yet.", &workers, examples)
 }
 
 /// Returns the timeline: queues with problems first, then the busiest ones.
@@ -77,7 +78,7 @@ async fn queues(visit: &Visit, span: SeriesSpan) -> Result<Markup, StoreError> {
         // By magnitude, so that rows keep their order while the page is open.
         (problem.unwrap_or(usize::MAX), Reverse(attempts.checked_ilog2()), queue.stats.unfinished() == 0)
     });
-    let hidden = if visit.fields.text("queues") == "all" { 0 } else { queues.len().saturating_sub(QUEUES) };
+    let hidden = if visit.fields.text("queues") == "all" { 0 } else { queues.len().saturating_sub(MAX_QUEUES) };
     queues.truncate(queues.len() - hidden);
     let series = read_each(&queues, |queue| points(visit, queue, span)).await;
     let series = series.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -132,7 +133,8 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
             Row::PLAIN
         }
     };
-    bars.marks.extend(limits.paused.iter().map(|it| ("pause", timeline.line(it.since, visit.now(), kind.underline()))));
+    bars.marks
+        .extend(limits.paused.iter().map(|pause| ("pause", timeline.line(pause.since, visit.now(), kind.underline()))));
     let head = html! {
         a href=(queue_link(name)) title=(name) { (name) }
         @if let Some(finding) = finding { small { (findings::hint(visit, finding)) } }

@@ -15,7 +15,7 @@ use crate::web::dashboard::fields::tasks_link;
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::{Form, pause_or_resume};
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, Tone, heads, next, or_notice, sentence};
+use crate::web::dashboard::parts::{Cell, Severity, heads, next, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
@@ -31,8 +31,8 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     };
     let span = chosen_span(&visit, visit.findings_of(&name).next())?;
     let points = overview::points(&visit, queue, span).await;
-    let (tasks, actions) =
-        (tasks(&visit, queue).await, activity::actions(&visit, std::slice::from_ref(&name), 3).await);
+    let tasks = tasks(&visit, queue).await;
+    let actions = activity::actions(&visit, std::slice::from_ref(&name), 3).await;
     let main = html! {
         (head(&visit, queue))
         (or_notice("The charts", points.map(|points| charts(&visit, queue, span, &points))))
@@ -49,7 +49,7 @@ fn head(visit: &Visit, queue: &QueueState) -> Markup {
     let mut problems = visit.findings_of(&queue.name);
     let Some(first) = problems.next() else {
         let (state, detail) = backlog(queue);
-        return sentence(Tone::Plain, &format!("{} {state}.", queue.name), &detail, next(buttons));
+        return sentence(Severity::Plain, &format!("{} {state}.", queue.name), &detail, next(buttons));
     };
     html! {
         (findings::headline(visit, first, html! { (findings::next_steps(visit, first)) (buttons) }))
@@ -91,7 +91,8 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
 }
 
 fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {
-    let (name, tasks) = (queue.name.as_str(), count(queue.stats.backlog(), "task"));
+    let name = queue.name.as_str();
+    let tasks = count(queue.stats.backlog(), "task");
     let effect = format!("Cancels {tasks}, enqueued until {}. Running tasks continue.", time_of_day(visit.now()));
     let form = Form::bulk(visit, &format!("queue:{name} status:backlog"), queue.stats.backlog(), name);
     form.ask("Purge", &effect, &[("cancel", &format!("Purge {name}"))])
@@ -132,7 +133,9 @@ impl<'a> Chart<'a> {
 }
 
 fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesPoint]) -> Markup {
-    let (timeline, stats, limits) = (Timeline::of_span(visit, span), &queue.stats, &queue.limits);
+    let timeline = Timeline::of_span(visit, span);
+    let stats = &queue.stats;
+    let limits = &queue.limits;
     let last = points.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default();
     let per_step = if span == SeriesSpan::Hour { "per min".into() } else { format!("per {}", duration(span.step())) };
     let sampled = |unit, value: fn(QueueSample) -> u64| {

@@ -16,7 +16,7 @@ use crate::web::dashboard::fields::{queue_link, schedule_link, task_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::Form;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, NONE, Tone, fact, heads, next, sentence, status};
+use crate::web::dashboard::parts::{Cell, NONE, Severity, fact, heads, next, sentence, status};
 use crate::web::dashboard::timeline::{Timeline, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
@@ -25,7 +25,7 @@ use crate::web::errors::HttpError;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Runs that are closer to each other share a mark.
-const CLOSEST: Duration = Duration::from_secs(10 * 60 - 1);
+const MIN_MARK_DISTANCE: Duration = Duration::from_secs(10 * 60 - 1);
 
 const ROWS: usize = 100;
 
@@ -55,10 +55,10 @@ fn head(visit: &Visit) -> Markup {
     let runs: Vec<_> = running.filter_map(|info| Some((info.next?, info.schedule.spec.id.name()))).collect();
     let Some((at, name)) = runs.iter().min() else {
         let example = fact("In Rust", html! { code { r#"#[dtq::task(cron = "30 2 * * *")]"# } });
-        return sentence(Tone::Plain, "No schedule has a next run.", "", example);
+        return sentence(Severity::Plain, "No schedule has a next run.", "", example);
     };
     let headline = format!("{} on time.", count_are(runs.len() as u64, "schedule"));
-    sentence(Tone::Plain, &headline, &format!("The next run is {name} at {}.", minute(*at, visit.now())), html! {})
+    sentence(Severity::Plain, &headline, &format!("The next run is {name} at {}.", minute(*at, visit.now())), html! {})
 }
 
 /// Returns why a schedule does not run.
@@ -76,10 +76,11 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
     let id: ScheduleId = visit.fields.required("id")?;
     let info = all(&visit).find(|info| info.schedule.spec.id == id);
     let info = info.ok_or_else(|| HttpError::not_found(format!("there is no schedule {id}")))?;
-    let (schedule, name) = (&info.schedule, id.name());
-    let (tone, headline, next_run) = match pause(&visit, schedule) {
-        Some(reason) => (Tone::Warning, format!("{name} is {reason}."), None),
-        None => (Tone::Plain, format!("{name} runs {}.", info.description), info.next),
+    let schedule = &info.schedule;
+    let name = id.name();
+    let (severity, headline, next_run) = match pause(&visit, schedule) {
+        Some(reason) => (Severity::Warning, format!("{name} is {reason}."), None),
+        None => (Severity::Plain, format!("{name} runs {}.", info.description), info.next),
     };
     let detail = next_run.map(|at| format!("The next run is at {} UTC.", minute(at, visit.now()))).unwrap_or_default();
     let table = table(&visit, &[info]).await;
@@ -89,7 +90,7 @@ pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, Ht
         @if schedule.origin == ScheduleOrigin::Code { (fact("Declared", "in the code of its task; change its times there")) }
         (next(buttons(&visit, schedule)))
     };
-    Ok(Page::new("Schedules", name, html! { (sentence(tone, &headline, &detail, facts)) (table) }))
+    Ok(Page::new("Schedules", name, html! { (sentence(severity, &headline, &detail, facts)) (table) }))
 }
 
 fn buttons(visit: &Visit, schedule: &Schedule) -> Markup {
@@ -130,8 +131,10 @@ async fn last_result(visit: &Visit, schedule: &Schedule) -> Result<Option<Status
 }
 
 fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result: Option<Status>) -> Markup {
-    let (schedule, now) = (&info.schedule, visit.now());
-    let (runs, pause) = (planned_runs(schedule, now), pause(visit, schedule));
+    let schedule = &info.schedule;
+    let now = visit.now();
+    let runs = planned_runs(schedule, now);
+    let pause = pause(visit, schedule);
     let mark = |at: &Timestamp| format!("M{} 30v-14", timeline.x(*at));
     let lines = [
         ("past", runs.iter().filter(|at| Some(**at) <= schedule.last).map(mark).collect()),
@@ -162,6 +165,6 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
 fn planned_runs(schedule: &Schedule, now: Timestamp) -> Vec<Timestamp> {
     let Ok(recurrence) = Recurrence::from_timing(&schedule.spec.timing) else { return Vec::new() };
     let first = recurrence.next_after(now.minus(DAY / 2).max(schedule.since));
-    let runs = std::iter::successors(first, |run| recurrence.next_after(run.plus(CLOSEST)));
+    let runs = std::iter::successors(first, |run| recurrence.next_after(run.plus(MIN_MARK_DISTANCE)));
     runs.take_while(|run| *run < now.plus(DAY / 2)).collect()
 }

@@ -41,7 +41,7 @@ fn link_by_name(visit: &Visit, text: &str) -> Option<String> {
 async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
     let is_filter = text.parse::<TaskFilter>().is_ok_and(|filter| !filter.reveals_payloads());
     // Keys are built from arguments, which a reader could guess.
-    if !visit.operates() || is_filter || text.len() > MAX_KEY_LEN {
+    if !visit.is_operator() || is_filter || text.len() > MAX_KEY_LEN {
         return Ok(Vec::new());
     }
     let client = visit.client();

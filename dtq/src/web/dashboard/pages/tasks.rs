@@ -40,7 +40,7 @@ fn filter_text(visit: &Visit) -> &str {
 
 async fn matching(visit: &Visit) -> Result<Page, HttpError> {
     let filter = parse_filter(filter_text(visit))?;
-    if filter.reveals_payloads() && !visit.operates() {
+    if filter.reveals_payloads() && !visit.is_operator() {
         let remedy = "Use error_contains: or task: instead.";
         return Err(HttpError::forbidden(format!("A search in payloads needs the operate role. {remedy}")));
     }
@@ -190,7 +190,7 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
     html! {
         tr {
             th {
-                @if visit.operates() { input type="checkbox" form="selected" name="id" value=(task.id) aria-label="Select"; }
+                @if visit.is_operator() { input type="checkbox" form="selected" name="id" value=(task.id) aria-label="Select"; }
                 a href=(task_link(&task.id)) { (task.task) }
             }
             td.key { (status(task.status)) }
@@ -204,7 +204,7 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
                     code { (excerpt(&failure.message)) }
                 } @else {
                     @if let Some(due) = task.due_at { "starts at " (minute(due, visit.now())) " " }
-                    @if visit.operates() { code.payload { (task.payload_start) } }
+                    @if visit.is_operator() { code.payload { (task.payload_start) } }
                 }
             }
         }

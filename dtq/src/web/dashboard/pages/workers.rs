@@ -12,7 +12,7 @@ use crate::web::dashboard::charts::Row;
 use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::findings;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Cell, NONE, Tone, excerpt, heads, sentence};
+use crate::web::dashboard::parts::{Cell, NONE, Severity, excerpt, heads, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
@@ -50,16 +50,17 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
 
 fn head(workers: &[WorkerInfo]) -> Markup {
     if workers.is_empty() {
-        return sentence(Tone::Warning, "No worker is alive.", "Tasks wait until one starts.", html! {});
+        return sentence(Severity::Warning, "No worker is alive.", "Tasks wait until one starts.", html! {});
     }
     let busy = workers.iter().map(|worker| u64::from(worker.running)).sum();
     let free = workers.iter().map(|worker| u64::from(worker.concurrency.saturating_sub(worker.running))).sum();
     let headline = format!("{} running {}.", count_are(workers.len() as u64, "worker"), count(busy, "task"));
-    sentence(Tone::Plain, &headline, &format!("{} free.", count_are(free, "slot")), html! {})
+    sentence(Severity::Plain, &headline, &format!("{} free.", count_are(free, "slot")), html! {})
 }
 
 fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup {
-    let (now, longest) = (visit.now(), worker.longest.first());
+    let now = visit.now();
+    let longest = worker.longest.first();
     let mut lines = vec![("life", timeline.line(worker.started_at, now, 30.5))];
     lines.extend(longest.map(|task| ("task", timeline.line(task.since, now, 25.5))));
     let kind = if worker.hanging > 0 || worker.stalled.is_some() { Row::DEEP } else { Row::PLAIN };

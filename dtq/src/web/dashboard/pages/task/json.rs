@@ -3,7 +3,7 @@
 use serde::de::IgnoredAny;
 
 /// Deeper levels get no further indentation, which would multiply the size.
-const LEVELS: usize = 8;
+const MAX_INDENT: usize = 8;
 
 /// Returns the indented JSON. Other text is not changed.
 pub(super) fn indent(json: &[u8]) -> String {
@@ -11,22 +11,26 @@ pub(super) fn indent(json: &[u8]) -> String {
     if serde_json::from_str::<IgnoredAny>(&text).is_err() {
         return text.into_owned();
     }
-    let (mut out, mut depth, mut in_string, mut is_escaped) = (String::new(), 0, false, false);
-    for letter in text.chars() {
+    let mut out = String::new();
+    let mut depth = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
+    for char in text.chars() {
         if in_string {
-            in_string = is_escaped || letter != '"';
-            is_escaped = !is_escaped && letter == '\\';
-            out.push(letter);
-        } else if !letter.is_whitespace() {
-            let (is_first, closes) = (out.ends_with(['{', '[']), matches!(letter, '}' | ']'));
+            in_string = is_escaped || char != '"';
+            is_escaped = !is_escaped && char == '\\';
+            out.push(char);
+        } else if !char.is_whitespace() {
+            let is_first = out.ends_with(['{', '[']);
+            let closes = matches!(char, '}' | ']');
             depth -= usize::from(closes);
             // An empty object or array stays on its line.
             if is_first != closes || out.ends_with(',') {
                 out.push('\n');
-                out.push_str(&"  ".repeat(depth.min(LEVELS)));
+                out.push_str(&"  ".repeat(depth.min(MAX_INDENT)));
             }
-            out.push(letter);
-            match letter {
+            out.push(char);
+            match char {
                 '{' | '[' => depth += 1,
                 ':' => out.push(' '),
                 '"' => in_string = true,

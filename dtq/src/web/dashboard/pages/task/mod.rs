@@ -20,7 +20,7 @@ use crate::web::dashboard::fields::{link, queue_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::Form;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Tone, fact, next, or_notice, sentence};
+use crate::web::dashboard::parts::{Severity, fact, next, or_notice, sentence};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
 
@@ -34,7 +34,8 @@ pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let task = requested(&visit).await?;
-    let (steps, actions) = (visit.client().steps(&task.id).await, manual_actions(&visit, &task).await);
+    let steps = visit.client().steps(&task.id).await;
+    let actions = manual_actions(&visit, &task).await;
     let main = html! {
         (head(&visit, &task))
         (attempts::table(&visit, &task))
@@ -47,7 +48,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
 
 /// Returns the payload, the result or the checkpoint as a file.
 pub(in crate::web::dashboard) async fn download(visit: &Visit) -> Result<Response, HttpError> {
-    visit.access.needs(&[Role::Operate])?;
+    visit.access.require(&[Role::Operate])?;
     let task = requested(visit).await?;
     let found = stored_json(&task).find(|(name, _)| *name == visit.fields.text("part"));
     let (name, json) = found.ok_or_else(|| HttpError::not_found("the task has no such data"))?;
@@ -62,7 +63,7 @@ fn stored_json(task: &Record) -> impl Iterator<Item = (&'static str, &Bytes)> {
 }
 
 fn head(visit: &Visit, task: &Record) -> Markup {
-    let (tone, state, detail) = state(task, visit.now());
+    let (severity, state, detail) = state(task, visit.now());
     let queue = task.id.queue();
     let facts = html! {
         @if let Some(failure) = task.last_failure().filter(|_| task.status != Status::Succeeded) {
@@ -76,16 +77,17 @@ fn head(visit: &Visit, task: &Record) -> Markup {
         }))
         (next(buttons(visit, task)))
     };
-    sentence(tone, &format!("{} {state}.", task.task), &detail, facts)
+    sentence(severity, &format!("{} {state}.", task.task), &detail, facts)
 }
 
 /// Returns the status in words, and a second sentence.
-fn state(task: &Record, now: Timestamp) -> (Tone, String, String) {
+fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
     let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
-    let (due, finished) = (time(task.due_at), time(task.finished_at));
+    let due = time(task.due_at);
+    let finished = time(task.finished_at);
     let limit = attempt_limit(task.policy.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
     let attempts = count(task.total_attempts(), "attempt");
-    let plain = |state: &str, detail: &str| (Tone::Plain, state.to_owned(), detail.to_owned());
+    let plain = |state: &str, detail: &str| (Severity::Plain, state.to_owned(), detail.to_owned());
     match (task.status, task.waits_for.as_deref()) {
         (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
         (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
@@ -95,12 +97,12 @@ fn state(task: &Record, now: Timestamp) -> (Tone, String, String) {
         (Status::Running, _) => plain("is running", &format!("This is attempt {}{limit}.", task.attempt)),
         (Status::Retrying, _) => {
             let detail = format!("Attempt {}{limit} starts at {due}.", task.attempt.saturating_add(1));
-            (Tone::Warning, "is retrying".into(), detail)
+            (Severity::Warning, "is retrying".into(), detail)
         }
         (Status::Succeeded, _) => plain(&format!("succeeded at {finished}"), &format!("It took {attempts}.")),
         (Status::Failed | Status::DeadLettered, _) => {
             let discarded = if task.discarded_at.is_some() { " Its dead letter was discarded." } else { "" };
-            (Tone::Bad, format!("failed for good at {finished}"), format!("It had {attempts}.{discarded}"))
+            (Severity::Bad, format!("failed for good at {finished}"), format!("It had {attempts}.{discarded}"))
         }
         (Status::Cancelled, _) => plain(&format!("was cancelled at {finished}"), ""),
         (Status::Expired, _) => plain(&format!("expired at {finished}"), "It did not start within its time to live."),
@@ -127,13 +129,14 @@ fn buttons(visit: &Visit, task: &Record) -> Markup {
 
 /// Returns the recent manual actions that name the task.
 async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreError> {
-    let (id, mut entries) = (task.id.to_string(), visit.client().queue(task.id.queue()).audit(None, 200).await?);
+    let id = task.id.to_string();
+    let mut entries = visit.client().queue(task.id.queue()).audit(None, 200).await?;
     entries.retain(|entry| entry.target == id);
     Ok(html! {
         @if !entries.is_empty() {
             section.section {
                 h2 { "Manual actions" }
-                div { @for it in &entries { p { (minute(it.at, visit.now())) " " (it.by.actor) " " (describe(it)) } } }
+                div { @for entry in &entries { p { (minute(entry.at, visit.now())) " " (entry.by.actor) " " (describe(entry)) } } }
             }
         }
     })
@@ -145,7 +148,7 @@ fn data(visit: &Visit, task: &Record) -> Markup {
         @for (index, (name, json)) in stored_json(task).enumerate() {
             section.section {
                 h2 { (name) }
-                @if !visit.operates() {
+                @if !visit.is_operator() {
                     p.zero { "Only the role operate sees it." }
                 } @else if json.len() > SHOWN_BYTES {
                     @let file = link("download", [("id", task.id.to_string().as_str()), ("part", name)]);
@@ -156,7 +159,7 @@ fn data(visit: &Visit, task: &Record) -> Markup {
                 @if index == 0 { (options(visit, task)) }
             }
         }
-        @if visit.operates() && !task.log.is_empty() {
+        @if visit.is_operator() && !task.log.is_empty() {
             section.section { h2 { "Log" } pre { @for line in &task.log { (time_of_day(line.at)) " " (line.text) "\n" } } }
         }
     }
@@ -164,12 +167,13 @@ fn data(visit: &Visit, task: &Record) -> Markup {
 
 fn options(visit: &Visit, task: &Record) -> Markup {
     // Keys are built from arguments.
-    let key = |key: &Option<String>| key.clone().filter(|_| visit.operates());
+    let key = |key: &Option<String>| key.clone().filter(|_| visit.is_operator());
     let options = [
         ("Enqueued", Some(absolute(task.enqueued_at))),
         (
             "Requeued",
-            task.requeued.map(|it| format!("{}, last at {}", count(it.times.into(), "time"), absolute(it.at))),
+            task.requeued
+                .map(|requeue| format!("{}, last at {}", count(requeue.times.into(), "time"), absolute(requeue.at))),
         ),
         ("Priority", Some(task.priority.to_string())),
         ("Timeout", task.policy.timeout.map(duration)),

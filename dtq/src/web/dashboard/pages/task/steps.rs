@@ -7,10 +7,10 @@ use crate::web::dashboard::parts::excerpt;
 use crate::workflow::StepSummary;
 
 /// The number of steps that are shown: the latest ones.
-const SHOWN: usize = 100;
+const MAX_STEPS: usize = 100;
 
 pub(super) fn section(steps: &[StepSummary]) -> Markup {
-    let earlier = steps.len().saturating_sub(SHOWN);
+    let earlier = steps.len().saturating_sub(MAX_STEPS);
     html! {
         @if !steps.is_empty() {
             section.section {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::incident::{self, FAILURES, Incident, SHARE};
+use super::incident::{self, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
 use super::{Finding, Kind};
 use crate::admin::overview::{Overview, QueueState};
 use crate::client::Client;
@@ -14,16 +14,16 @@ use crate::types::{
 };
 
 /// Shorter waits and attempts are never reported.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MIN_REPORTED_WAIT: Duration = Duration::from_secs(60);
 
 /// The number of minutes that the checks examine.
-const RECENT: usize = 5;
+const RECENT_MINUTES: usize = 5;
 
 /// An attempt is reported if it takes this many times as long as 95 % of the attempts of its task.
-const TIMES_AS_LONG: u32 = 10;
+const SLOW_FACTOR: u32 = 10;
 
 /// Fewer attempts do not show how long a task usually takes.
-const ENOUGH_ATTEMPTS: u64 = 10;
+const MIN_SAMPLE_SIZE: u64 = 10;
 
 /// The number of failed attempts after which a workflow is reported. An outage of the store causes fewer.
 const STUCK_AFTER: u32 = 3;
@@ -38,7 +38,7 @@ pub(super) async fn find(client: &Client, overview: &Overview, queue: &QueueStat
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
     let explains_backlog = |finding: &Finding| match finding.kind {
         Kind::Failed | Kind::FailingTask => false,
-        Kind::UnknownTask => 2 * unknown_tasks >= overview.checked_tasks.min(queue.stats.queued as usize),
+        Kind::UnknownTask => 2 * unknown_tasks >= overview.sample_size.min(queue.stats.queued as usize),
         _ => true,
     };
     if !found.iter().any(explains_backlog) {
@@ -55,14 +55,16 @@ fn waiting(tasks: u64) -> String {
 }
 
 fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
-    let (name, tasks) = (&queue.name, queue.stats.unfinished());
-    let is_unread = overview.fleet_error.is_none() && !overview.workers.iter().any(|it| it.queues.contains(name));
+    let name = &queue.name;
+    let tasks = queue.stats.unfinished();
+    let is_unread =
+        overview.fleet_error.is_none() && !overview.workers.iter().any(|worker| worker.queues.contains(name));
     (tasks > 0 && is_unread).then(|| Finding::new(Kind::NoWorker, format!("No worker reads {name}."), waiting(tasks)))
 }
 
 /// Reports ready tasks that wait beside idle workers, while no task of the queue runs and no limit explains it.
 fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
-    let oldest = queue.oldest.filter(|oldest| *oldest > PATIENCE)?;
+    let oldest = queue.oldest.filter(|oldest| *oldest > MIN_REPORTED_WAIT)?;
     // Short tasks may not be running at the instant of the check.
     let has_run_lately = queue.minutes.iter().rev().take(2).any(|point| point.counts.attempts() > 0);
     if queue.stats.running > 0 || has_run_lately || may_wait_for_limit(&queue.limits, overview.now()) {
@@ -70,11 +72,15 @@ fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
     }
 
     let is_idle = |worker: &&WorkerInfo| {
-        worker.queues.contains(&queue.name) && worker.running == 0 && overview.now().since(worker.started_at) > PATIENCE
+        worker.queues.contains(&queue.name)
+            && worker.running == 0
+            && overview.now().since(worker.started_at) > MIN_REPORTED_WAIT
     };
     let idle: Vec<_> = overview.workers.iter().filter(is_idle).collect();
-    let (name, example) = (&queue.name, &idle.first()?.id);
-    let (oldest, workers) = (duration(oldest), count_are(idle.len() as u64, "worker"));
+    let name = &queue.name;
+    let example = &idle.first()?.id;
+    let oldest = duration(oldest);
+    let workers = count_are(idle.len() as u64, "worker");
     let detail = format!("The oldest has waited {oldest}, although {workers} idle, such as {example}.");
     Some(Finding::new(Kind::Stalled, format!("Tasks in {name} do not start."), detail))
 }
@@ -89,7 +95,9 @@ fn may_wait_for_limit(limits: &QueueLimits, now: Timestamp) -> bool {
 }
 
 fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
-    let (name, start, stats) = (&queue.name, minute(incident.start, now), &queue.stats);
+    let name = &queue.name;
+    let start = minute(incident.start, now);
+    let stats = &queue.stats;
     let finding = if let Some(end) = incident.end {
         let left = format!("{} left.", count_are(incident.dead_letters, "dead letter"));
         Finding::new(Kind::Failed, format!("{name} failed from {start} to {}.", minute(end, now)), left)
@@ -107,19 +115,22 @@ fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
 }
 
 fn recent(queue: &QueueState) -> &[SeriesPoint] {
-    &queue.minutes[queue.minutes.len().saturating_sub(RECENT)..]
+    &queue.minutes[queue.minutes.len().saturating_sub(RECENT_MINUTES)..]
 }
 
 /// Reports the task name with the most failures, among those whose attempts mostly fail.
 async fn failing_task(client: &Client, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
-    if recent(queue).iter().map(|point| point.counts.failures()).sum::<u64>() < FAILURES {
+    if recent(queue).iter().map(|point| point.counts.failures()).sum::<u64>() < MIN_FAILURES {
         return Ok(None);
     }
     let (time, tasks) = client.queue(&queue.name).task_counts().await?;
-    let failing = tasks.into_iter().filter(|(_, it)| it.failures() >= FAILURES && 2 * it.failures() > it.attempts());
+    let failing = tasks
+        .into_iter()
+        .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && 2 * counts.failures() > counts.attempts());
     Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
         let headline = format!("The task {task} is failing in {}.", queue.name);
-        let (failures, attempts) = (number(counts.failures()), number(counts.attempts()));
+        let failures = number(counts.failures());
+        let attempts = number(counts.attempts());
         let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
         Finding { task: Some(task), ..Finding::new(Kind::FailingTask, headline, detail) }
     }))
@@ -129,8 +140,8 @@ async fn failing_task(client: &Client, queue: &QueueState) -> Result<Option<Find
 fn expiring(queue: &QueueState) -> Option<Finding> {
     let expired = queue.stats.expired.saturating_sub(recent(queue).iter().find_map(|point| point.sample)?.expired);
     let others: u64 = recent(queue).iter().map(|point| point.counts.succeeded + point.counts.failed).sum();
-    (expired >= FAILURES && percent(expired, expired + others) >= SHARE).then(|| {
-        let detail = format!("{} did not start in time in the last {RECENT} min.", count(expired, "task"));
+    (expired >= MIN_FAILURES && percent(expired, expired + others) >= MIN_FAILURE_PERCENT).then(|| {
+        let detail = format!("{} did not start in time in the last {RECENT_MINUTES} min.", count(expired, "task"));
         Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
     })
 }
@@ -160,13 +171,15 @@ fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
 
 /// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.
 fn behind(queue: &QueueState) -> Option<Finding> {
-    let oldest = queue.oldest.filter(|oldest| *oldest > PATIENCE)?;
+    let oldest = queue.oldest.filter(|oldest| *oldest > MIN_REPORTED_WAIT)?;
     // One minute may lack its sample.
-    let before = queue.minutes.iter().rev().skip(RECENT).take(2).find_map(|point| point.sample)?;
-    (before.queued > 0 && oldest > before.oldest + PATIENCE / 2 && queue.stats.queued >= before.queued).then(|| {
-        let detail = format!("The oldest task has waited {}.", duration(oldest));
-        Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)
-    })
+    let before = queue.minutes.iter().rev().skip(RECENT_MINUTES).take(2).find_map(|point| point.sample)?;
+    (before.queued > 0 && oldest > before.oldest + MIN_REPORTED_WAIT / 2 && queue.stats.queued >= before.queued).then(
+        || {
+            let detail = format!("The oldest task has waited {}.", duration(oldest));
+            Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)
+        },
+    )
 }
 
 /// Reports workflows whose attempts fail again and again. They never become dead letters.
@@ -179,7 +192,7 @@ async fn stuck_workflows(
         return Ok(None);
     }
     let retrying = client.queue(&queue.name).tasks().status(Status::Retrying);
-    let mut tasks = retrying.page(None, overview.checked_tasks).await?.tasks;
+    let mut tasks = retrying.page(None, overview.sample_size).await?.tasks;
     tasks.retain(|task| attempt_limit(task.max_attempts).is_none() && task.attempt >= STUCK_AFTER);
     Ok(tasks.first().map(|TaskSummary { id, task, failure, .. }| {
         let headline = format!("{} in {} cannot continue,", count(tasks.len() as u64, "workflow"), queue.name);
@@ -193,7 +206,7 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
     let mut running = Vec::new();
     for task in overview.workers.iter().flat_map(|worker| &worker.longest) {
         let time = overview.now().since(task.since);
-        if time > PATIENCE && *task.id.queue() == queue.name {
+        if time > MIN_REPORTED_WAIT && *task.id.queue() == queue.name {
             running.push((task.task.as_str(), time));
         }
     }
@@ -204,9 +217,10 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
         let day =
             client.queue(&queue.name).task_series(name, SeriesSpan::Day).await?.iter().map(|point| &point.counts).sum();
         let Some(usual) = usual_duration(&day) else { continue };
-        let long = &attempts[attempts.partition_point(|(_, time)| *time <= usual * TIMES_AS_LONG)..];
+        let long = &attempts[attempts.partition_point(|(_, time)| *time <= usual * SLOW_FACTOR)..];
         let Some((_, shortest)) = long.first() else { continue };
-        let (tasks, have) = (count(long.len() as u64, "task"), if long.len() == 1 { "has" } else { "have" });
+        let tasks = count(long.len() as u64, "task");
+        let have = if long.len() == 1 { "has" } else { "have" };
         let headline = format!("{tasks} in {} {have} been running for over {}.", queue.name, duration(*shortest));
         let detail = format!("{name} usually takes up to {}.", duration(usual));
         return Ok(Some(Finding::new(Kind::LongRunning, headline, detail)));
@@ -217,7 +231,7 @@ async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) 
 /// Returns the time within which 95 % of the attempts ended. The mean stands in for times beyond the last bucket.
 fn usual_duration(counts: &AttemptCounts) -> Option<Duration> {
     let times = &counts.durations;
-    times.quantile(0.95).max(times.mean()).filter(|_| times.count() >= ENOUGH_ATTEMPTS)
+    times.quantile(0.95).max(times.mean()).filter(|_| times.count() >= MIN_SAMPLE_SIZE)
 }
 
 fn late_schedules(queue: &QueueState, now: Timestamp) -> impl Iterator<Item = Finding> {

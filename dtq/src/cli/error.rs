@@ -17,17 +17,17 @@ pub(super) mod exit {
 }
 
 /// The result of a command.
-pub(super) type Done<T = ()> = Result<T, Failure>;
+pub(super) type CliResult<T = ()> = Result<T, CliError>;
 
 /// An error with its exit code.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct CliError {
     pub(super) code: u8,
     /// The message; empty when the command has already printed it.
     pub(super) message: String,
 }
 
-impl Failure {
+impl CliError {
     pub(super) fn usage(error: impl ToString) -> Self {
         Self { code: exit::USAGE, message: error.to_string() }
     }
@@ -36,7 +36,7 @@ impl Failure {
         Self { code: exit::SET_UP, message: format!("set-up: {error}") }
     }
 
-    pub(super) fn work(error: impl ToString) -> Self {
+    pub(super) fn failure(error: impl ToString) -> Self {
         Self { code: exit::FAILURE, message: error.to_string() }
     }
 
@@ -46,8 +46,8 @@ impl Failure {
     }
 }
 
-impl From<crate::store::StoreError> for Failure {
+impl From<crate::store::StoreError> for CliError {
     fn from(error: crate::store::StoreError) -> Self {
-        Self::work(error)
+        Self::failure(error)
     }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueEnum};
 
-use super::{explain, print_json};
+use super::{print_json, to_cli_error};
 use crate::cli::commands::enqueue::CallArgs;
-use crate::cli::failure::{Done, Failure};
+use crate::cli::error::{CliError, CliResult};
 use crate::cli::session::Session;
 use crate::client::NewSchedule;
 use crate::internal::times::{absolute, duration};
@@ -16,7 +16,7 @@ use crate::types::{MissedRunPolicy, OverlapPolicy, Timing};
 /// The schedule to add or to change.
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("timetable").args(["cron", "every"]).required(true))]
-pub(in crate::cli) struct Make {
+pub(in crate::cli) struct ScheduleArgs {
     /// The name of the schedule, unique in the queue of its task
     #[arg(value_name = "NAME")]
     name: String,
@@ -68,32 +68,29 @@ enum OverlapArg {
     Skip,
 }
 
-impl Make {
+impl ScheduleArgs {
     /// Returns the name of the schedule's task.
     pub(super) fn task(&self) -> &str {
         &self.call.task
     }
 
     /// Adds or changes the schedule, and prints its next run.
-    pub(super) async fn run(&self, session: &mut Session, change: bool) -> Done {
+    pub(super) async fn run(&self, session: &mut Session, change: bool) -> CliResult {
         let recurrence = match (&self.cron, self.every) {
             (Some(expression), _) => Recurrence::cron(expression, &self.tz),
             (None, every) => Recurrence::every(every.unwrap_or_default()),
         };
-        let recurrence = recurrence.map_err(Failure::usage)?;
+        let recurrence = recurrence.map_err(CliError::usage)?;
         let words = recurrence.to_string();
         let next = recurrence.next_after(session.now().await?);
         let task = self.call.scheduled(session).await?;
-        let schedule = NewSchedule::from_task(&self.name, recurrence, task).map_err(Failure::usage)?;
+        let schedule = NewSchedule::from_task(&self.name, recurrence, task).map_err(CliError::usage)?;
         let schedule = schedule.missed(self.missed()).overlap(self.overlap());
         let id = schedule.id().clone();
-        let schedules = session.acting().schedules().reason(&*self.reason);
-        let done = match change {
-            true => schedules.change(schedule).await,
-            false => schedules.add(schedule).await.map(drop),
-        };
-        if let Err(error) = done {
-            return Err(explain(session, error).await);
+        let schedules = session.client_with_actor().schedules().reason(&*self.reason);
+        let result = if change { schedules.change(schedule).await } else { schedules.add(schedule).await.map(drop) };
+        if let Err(error) = result {
+            return Err(to_cli_error(session, error).await);
         }
         if self.json {
             return print_json(session, &id).await;

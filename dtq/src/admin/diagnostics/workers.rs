@@ -9,7 +9,7 @@ use crate::internal::phrases::duration;
 use crate::types::WorkerInfo;
 
 /// How long a deployment may take.
-const DEPLOYMENT: Duration = Duration::from_secs(3600);
+const MAX_DEPLOYMENT_TIME: Duration = Duration::from_secs(3600);
 
 pub(super) fn find(overview: &Overview) -> impl Iterator<Item = Finding> {
     overview
@@ -37,9 +37,10 @@ fn mixed_versions(overview: &Overview) -> Option<Finding> {
     let mut oldest = HashMap::new();
     // Workers are sorted by their start.
     overview.workers.iter().filter(|worker| !worker.version.is_empty()).find_map(|worker| {
-        let (old, new) = (*oldest.entry(&worker.queues).or_insert(&worker.version), &worker.version);
+        let old = *oldest.entry(&worker.queues).or_insert(&worker.version);
+        let new = &worker.version;
         let both = overview.now().since(worker.started_at);
-        (old != new && both > DEPLOYMENT).then(|| {
+        (old != new && both > MAX_DEPLOYMENT_TIME).then(|| {
             let headline = format!("Versions {old} and {new} have both been running for {}.", duration(both));
             Finding::new(Kind::MixedVersions, headline, "They read the same queues.")
         })

@@ -1,14 +1,14 @@
 //! Problems of the store itself.
 
 use super::{Finding, Kind};
-use crate::admin::overview::{Effort, Overview};
+use crate::admin::overview::{CheckDepth, Overview};
 use crate::client::Client;
 use crate::internal::phrases::percent;
 use crate::store::StoreError;
 use crate::types::WorkerId;
 
 /// The share of the store's memory above which it is reported, in percent.
-const NEARLY_FULL: u64 = 90;
+const MAX_MEMORY_PERCENT: u64 = 90;
 
 pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Finding>, StoreError> {
     let mut found = Vec::from_iter(memory(overview));
@@ -22,7 +22,7 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
                     "The lists of queues and workers cannot be read.",
                     error.to_string(),
                 )),
-                None => rejected_writes(client, overview.effort).await?,
+                None => rejected_writes(client, overview.depth).await?,
             });
         }
         Err(error @ StoreError::Refused { .. }) => found.push(writes_finding(error)),
@@ -34,13 +34,13 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
 
 /// Detects a store that replies but rejects writes, because of a full disk, a read-only server or too few replicas.
 /// Removing a worker that does not exist is a write without effect.
-async fn rejected_writes(client: &Client, effort: Effort) -> Result<Option<Finding>, StoreError> {
+async fn rejected_writes(client: &Client, depth: CheckDepth) -> Result<Option<Finding>, StoreError> {
     match client.store().deregister_worker(&WorkerId::random()).await {
         Ok(()) => Ok(None),
         Err(error @ StoreError::Refused { .. }) => Ok(Some(writes_finding(error))),
         Err(error) if error.is_transient() => Err(error),
         // The user of a dashboard may have the right to read only.
-        Err(_) if effort == Effort::Light => Ok(None),
+        Err(_) if depth == CheckDepth::Light => Ok(None),
         Err(error) => Ok(Some(writes_finding(error))),
     }
 }
@@ -54,7 +54,7 @@ fn writes_finding(error: StoreError) -> Finding {
 }
 
 fn memory(overview: &Overview) -> Option<Finding> {
-    let used = overview.memory().map(|(used, limit)| percent(used, limit)).filter(|used| *used > NEARLY_FULL)?;
+    let used = overview.memory().map(|(used, limit)| percent(used, limit)).filter(|used| *used > MAX_MEMORY_PERCENT)?;
     let headline = format!("{} uses {used} % of its memory.", overview.store.product);
     Some(Finding::new(Kind::Memory, headline, "A full server refuses new tasks."))
 }

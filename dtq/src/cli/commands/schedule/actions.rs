@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-use super::{explain, not_found, print_json};
+use super::{not_found, print_json, to_cli_error};
 use crate::admin::views::{RemovedScheduleView, ScheduleRunView};
-use crate::cli::confirm::Consent;
-use crate::cli::failure::Done;
+use crate::cli::confirm::Confirmation;
+use crate::cli::error::CliResult;
 use crate::cli::session::Session;
 use crate::client::Schedules;
 use crate::types::ScheduleId;
@@ -28,35 +28,37 @@ pub(in crate::cli) struct Selection {
 
 impl Selection {
     fn schedules(&self, session: &Session) -> Schedules {
-        session.acting().schedules().reason(&*self.reason)
+        session.client_with_actor().schedules().reason(&*self.reason)
     }
 
     /// Enqueues a task of each schedule, and prints its id.
-    pub(super) async fn run_now(&self, session: &mut Session) -> Done {
+    pub(super) async fn run_now(&self, session: &mut Session) -> CliResult {
         for id in &self.ids {
             let handle = match self.schedules(session).run_now(id).await {
                 Ok(handle) => handle,
-                Err(error) => return Err(explain(session, error).await),
+                Err(error) => return Err(to_cli_error(session, error).await),
             };
-            match self.json {
-                true => session.out.json(&ScheduleRunView::new(id, handle.id()))?,
-                false => session.out.line(&handle.id().to_string())?,
+            if self.json {
+                session.out.json(&ScheduleRunView::new(id, handle.id()))?;
+            } else {
+                session.out.line(&handle.id().to_string())?;
             }
         }
         Ok(())
     }
 
     /// Pauses or resumes the schedules.
-    pub(super) async fn set_paused(&self, session: &mut Session, pause: bool) -> Done {
+    pub(super) async fn set_paused(&self, session: &mut Session, pause: bool) -> CliResult {
         for id in &self.ids {
             let schedules = self.schedules(session);
-            let done = if pause { schedules.pause(id).await } else { schedules.resume(id).await };
-            if let Err(error) = done {
-                return Err(explain(session, error).await);
+            let result = if pause { schedules.pause(id).await } else { schedules.resume(id).await };
+            if let Err(error) = result {
+                return Err(to_cli_error(session, error).await);
             }
-            match self.json {
-                true => print_json(session, id).await?,
-                false => session.out.line(&format!("{id}: {}", if pause { "paused" } else { "resumed" }))?,
+            if self.json {
+                print_json(session, id).await?;
+            } else {
+                session.out.line(&format!("{id}: {}", if pause { "paused" } else { "resumed" }))?;
             }
         }
         Ok(())
@@ -70,12 +72,12 @@ pub(in crate::cli) struct Remove {
     selection: Selection,
 
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 impl Remove {
     /// Asks for confirmation, and removes the schedules.
-    pub(super) async fn run(&self, session: &mut Session) -> Done {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let mut lines = vec!["This removes".to_owned()];
         for id in &self.selection.ids {
             match session.client.schedules().get(id).await? {
@@ -83,14 +85,15 @@ impl Remove {
                 None => return Err(not_found(session, id).await),
             }
         }
-        self.consent.ask(&lines.join("\n"))?;
+        self.confirmation.ask(&lines.join("\n"))?;
         for id in &self.selection.ids {
             if let Err(error) = self.selection.schedules(session).remove(id).await {
-                return Err(explain(session, error).await);
+                return Err(to_cli_error(session, error).await);
             }
-            match self.selection.json {
-                true => session.out.json(&RemovedScheduleView::new(id))?,
-                false => session.out.line(&format!("{id}: removed"))?,
+            if self.selection.json {
+                session.out.json(&RemovedScheduleView::new(id))?;
+            } else {
+                session.out.line(&format!("{id}: removed"))?;
             }
         }
         Ok(())
