@@ -178,7 +178,7 @@ async fn a_reader_learns_nothing_about_keys(w: &World) {
 async fn a_reader_does_not_see_the_filter_of_a_bulk_action(w: &World) {
     let api = Api::new(w).await;
     let single = w.enqueue(task("x")).await;
-    w.enqueue_many(2, || task("x").payload(r#"{"card":"secret"}"#)).await;
+    w.enqueue_new(vec![task("x").payload(r#"{"card":"secret"}"#).build(); 2]).await;
     api.expect(200, "POST /tasks/cancel", json!({ "filter": { "queue": "default", "search": "secret" } })).await;
     api.expect(200, &format!("POST /tasks/{single}/cancel"), json!({})).await;
     assert!(api.get("/audit").await.to_string().contains("secret"));

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use utoipa::openapi::path::{Operation, PathItem};
-use utoipa::openapi::schema::{AnyOfBuilder, KnownFormat, ObjectBuilder, SchemaFormat, SchemaType, Type};
+use utoipa::openapi::schema::{AnyOfBuilder, KnownFormat, ObjectBuilder, SchemaFormat, Type};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{Content, Ref, RefOr, Response, Schema};
 use utoipa::{OpenApi, PartialSchema, ToSchema};
@@ -111,9 +111,10 @@ fn one_of<const N: usize>(names: [&str; N]) -> ObjectBuilder {
 }
 
 /// Excludes `null`, because the schema of an `Option` is a `oneOf`, whose alternatives must not overlap.
-fn any_value() -> ObjectBuilder {
+fn any_value() -> Schema {
     let types = [Type::Object, Type::Array, Type::String, Type::Number, Type::Boolean];
-    ObjectBuilder::new().schema_type(SchemaType::from_iter(types)).description(Some("Any JSON value."))
+    let any = types.into_iter().fold(AnyOfBuilder::new(), |any, kind| any.item(ObjectBuilder::new().schema_type(kind)));
+    Schema::AnyOf(any.description(Some("Any JSON value.")).build())
 }
 
 fn limit() -> Schema {
