@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::store::StoreError;
-use crate::types::{QueueName, WorkerInfo};
+use crate::types::QueueName;
 
 /// The name of the data that belongs to no queue: the lists of queues and of workers. A queue cannot have this name.
 pub(crate) const FLEET: &str = "@fleet";
@@ -50,12 +50,14 @@ impl Client {
     }
 
     /// Returns all queues, or `None` if the node with their list is down. Commands on one queue use it only for checks.
+    #[cfg(any(feature = "cli", feature = "web"))]
     pub(crate) async fn queues_if_available(&self) -> Result<Option<Vec<QueueName>>, StoreError> {
         Unavailable::default().skip(self, FLEET, self.queues().await)
     }
 
     /// Returns the live workers, or none if the node with their list is down. Listings of tasks use it only for hints.
-    pub(crate) async fn workers_if_available(&self) -> Result<Vec<WorkerInfo>, StoreError> {
+    #[cfg(any(feature = "cli", feature = "web"))]
+    pub(crate) async fn workers_if_available(&self) -> Result<Vec<crate::types::WorkerInfo>, StoreError> {
         Ok(Unavailable::default().skip(self, FLEET, self.workers().await)?.unwrap_or_default())
     }
 }

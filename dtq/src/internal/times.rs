@@ -5,32 +5,38 @@ use std::time::{Duration, SystemTime};
 use crate::types::Timestamp;
 
 /// Formats a time such as `2026-11-30 13:22:16Z (3m ago)`.
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) fn instant(at: Timestamp, now: Timestamp) -> String {
     format!("{} ({})", absolute(at), relative(at, now))
 }
 
 /// Formats a time such as `2026-11-30 13:22:16Z`.
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) fn absolute(at: Timestamp) -> String {
     format_utc(at, "%F %TZ")
 }
 
 /// Formats a time in UTC with a `strftime` pattern.
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(super) fn format_utc(at: Timestamp, pattern: &str) -> String {
     let time = jiff::Timestamp::from_millisecond(at.as_millis().max(0)).unwrap_or(jiff::Timestamp::MAX);
     time.strftime(pattern).to_string()
 }
 
 /// Formats a time such as `3m ago` or `in 2h 5m`.
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) fn relative(at: Timestamp, now: Timestamp) -> String {
     if at > now { format!("in {}", span(at.since(now))) } else { ago(at, now) }
 }
 
 /// Formats a past time such as `3m ago`. A time after `now` gives `0ms ago`.
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) fn ago(at: Timestamp, now: Timestamp) -> String {
     format!("{} ago", span(now.since(at)))
 }
 
 /// Formats a duration in one or two units, rounded down: `850ms`, `42s`, `3m`, `5h 12m`, `3d 4h`.
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) fn span(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let two = |large: u64, small: u64, names: (&str, &str)| match small {
@@ -120,6 +126,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses an instant in UTC.
+#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) fn utc(text: &str) -> Result<Timestamp, String> {
     humantime::parse_rfc3339_weak(text)
         .map(Timestamp::from)
