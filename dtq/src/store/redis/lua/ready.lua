@@ -15,6 +15,9 @@ local queue = require('queue')
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
 local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, LARGE = 8192, BYTES = 524288 }
 
+-- How far an id may be ahead of the time at which the call began, in ms.
+local CLOCK_TOLERANCE = 1000
+
 -- Returns the stream of an entry, and the id in it.
 function ready.locate(q, entry)
   local priority_end = string.find(entry, '-', 1, true) - 1
@@ -24,6 +27,12 @@ end
 -- Returns the time at which an entry was added.
 function ready.time(entry)
   return tonumber(string.match(entry, '^%d+%-(%d+)'))
+end
+
+-- Returns whether the time in the name of a new entry is in the future. After the clock was set back, a stream keeps the time
+-- of its last id and only raises the sequence number. So the usual id, which ends in 0, needs no look at the clock.
+function ready.is_ahead(q, entry)
+  return not string.find(entry, '%-0$') and ready.time(entry) > q.now + CLOCK_TOLERANCE
 end
 
 -- Finds the streams that exist. A queue has at most 12.
