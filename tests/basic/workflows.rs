@@ -733,6 +733,32 @@ async fn a_workflow_that_loses_five_workers_in_a_row_becomes_a_dead_letter(w: &W
     }
 }
 
+#[dtq::task(max_attempts = 1)]
+async fn step_fail_once(#[state] probe: &Probe) -> Result<(), TaskError> {
+    probe.note("step");
+    if probe.count("step") == 1 { Err("the first call fails".into()) } else { Ok(()) }
+}
+
+#[dtq::task]
+async fn flow_with_its_step_in_one_queue(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(step_fail_once::enqueue()).await?)
+}
+
+async fn a_bulk_requeue_leaves_failed_steps_to_their_workflow(w: &World) {
+    let b = Bench::new(w);
+    let worker = b.worker().await;
+    let handle = flow_with_its_step_in_one_queue::enqueue().on(&b.client).await.unwrap();
+    b.reaches(&handle, Status::DeadLettered).await;
+
+    w.pause("default").await;
+    let report = b.client.queue("default").dead_letters().requeue("repaired").await.unwrap();
+    assert_eq!((report.done, report.skipped_steps), (1, 1));
+    w.resume("default").await;
+    b.reaches(&handle, Status::Succeeded).await;
+    assert_eq!(w.dead_letters().await, []);
+    worker.stop().await;
+}
+
 on_both_stores! {
     a_step_is_not_merged_into_a_waiting_task,
     a_call_is_not_merged_into_a_step,
@@ -763,4 +789,5 @@ on_both_stores! {
     a_workflow_that_breaks_the_rule_waits_for_a_correction,
     a_failed_step_runs_again_only_with_arguments_that_keep_its_group,
     a_workflow_that_loses_five_workers_in_a_row_becomes_a_dead_letter,
+    a_bulk_requeue_leaves_failed_steps_to_their_workflow,
 }

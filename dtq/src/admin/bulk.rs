@@ -39,11 +39,11 @@ impl Action {
         }
     }
 
-    /// Returns the statuses to which the action applies, in the order in which it reads them. A task that changes its status
-    /// meanwhile usually moves to one that is read later.
+    /// Returns the statuses to which the action applies, in the order in which it reads them. Workflows come before
+    /// their steps, and a task that changes its status meanwhile usually moves to one that is read later.
     pub(crate) const fn statuses(self) -> &'static [Status] {
         match self {
-            Self::Cancel => &[Status::Retrying, Status::Delayed, Status::Waiting, Status::Queued, Status::Running],
+            Self::Cancel => &[Status::Waiting, Status::Retrying, Status::Delayed, Status::Queued, Status::Running],
             Self::RunNow => &[Status::Retrying, Status::Delayed],
             Self::Requeue => &[Status::DeadLettered, Status::Failed, Status::Cancelled, Status::Expired],
             Self::Discard | Self::Purge => &[Status::DeadLettered],
@@ -109,6 +109,8 @@ pub struct BulkReport {
     pub requested: u64,
     /// The number of tasks that the action no longer applied to, usually because their status had changed.
     pub skipped: u64,
+    /// The number of workflow steps that were not requeued. Requeue their workflows, which repeat the steps that they need.
+    pub skipped_steps: u64,
     /// The tasks that were not requeued because another task holds their unique key.
     pub key_conflicts: Vec<KeyConflict>,
 }
@@ -142,6 +144,9 @@ impl BulkReport {
         }
         if self.skipped > 0 {
             parts.push(format!("{} skipped because they had changed", self.skipped));
+        }
+        if self.skipped_steps > 0 {
+            parts.push(format!("{} skipped because they are steps, which their workflows repeat", self.skipped_steps));
         }
         if !self.key_conflicts.is_empty() {
             parts.push(format!("{} skipped because their unique key is in use", self.key_conflicts.len()));
@@ -211,7 +216,7 @@ impl BulkAction {
         tasks.filter.status = statuses.collect();
 
         // Workers take the oldest tasks, so a cancellation starts with the newest. The other actions keep the order.
-        tasks.order = if action == Action::Cancel { ListOrder::NewestFirst } else { ListOrder::OldestFirst };
+        tasks.order = if action == Action::Cancel { ListOrder::NewestFirst } else { ListOrder::Any };
         let as_of = match as_of {
             Some(as_of) => as_of,
             None => store_time(&tasks).await?,
@@ -234,14 +239,32 @@ impl BulkAction {
     ) -> Result<(BulkReport, Option<String>), StoreError> {
         let started = Instant::now();
         let mut report = BulkReport::default();
+        let (mut passes, after) = match after {
+            Some(cursor) => Passes::split_off(cursor).ok_or_else(|| StoreError::InvalidCursor(cursor.to_owned()))?,
+            None => (Passes::new(self.needs_repeating()), None),
+        };
+
         let mut scan = self.scan().await?.resume(after)?;
-        while let Some(tasks) = self.next_page(&mut scan).await? {
-            self.apply(tasks, reason, &mut report).await?;
+        loop {
+            let tasks = self.next_page(&mut scan).await?.unwrap_or_default();
+            if self.apply(tasks, reason, &mut report).await? > 0 && self.needs_repeating() {
+                passes.extend();
+            }
+            if scan.cursor().is_none() {
+                if !passes.advance() {
+                    return Ok((report, None));
+                }
+                scan = self.scan().await?;
+            }
             if started.elapsed() >= time_limit {
-                break;
+                return Ok((report, Some(format!("{passes} {}", scan.cursor().unwrap_or_default()))));
             }
         }
-        Ok((report, scan.cursor()))
+    }
+
+    /// Returns true if workers can move a task from a status that is read later to one that was already read.
+    fn needs_repeating(&self) -> bool {
+        self.action == Action::Cancel && self.tasks.filter.status.len() > 1
     }
 
     async fn scan(&self) -> Result<Scan<'_>, StoreError> {
@@ -269,9 +292,18 @@ impl BulkAction {
         Ok(Some(tasks))
     }
 
-    /// Applies the action to tasks that have the same status and queue.
-    async fn apply(&self, tasks: Vec<TaskSummary>, reason: &str, report: &mut BulkReport) -> Result<(), StoreError> {
-        let Some(first) = tasks.first() else { return Ok(()) };
+    /// Applies the action to tasks that have the same status and queue. Returns how many have changed.
+    async fn apply(
+        &self,
+        mut tasks: Vec<TaskSummary>,
+        reason: &str,
+        report: &mut BulkReport,
+    ) -> Result<usize, StoreError> {
+        if self.action == Action::Requeue {
+            // A step that runs by itself would make its requeued workflow fail again.
+            report.skipped_steps += tasks.extract_if(.., |task| task.is_step).count() as u64;
+        }
+        let Some(first) = tasks.first() else { return Ok(0) };
         let client = &self.tasks.client;
         let request = ActionRequest {
             queue: first.id.queue().clone(),
@@ -287,7 +319,7 @@ impl BulkAction {
         for (task, outcome) in tasks.into_iter().zip(outcomes) {
             report.add(task.id, outcome);
         }
-        Ok(())
+        Ok(changed)
     }
 
     /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the
@@ -301,6 +333,48 @@ impl BulkAction {
             }
             action => action.by_id(),
         }
+    }
+}
+
+/// Counts the passes of a bulk action over its selection. A pass reads one status after the other, so it can miss a task that
+/// a worker moves meanwhile.
+struct Passes {
+    current: u32,
+    last: u32,
+}
+
+impl Passes {
+    fn new(needs_repeating: bool) -> Self {
+        Self { current: 0, last: needs_repeating.into() }
+    }
+
+    /// Records that this pass has changed a task. If an earlier pass had missed that task, two more passes must find nothing.
+    fn extend(&mut self) {
+        if self.current > 0 {
+            self.last = self.current.saturating_add(2);
+        }
+    }
+
+    /// Moves on to the next pass. Returns false if this was the last one.
+    fn advance(&mut self) -> bool {
+        let has_next = self.current < self.last;
+        self.current += u32::from(has_next);
+        has_next
+    }
+
+    /// Splits the cursor of a bulk action into its passes and the cursor of its scan.
+    fn split_off(cursor: &str) -> Option<(Self, Option<&str>)> {
+        let (passes, scan) = cursor.split_once(' ')?;
+        let (current, left) = passes.split_once('+')?;
+        let current: u32 = current.parse().ok()?;
+        let left = left.parse().ok().filter(|&left| left <= 2)?;
+        Some((Self { current, last: current.checked_add(left)? }, Some(scan).filter(|scan| !scan.is_empty())))
+    }
+}
+
+impl fmt::Display for Passes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}+{}", self.current, self.last - self.current)
     }
 }
 
@@ -365,7 +439,8 @@ async fn batch_task_names(client: &Client) -> BTreeSet<String> {
 struct Snapshot {
     /// The filter without its statuses.
     conditions: TaskFilter,
-    statuses: Vec<Status>,
+    /// True if the action cancels the whole backlog. It then follows a task from one status to the next.
+    follows_tasks: bool,
     action: Action,
     as_of: Timestamp,
 }
@@ -376,28 +451,19 @@ impl Snapshot {
 
     fn new(filter: &TaskFilter, action: Action, as_of: Timestamp) -> Self {
         let conditions = TaskFilter { status: Vec::new(), ..filter.clone() };
-        Self { conditions, statuses: filter.status.clone(), action, as_of }
+        let has_backlog = Status::BACKLOG.iter().all(|status| filter.status.contains(status));
+        Self { conditions, follows_tasks: action == Action::Cancel && has_backlog, action, as_of }
     }
 
     fn contains(&self, task: &TaskSummary, now: Timestamp) -> bool {
         // A time in the future was recorded earlier, before the store's clock was set back.
         let is_later = |time: Timestamp| self.as_of < time && time <= now.plus(Self::MARGIN);
         let has_changed = task.status_since.is_some_and(is_later);
-        self.conditions.matches(task, self.as_of) && !is_later(task.enqueued_at) && (!has_changed || self.follows(task))
-    }
+        let may_be_requeued = task.status == Status::Queued && task.requeues > 0 && task.attempt == 1;
 
-    /// Returns true if the action still applies to a task whose status has changed since the action began.
-    fn follows(&self, task: &TaskSummary) -> bool {
-        if self.action != Action::Cancel {
-            return false;
-        }
-        if task.status != Status::Queued {
-            return true;
-        }
-
-        // The task was promoted or requeued.
-        let before = if task.attempt > 1 { Status::Retrying } else { Status::Delayed };
-        let was_requeued = task.requeues > 0 && task.attempt == 1;
-        !was_requeued && self.statuses.contains(&before)
+        self.conditions.matches(task, self.as_of)
+            && !(task.cancel_requested && self.action == Action::Cancel)
+            && !is_later(task.enqueued_at)
+            && (!has_changed || self.follows_tasks && !may_be_requeued)
     }
 }

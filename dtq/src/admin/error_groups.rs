@@ -30,9 +30,9 @@ pub struct ErrorGroup {
     /// The task name.
     pub task: String,
     /// The kind of the errors.
-    pub kind: ErrorKind,
+    pub error_kind: ErrorKind,
     /// What the error messages have in common, such as `order # not found`: see [`ErrorGroup::pattern_of`].
-    pub pattern: String,
+    pub error_pattern: String,
     /// The number of tasks.
     pub count: u64,
     /// When the first of them got its status. For a dead letter, that is the time of its failure.
@@ -74,8 +74,8 @@ impl Grouper {
                 entry.insert(ErrorGroup {
                     queue,
                     task: name,
-                    kind,
-                    pattern,
+                    error_kind: kind,
+                    error_pattern: pattern,
                     count: 1,
                     first_at: at,
                     last_at: at,
@@ -88,7 +88,13 @@ impl Grouper {
     pub(super) fn finish(self) -> ErrorGroups {
         let mut groups: Vec<_> = self.groups.into_values().collect();
         groups.sort_by_cached_key(|group| {
-            (Reverse(group.count), group.queue.clone(), group.task.clone(), group.pattern.clone(), group.kind.as_str())
+            (
+                Reverse(group.count),
+                group.queue.clone(),
+                group.task.clone(),
+                group.error_pattern.clone(),
+                group.error_kind.as_str(),
+            )
         });
         ErrorGroups { groups, others: self.others }
     }
@@ -97,6 +103,12 @@ impl Grouper {
 impl ErrorGroup {
     /// The maximum length of a pattern in bytes.
     pub const MAX_PATTERN: usize = 200;
+
+    /// Returns true if a message has a pattern, or the same pattern as another message.
+    pub(super) fn is_alike(message: &str, other: &str) -> bool {
+        let pattern = Self::pattern_of(message);
+        pattern == other || pattern == Self::pattern_of(other)
+    }
 
     /// Returns the first line of a message with `#` in place of each number and each word of hexadecimal digits, such
     /// as ids, hashes and addresses. The text is truncated to [`ErrorGroup::MAX_PATTERN`] bytes.

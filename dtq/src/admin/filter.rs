@@ -40,7 +40,7 @@ pub struct TaskFilter {
     pub error_kind: Option<ErrorKind>,
     /// The last error message contains this text. Case-sensitive.
     pub error_contains: Option<String>,
-    /// The last error message has this [pattern](ErrorGroup::pattern).
+    /// The last error message has this [pattern](ErrorGroup::error_pattern).
     pub error_pattern: Option<String>,
     /// The task was enqueued at this time or later.
     pub enqueued_since: Option<TimeBound>,
@@ -57,7 +57,7 @@ impl TaskFilter {
     pub fn matches(&self, task: &TaskSummary, now: Timestamp) -> bool {
         let failure = task.failure.as_ref();
         let error_has = |text: &String| failure.is_some_and(|failure| failure.message.contains(text));
-        let has_pattern = |pattern: &String| failure.is_some_and(|f| ErrorGroup::pattern_of(&f.message) == *pattern);
+        let has_pattern = |pattern: &String| failure.is_some_and(|f| ErrorGroup::is_alike(&f.message, pattern));
 
         (self.queue.is_empty() || self.queue.contains(task.id.queue()))
             && (self.status.is_empty() || self.status.contains(&task.status))
@@ -144,11 +144,14 @@ pub(crate) const FIELDS: &[Field] = &[
         set: |filter, text| add_each(&mut filter.status, text, parse_statuses),
         get: |filter| join(&filter.status),
     },
-    field!(task, "NAME", "Only tasks with this name"),
+    Field {
+        set: |filter, name| parse_task_name(name).map(|name| filter.task = Some(name)),
+        ..field!(task, "NAME", "Only tasks with this name")
+    },
     field!(search, "TEXT", "Only tasks with this text in their last error or in the first 160 bytes of their payload"),
     field!(error_kind, "KIND", "Only tasks whose last error is of this kind, such as panic, timeout or worker_lost"),
     field!(error_contains, "TEXT", "Only tasks whose last error message contains this text"),
-    field!(error_pattern, "PATTERN", "Only tasks whose last error message has the pattern of an error group"),
+    field!(error_pattern, "PATTERN", "Only tasks whose last error message is like this one, except for numbers"),
     field!(enqueued_since, "TIME", "Only tasks enqueued at or after this time: an instant, or an age such as 2h"),
     field!(enqueued_before, "TIME", "Only tasks enqueued before this time: an instant, or an age such as 2h"),
     field!(finished_since, "TIME", "Only tasks that finished at or after this time: an instant, or an age such as 2h"),
@@ -157,6 +160,10 @@ pub(crate) const FIELDS: &[Field] = &[
 
 fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: T::Err| error.to_string())
+}
+
+fn parse_task_name(name: &str) -> Result<String, String> {
+    if name.contains(',') { Err("give one task name, not a list".to_owned()) } else { Ok(name.to_owned()) }
 }
 
 fn parse_statuses(name: &str) -> Result<Vec<Status>, String> {
@@ -198,7 +205,8 @@ impl Display for TaskFilter {
 
 /// Returns a value as a JSON string, unless it is a single word.
 fn quote(value: String) -> String {
-    let is_word = !value.is_empty() && !value.contains(|c: char| c.is_whitespace() || c.is_control() || c == '"');
+    let is_word =
+        !value.is_empty() && !value.contains(|c: char| c.is_whitespace() || c.is_control() || c == '"' || c == '\'');
     if is_word { value } else { serde_json::Value::from(value).to_string() }
 }
 
@@ -215,18 +223,23 @@ impl FromStr for TaskFilter {
         let mut words = Vec::new();
         let mut rest = text.trim_start();
         while !rest.is_empty() {
+            let term = rest;
             let name = take_field_name(&mut rest);
             let value = take_value(&mut rest).map_err(ParseFilterError)?;
             match name {
                 Some(name) => filter.set(name, &value).map_err(ParseFilterError)?,
-                None => words.push(value),
+                None => words.push((value, &term[..term.len() - rest.len()])),
             }
             rest = rest.trim_start();
         }
 
-        if !words.is_empty() {
-            filter.set("search", &words.join(" ")).map_err(ParseFilterError)?;
-        }
+        // Several words are probably a copied message, whose quotes are a part of it.
+        let search = match words.as_slice() {
+            [] => return Ok(filter),
+            [(value, _)] => value.clone(),
+            words => words.iter().map(|(_, as_written)| *as_written).collect::<Vec<_>>().join(" "),
+        };
+        filter.set("search", &search).map_err(ParseFilterError)?;
         Ok(filter)
     }
 }
@@ -262,8 +275,12 @@ fn take_field_name<'a>(rest: &mut &'a str) -> Option<&'a str> {
     Some(name)
 }
 
-/// Removes a word or a JSON string from the start of a text, and returns its value.
+/// Removes a word, a text in single quotes or a JSON string from the start of a text, and returns its value.
 fn take_value(rest: &mut &str) -> Result<String, String> {
+    if let Some((value, after)) = rest.strip_prefix('\'').and_then(|quoted| quoted.split_once('\'')) {
+        *rest = after;
+        return Ok(value.to_owned());
+    }
     if !rest.starts_with('"') {
         let (word, after) = rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len()));
         *rest = after;
@@ -297,6 +314,8 @@ mod tests {
         assert_eq!(filter.search.as_deref(), Some("connect: http://host"));
         assert_eq!(filter.enqueued_before, Some(Duration::from_secs(2).into()));
         assert_eq!(parse(r#""order:17""#).search.as_deref(), Some("order:17"));
+        assert_eq!(parse(r#"card "visa" expired"#).search.as_deref(), Some(r#"card "visa" expired"#));
+        assert_eq!(parse("error_contains:'timed out'").error_contains.as_deref(), Some("timed out"));
         assert_eq!(parse("status:dead-lettered error_kind:worker-lost").error_kind, Some(ErrorKind::WorkerLost));
     }
 
@@ -306,7 +325,8 @@ mod tests {
             "queue:a,b status:queued task:t error_kind:panic enqueued_since:1h30m enqueued_before:2026-05-01 \
              finished_since:2026-05-01T08:00:00.123Z finished_before:3d",
         );
-        for text in ["", "word", "/a", ":a", "two words", "\"", "a\\", "line\nbreak\u{2028}\0", "status:queued"] {
+        for text in ["", "word", "/a", ":a", "two words", "\"", "a\\", "'a'", "line\nbreak\u{2028}\0", "status:queued"]
+        {
             filter.search = Some(text.to_owned());
             filter.error_contains = Some(text.to_owned());
             filter.error_pattern = Some(text.to_owned());
@@ -323,6 +343,7 @@ mod tests {
             ("older:1h", "enqueued_before"),
             ("enqueued_before:5", "2h"),
             ("queue:", "queue"),
+            ("task:a,b", "one task name"),
             ("task:a task:b", "only once"),
             ("search:a b", "double quotes"),
             ("search:\"a", "end the value"),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::Tasks;
 use super::error_groups::{ErrorGroups, Grouper};
 use super::unavailable::Unavailable;
-use crate::store::{ListOrder, StoreError, TaskPredicate, TaskQuery};
+use crate::store::{ListOrder, MAX_SCAN, StoreError, TaskPredicate, TaskQuery};
 use crate::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp};
 
 /// The order of a listing without a status filter. The statuses that every store has an index for come first.
@@ -30,9 +30,6 @@ const MAX_FULL_CALLS: usize = 25;
 
 /// A page is incomplete after this time. Store calls that have begun still finish.
 const MAX_PAGE_TIME: Duration = Duration::from_secs(5);
-
-/// How many tasks to request at once when reading all of them. A status without an index is scanned once per request.
-const READ_ALL_LIMIT: usize = 10_000;
 
 /// A page of a listing: see [`Tasks::page`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,7 +147,7 @@ impl<'a> Scan<'a> {
         Ok(self)
     }
 
-    /// Returns the next tasks, at most `limit`, or `None` at the end. They have the same status and queue, and there may be
+    /// Returns the next tasks, about `limit` at most, or `None` at the end. They have the same status and queue, and there may be
     /// none.
     pub(super) async fn next(&mut self, limit: usize) -> Result<Option<Vec<TaskSummary>>, StoreError> {
         let Some((status, queue)) = self.remaining.front().cloned() else { return Ok(None) };
@@ -245,16 +242,18 @@ impl<'a> Scan<'a> {
     }
 
     pub(super) async fn count(mut self) -> Result<u64, StoreError> {
+        self.finished_order = ListOrder::Any;
         let mut count = 0;
-        while let Some(found) = self.next(READ_ALL_LIMIT).await? {
+        while let Some(found) = self.next(MAX_SCAN).await? {
             count += found.len() as u64;
         }
         Ok(count)
     }
 
     pub(crate) async fn error_groups(mut self) -> Result<ErrorGroups, StoreError> {
+        self.finished_order = ListOrder::Any;
         let mut grouper = Grouper::default();
-        while let Some(found) = self.next(READ_ALL_LIMIT).await? {
+        while let Some(found) = self.next(MAX_SCAN).await? {
             found.into_iter().for_each(|task| grouper.add(task));
         }
         Ok(grouper.finish())

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::bulk::{Action, BulkAction, BulkError, BulkReport};
-use super::error_groups::ErrorGroups;
+use super::error_groups::{ErrorGroup, ErrorGroups};
 use super::filter::TaskFilter;
 use super::scan::{Progress, Scan, TaskPage};
 use crate::client::{Client, Queue};
@@ -43,7 +43,7 @@ pub struct Tasks {
 }
 
 impl Client {
-    /// Selects the tasks of all queues. The methods of [`Tasks`] narrow the selection.
+    /// Selects the tasks of all queues. The methods of [`Tasks`] set the filter.
     pub fn tasks(&self) -> Tasks {
         Tasks {
             client: self.clone(),
@@ -56,7 +56,7 @@ impl Client {
 }
 
 impl Queue {
-    /// Selects the tasks of this queue. The methods of [`Tasks`] narrow the selection.
+    /// Selects the tasks of this queue. Short for `client.tasks().queue(name)`.
     pub fn tasks(&self) -> Tasks {
         self.client.tasks().add_queue(self.name.clone())
     }
@@ -67,7 +67,7 @@ impl Queue {
     }
 }
 
-/// Narrowing the selection.
+/// Setting the filter. [`Tasks::queue`] and [`Tasks::status`] add to a list of alternatives. The others set a condition.
 impl Tasks {
     /// Selects tasks in this queue. Further calls add queues.
     pub fn queue(self, name: impl AsRef<str>) -> Self {
@@ -124,10 +124,16 @@ impl Tasks {
         self
     }
 
-    /// Selects tasks whose last error message has this [pattern](super::ErrorGroup::pattern).
+    /// Selects tasks whose last error message has this [pattern](super::ErrorGroup::error_pattern).
     pub fn error_pattern(mut self, pattern: impl Into<String>) -> Self {
         self.filter.error_pattern = Some(pattern.into());
         self
+    }
+
+    /// Selects the tasks of an error group. This replaces the selected queues, and keeps the statuses.
+    pub fn error_group(mut self, group: &ErrorGroup) -> Self {
+        self.filter.queue = vec![group.queue.clone()];
+        self.task(&group.task).error_kind(group.error_kind).error_pattern(&group.error_pattern)
     }
 
     /// Selects tasks that were enqueued at this time or later. Pass an instant, or an age as a `Duration`.
@@ -209,9 +215,6 @@ impl Tasks {
     ///
     /// Selecting queued tasks also reaches the `running` tasks that have the `batch` option, because they may still be
     /// waiting for their batch. A batch that has started continues.
-    ///
-    /// A task is missed if it moves to a status that was already read, as when a running task fails and is retried. To be
-    /// sure, repeat the call until it changes nothing.
     pub async fn cancel(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
         self.apply(Action::Cancel, reason.into()).await
     }
@@ -222,6 +225,7 @@ impl Tasks {
     }
 
     /// Requeues the tasks, as [`Client::requeue`] does. Select dead letters, or failed, cancelled or expired tasks.
+    /// Steps of workflows are [skipped](BulkReport::skipped_steps).
     ///
     /// ```
     /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {

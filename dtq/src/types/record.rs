@@ -197,7 +197,7 @@ pub struct Record {
     pub finished_at: Option<Timestamp>,
     /// The attempts that ended without success, oldest first.
     pub attempts: Vec<Attempt>,
-    /// True when the cancellation of a running task was requested.
+    /// True when the cancellation of a running task or of a workflow was requested.
     pub cancel_requested: bool,
     /// The idempotency key.
     pub idempotency_key: Option<String>,

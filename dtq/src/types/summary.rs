@@ -38,7 +38,9 @@ pub struct TaskSummary {
     pub failure: Option<Failure>,
     /// How often it was requeued by hand.
     pub requeues: u32,
-    /// True when the cancellation of a running task was requested.
+    /// True for a step of a workflow. Always false in a summary that was made from a [`Record`].
+    pub is_step: bool,
+    /// True when the cancellation of a running task or of a workflow was requested.
     pub cancel_requested: bool,
 }
 
@@ -70,6 +72,7 @@ impl From<&Record> for TaskSummary {
             finished_at: record.finished_at,
             failure: record.last_failure().cloned(),
             requeues: record.requeued.as_ref().map_or(0, |requeued| requeued.times),
+            is_step: false,
             cancel_requested: record.cancel_requested,
         }
     }

@@ -176,18 +176,19 @@ async fn letters_are_grouped_by_what_they_share(w: &World) {
     die(w, 1, "charge", "refused").await;
     let client = client(w);
     let found = client.queue(DEFAULT).dead_letters().error_groups().await.expect("groups");
-    let seen: Vec<_> = found.groups.iter().map(|it| (it.task.as_str(), it.pattern.as_str(), it.count)).collect();
+    let seen: Vec<_> = found.groups.iter().map(|it| (it.task.as_str(), it.error_pattern.as_str(), it.count)).collect();
     assert_eq!(
         seen,
         [("charge", "timed out after #", 7), ("send", "timed out after #", 2), ("charge", "refused #", 1)]
     );
     assert_eq!(found.others, 0);
     let first = &found.groups[0];
-    assert_eq!((first.kind, &first.example), (ErrorKind::Error, &new[3]));
+    assert_eq!((first.error_kind, &first.example), (ErrorKind::Error, &new[3]));
     assert_eq!(Some(first.first_at), w.record(&old[0]).await.finished_at);
     assert_eq!(Some(first.last_at), w.record(&new[3]).await.finished_at);
     let one = client.queue(DEFAULT).dead_letters().task("send").error_groups().await.expect("groups");
     assert_eq!(one.groups.len(), 1);
+    assert_eq!(client.queue(DEFAULT).dead_letters().error_group(first).count().await.unwrap(), 7);
 }
 
 async fn groups_take_a_bounded_place(w: &World) {
@@ -255,6 +256,14 @@ async fn an_invalid_queue_name_selects_nothing(w: &World) {
     assert_eq!(w.status(&id).await, Status::Queued);
 }
 
+async fn many_cancelled_tasks_are_requeued(w: &World) {
+    w.enqueue_many(1500, || task("a").retention(Duration::from_secs(7200))).await;
+    assert_eq!(w.purge().await, 1500);
+    let cancelled = w.tasks().status(Status::Cancelled);
+    assert_eq!(cancelled.count().await.unwrap(), 1500);
+    assert_eq!(cancelled.requeue("").await.unwrap().done, 1500);
+}
+
 on_both_stores! {
     all_that_match_are_requeued,
     an_action_is_audited_by_its_filter_and_what_it_reached,
@@ -270,4 +279,5 @@ on_both_stores! {
     an_action_on_finished_tasks_needs_their_status,
     requeued_dead_letters_keep_their_order,
     an_invalid_queue_name_selects_nothing,
+    many_cancelled_tasks_are_requeued,
 }

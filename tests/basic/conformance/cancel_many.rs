@@ -35,7 +35,7 @@ async fn everything_unfinished_is_cancelled(w: &World) {
     let stats = w.stats().await;
     assert_eq!((stats.unfinished(), stats.running, stats.cancelled), (1, 1, 4));
     let again = client(w).queue(DEFAULT).tasks().cancel("moot").await.expect("cancel");
-    assert_eq!(applied(&again), (0, 1));
+    assert_eq!(applied(&again), (0, 0));
 }
 
 async fn only_what_matches_is(w: &World) {
@@ -82,7 +82,7 @@ async fn many_are_cancelled_in_bounded_steps(w: &World) {
     assert_eq!(entries.iter().map(|entry| entry.tasks).sum::<u64>(), 1300);
     for entry in &entries {
         assert!(entry.tasks <= BATCH as u64 && entry.action == AuditAction::Cancel);
-        assert_eq!(entry.target, "status:retrying,delayed,waiting,queued,running");
+        assert_eq!(entry.target, "status:waiting,retrying,delayed,queued,running");
     }
 }
 

@@ -243,6 +243,25 @@ async fn bulk_actions_reach_the_tasks_from_before_the_step(w: &World) {
     );
 }
 
+async fn tasks_from_after_the_step_have_their_true_times(w: &World) {
+    let dead = w.bring(Status::DeadLettered, task("a")).await.id;
+    w.set_back(DAY);
+    let queued = w.enqueue(task("a").ttl(WAIT)).await;
+    let delayed = w.enqueue(task("a").delay(DAY)).await;
+    w.requeue(&dead).await;
+
+    // Bulk actions rely on these times to leave out the tasks that came after their confirmation.
+    let listed = w.tasks().backlog().list(9).await.unwrap();
+    assert!(listed.iter().map(|task| &task.id).eq([&queued, &dead, &delayed]), "{listed:?}");
+    for task in listed {
+        let latest = w.now().plus(WAIT / 2);
+        assert!(task.status_since <= Some(latest) && (task.id == dead || task.enqueued_at <= latest), "{task:?}");
+    }
+    w.advance(WAIT * 2);
+    w.claim(9).await;
+    assert_eq!(w.status(&queued).await, Status::Expired);
+}
+
 on_both_stores! {
     bulk_actions_reach_the_tasks_from_before_the_step,
     waits_that_begin_after_the_step_have_their_length,
@@ -267,4 +286,5 @@ on_both_stores! {
     a_schedule_that_no_worker_declares_any_more_ends,
     a_schedule_that_was_suspended_before_the_step_is_due_when_it_is_declared_again,
     queues_are_still_sampled,
+    tasks_from_after_the_step_have_their_true_times,
 }

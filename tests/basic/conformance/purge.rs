@@ -47,7 +47,7 @@ async fn the_first_reason_stands(w: &World) {
     let asked = w.running(task("a")).await;
     w.cancel(&asked.lease.task_id).await;
     let report = w.tasks().status(Status::Running).cancel("not needed").await.unwrap();
-    assert_eq!(applied(&report), (0, 2));
+    assert_eq!(applied(&report), (0, 1));
     assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::CancelRequested("not needed".into())]);
     assert_eq!(w.renew(&[&asked.lease]).await, [RenewOutcome::CancelRequested("withdrawn".into())]);
 }

@@ -97,7 +97,7 @@ async fn all_that_fit_are_cancelled(w: &World) {
     let arguments = ["cancel", "--queue", "high", "--queue", "busy", "--task", "charge"];
     let ended = desk.dtq(&arguments);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
-    let question = "dtq: 4 tasks will be cancelled (queue:high,busy status:retrying,delayed,waiting,queued,running task:charge):\n\
+    let question = "dtq: 4 tasks will be cancelled (queue:high,busy status:waiting,retrying,delayed,queued,running task:charge):\n\
                     dtq:        1  in busy\ndtq:        3  in high\n";
     assert!(ended.err.starts_with(question), "{ended:?}");
     let output = "3 cancelled, cancellation requested for 1\n";

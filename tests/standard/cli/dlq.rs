@@ -42,7 +42,7 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
     assert_eq!(tidy(&desk.answer(&["dlq", "group"])), shown);
     assert!(desk.answer(&["dlq", "show", &other]).contains("status:     dead_lettered"));
     let group = desk.json(&["dlq", "group", "--queue", "high"]).remove(0);
-    assert_eq!((&group["count"], &group["pattern"]), (&3.into(), &"order # is gone".into()));
+    assert_eq!((&group["count"], &group["error_pattern"]), (&3.into(), &"order # is gone".into()));
     let count = |arguments: &[&str]| desk.json(&[&["dlq", "list"], arguments].concat()).len();
     assert_eq!(count(&["--error-contains", "order 1"]), 1);
     assert_eq!(count(&["--task", "charge", "--error-kind", "error", "--finished-since", "1h"]), 3);

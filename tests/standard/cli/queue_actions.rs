@@ -54,7 +54,7 @@ async fn a_queue_is_purged_after_a_question(w: &World) {
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
     assert!(
         ended.err.starts_with(
-            "dtq: 3 tasks will be cancelled (queue:high status:retrying,delayed,waiting,queued task:charge)"
+            "dtq: 3 tasks will be cancelled (queue:high status:waiting,retrying,delayed,queued task:charge)"
         ),
         "{ended:?}"
     );

@@ -434,7 +434,7 @@ impl SeenTask {
             due: matches!(task.status, Status::Delayed | Status::Retrying | Status::Waiting) && task.due < Ticks::MAX,
             finished: task.status.is_terminal(),
             result: task.result.then(|| RESULT.to_owned()),
-            cancel_requested: task.cancel_requested && task.status == Status::Running,
+            cancel_requested: task.cancel_requested && !task.status.is_terminal(),
             priority: task.new.priority,
             payload: task.payload.to_string(),
             lives: task.lives,

@@ -88,8 +88,8 @@ async fn a_group_is_requeued_by_its_pattern(w: &World) {
         w.advance(HOUR);
     }
     let group = &api.get("/dead-letters/groups").await["items"][0];
-    assert_eq!(json!([group["pattern"], group["count"]]), json!(["late by # s", 2]));
-    let request = json!({ "filter": { "queue": "default", "error_pattern": group["pattern"] } });
+    assert_eq!(json!([group["error_pattern"], group["count"]]), json!(["late by # s", 2]));
+    let request = json!({ "filter": { "queue": "default", "error_pattern": group["error_pattern"] } });
     assert_eq!(api.expect(200, "POST /dead-letters/requeue", request).await["done"], 2);
     assert_eq!(api.get("/audit").await["items"][0]["target"], "status:dead_lettered error_pattern:\"late by # s\"");
 }
@@ -140,6 +140,33 @@ async fn the_first_page_of_dead_letters_skips_queues_without_any(w: &World) {
     assert_eq!((id_of(&page["items"][0]), &page["incomplete"], &page["next"]), (id, &json!(false), &Value::Null));
 }
 
+async fn a_cancellation_leaves_out_tasks_that_got_the_status_later(w: &World) {
+    let api = Api::new(w).await;
+    let confirmed = w.bring(Status::Retrying, task("x")).await.id;
+    let running = w.running(task("x")).await;
+    let request = json!({ "filter": { "queue": "default", "status": "retrying" }, "as_of": w.now() });
+    w.advance(Duration::from_secs(1));
+    w.retry(&running, HOUR).await;
+    assert_eq!(api.expect(200, "POST /tasks/cancel", request).await["done"], 1);
+    assert_eq!(w.status(&confirmed).await, Status::Cancelled);
+}
+
+async fn a_cancellation_finds_a_task_that_moves_to_a_status_that_it_has_read(w: &World) {
+    let api = Api::new(w).await;
+    let running = w.running(task("x")).await;
+    let mut request = json!({ "filter": { "queue": "default" }, "as_of": w.now(), "time_limit": "0s" });
+    loop {
+        request["after"] = api.expect(200, "POST /tasks/cancel", request.clone()).await["next"].take();
+        match request["after"].as_str() {
+            Some(next) if next.starts_with("0+1 running") => w.retry(&running, HOUR).await,
+            Some(_) => {}
+            None => break,
+        }
+    }
+    assert_eq!(w.status(&running.lease.task_id).await, Status::Cancelled);
+    assert_eq!(w.stats().await.retries, 1);
+}
+
 on_both_stores!(
     tasks_that_fail_again_are_requeued_once_although_replies_are_lost,
     dead_letters_are_matched_as_of_an_instant,
@@ -148,4 +175,6 @@ on_both_stores!(
     a_doubtful_request_changes_nothing,
     a_task_that_fails_again_is_run_now_only_once,
     the_first_page_of_dead_letters_skips_queues_without_any,
+    a_cancellation_leaves_out_tasks_that_got_the_status_later,
+    a_cancellation_finds_a_task_that_moves_to_a_status_that_it_has_read,
 );

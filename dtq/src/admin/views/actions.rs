@@ -61,6 +61,8 @@ pub(crate) struct BulkReportView {
     requested: u64,
     /// The number of tasks that the action no longer applied to, usually because their status had changed.
     skipped: u64,
+    /// The number of workflow steps that were not requeued. Requeue their workflows, which repeat the steps that they need.
+    skipped_steps: u64,
     /// The tasks that were not requeued because another task holds their unique key.
     key_conflicts: Vec<KeyConflictView>,
 }
@@ -76,8 +78,8 @@ struct KeyConflictView {
 }
 
 impl From<BulkReport> for BulkReportView {
-    fn from(BulkReport { done, requested, skipped, key_conflicts }: BulkReport) -> Self {
+    fn from(BulkReport { done, requested, skipped, skipped_steps, key_conflicts }: BulkReport) -> Self {
         let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, holder: task.holder });
-        Self { done, requested, skipped, key_conflicts: conflicts.collect() }
+        Self { done, requested, skipped, skipped_steps, key_conflicts: conflicts.collect() }
     }
 }

@@ -60,9 +60,9 @@ impl TaskView {
 pub(crate) struct ErrorGroupView {
     queue: QueueName,
     task: String,
-    kind: ErrorKind,
-    /// What the error messages have in common. The filter `error_pattern` selects the tasks of the group.
-    pattern: String,
+    error_kind: ErrorKind,
+    /// What the error messages have in common. The first four fields are a filter for the group.
+    error_pattern: String,
     count: u64,
     first_at: Timestamp,
     last_at: Timestamp,
@@ -74,8 +74,8 @@ impl ErrorGroupView {
         Self {
             queue: group.queue.clone(),
             task: group.task.clone(),
-            kind: group.kind,
-            pattern: group.pattern.clone(),
+            error_kind: group.error_kind,
+            error_pattern: group.error_pattern.clone(),
             count: group.count,
             first_at: group.first_at,
             last_at: group.last_at,

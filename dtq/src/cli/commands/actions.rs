@@ -197,7 +197,7 @@ fn describe_preview(action: Action, filter: &TaskFilter, preview: &Preview) -> S
         lines.push("The most common errors:".to_owned());
     }
     for group in preview.errors.groups.iter().take(SHOWN_ERRORS) {
-        lines.push(format!("  {:>6}  {}  {}: {}", group.count, group.task, group.kind, group.pattern));
+        lines.push(format!("  {:>6}  {}  {}: {}", group.count, group.task, group.error_kind, group.error_pattern));
     }
     lines.join("\n")
 }

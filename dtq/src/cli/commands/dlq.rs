@@ -91,10 +91,10 @@ impl Group {
                 group.count.into(),
                 (&group.queue).into(),
                 (&group.task).into(),
-                group.kind.as_str().into(),
+                group.error_kind.as_str().into(),
                 ago(group.last_at, now).into(),
                 (&group.example).into(),
-                (&group.pattern).into(),
+                (&group.error_pattern).into(),
             ]);
         }
         session.out.table(&table, "no dead letter matches")

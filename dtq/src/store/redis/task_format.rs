@@ -66,6 +66,8 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     ready: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    enqueued: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     max_attempts: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     timeout: Option<u64>,
@@ -160,6 +162,11 @@ impl Options {
 
     pub(crate) fn attempt(&self) -> u32 {
         self.attempt.unwrap_or(1)
+    }
+
+    /// Returns when the task with this id was enqueued.
+    pub(crate) fn enqueued_at(&self, id: &TaskId) -> Timestamp {
+        Timestamp::from_millis(self.enqueued.unwrap_or_else(|| i64::try_from(id.time()).unwrap_or(i64::MAX)))
     }
 
     /// Returns when the task at this stream entry became ready.
@@ -309,14 +316,14 @@ impl Parts {
             policy: options.policy(),
             payload,
             result,
-            enqueued_at: enqueued_at(id),
+            enqueued_at: options.enqueued_at(id),
             due_at: instant(known.due)
                 .filter(|_| status.has_due_time())
                 .filter(|due| known.suspended.is_none() || *due < Timestamp::NEVER),
             waits_for: known.suspended,
             finished_at: instant(known.ended),
             attempts: known.failures.into_iter().map(Attempt::from).collect(),
-            cancel_requested: status == Status::Running && known.cancel.is_some(),
+            cancel_requested: !status.is_terminal() && known.cancel.is_some(),
             requeued: options.requeued(),
             idempotency_key: options.idempotency_key,
             unique_key: options.unique_key,
@@ -326,11 +333,6 @@ impl Parts {
             discarded_at: instant(known.discarded),
         }
     }
-}
-
-/// Returns when a task was enqueued.
-pub(crate) fn enqueued_at(id: &TaskId) -> Timestamp {
-    Timestamp::from_millis(i64::try_from(id.time()).unwrap_or(i64::MAX))
 }
 
 /// Parses the name of a status.
@@ -358,17 +360,19 @@ struct Listed {
     options: Options,
     record: StoredFields,
     since: Option<i64>,
+    #[serde(default)]
+    is_step: bool,
 }
 
 /// Parses a summary. Also returns the task's retention.
 pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
     let mut lines = text.splitn(2, |byte| *byte == b'\n');
-    let Listed { status: name, name: task, options, record: known, since } =
+    let Listed { status: name, name: task, options, record: known, since, is_step } =
         serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).ok()?;
     let status_since = since.map(Timestamp::from_millis);
     let payload_start = TaskSummary::start_of(lines.next()?);
     let record = Parts { status: status(&name)?, name: task, options, known }.record(id, Bytes::new(), None);
-    Some((TaskSummary { status_since, payload_start, ..TaskSummary::from(&record) }, record.policy.retention))
+    Some((TaskSummary { status_since, is_step, payload_start, ..TaskSummary::from(&record) }, record.policy.retention))
 }
 
 #[cfg(test)]

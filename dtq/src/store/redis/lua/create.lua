@@ -78,7 +78,7 @@ local function resolve(q, name, payload, options, how, holder, id)
   local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
   local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
   local time = changes.reschedules and due_time(q, how)
-  if time and rule == 'debounce' then time = math.min(time, ready.time(holder.id) + how.max_wait) end
+  if time and rule == 'debounce' then time = math.min(time, tasks.enqueued_at(holder) + how.max_wait) end
   changes.time, changes.delay = time and time > q.now and time or nil, how.delay
   merge(q, holder, options, changes)
   keys.merge(q, id, name, options)
@@ -107,13 +107,13 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   local id
   if time then
     id = ready.reserve(q, priority)
-    -- The delay counts from the time in the id, which readers show as the time of the enqueue. That is much later than
-    -- now if the clock went back.
-    time = due_time(q, how, math.min(ready.time(id), q.now + 1))
+    if ready.is_ahead(q, id) then options.enqueued = q.now end
+    -- The delay counts from the time in the id, which readers show as the time of the enqueue.
+    time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
     local task = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
     due.add(q, task, 'delayed', time, how.delay)
   else
-    id = ready.add(q, priority, name, payload, text ~= '' and text or nil)
+    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil)
   end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)

@@ -27,7 +27,8 @@
 -- Options are a JSON object, too. An entry has them if any differs from the default:
 --   id, attempt, reclaimed, checkpoint     of later entries than the first
 --   suspect                                see suspects.lua
---   ready                                  when a released task had become ready
+--   ready                                  when the task became ready, if that is not the time in the entry's name
+--   enqueued                               when it was enqueued, if that is not the time in its id
 --   max_attempts, timeout, retention, dead_letter, ttl
 --   merged_at                              when the latest call was merged into the task; `ttl` counts from then
 --   requeued                               `[times, attempts before, time]`
@@ -57,10 +58,15 @@ function tasks.priority(task)
   return reports.has(task, 'f') and math.min(own + 1, 9) or own
 end
 
+-- Returns when a task was enqueued.
+function tasks.enqueued_at(task)
+  return task.options.enqueued or ready.time(task.id)
+end
+
 -- Returns the time from which the time to live of a task counts.
 local function ttl_start(task)
   local requeued = task.options.requeued
-  return task.options.merged_at or requeued and requeued[3] or ready.time(task.id)
+  return task.options.merged_at or requeued and requeued[3] or tasks.enqueued_at(task)
 end
 
 -- Returns the time after which a task must not start, or nil.
@@ -266,6 +272,18 @@ function tasks.write_delayed(q, task, status, time, delay)
   }, task.payload)
 end
 
+-- Adds an entry for a task, and returns its name. `text`: the options as JSON, or nil. If the clock was set back, the name has
+-- a later time than now, and the options record the true one.
+function tasks.add_entry(q, priority, name, payload, options, text)
+  local entry = ready.add(q, priority, name, payload, text)
+  if options.ready or not ready.is_ahead(q, entry) then return entry end
+
+  redis.call('XDEL', ready.locate(q, entry))
+  options.ready = q.now
+  if not options.id then options.enqueued = q.now end
+  return ready.add(q, priority, name, payload, cjson.encode(options))
+end
+
 -- Adds a task to the end of a stream, and returns the name of its entry. `time`: when the task had become ready, if it
 -- was released.
 function tasks.make_ready(q, task, priority, time)
@@ -274,7 +292,7 @@ function tasks.make_ready(q, task, priority, time)
   options.id, options.ready, options.reclaimed = task.id, time, task.is_reclaimed
   options.suspect = priority == ready.SUSPECTS or nil
   options.checkpoint = reports.has(task, 'c') or nil
-  local entry = ready.add(q, priority, task.name, task.payload, cjson.encode(options))
+  local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
   tasks.write(q, task.id, {
     entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
   })
@@ -289,6 +307,7 @@ function tasks.summary(task)
   local failures = record.failures
   return cjson.encode({
     status = task.status, name = task.name, options = task.options,
+    is_step = (task.options.step or task.options.was_step) and true,
     since = task.status == 'queued' and tasks.ready_since(task) or record.since or record.ended,
     record = {
       due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended,

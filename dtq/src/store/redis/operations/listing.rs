@@ -18,10 +18,19 @@ const OPERATION: &str = "list";
 const SCAN_COUNT: usize = 256;
 
 pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks> {
-    if let Some(cursor) = query.after.as_ref().filter(|cursor| !is_cursor(query.status, cursor)) {
+    let is_unordered = query.order == ListOrder::Any && !has_index(query.status);
+    let is_valid = |cursor: &str| if is_unordered { is_number(cursor) } else { is_cursor(query.status, cursor) };
+    if let Some(cursor) = query.after.as_ref().filter(|cursor| !is_valid(cursor)) {
         return Err(StoreError::InvalidCursor(cursor.clone()));
     }
-    if has_index(query.status) { read_index(store, query).await } else { scan_keys(store, query).await }
+
+    if has_index(query.status) {
+        read_index(store, query).await
+    } else if is_unordered {
+        scan_unordered(store, query).await
+    } else {
+        scan_in_order(store, query).await
+    }
 }
 
 /// Returns false for statuses whose tasks are in no sorted key: finished tasks that are not dead letters.
@@ -133,50 +142,69 @@ impl SortKey {
     }
 }
 
+/// Returns the matching tasks of one SCAN step. The cursor is that of SCAN.
+async fn scan_unordered(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks> {
+    let mut now = inspect::now(store, &store.keys.root(&query.queue)).await?;
+    let (keys, next) = scan_step(store, query, query.after.as_deref()).await?;
+    let mut found = Vec::new();
+    for key in keys {
+        found.extend(read_key(store, query, &key, &mut now).await?);
+    }
+
+    found.sort_by(|a, b| a.0.cmp(&b.0));
+    let tasks = found.into_iter().map(|(_, task)| task).filter(|task| (query.predicate)(task, now)).collect();
+    Ok(ListedTasks { tasks, next, now })
+}
+
 /// Scans all finished tasks of the queue in small steps, and keeps the first ones after the query's cursor.
-async fn scan_keys(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks> {
+async fn scan_in_order(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks> {
     let _alone = store.keyspace_scan.lock().await;
     let from = query.after.as_deref().and_then(|cursor| SortKey::read(&query.queue, cursor));
     let newest = query.order == ListOrder::NewestFirst;
     let mut best: BTreeMap<SortKey, TaskSummary> = BTreeMap::new();
-    let root = store.keys.root(&query.queue);
-    let mut now = inspect::now(store, &root).await?;
-    let mut cursor = "0".to_owned();
+    let mut now = inspect::now(store, &store.keys.root(&query.queue)).await?;
+    let mut cursor = None;
     loop {
-        let mut command = redis::cmd("SCAN");
-        command.arg(&cursor).arg("MATCH").arg(store.keys.finished(&query.queue)).arg("COUNT").arg(SCAN_COUNT);
-        let page = reply::list(store.router.run_at(OPERATION, &root, &command).await?);
-        let page =
-            page.and_then(|page| Some((reply::text(page.first()?.clone())?, reply::texts(page.get(1)?.clone())?)));
-        let (next, keys) = page.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply to SCAN"))?;
+        let (keys, next) = scan_step(store, query, cursor.as_deref()).await?;
         for key in keys {
-            for (found, task) in finished(store, query, &key, &mut now).await? {
-                let after = from.as_ref().is_none_or(|from| if newest { found < *from } else { found > *from });
-                if after && (query.predicate)(&task, now) {
+            for (found, task) in read_key(store, query, &key, &mut now).await? {
+                let is_after = from.as_ref().is_none_or(|from| if newest { found < *from } else { found > *from });
+                if is_after && (query.predicate)(&task, now) {
                     best.insert(found, task);
                 }
             }
             while best.len() > query.limit {
-                if newest {
-                    best.pop_first()
-                } else {
-                    best.pop_last()
-                };
+                let _ = if newest { best.pop_first() } else { best.pop_last() };
             }
         }
-        if next == "0" {
-            let last = if newest { best.first_key_value() } else { best.last_key_value() };
-            let next = last.map(|(key, _)| key.write()).filter(|_| best.len() == query.limit);
-            let in_order: Vec<_> = best.into_values().collect();
-            let tasks = if newest { in_order.into_iter().rev().collect() } else { in_order };
-            return Ok(ListedTasks { tasks, next, now });
-        }
         cursor = next;
+        if cursor.is_none() {
+            break;
+        }
     }
+
+    let last = if newest { best.first_key_value() } else { best.last_key_value() };
+    let next = last.map(|(key, _)| key.write()).filter(|_| best.len() == query.limit);
+    let tasks = if newest { best.into_values().rev().collect() } else { best.into_values().collect() };
+    Ok(ListedTasks { tasks, next, now })
+}
+
+/// Returns some keys of the queue's finished tasks, and the next cursor unless the scan is complete.
+async fn scan_step(
+    store: &RedisStore,
+    query: &TaskQuery,
+    cursor: Option<&str>,
+) -> Result<(Vec<String>, Option<String>)> {
+    let mut command = redis::cmd("SCAN");
+    command.arg(cursor.unwrap_or("0")).arg("MATCH").arg(store.keys.finished(&query.queue)).arg("COUNT").arg(SCAN_COUNT);
+    let page = reply::list(store.router.run_at(OPERATION, &store.keys.root(&query.queue), &command).await?);
+    let page = page.and_then(|page| Some((reply::text(page.first()?.clone())?, reply::texts(page.get(1)?.clone())?)));
+    let (next, keys) = page.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply to SCAN"))?;
+    Ok((keys, Some(next).filter(|next| next != "0")))
 }
 
 /// Returns the tasks with a status in one key.
-async fn finished(
+async fn read_key(
     store: &RedisStore,
     query: &TaskQuery,
     key: &str,

@@ -87,7 +87,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         waits_for: None,
         finished_at: head.status.is_terminal().then_some(tail.finished_at),
         attempts,
-        cancel_requested: head.status == Status::Running && head.cancel_reason.is_some(),
+        cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
         idempotency_key: None,
         unique_key: None,
         progress: reports.progress,

@@ -132,7 +132,8 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
         finished_at,
         failure: last_failure(view, head.seq)?,
         requeues: row.get(HEAD + 2)?,
-        cancel_requested: head.status == Status::Running && head.cancel_reason.is_some(),
+        is_step: head.flags.is_step(),
+        cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
     })
 }
 

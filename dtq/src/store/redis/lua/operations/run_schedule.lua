@@ -9,7 +9,6 @@
 
 local config = require('limits/config')
 local queue = require('queue')
-local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
 
@@ -29,8 +28,9 @@ return function(KEYS, ARGV)
   if may_skip and schedule.last_task and tasks.find_unfinished(q, schedule.last_task) then
     reply[1], schedule.skipped = 'skipped', schedule.skipped + 1
   else
+    local options = ARGV[12] ~= '' and ARGV[12] or nil
     for _ = 1, count do
-      schedule.last_task = ready.add(q, ARGV[9], ARGV[10], ARGV[11], ARGV[12] ~= '' and ARGV[12] or nil)
+      schedule.last_task = tasks.add_entry(q, ARGV[9], ARGV[10], ARGV[11], tasks.decode(ARGV[12]), options)
       schedule.runs = schedule.runs + 1
       reply[#reply + 1] = schedule.last_task
       queue.event(q, 'queued', schedule.last_task, 1)
