@@ -751,7 +751,7 @@ async fn a_bulk_requeue_leaves_failed_steps_to_their_workflow(w: &World) {
     b.reaches(&handle, Status::DeadLettered).await;
 
     w.pause("default").await;
-    let report = b.client.queue("default").dead_letters().requeue("repaired").await.unwrap();
+    let report = b.client.queue("default").dead_letters().status(Status::Failed).requeue("repaired").await.unwrap();
     assert_eq!((report.done, report.skipped_steps), (1, 1));
     w.resume("default").await;
     b.reaches(&handle, Status::Succeeded).await;

@@ -19,7 +19,7 @@ pub const TRANSITIONS: &[(Status, Status)] = &[
     (Running, Retrying), // failed, with attempts left
     (Running, Waiting),  // a workflow is suspended
     (Running, Succeeded),
-    (Running, Failed), // for good, without dead letters
+    (Running, Failed), // permanently, without dead letters
     (Running, DeadLettered),
     (Running, Cancelled),
     (Retrying, Queued), // its backoff is over, attempt + 1

@@ -130,7 +130,7 @@ impl World {
         self.settle_to(delivery, done(), Status::Succeeded).await;
     }
 
-    /// Settles it as failed for good.
+    /// Settles it as failed permanently.
     pub async fn fail(&self, delivery: &Delivery) {
         let status = if delivery.policy.dead_letter { Status::DeadLettered } else { Status::Failed };
         self.settle_to(delivery, Transition::Failed { failure: failure("no way") }, status).await;

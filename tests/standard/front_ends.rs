@@ -226,8 +226,15 @@ impl Fixture {
             FrontEnd::Http => {
                 let query: String =
                     self.fields(case).iter().map(|(name, value)| format!("{name}={}&", encode(value))).collect();
-                let page: Value = serde_json::from_str(&open(w, &format!("/api/v1/tasks?{query}")).await.html).unwrap();
-                page["items"].as_array().unwrap_or_else(|| panic!("{page}")).iter().map(id_of).collect()
+                let mut ids = Vec::new();
+                let mut after = String::new();
+                loop {
+                    let page = open(w, &format!("/api/v1/tasks?{query}{after}")).await;
+                    let page: Value = serde_json::from_str(&page.html).unwrap();
+                    ids.extend(page["items"].as_array().unwrap_or_else(|| panic!("{page}")).iter().map(id_of));
+                    let Some(next) = page["next"].as_str() else { break ids };
+                    after = format!("after={}", encode(next));
+                }
             }
             FrontEnd::Dashboard => {
                 let page = open(w, &self.dashboard_link(case)).await;

@@ -130,12 +130,12 @@ impl BulkReport {
         match outcome {
             ActionOutcome::Done => self.done += 1,
             ActionOutcome::Requested => self.requested += 1,
-            ActionOutcome::KeyHeld(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
+            ActionOutcome::KeyConflict(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
             _ => self.skipped += 1,
         }
     }
 
-    /// Describes the result in one line, such as `309 requeued, 3 skipped because they had changed`.
+    /// Describes the result in one line, such as `309 requeued, 3 skipped`.
     #[cfg(feature = "cli")]
     pub(crate) fn summary(&self, action: Action) -> String {
         let mut parts = vec![format!("{} {}", self.done, action.past_participle())];
@@ -143,7 +143,7 @@ impl BulkReport {
             parts.push(format!("cancellation requested for {}", self.requested));
         }
         if self.skipped > 0 {
-            parts.push(format!("{} skipped because they had changed", self.skipped));
+            parts.push(format!("{} skipped", self.skipped));
         }
         if self.skipped_steps > 0 {
             parts.push(format!("{} skipped because they are steps, which their workflows repeat", self.skipped_steps));
@@ -459,11 +459,11 @@ impl Snapshot {
         // A time in the future was recorded earlier, before the store's clock was set back.
         let is_later = |time: Timestamp| self.as_of < time && time <= now.plus(Self::MARGIN);
         let has_changed = task.status_since.is_some_and(is_later);
-        let may_be_requeued = task.status == Status::Queued && task.requeues > 0 && task.attempt == 1;
 
         self.conditions.matches(task, self.as_of)
             && !(task.cancel_requested && self.action == Action::Cancel)
             && !is_later(task.enqueued_at)
-            && (!has_changed || self.follows_tasks && !may_be_requeued)
+            && !task.requeued_at.is_some_and(is_later)
+            && (!has_changed || self.follows_tasks)
     }
 }

@@ -68,7 +68,7 @@ impl Requeue {
     }
 
     /// Also requeues tasks that succeeded. They run again, and their result is deleted.
-    pub fn even_succeeded(mut self) -> Self {
+    pub fn include_succeeded(mut self) -> Self {
         self.from = RequeueFrom::Finished;
         self
     }
@@ -97,7 +97,7 @@ impl Client {
     ///
     /// Each task goes to the end of its priority and starts again with attempt 1, all its attempts and its full time to
     /// live. It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose
-    /// unique key another task holds is not requeued: [`ActionOutcome::KeyHeld`] names the other task.
+    /// unique key another task holds is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {

@@ -2,6 +2,7 @@
 //!
 //! [`FIELDS`] defines the flags of the CLI, the parameters of the HTTP API and the syntax of the dashboard. To add a field,
 //! add it to [`TaskFilter`], [`TaskFilter::matches`] and [`FIELDS`], and give it a method of [`Tasks`](super::Tasks).
+//! Its type needs `FromStr` and `Display`.
 
 use std::fmt::{self, Display};
 use std::str::FromStr;
@@ -34,7 +35,7 @@ pub struct TaskFilter {
     pub status: Vec<Status>,
     /// The task has this name.
     pub task: Option<String>,
-    /// The last error message or the [start of the payload](TaskSummary::payload_start) contains this text. Case-sensitive.
+    /// The last error message or the [start of the payload](TaskSummary::payload_preview) contains this text. Case-sensitive.
     pub search: Option<String>,
     /// The last error is of this kind.
     pub error_kind: Option<ErrorKind>,
@@ -55,21 +56,26 @@ pub struct TaskFilter {
 impl TaskFilter {
     /// Returns true if a task matches. Relative times count back from `now`, a time on the store's clock.
     pub fn matches(&self, task: &TaskSummary, now: Timestamp) -> bool {
+        // Without `..`, so that a new field cannot be forgotten here.
+        let Self {
+            queue, status, task: name, search, error_kind, error_contains, error_pattern, enqueued_since, enqueued_before,
+            finished_since, finished_before,
+        } = self;
         let failure = task.failure.as_ref();
         let error_has = |text: &String| failure.is_some_and(|failure| failure.message.contains(text));
-        let has_pattern = |pattern: &String| failure.is_some_and(|f| ErrorGroup::is_alike(&f.message, pattern));
+        let error_is_like = |text: &String| failure.is_some_and(|failure| ErrorGroup::is_alike(&failure.message, text));
 
-        (self.queue.is_empty() || self.queue.contains(task.id.queue()))
-            && (self.status.is_empty() || self.status.contains(&task.status))
-            && self.task.as_ref().is_none_or(|name| *name == task.task)
-            && self.search.as_ref().is_none_or(|text| task.payload_start.contains(text) || error_has(text))
-            && self.error_kind.is_none_or(|kind| failure.is_some_and(|failure| failure.kind == kind))
-            && self.error_contains.as_ref().is_none_or(error_has)
-            && self.error_pattern.as_ref().is_none_or(has_pattern)
-            && self.enqueued_since.is_none_or(|start| task.enqueued_at >= start.resolve(now))
-            && self.enqueued_before.is_none_or(|end| task.enqueued_at < end.resolve(now))
-            && self.finished_since.is_none_or(|start| task.finished_at.is_some_and(|at| at >= start.resolve(now)))
-            && self.finished_before.is_none_or(|end| task.finished_at.is_some_and(|at| at < end.resolve(now)))
+        (queue.is_empty() || queue.contains(task.id.queue()))
+            && (status.is_empty() || status.contains(&task.status))
+            && name.as_ref().is_none_or(|name| *name == task.task)
+            && search.as_ref().is_none_or(|text| task.payload_preview.contains(text) || error_has(text))
+            && error_kind.is_none_or(|kind| failure.is_some_and(|failure| failure.kind == kind))
+            && error_contains.as_ref().is_none_or(error_has)
+            && error_pattern.as_ref().is_none_or(error_is_like)
+            && enqueued_since.is_none_or(|start| task.enqueued_at >= start.resolve(now))
+            && enqueued_before.is_none_or(|end| task.enqueued_at < end.resolve(now))
+            && finished_since.is_none_or(|start| task.finished_at.is_some_and(|at| at >= start.resolve(now)))
+            && finished_before.is_none_or(|end| task.finished_at.is_some_and(|at| at < end.resolve(now)))
     }
 }
 
@@ -102,7 +108,7 @@ pub(crate) struct Field {
     /// The description in `--help` and in the OpenAPI document.
     #[cfg_attr(not(any(feature = "cli", feature = "web")), expect(dead_code))]
     pub help: &'static str,
-    /// True if the field takes values separated by commas, and may be repeated.
+    /// True if the field takes values separated by commas. A flag or a term may then be repeated.
     pub is_list: bool,
     /// Parses a value into the filter.
     pub set: fn(&mut TaskFilter, &str) -> Result<(), String>,
@@ -151,7 +157,14 @@ pub(crate) const FIELDS: &[Field] = &[
     field!(search, "TEXT", "Only tasks with this text in their last error or in the first 160 bytes of their payload"),
     field!(error_kind, "KIND", "Only tasks whose last error is of this kind, such as panic, timeout or worker_lost"),
     field!(error_contains, "TEXT", "Only tasks whose last error message contains this text"),
-    field!(error_pattern, "PATTERN", "Only tasks whose last error message is like this one, except for numbers"),
+    Field {
+        // The pattern of an empty message is empty.
+        set: |filter, text| {
+            filter.error_pattern = Some(text.to_owned());
+            Ok(())
+        },
+        ..field!(error_pattern, "PATTERN", "Only tasks whose last error message is like this one, except for numbers")
+    },
     field!(enqueued_since, "TIME", "Only tasks enqueued at or after this time: an instant, or an age such as 2h"),
     field!(enqueued_before, "TIME", "Only tasks enqueued before this time: an instant, or an age such as 2h"),
     field!(finished_since, "TIME", "Only tasks that finished at or after this time: an instant, or an age such as 2h"),
@@ -159,11 +172,15 @@ pub(crate) const FIELDS: &[Field] = &[
 ];
 
 fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    // An empty text would match every task. It is usually a variable that was not set.
+    if text.is_empty() {
+        return Err("the value is empty: give one, or leave out the field".to_owned());
+    }
     text.parse().map_err(|error: T::Err| error.to_string())
 }
 
 fn parse_task_name(name: &str) -> Result<String, String> {
-    if name.contains(',') { Err("give one task name, not a list".to_owned()) } else { Ok(name.to_owned()) }
+    if name.contains(',') { Err("give one task name, not a list".to_owned()) } else { parse(name) }
 }
 
 fn parse_statuses(name: &str) -> Result<Vec<Status>, String> {
@@ -325,7 +342,7 @@ mod tests {
             "queue:a,b status:queued task:t error_kind:panic enqueued_since:1h30m enqueued_before:2026-05-01 \
              finished_since:2026-05-01T08:00:00.123Z finished_before:3d",
         );
-        for text in ["", "word", "/a", ":a", "two words", "\"", "a\\", "'a'", "line\nbreak\u{2028}\0", "status:queued"]
+        for text in ["word", "/a", ":a", "two words", "\"", "a\\", "'a'", "line\nbreak\u{2028}\0", "status:queued"]
         {
             filter.search = Some(text.to_owned());
             filter.error_contains = Some(text.to_owned());
@@ -343,6 +360,7 @@ mod tests {
             ("older:1h", "enqueued_before"),
             ("enqueued_before:5", "2h"),
             ("queue:", "queue"),
+            ("search:\"\"", "is empty"),
             ("task:a,b", "one task name"),
             ("task:a task:b", "only once"),
             ("search:a b", "double quotes"),

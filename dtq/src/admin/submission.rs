@@ -89,7 +89,8 @@ impl Submission {
     /// Returns the earlier task that has this task's key, if its payload differs.
     async fn key_conflict(&self, client: &Client, reply: &StoreReply) -> Result<Option<TaskId>, StoreError> {
         let earlier = match reply {
-            Ok(handle) if handle.is_duplicate() => client.get(handle.id()).await?,
+            // The store also recognises a payload that it has pruned.
+            Ok(handle) if handle.payload_differs() => client.get(handle.id()).await?,
             Err(EnqueueError::InProgress { id, .. }) => client.get(id).await?,
             _ => None,
         };

@@ -106,7 +106,7 @@ impl Tasks {
         self
     }
 
-    /// Selects tasks with this text in their last error message or in [`TaskSummary::payload_start`]. Case-sensitive.
+    /// Selects tasks with this text in their last error message or in [`TaskSummary::payload_preview`]. Case-sensitive.
     pub fn search(mut self, text: impl Into<String>) -> Self {
         self.filter.search = Some(text.into());
         self

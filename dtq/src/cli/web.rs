@@ -30,7 +30,7 @@ impl Web {
         let invalid =
             |error: &dyn std::fmt::Display| CliError::usage(format!("listen (from {}): {error}", listen.source));
         let address: SocketAddr = listen.value.parse().map_err(|_| {
-            invalid(&format!("{:?} is no address with a port, such as 127.0.0.1:8420 or [::]:8420", listen.value))
+            invalid(&format!("{:?} is not an address with a port, such as 127.0.0.1:8420 or [::]:8420", listen.value))
         })?;
         let authenticator = match keys {
             Some(found) => Authenticator::Keys(read_keys(found)?),

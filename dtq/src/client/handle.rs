@@ -57,7 +57,7 @@ impl<T> Handle<T> {
     /// True when the call returned an existing task because of its idempotency key or unique key, and that task has other
     /// arguments. The arguments of the call do not run. The client logs a warning, too. The encoded arguments are compared
     /// byte by byte, so an argument without a fixed order, such as a `HashMap`, can differ from itself.
-    pub fn has_other_arguments(&self) -> bool {
+    pub fn payload_differs(&self) -> bool {
         self.other_arguments
     }
 

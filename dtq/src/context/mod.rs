@@ -133,7 +133,7 @@ impl Context {
     }
 
     /// Returns the time until the attempt's timeout, or `None` if it has none.
-    pub fn time_left(&self) -> Option<Duration> {
+    pub fn time_until_timeout(&self) -> Option<Duration> {
         self.inner.timeout.map(|timeout| timeout.saturating_sub(self.inner.started.elapsed()))
     }
 
@@ -143,7 +143,7 @@ impl Context {
     /// The time to live only limits the start of an attempt, so a running attempt may continue after it.
     /// [`Call::within`](crate::Call::within) passes this limit to the tasks that the handler enqueues.
     pub fn deadline(&self) -> Option<Instant> {
-        let timeout = self.time_left().and_then(|left| Instant::now().checked_add(left));
+        let timeout = self.time_until_timeout().and_then(|left| Instant::now().checked_add(left));
         timeout.into_iter().chain(self.inner.expires).min()
     }
 

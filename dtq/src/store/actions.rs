@@ -43,7 +43,7 @@ pub enum TaskAction {
     /// attempts of the policy. The record of earlier attempts is kept, and the time to live starts again. The queue's
     /// depth limit does not apply.
     ///
-    /// A task is not requeued while another task holds its unique key: [`ActionOutcome::KeyHeld`].
+    /// A task is not requeued while another task holds its unique key: [`ActionOutcome::KeyConflict`].
     Requeue {
         /// The finished tasks that may be requeued.
         from: RequeueFrom,
@@ -115,7 +115,7 @@ pub enum ActionOutcome {
     /// Nothing changed: the task has finished again since the caller saw it.
     Changed,
     /// The task was not requeued: this other task holds its unique key.
-    KeyHeld(TaskId),
+    KeyConflict(TaskId),
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
     /// The succeeded task was not requeued: its payload was [pruned](crate::client::Queue::prune).
@@ -139,7 +139,7 @@ impl fmt::Display for ActionOutcome {
             Self::InvalidStatus(status) => write!(f, "nothing changed: it is {status}"),
             Self::Discarded => f.write_str("nothing changed: its dead letter was discarded"),
             Self::Changed => f.write_str("nothing changed: it ran and finished again meanwhile"),
-            Self::KeyHeld(holder) => {
+            Self::KeyConflict(holder) => {
                 write!(
                     f,
                     "not requeued: task {holder} holds its unique key; cancel that one, or requeue when it has ended"

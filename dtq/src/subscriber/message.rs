@@ -145,7 +145,7 @@ impl Message {
     }
 
     /// Returns the time until the attempt's timeout, or `None` if it has none.
-    pub fn time_left(&self) -> Option<Duration> {
+    pub fn time_until_timeout(&self) -> Option<Duration> {
         let spent = self.inner.begun.get().map(Instant::elapsed).unwrap_or_default();
         self.inner.def.timeout.map(|timeout| timeout.saturating_sub(spent))
     }

@@ -207,20 +207,20 @@ impl GroupLimits {
     }
 }
 
-/// A group of a task with waiting tasks.
+/// A group of a task with queued tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct WaitingGroup {
+pub struct QueuedGroup {
     /// The group, such as `7` for `group = "{tenant}"`.
     pub group: String,
     /// The number of its ready tasks that wait for their turn or for a limit.
-    pub waiting: u64,
+    pub queued: u64,
     /// Until when none of them starts, because a service refused a call:
     /// [`TaskError::rate_limited`](crate::TaskError::rate_limited).
     pub held_until: Option<Timestamp>,
 }
 
-impl WaitingGroup {
+impl QueuedGroup {
     /// How many groups of a task [`TaskLimit::busiest_groups`] contains at most.
     pub(crate) const LISTED: u32 = 20;
 }
@@ -240,10 +240,10 @@ pub struct TaskLimit {
     pub set_rate: Option<Limit<Rate>>,
     /// The limits of each of its groups, if it has any.
     pub groups: Option<GroupLimits>,
-    /// The number of its groups with waiting tasks.
-    pub waiting_groups: u64,
-    /// The groups with the most waiting tasks, 20 at most.
-    pub busiest_groups: Vec<WaitingGroup>,
+    /// The number of its groups with queued tasks.
+    pub queued_groups: u64,
+    /// The groups with the most queued tasks, 20 at most.
+    pub busiest_groups: Vec<QueuedGroup>,
     /// Until when no task with this name starts, because a service refused a call:
     /// [`TaskError::rate_limited`](crate::TaskError::rate_limited).
     pub held_until: Option<Timestamp>,

@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 
 /// The status of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
 pub enum Status {
     /// Not due yet: it was enqueued with a delay, or it snoozed.
     Delayed,

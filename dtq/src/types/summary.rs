@@ -26,8 +26,8 @@ pub struct TaskSummary {
     pub enqueued_at: Timestamp,
     /// When the task got its status. `None` for a running task, and in a summary that was made from a [`Record`].
     pub status_since: Option<Timestamp>,
-    /// The first [`TaskSummary::PAYLOAD_START`] bytes of the payload.
-    pub payload_start: String,
+    /// The first [`TaskSummary::PAYLOAD_PREVIEW`] bytes of the payload.
+    pub payload_preview: String,
     /// When a delayed, retrying or waiting task becomes ready.
     pub due_at: Option<Timestamp>,
     /// The steps and signals that a suspended [workflow](crate::Flow) waits for, for people. Empty if it only waits for a time.
@@ -38,6 +38,8 @@ pub struct TaskSummary {
     pub failure: Option<Failure>,
     /// How often it was requeued by hand.
     pub requeues: u32,
+    /// When it was last requeued by hand.
+    pub requeued_at: Option<Timestamp>,
     /// True for a step of a workflow. Always false in a summary that was made from a [`Record`].
     pub is_step: bool,
     /// True when the cancellation of a running task or of a workflow was requested.
@@ -45,12 +47,12 @@ pub struct TaskSummary {
 }
 
 impl TaskSummary {
-    /// The maximum length of [`TaskSummary::payload_start`] in bytes.
-    pub const PAYLOAD_START: usize = 160;
+    /// The maximum length of [`TaskSummary::payload_preview`] in bytes.
+    pub const PAYLOAD_PREVIEW: usize = 160;
 
     /// Returns the start of a payload, up to the last whole character.
     pub(crate) fn start_of(payload: &[u8]) -> String {
-        let start = &payload[..payload.len().min(Self::PAYLOAD_START)];
+        let start = &payload[..payload.len().min(Self::PAYLOAD_PREVIEW)];
         start.utf8_chunks().next().map_or("", |chunk| chunk.valid()).to_owned()
     }
 }
@@ -66,12 +68,13 @@ impl From<&Record> for TaskSummary {
             priority: record.priority,
             enqueued_at: record.enqueued_at,
             status_since: None,
-            payload_start: Self::start_of(&record.payload),
+            payload_preview: Self::start_of(&record.payload),
             due_at: record.due_at,
             waits_for: record.waits_for.clone(),
             finished_at: record.finished_at,
             failure: record.last_failure().cloned(),
             requeues: record.requeued.as_ref().map_or(0, |requeued| requeued.times),
+            requeued_at: record.requeued.map(|requeued| requeued.at),
             is_step: false,
             cancel_requested: record.cancel_requested,
         }

@@ -51,7 +51,7 @@ impl FromStr for Role {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let role = Self::ALL.into_iter().find(|role| role.as_str() == text);
-        role.ok_or_else(|| format!("{text:?} is no role: write read, submit or operate"))
+        role.ok_or_else(|| format!("{text:?} is not a role: write read, submit or operate"))
     }
 }
 
@@ -71,7 +71,8 @@ impl Access {
         Self { name: name.into(), role, tasks: None }
     }
 
-    /// Creates the access of a visitor with the role [`Role::Submit`] who may use only these task names.
+    /// Creates the access of a visitor with the role [`Role::Submit`] who may use only these task names, with their
+    /// own queue and priority.
     pub fn submit_only(name: &str, tasks: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { tasks: Some(tasks.into_iter().map(Into::into).collect()), ..Self::new(name, Role::Submit) }
     }
@@ -99,6 +100,11 @@ impl Access {
         self.role
     }
 
+    /// Returns true for a submitter who may use only some task names.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.tasks.is_some()
+    }
+
     pub(super) fn permits_task(&self, task: &str) -> bool {
         self.tasks.as_ref().is_none_or(|tasks| tasks.iter().any(|name| name == task))
     }
@@ -119,7 +125,7 @@ impl Access {
             return Ok(());
         }
         let names: Vec<_> = roles.iter().map(|role| role.as_str()).collect();
-        Err(HttpError::forbidden(format!("this needs the role {}", names.join(" or "))))
+        Err(HttpError::forbidden(format!("this needs the {} role", names.join(" or "))))
     }
 }
 

@@ -11,7 +11,7 @@ mod probes;
 #[cfg(feature = "cli")]
 pub(crate) mod server;
 mod snapshot;
-mod waits;
+mod permits;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -39,7 +39,7 @@ pub use access::{Access, Role};
 use dashboard::Dashboard;
 use errors::HttpError;
 use snapshot::{Cache, Snapshot};
-use waits::WaitPermits;
+use permits::Permits;
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -89,7 +89,8 @@ pub struct Site {
     ready: ReadinessSource,
     /// The names that metrics have shown.
     labels: std::sync::Mutex<Labels>,
-    wait_permits: WaitPermits,
+    wait_permits: Permits,
+    search_permits: Permits,
     /// Completes when event streams must end.
     shutdown: Shared<BoxFuture<'static, ()>>,
     /// The tasks that are linked into this program.
@@ -122,7 +123,8 @@ impl Site {
             authenticator,
             ready,
             labels: Default::default(),
-            wait_permits: WaitPermits::default(),
+            wait_permits: Permits::for_waits(),
+            search_permits: Permits::for_searches(),
             shutdown: std::future::pending().boxed().shared(),
             linked: Registry::with_linked([]).ok(),
             scan_lock: Mutex::default(),

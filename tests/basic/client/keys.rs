@@ -46,21 +46,21 @@ async fn a_key_is_as_readable_as_its_arguments(w: &World) {
 async fn a_known_idempotency_key_with_other_arguments_is_reported(w: &World) {
     let client = Client::with_store(w.store());
     let call = |cents| bills_order::enqueue("17".into(), cents).on(&client);
-    assert!(!call(500).await.unwrap().has_other_arguments());
+    assert!(!call(500).await.unwrap().payload_differs());
     // While the task is unfinished, only a call sent together with it gets a handle.
     assert!(matches!(call(900).await, Err(EnqueueError::InProgress { .. })));
     w.succeed(&w.claim_one().await).await;
-    assert!(!call(500).await.unwrap().has_other_arguments());
-    assert!(call(900).await.unwrap().has_other_arguments());
+    assert!(!call(500).await.unwrap().payload_differs());
+    assert!(call(900).await.unwrap().payload_differs());
     let twins = bills_order::enqueue_many([("18".into(), 1), ("18".into(), 1), ("18".into(), 2)]).on(&client);
-    let differs: Vec<_> = twins.await.unwrap().iter().map(dtq::Handle::has_other_arguments).collect();
+    let differs: Vec<_> = twins.await.unwrap().iter().map(dtq::Handle::payload_differs).collect();
     assert_eq!(differs, [false, false, true]);
 }
 
 async fn a_held_unique_key_with_other_arguments_is_reported(w: &World) {
     let client = Client::with_store(w.store());
     let call = |words: &str| greets_user::enqueue(7, words.into()).on(&client);
-    let differs = async |call: dtq::Call<greets_user>| call.await.unwrap().has_other_arguments();
+    let differs = async |call: dtq::Call<greets_user>| call.await.unwrap().payload_differs();
     assert!(!differs(call("hello")).await);
     assert!(!differs(call("hello")).await);
     assert!(differs(call("hi")).await);

@@ -162,7 +162,7 @@ async fn a_succeeded_task_runs_again_only_when_that_is_insisted_on(w: &World) {
         [ActionOutcome::InvalidStatus(Status::Succeeded)]
     );
     assert_eq!(
-        client.requeue([id.clone()]).even_succeeded().send("yes").await.expect("requeue"),
+        client.requeue([id.clone()]).include_succeeded().send("yes").await.expect("requeue"),
         [ActionOutcome::Done]
     );
     assert_eq!(w.status(&id).await, Status::Queued);

@@ -6,7 +6,7 @@
 //! | success | already finished | succeeded |
 //! | | requested | succeeded |
 //! | failure, retry, snooze, release, reclaim | cancelled, or requested | cancelled |
-//! | failure for good | already finished | dead-lettered |
+//! | failure permanently | already finished | dead-lettered |
 //! | claim | cancelled | cancelled, and was never delivered |
 //! | | requested | as its handler ends |
 

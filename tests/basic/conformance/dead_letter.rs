@@ -1,4 +1,4 @@
-//! Tasks that failed for good.
+//! Tasks that failed permanently.
 
 use std::time::Duration;
 

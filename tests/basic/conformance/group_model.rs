@@ -52,7 +52,7 @@ impl Model {
     }
 
     fn is_ready(&self, group: &Group) -> bool {
-        group.refused.len() + group.waiting.len() > 0
+        group.refused.len() + group.queued.len() > 0
             && self.limits.of_group.is_none_or(|limit| group.running < limit)
             && (self.limits.burst.is_none() || group.used_until <= self.now + self.ahead())
             && group.held_until <= self.now
@@ -76,17 +76,17 @@ impl Model {
 
     fn enqueue(&mut self, n: usize, ids: Vec<TaskId>) {
         let group = &mut self.groups[n];
-        if group.refused.is_empty() && group.waiting.is_empty() {
+        if group.refused.is_empty() && group.queued.is_empty() {
             group.turn = self.step;
         }
-        group.waiting.extend(ids);
+        group.queued.extend(ids);
     }
 
     /// Checks that a task may start next, and returns its group.
     fn start(&mut self, id: &TaskId) -> usize {
         self.next_step();
         let is_first =
-            |group: &Group| group.refused.contains(id) || group.refused.is_empty() && group.waiting.first() == Some(id);
+            |group: &Group| group.refused.contains(id) || group.refused.is_empty() && group.queued.first() == Some(id);
         let n = self.groups.iter().position(is_first).unwrap_or_else(|| panic!("{id} is first in no group: {self:?}"));
         let permitted = self.permitted();
         assert!(permitted.contains(&n), "group {n} exceeds a limit: {self:?}");
@@ -94,7 +94,7 @@ impl Model {
         assert_eq!(earlier, None, "group {n} starts before its turn: {self:?}");
         let group = &mut self.groups[n];
         group.refused.retain(|other| other != id);
-        group.waiting.retain(|other| other != id);
+        group.queued.retain(|other| other != id);
         group.running += 1;
         group.used_until = group.used_until.max(self.now) + INTERVAL;
         (group.turn, group.latest_turn) = (self.step, self.step);

@@ -230,7 +230,7 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
     // The group is known although it has no other tasks.
     let shown = w.limits().await.tasks.remove(0);
     let busiest = &shown.busiest_groups[0];
-    assert_eq!((shown.waiting_groups, busiest.group.as_str(), busiest.waiting), (1, "A", 4));
+    assert_eq!((shown.queued_groups, busiest.group.as_str(), busiest.waiting), (1, "A", 4));
     assert!(busiest.held_until.is_some());
     w.advance(18 * MINUTE + MINUTE / 2);
     let next = start(w, 10).await;

@@ -321,7 +321,7 @@ async fn text_is_found_in_the_start_of_the_payload_and_in_the_error(w: &World) {
     let found = async |text| w.tasks().backlog().search(text).list(9).await.unwrap();
     let orders = found("order 17").await;
     assert!(orders.iter().map(|task| &task.id).eq([&failed.lease.task_id, &large]), "{orders:?}");
-    assert_eq!(orders[1].payload_start, format!("order 17\n{}", "é".repeat(75)));
+    assert_eq!(orders[1].payload_preview, format!("order 17\n{}", "é".repeat(75)));
     assert_eq!(found("the end").await, []);
 }
 

@@ -76,13 +76,13 @@ async fn a_task_with_a_key_loses_only_its_payload_and_still_deduplicates(w: &Wor
     let other = EnqueueOutcome::Existing { id: keyed.clone(), other_arguments: true };
     assert_eq!(w.enqueue_again(task("a").key("k")).await, other);
 
-    let requeue = Client::with_store(w.store()).requeue([keyed, unique, small]).even_succeeded();
+    let requeue = Client::with_store(w.store()).requeue([keyed, unique, small]).include_succeeded();
     assert_eq!(requeue.send("").await.unwrap(), [ActionOutcome::Pruned, ActionOutcome::Pruned, ActionOutcome::Done]);
 }
 
 async fn a_task_that_succeeded_and_failed_after_a_requeue_stays_a_dead_letter(w: &World) {
     let id = succeeded(w, large()).await;
-    Client::with_store(w.store()).requeue([id.clone()]).even_succeeded().send("").await.unwrap();
+    Client::with_store(w.store()).requeue([id.clone()]).include_succeeded().send("").await.unwrap();
     w.fail(&w.claim_one().await).await;
     let pruned = prune(w, 0).await;
     assert_eq!((pruned.tasks, pruned.kept_bytes, w.status(&id).await), (0, 0, Status::DeadLettered));

@@ -33,7 +33,7 @@ async fn repeated(count: usize) -> String {
 
 #[dtq::task]
 async fn parent(ctx: &Context, n: u64) -> anyhow::Result<Vec<String>> {
-    let deadline = ctx.time_left().map_or_else(|| "none".into(), |left| format!("{}", left <= Duration::from_secs(60)));
+    let deadline = ctx.time_until_timeout().map_or_else(|| "none".into(), |left| format!("{}", left <= Duration::from_secs(60)));
     let handles = add::enqueue_many((0..n).map(|i| (i, i))).await?;
     Ok(handles.iter().map(|handle| handle.id().to_string()).chain([deadline]).collect())
 }

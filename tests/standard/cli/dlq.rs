@@ -64,7 +64,7 @@ async fn some_run_again_by_id(w: &World) {
     assert!(ended.err.contains("dtq does not have the task \"quick\": its arguments are not checked"), "{}", ended.err);
     let record = w.record(&letter).await;
     assert_eq!((record.status, record.payload.as_ref()), (Status::Queued, &br#"{"n":17}"#[..]));
-    let answer = desk.json(&["requeue", &ids[1], "--even-succeeded"]).remove(0);
+    let answer = desk.json(&["requeue", &ids[1], "--include-succeeded"]).remove(0);
     assert_eq!((&answer["id"], &answer["outcome"]), (&ids[1].as_str().into(), &"done".into()));
     assert_eq!(w.status(&done).await, Status::Queued);
 }

@@ -82,6 +82,8 @@ async fn programs_get_a_record_to_the_digit(w: &World) {
         ("result", Value::Null),
         ("due_at", Value::Null),
         ("cancel_requested", false.into()),
+        ("requeues", 0.into()),
+        ("discarded_at", Value::Null),
         ("retention_ms", 3_600_000.into()),
         ("dead_letter", true.into()),
         ("attempts", Value::Array(Vec::new())),

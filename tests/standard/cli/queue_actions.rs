@@ -60,7 +60,7 @@ async fn a_queue_is_purged_after_a_question(w: &World) {
     );
     assert_eq!(desk.answer(&[&arguments[..], &["--yes"]].concat()), "3 cancelled\n");
     assert_eq!(w.status(&other).await, Status::Queued);
-    let report = desk.json(&["queue", "purge", "busy", "--stop-running", "--yes"]).remove(0);
+    let report = desk.json(&["queue", "purge", "busy", "--include-running", "--yes"]).remove(0);
     assert_eq!((&report["done"], &report["requested"]), (&0.into(), &1.into()));
     assert!(w.record(&running).await.cancel_requested);
     let ended = desk.dtq(&["queue", "purge", "busy"]);

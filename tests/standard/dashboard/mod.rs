@@ -32,7 +32,7 @@ pub(crate) fn site(w: &World, role: Role) -> Router {
     Site::new(client(w), move |_| Some(Access::new("ann", role))).router()
 }
 
-/// Opens a page with the role `operate`.
+/// Opens a page with the `operate` role.
 pub(crate) async fn open(w: &World, path: &str) -> Page {
     get(&site(w, Role::Operate), path).await
 }

@@ -18,7 +18,7 @@ impl Model {
             return Answer::ActionOutcome(ActionOutcome::HasSteps);
         }
         if let (Hand::Requeue(_), Some(holder)) = (hand, self.other_holder(number)) {
-            return Answer::KeyHeld(holder);
+            return Answer::KeyConflict(holder);
         }
         let queue = task.new.queue;
         self.dead_letters[queue].retain(|&(dead, ..)| dead != number);

@@ -49,7 +49,7 @@ pub(super) enum Answer {
     Purged(u64),
     ActionOutcome(ActionOutcome),
     /// Not requeued, because this task holds the unique key.
-    KeyHeld(usize),
+    KeyConflict(usize),
     Nothing,
 }
 

@@ -27,7 +27,7 @@ impl Model {
         if let Some(held) = new.key.and_then(|key| self.holder(false, new.queue, key)) {
             // A key whose task has no record is free.
             if let Some(status) = self.status_of(&held) {
-                let (task, other_arguments) = (held.task, self.has_other_arguments(held.task, number));
+                let (task, other_arguments) = (held.task, self.payload_differs(held.task, number));
                 return Some(if status.is_terminal() {
                     Reply::Existing { task, other_arguments }
                 } else {
@@ -58,11 +58,11 @@ impl Model {
             }
             _ => return Some(Reply::Unique(held.task)),
         }
-        Some(Reply::Existing { task: held.task, other_arguments: self.has_other_arguments(held.task, number) })
+        Some(Reply::Existing { task: held.task, other_arguments: self.payload_differs(held.task, number) })
     }
 
     /// Whether the task with this number has other arguments; false when it has no record.
-    fn has_other_arguments(&self, task: usize, number: usize) -> bool {
+    fn payload_differs(&self, task: usize, number: usize) -> bool {
         self.tasks[task].as_ref().is_some_and(|task| task.payload != number)
     }
 

@@ -162,7 +162,7 @@ impl<'r> Store<'r> {
                     Hand::Purge => TaskAction::Purge,
                 };
                 match store.act(ActionRequest { queue, targets, action, description: words, by }).await?.remove(0) {
-                    ActionOutcome::KeyHeld(holder) => Answer::KeyHeld(self.number(&holder)),
+                    ActionOutcome::KeyConflict(holder) => Answer::KeyConflict(self.number(&holder)),
                     outcome => Answer::ActionOutcome(outcome),
                 }
             }

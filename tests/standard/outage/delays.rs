@@ -31,7 +31,7 @@ async fn waits_longer_than_a_lease_end_once_though_a_worker_is_killed(w: &World)
         assert_waited(record.enqueued_at, record.finished_at.unwrap(), 4000);
     }
     for handle in &failing {
-        let record = eventually("it fails for good", || async {
+        let record = eventually("it fails permanently", || async {
             handle.record().await.unwrap().filter(|record| record.status == Status::DeadLettered)
         })
         .await;

@@ -214,6 +214,19 @@ async fn no_visitor_takes_all_permits_for_waiting(w: &World) {
     eventually("the permits are released", is_released).await;
 }
 
+async fn a_submitter_cannot_evade_the_limits_of_its_tasks(w: &World) {
+    let api = Api::new(w).await;
+    for (role, request, status) in [
+        ("submit charges", json!({ "task": "charge" }), 202),
+        ("submit charges", json!({ "task": "charge", "queue": "other" }), 403),
+        ("submit charges", json!({ "task": "charge", "priority": 9 }), 403),
+        ("submit", json!({ "task": "web_number", "payload": { "number": 1 }, "group": "another tenant" }), 403),
+    ] {
+        let headers = [&format!("role: {role}"), "Content-Type: application/json"];
+        assert_eq!(api.send("POST /tasks", &headers, &request.to_string()).await.status, status, "{request}");
+    }
+}
+
 on_both_stores!(
     a_submitter_sees_only_its_own_tasks,
     no_name_or_key_leads_into_the_namespace_of_another_submitter,
@@ -222,4 +235,5 @@ on_both_stores!(
     a_reader_learns_nothing_about_keys,
     a_reader_does_not_see_the_filter_of_a_bulk_action,
     no_visitor_takes_all_permits_for_waiting,
+    a_submitter_cannot_evade_the_limits_of_its_tasks,
 );

@@ -37,7 +37,7 @@ async fn a_task_is_requeued_with_a_checked_payload(w: &World) {
     assert_eq!(delivery.payload, r#"{"number":5}"#);
     w.succeed(&delivery).await;
     api.expect(409, &requeue, json!({})).await;
-    api.expect(200, &requeue, json!({ "even_succeeded": true })).await;
+    api.expect(200, &requeue, json!({ "include_succeeded": true })).await;
 }
 
 async fn a_signal_reaches_its_workflow_with_every_digit(w: &World) {

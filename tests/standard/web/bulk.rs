@@ -100,6 +100,8 @@ async fn a_doubtful_request_changes_nothing(w: &World) {
     let id = w.enqueue(task("x")).await;
     for route in ["POST /dead-letters/purge", "POST /tasks/cancel"] {
         for (request, pointer, words) in [
+            (json!({ "filter": { "queue": ["default"], "task": null } }), "/filter/task", "leave out the field"),
+            (json!({ "filter": { "queue": "default", "search": "" } }), "/filter/search", "is empty"),
             (json!({}), "/filter/queue", "required"),
             (json!({ "filter": { "queue": "default" }, "task": "y" }), "/task", "unknown field"),
             (json!({ "filter": { "queue": "default", "tsak": "y" } }), "/filter/tsak", "`task`"),

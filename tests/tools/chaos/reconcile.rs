@@ -180,7 +180,7 @@ impl Case<'_> {
             check(self.stands(record), "its result is of no run that returned it");
         }
         if status == Status::DeadLettered && design == Design::Permanent {
-            check(self.runs(End::Permanent).next().is_some(), "it failed for good without having run");
+            check(self.runs(End::Permanent).next().is_some(), "it failed permanently without having run");
         }
         let highest = self.histories().flat_map(|history| &history.runs).map(|run| run.attempt).max().unwrap_or(0);
         check(highest <= design.max_attempts(), "it has more attempts than it may");

@@ -73,7 +73,7 @@ async fn permanent(ctx: &Context, #[state] ledger: &Ledger, key: String, ms: u64
     let run = ledger.begin(key, ctx.attempt());
     sleep(Duration::from_millis(ms)).await;
     run.ends(End::Permanent);
-    Err(TaskError::permanent("fails for good on purpose"))
+    Err(TaskError::permanent("fails permanently on purpose"))
 }
 
 /// Calls steps in all queues: the first half at the same time, the others one after another. Returns the run of each.

@@ -1,4 +1,4 @@
-//! Finds waiting tasks that no live worker of their queue has.
+//! Finds queued tasks that no live worker of their queue has.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -36,7 +36,7 @@ struct QueueOverviewView {
     #[serde(flatten)]
     queue: QueueView,
     /// How long the oldest ready task has waited.
-    oldest_ready_ms: Option<u64>,
+    oldest_queued_ms: Option<u64>,
     unknown_tasks: Vec<UnknownTasksView>,
 }
 
@@ -81,7 +81,7 @@ impl QueueOverviewView {
         };
         Self {
             queue: QueueView::new(&queue.name, &queue.stats),
-            oldest_ready_ms: queue.oldest.map(millis),
+            oldest_queued_ms: queue.oldest.map(millis),
             unknown_tasks: queue.unknown.iter().map(unknown_tasks).collect(),
         }
     }

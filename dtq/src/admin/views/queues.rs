@@ -2,7 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
-use crate::types::{Limit, QueueLimits, QueueName, QueueStats, Status, TaskLimit, Timestamp, WaitingGroup};
+use crate::types::{Limit, QueueLimits, QueueName, QueueStats, Status, TaskLimit, Timestamp, QueuedGroup};
 
 /// A queue with the number of its tasks by status.
 #[derive(Serialize)]
@@ -11,13 +11,15 @@ pub(crate) struct QueueView {
     queue: QueueName,
     #[serde(flatten)]
     counts: StatusCounts,
+    /// The current number of dead letters. `dead_lettered` is the total since the queue was created.
+    dead_letters: u64,
     /// The number of retries since the queue was created.
     retries: u64,
 }
 
 impl QueueView {
     pub(crate) fn new(queue: &QueueName, stats: &QueueStats) -> Self {
-        Self { queue: queue.clone(), counts: StatusCounts(*stats), retries: stats.retries }
+        Self { queue: queue.clone(), counts: StatusCounts(*stats), dead_letters: stats.dead_letters, retries: stats.retries }
     }
 }
 
@@ -74,7 +76,7 @@ struct TaskLimitsView {
     /// The number of queued tasks without a group that a limit keeps from starting.
     throttled: u64,
     /// The number of groups with queued tasks.
-    waiting_groups: u64,
+    queued_groups: u64,
     /// The groups with the most queued tasks.
     busiest_groups: Vec<GroupView>,
 }
@@ -132,15 +134,15 @@ impl TaskLimitsView {
             rate: limits.rate().bound().map(|rate| rate.to_string()),
             rate_limited_until: limits.held_until,
             throttled: limits.held_back,
-            waiting_groups: limits.waiting_groups,
+            queued_groups: limits.queued_groups,
             busiest_groups: limits.busiest_groups.iter().map(GroupView::new).collect(),
         }
     }
 }
 
 impl GroupView {
-    fn new(group: &WaitingGroup) -> Self {
-        Self { group: group.group.clone(), queued: group.waiting, rate_limited_until: group.held_until }
+    fn new(group: &QueuedGroup) -> Self {
+        Self { group: group.group.clone(), queued: group.queued, rate_limited_until: group.held_until }
     }
 }
 

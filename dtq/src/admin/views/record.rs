@@ -39,6 +39,10 @@ pub(crate) struct RecordView {
     waits_for: Option<String>,
     finished_at: Option<Timestamp>,
     cancel_requested: bool,
+    /// How often it was requeued by hand.
+    requeues: u32,
+    /// When its dead letter was discarded.
+    discarded_at: Option<Timestamp>,
     timeout_ms: Option<u64>,
     ttl_ms: Option<u64>,
     retention_ms: u64,
@@ -73,6 +77,8 @@ impl RecordView {
             waits_for: record.waits_for.clone(),
             finished_at: record.finished_at,
             cancel_requested: record.cancel_requested,
+            requeues: record.requeued.map_or(0, |requeued| requeued.times),
+            discarded_at: record.discarded_at,
             timeout_ms: record.policy.timeout.map(millis),
             ttl_ms: record.policy.ttl.map(millis),
             retention_ms: millis(record.policy.retention),

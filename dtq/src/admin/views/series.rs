@@ -33,7 +33,7 @@ struct PointView {
     duration_p95_ms: Option<u64>,
     queued: Option<u64>,
     running: Option<u64>,
-    oldest_ready_ms: Option<u64>,
+    oldest_queued_ms: Option<u64>,
 }
 
 impl SeriesView {
@@ -57,7 +57,7 @@ impl PointView {
             duration_p95_ms: quantile(&counts.durations, 0.95),
             queued: sample.map(|sample| sample.queued),
             running: sample.map(|sample| sample.running),
-            oldest_ready_ms: sample.map(|sample| millis(sample.oldest)),
+            oldest_queued_ms: sample.map(|sample| millis(sample.oldest)),
         }
     }
 }

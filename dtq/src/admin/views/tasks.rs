@@ -103,7 +103,7 @@ impl EnqueuedView {
     pub(crate) fn new<T>(task: &str, handle: &Handle<T>) -> Self {
         Self {
             created: !handle.is_duplicate(),
-            payload_differs: handle.has_other_arguments(),
+            payload_differs: handle.payload_differs(),
             ..Self::existing(task, handle.id().clone())
         }
     }

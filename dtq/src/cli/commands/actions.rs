@@ -78,7 +78,12 @@ impl Selection {
             return options.apply_to_matching(session, action, filter).await;
         }
         if options.dry_run {
-            return options.print_dry_run(session, action, ids.len() as u64);
+            let mut selected = 0;
+            for id in &ids {
+                let record = session.client.get(id).await?;
+                selected += u64::from(record.is_some_and(|record| action.statuses().contains(&record.status)));
+            }
+            return options.print_dry_run(session, action, selected);
         }
 
         if !matches!(action, Action::Requeue | Action::RunNow) {
@@ -136,7 +141,7 @@ impl ActionOptions {
             session.out.json(&BulkReportView::from(report))?;
         } else {
             for conflict in &report.key_conflicts {
-                note(&format!("{}: {}", conflict.id, ActionOutcome::KeyHeld(conflict.holder.clone())));
+                note(&format!("{}: {}", conflict.id, ActionOutcome::KeyConflict(conflict.holder.clone())));
             }
             if !self.quiet {
                 session.out.line(&report.summary(action))?;
@@ -211,7 +216,7 @@ pub(in crate::cli) struct Requeue {
 
     /// Also requeue tasks that succeeded, and delete their results; needs ids or --key
     #[arg(long, conflicts_with = "dry_run")]
-    even_succeeded: bool,
+    include_succeeded: bool,
 
     #[command(flatten)]
     selection: Selection,
@@ -219,12 +224,12 @@ pub(in crate::cli) struct Requeue {
 
 impl Requeue {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
-        if self.arguments.is_none() && !self.even_succeeded {
+        if self.arguments.is_none() && !self.include_succeeded {
             return self.selection.run(session, Action::Requeue).await;
         }
         let ids = self.selection.ids(session).await?;
         if ids.is_empty() {
-            return Err(CliError::usage("--arguments and --even-succeeded apply to single tasks: give ids or --key"));
+            return Err(CliError::usage("--arguments and --include-succeeded apply to single tasks: give ids or --key"));
         }
 
         let mut requeue = session.client_with_actor().requeue(ids.clone());
@@ -232,8 +237,8 @@ impl Requeue {
             check_arguments(session, &ids, arguments).await?;
             requeue = requeue.arguments(arguments.clone());
         }
-        if self.even_succeeded {
-            requeue = requeue.even_succeeded();
+        if self.include_succeeded {
+            requeue = requeue.include_succeeded();
         }
         let options = &self.selection.options;
         let outcomes = requeue.send(&*options.reason).await?;
@@ -271,7 +276,7 @@ pub(in crate::cli) struct PurgeQueue {
 
     /// Cancel running tasks, too
     #[arg(long)]
-    stop_running: bool,
+    include_running: bool,
 
     #[command(flatten)]
     options: ActionOptions,
@@ -281,7 +286,7 @@ impl PurgeQueue {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let filter = TaskFilter {
             queue: vec![self.queue.clone()],
-            status: if self.stop_running { Status::UNFINISHED.to_vec() } else { Status::BACKLOG.to_vec() },
+            status: if self.include_running { Status::UNFINISHED.to_vec() } else { Status::BACKLOG.to_vec() },
             task: self.task.clone(),
             ..TaskFilter::default()
         };

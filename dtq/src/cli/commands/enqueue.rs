@@ -109,7 +109,7 @@ impl Enqueue {
                 session.out.line(&id.to_string())?;
             }
             if handle.is_duplicate() && !self.json {
-                let other = if handle.has_other_arguments() { ", with other arguments" } else { "" };
+                let other = if handle.payload_differs() { ", with other arguments" } else { "" };
                 let status = handle.status().await?.map(|status| format!(" and is {status}")).unwrap_or_default();
                 note(&format!("no new task was created: this one has the same key{status}{other}"));
             }

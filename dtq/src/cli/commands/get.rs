@@ -95,6 +95,7 @@ fn show(out: &mut Output, record: &Record, steps: &[StepSummary], now: Timestamp
     rows.extend(waits_for.map(|names| ("waits for", names.into())));
     rows.extend(record.due_at.map(|due| ("due", at(due))));
     rows.extend(record.finished_at.map(|finished| ("finished", at(finished))));
+    rows.extend(record.discarded_at.map(|discarded| ("discarded", at(discarded))));
     rows.extend(record.policy.timeout.map(|timeout| ("timeout", span(timeout).into())));
     rows.extend(
         ttl.map(|ttl| ("expires", at(record.requeued.map_or(record.enqueued_at, |requeue| requeue.at).plus(ttl)))),

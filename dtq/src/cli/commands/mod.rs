@@ -56,7 +56,7 @@ pub(super) enum StoreCommand {
     Events(events::Events),
     /// List administrative actions: by whom, when, and why
     Audit(audit::Audit),
-    /// Show queues, workers and waiting tasks on one screen
+    /// Show queues, workers and their tasks on one screen
     Status(status::Status),
     /// Find problems of the store, the workers and the queues
     Doctor(doctor::Doctor),

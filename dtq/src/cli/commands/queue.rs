@@ -23,7 +23,7 @@ pub(in crate::cli) enum QueueCommand {
     Pause(pause::Pause),
     /// Resume paused queues
     Resume(pause::Pause),
-    /// Cancel the waiting tasks of a queue, after a confirmation
+    /// Cancel the backlog of a queue (all unfinished tasks that are not running), after a confirmation
     Purge(super::actions::PurgeQueue),
     /// Delete the records of succeeded tasks to free space, after a confirmation
     Prune(prune::Prune),

@@ -352,7 +352,7 @@ pub(crate) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> O
     Some(parts.record(id, payload, values.next().and_then(reply::bytes)))
 }
 
-/// A task in a list, see `task.summary` in `lua/tasks.lua`.
+/// A task in a list, see `tasks.summary` in `lua/tasks.lua`.
 #[derive(Deserialize)]
 struct Listed {
     status: String,
@@ -370,9 +370,9 @@ pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration
     let Listed { status: name, name: task, options, record: known, since, is_step } =
         serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).ok()?;
     let status_since = since.map(Timestamp::from_millis);
-    let payload_start = TaskSummary::start_of(lines.next()?);
+    let payload_preview = TaskSummary::start_of(lines.next()?);
     let record = Parts { status: status(&name)?, name: task, options, known }.record(id, Bytes::new(), None);
-    Some((TaskSummary { status_since, is_step, payload_start, ..TaskSummary::from(&record) }, record.policy.retention))
+    Some((TaskSummary { status_since, is_step, payload_preview, ..TaskSummary::from(&record) }, record.policy.retention))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use crate::registry::Keys;
 use crate::types::{Delay, Idempotency, Unique};
 use crate::web::errors::{HttpError, Problem};
 use crate::web::extract::{HandlerResult, SiteState};
-use crate::web::{Access, Site};
+use crate::web::{Role, Access, Site};
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
@@ -265,6 +265,10 @@ impl TaskRequest {
             return Err(HttpError::forbidden(format!("this key may not enqueue the task {}", call.task)).at("task"));
         }
 
+        if access.is_restricted() && (call.queue.is_some() || call.priority.is_some()) {
+            return Err(HttpError::forbidden("this key is restricted to task names, and may not set `queue` or `priority`"));
+        }
+
         let EnqueueFields { delay, at, idempotency_key, unique } = self.options;
         let delay = parse_field("delay", delay.as_deref(), duration)?;
         let at = parse_field("at", at.as_deref(), utc)?;
@@ -286,6 +290,10 @@ fn submission(
     (call, keys): (NamedCall, Keys),
     token: &str,
 ) -> Result<Submission, HttpError> {
+    // A submitter could otherwise use up the limits of another tenant.
+    if access.role() == Role::Submit && keys.2.is_some() && matches!(definition, Definition::Own(_)) {
+        return Err(HttpError::forbidden("the server builds the group from the arguments: leave out `group`").at("group"));
+    }
     let task = definition.with_keys(calls::new_task(site, definition, call)?, keys)?;
     Ok(Submission::new(&site.client, definition, task, token, access.namespace().as_ref())?)
 }

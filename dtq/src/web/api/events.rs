@@ -19,7 +19,7 @@ use crate::store::StoreError;
 use crate::types::{EventCursor, QueueName};
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, QueryParams, SiteState};
-use crate::web::waits::{WaitPermit, parse_wait};
+use crate::web::permits::{Permit, parse_wait};
 use crate::web::{Access, Site};
 
 const STREAM: &str = "text/event-stream";
@@ -105,7 +105,7 @@ struct EventStream {
     reader: EventReader,
     limit: usize,
     last_page_size: usize,
-    _permit: Option<WaitPermit>,
+    _permit: Option<Permit>,
 }
 
 impl EventStream {

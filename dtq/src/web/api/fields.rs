@@ -40,13 +40,11 @@ impl Fields {
         serde_json::from_str(json.get()).map_err(|error| undecodable(name, &error))
     }
 
-    /// Takes a text and parses it.
-    pub(super) fn parse<T, E: Display>(
-        &mut self,
-        name: &'static str,
-        parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<Option<T>, HttpError> {
-        parse_field(name, self.take::<String>(name)?.as_deref(), parse)
+    /// Takes a field, even if it is `null`.
+    pub(super) fn take_value(&mut self, name: &'static str) -> Option<serde_json::Value> {
+        self.known.push(name);
+        // A value that is nested too deeply is as invalid as `null`.
+        Some(serde_json::from_str(self.values.get(name)?.get()).unwrap_or_default())
     }
 
     /// Takes an object and reads all its fields.

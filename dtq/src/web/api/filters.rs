@@ -1,14 +1,15 @@
 //! The task filter in a query and in a JSON body. Both have the [`FIELDS`] of the filter, with texts as values.
 
+use serde_json::Value;
 use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
-use utoipa::openapi::schema::{AdditionalProperties, ObjectBuilder, Type};
+use utoipa::openapi::schema::{AdditionalProperties, AnyOfBuilder, ArrayBuilder, ObjectBuilder, Type};
 use utoipa::openapi::{RefOr, Required, Schema};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
 use super::fields::{Fields, invalid, missing};
 use super::request::FromFields;
 use crate::admin::TaskFilter;
-use crate::admin::filter::FIELDS;
+use crate::admin::filter::{FIELDS, Field};
 use crate::web::errors::HttpError;
 
 /// The filter of a listing.
@@ -18,9 +19,22 @@ impl FromFields for FilterParams {
     fn from_fields(fields: &mut Fields) -> Result<Self, HttpError> {
         let mut filter = TaskFilter::default();
         for field in FIELDS {
-            fields.parse(field.name, |text| (field.set)(&mut filter, text))?;
+            if let Some(value) = fields.take_value(field.name) {
+                set(&mut filter, field, &value).map_err(|error| invalid(field.name, error))?;
+            }
         }
         Ok(Self(filter))
+    }
+}
+
+/// Sets a field from a JSON value. `null` is an error, because it would widen the filter without the caller noticing.
+fn set(filter: &mut TaskFilter, field: &Field, value: &Value) -> Result<(), String> {
+    match value {
+        Value::String(text) => (field.set)(filter, text),
+        Value::Array(items) if field.is_list && !items.is_empty() && items.iter().all(Value::is_string) => {
+            items.iter().try_for_each(|item| set(filter, field, item))
+        }
+        _ => Err("send a string, or leave out the field".to_owned()),
     }
 }
 
@@ -53,7 +67,13 @@ impl PartialSchema for FilterField {
     fn schema() -> RefOr<Schema> {
         let mut filter = ObjectBuilder::new().additional_properties(Some(AdditionalProperties::FreeForm(false)));
         for field in FIELDS {
-            filter = filter.property(field.name, text().description(Some(field.help)));
+            let help = Some(field.help);
+            filter = if field.is_list {
+                let list = ArrayBuilder::new().items(text()).min_items(Some(1));
+                filter.property(field.name, AnyOfBuilder::new().item(text()).item(list).description(help))
+            } else {
+                filter.property(field.name, text().description(help))
+            };
         }
         ObjectBuilder::new().property("filter", filter.required("queue")).required("filter").into()
     }

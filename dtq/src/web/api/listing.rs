@@ -82,7 +82,7 @@ pub(super) async fn tasks(
 
     let paging = Paging::from_fields(&mut params)?;
     let FilterParams(filter) = params.into_request()?;
-    page(&site, select(&site, &access, filter)?, paging, false).await
+    page(&site, &access, select(&site, &access, filter).await?, paging, false).await
 }
 
 /// Lists the dead letters that match a filter.
@@ -100,7 +100,7 @@ pub(super) async fn dead_letters(
 ) -> HandlerResult {
     let paging = Paging::from_fields(&mut params)?;
     let FilterParams(filter) = params.into_request()?;
-    page(&site, select(&site, &access, for_dead_letters(filter)?)?, paging, true).await
+    page(&site, &access, select(&site, &access, for_dead_letters(filter)?).await?, paging, true).await
 }
 
 /// Counts the dead letters that match a filter by their error. The group with the latest one is first.
@@ -117,7 +117,8 @@ pub(super) async fn error_groups(
     params: Fields,
 ) -> HandlerResult {
     let FilterParams(filter) = params.into_request()?;
-    let tasks = select(&site, &access, for_dead_letters(filter)?)?;
+    let tasks = select(&site, &access, for_dead_letters(filter)?).await?;
+    let _permit = site.search_permits.try_acquire(&access)?;
     let _scan_guard = site.scan_lock.lock().await;
     let now = site.as_of(None).await?;
     let mut unavailable = Unavailable::default();
@@ -129,23 +130,31 @@ pub(super) async fn error_groups(
 }
 
 /// Returns the matching tasks, if the caller may use this filter.
-fn select(site: &Site, access: &Access, filter: TaskFilter) -> Result<Tasks, HttpError> {
-    if filter.reveals_payloads() {
-        access.require(&[Role::Operate])?;
+async fn select(site: &Site, access: &Access, filter: TaskFilter) -> Result<Tasks, HttpError> {
+    if filter.reveals_payloads() && access.role() != Role::Operate {
+        return Err(HttpError::forbidden("`search` needs the operate role, because it reveals payloads: use `error_contains`"));
+    }
+    for queue in &filter.queue {
+        super::queues::must_exist(site, queue).await?;
     }
     Ok(site.client.tasks_matching(filter))
 }
 
-async fn page(site: &Site, mut tasks: Tasks, paging: Paging, newest_first_by_default: bool) -> HandlerResult {
+async fn page(site: &Site, access: &Access, mut tasks: Tasks, paging: Paging, newest_first_by_default: bool) -> HandlerResult {
     let limit = limit(parse_field("limit", paging.limit.as_deref(), str::parse)?)?;
     if parse_field("newest_first", paging.newest_first.as_deref(), str::parse)?.unwrap_or(newest_first_by_default) {
         tasks = tasks.newest_first();
     }
 
+    let _permit = site.search_permits.try_acquire(access)?;
     // A bulk action with this `as_of` reaches no task that is newer than the listing.
     let now = site.as_of(None).await?;
     let mut unavailable = Unavailable::default();
-    let scan = Scan::start(&tasks, Some(&mut unavailable)).await?;
+    let mut scan = Scan::start(&tasks, Some(&mut unavailable)).await?;
+    // A client that polls the first page without a status must not cause a scan of all keys each time.
+    if tasks.filter().status.is_empty() && paging.after.is_none() {
+        scan = scan.index_only();
+    }
     let page = scan.resume(paging.after.as_deref())?.page(limit).await?;
     reply(&site.client, page, now, &unavailable).await
 }

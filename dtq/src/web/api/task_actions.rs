@@ -56,7 +56,7 @@ struct RequeueRequest {
     #[schema(value_type = Option<RawJson>)]
     payload: Option<Box<RawValue>>,
     /// Also requeue the task if it succeeded. Its result is then deleted.
-    even_succeeded: Option<bool>,
+    include_succeeded: Option<bool>,
 }
 
 /// Requeues a finished task.
@@ -83,8 +83,8 @@ pub(super) async fn requeue(
         site.check_payload(&record.task, payload.get().as_bytes()).await?;
         requeue = requeue.arguments(payload.get().to_owned());
     }
-    if request.even_succeeded == Some(true) {
-        requeue = requeue.even_succeeded();
+    if request.include_succeeded == Some(true) {
+        requeue = requeue.include_succeeded();
     }
     let outcome = requeue.send(request.reason.unwrap_or_default()).await?.pop().unwrap_or(ActionOutcome::NotFound);
     reply(&id, Action::Requeue, &outcome, record.status)

@@ -11,7 +11,7 @@ use crate::admin::views::{RawJson, RecordView};
 use crate::types::{Record, Status};
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, QueryParams, SiteState, TaskPath};
-use crate::web::waits::parse_wait;
+use crate::web::permits::parse_wait;
 use crate::web::{Access, Role, Site};
 
 #[derive(Deserialize, IntoParams)]

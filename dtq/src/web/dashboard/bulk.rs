@@ -37,7 +37,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let bulk = BulkAction::begin(visit.client().tasks_matching(filter), action, Some(as_of)).await?;
     let (report, next) = bulk.run_part(fields.text("reason"), fields.get("after"), TIME_LIMIT).await?;
     progress.done += report.done + report.requested;
-    progress.skipped += report.skipped + report.key_conflicts.len() as u64;
+    progress.skipped += report.skipped + report.skipped_steps + report.key_conflicts.len() as u64;
     Ok(match next {
         Some(next) => progress.continues(&visit, &next),
         None => progress.finished(&visit),
@@ -56,7 +56,7 @@ impl Progress {
     pub(super) fn finished(&self, visit: &Visit) -> Response {
         let detail = match self.skipped {
             0 => String::new(),
-            tasks => format!("{} skipped: their status had changed, or their unique key is in use.", number(tasks)),
+            tasks => format!("{} skipped, because the action does not apply to them now.", number(tasks)),
         };
         self.page(visit, &detail, html! { a.button.primary href=(visit.here) { "Back" } })
     }

@@ -1,4 +1,4 @@
-//! The buttons of actions. Only visitors with the role `operate` see them.
+//! The buttons of actions. Only visitors with the `operate` role see them.
 
 use maud::{Markup, html};
 

@@ -62,7 +62,7 @@ async fn groups_wait(desk: &Desk, expected: &[(&str, u64)]) {
     eventually(&format!("these groups wait: {expected:?}"), || async {
         let limits = desk.client.queue(QUEUE).limits().await.unwrap();
         let groups = limits.tasks.iter().flat_map(|task| &task.busiest_groups);
-        let mut listed: Vec<_> = groups.map(|group| (group.group.as_str(), group.waiting)).collect();
+        let mut listed: Vec<_> = groups.map(|group| (group.group.as_str(), group.queued)).collect();
         listed.sort_unstable();
         (listed == expected).then_some(())
     })

@@ -6,7 +6,7 @@ use crate::admin::views;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
 use crate::cli::session::Session;
-use crate::types::{Limit, LimitChanges, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup};
+use crate::types::{Limit, LimitChanges, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, QueuedGroup};
 
 /// The limits to show or to change.
 #[derive(Debug, Clone, Args)]
@@ -158,17 +158,17 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
     session.out.write("\n")?;
     session.out.table(&table, "")?;
     super::print_rate_limited(session, queue, limits, now)?;
-    limits.tasks.iter().filter(|task| task.waiting_groups > 0).try_for_each(|task| show_groups(session, task, now))
+    limits.tasks.iter().filter(|task| task.queued_groups > 0).try_for_each(|task| show_groups(session, task, now))
 }
 
-/// Prints the groups of a task with the most waiting tasks.
+/// Prints the groups of a task with the most queued tasks.
 fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> CliResult {
     let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("held for")]);
-    for WaitingGroup { group, waiting, held_until } in &task.busiest_groups {
+    for QueuedGroup { group, waiting, held_until } in &task.busiest_groups {
         let held = held_until.map(|until| span(until.since(now))).unwrap_or_default();
         table.row([group.into(), (*waiting).into(), held.into()]);
     }
-    session.out.write(&format!("\n{} has {} groups with queued tasks\n", escape(&task.task), task.waiting_groups))?;
+    session.out.write(&format!("\n{} has {} groups with queued tasks\n", escape(&task.task), task.queued_groups))?;
     session.out.table(&table, "")
 }
 

@@ -35,7 +35,7 @@ function attempt.cancel(q, task, reason, started)
   attempt.finish(q, task, 'cancelled')
 end
 
--- Finishes a task that failed for good, and returns its status.
+-- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
   local status = task.options.dead_letter == false and 'failed' or 'dead_lettered'
   attempt.finish(q, task, status)

@@ -44,8 +44,8 @@ local reports = require('reports')
 
 local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
 
--- As `TaskSummary::PAYLOAD_START`.
-local PAYLOAD_START = 160
+-- As `TaskSummary::PAYLOAD_PREVIEW`.
+local PAYLOAD_PREVIEW = 160
 
 -- Returns the options of a new task from their JSON text.
 function tasks.decode(text)
@@ -313,7 +313,7 @@ function tasks.summary(task)
       due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended,
       failures = failures and { failures[#failures] },
     },
-  }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_START)
+  }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
 end
 
 -- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing reads

@@ -78,7 +78,7 @@ fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status]) ->
 
 fn outcome(queue: &QueueName, answer: &str) -> Option<ActionOutcome> {
     if let Some(holder) = answer.strip_prefix("unique ") {
-        return Some(ActionOutcome::KeyHeld(task_format::task_id(queue, holder)?));
+        return Some(ActionOutcome::KeyConflict(task_format::task_id(queue, holder)?));
     }
     Some(match answer {
         "done" => ActionOutcome::Done,

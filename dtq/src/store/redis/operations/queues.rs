@@ -12,7 +12,7 @@ use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest, Result};
 use crate::types::{
-    By, GroupLimits, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup,
+    By, GroupLimits, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, QueuedGroup,
 };
 
 pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<bool> {
@@ -85,7 +85,7 @@ async fn change(
 pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<QueueLimits> {
     const OPERATION: &str = "limits";
     let mut call = LIBRARY.limits.call(&store.keys.root(queue));
-    call.arg(WaitingGroup::LISTED);
+    call.arg(QueuedGroup::LISTED);
     let answer = store.router.call(OPERATION, &LIBRARY.limits, &call).await?;
     let detail = || format!("the limits of {queue:?} cannot be read");
     let mut limits = read(answer).ok_or_else(|| store.router.corrupt(OPERATION, detail()))?;
@@ -140,7 +140,7 @@ fn read(answer: Value) -> Option<QueueLimits> {
             held_until: stored.held.get(&task).copied().map(Timestamp::from_millis),
             running: count(values.next())?,
             held_back: count(values.next())?,
-            waiting_groups: count(values.next())?,
+            queued_groups: count(values.next())?,
             busiest_groups: groups(reply::list(values.next()?)?)?,
             task,
         });
@@ -149,13 +149,13 @@ fn read(answer: Value) -> Option<QueueLimits> {
     Some(limits)
 }
 
-fn groups(values: Vec<Value>) -> Option<Vec<WaitingGroup>> {
+fn groups(values: Vec<Value>) -> Option<Vec<QueuedGroup>> {
     let mut values = values.into_iter();
     let mut groups = Vec::new();
     while let Some(group) = values.next() {
         let waiting = u64::try_from(reply::int(&values.next()?)?).ok()?;
         let held_until = Some(reply::int(&values.next()?)?).filter(|time| *time > 0).map(Timestamp::from_millis);
-        groups.push(WaitingGroup { group: reply::text(group)?, waiting, held_until });
+        groups.push(QueuedGroup { group: reply::text(group)?, waiting, held_until });
     }
     Some(groups)
 }

@@ -111,7 +111,7 @@ fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target
         return Ok(Some(ActionOutcome::HasSteps));
     }
     let holder = txn.holder_of_unique(head)?;
-    Ok(holder.map(|id| ActionOutcome::KeyHeld(id.in_queue(target.id.queue()))))
+    Ok(holder.map(|id| ActionOutcome::KeyConflict(id.in_queue(target.id.queue()))))
 }
 
 fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestamp> {

@@ -10,7 +10,7 @@ use crate::store::sqlite::limit_format::{effective_limit, manual_limit, rate_at,
 use crate::store::sqlite::limits::permits::Permits;
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
 use crate::types::{
-    AuditAction, By, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, WaitingGroup,
+    AuditAction, By, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, QueuedGroup,
 };
 
 /// Pauses or resumes a queue. Returns false if it is already in that state.
@@ -165,8 +165,8 @@ fn tasks(view: &View<'_>, queue: i64) -> JobResult<Vec<TaskLimit>> {
         let set = manual_limit(setting);
         let held_until = Some(Timestamp::from_millis(row.get(6)?)).filter(|time| *time > view.now);
         let groups = row.get::<_, Option<String>>(7)?.as_deref().and_then(read_groups);
-        let (waiting_groups, busiest_groups) =
-            if groups.is_some() { waiting_groups(view, queue, &task)? } else { Default::default() };
+        let (queued_groups, busiest_groups) =
+            if groups.is_some() { queued_groups(view, queue, &task)? } else { Default::default() };
         // In a queue with groups, all names have a row.
         let is_limited = limited || set.is_some() || declared_rate.is_some() || set_rate.is_some() || groups.is_some();
         if !is_limited && held_until.is_none() && held_back == 0 {
@@ -179,7 +179,7 @@ fn tasks(view: &View<'_>, queue: i64) -> JobResult<Vec<TaskLimit>> {
             declared_rate,
             set_rate,
             groups,
-            waiting_groups,
+            queued_groups,
             busiest_groups,
             held_until,
             running,
@@ -189,8 +189,8 @@ fn tasks(view: &View<'_>, queue: i64) -> JobResult<Vec<TaskLimit>> {
     Ok(tasks)
 }
 
-/// Returns the number of groups with waiting tasks, and those of them with the most.
-fn waiting_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec<WaitingGroup>)> {
+/// Returns the number of groups with queued tasks, and those of them with the most.
+fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec<QueuedGroup>)> {
     let waiting = "FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0";
     let count: i64 = view
         .conn
@@ -199,9 +199,9 @@ fn waiting_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Ve
     let sql = format!("SELECT grp, parked, held_until {waiting} ORDER BY parked DESC, grp DESC LIMIT ?3");
     let read = |row: &rusqlite::Row<'_>| {
         let held_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
-        Ok(WaitingGroup { group: row.get(0)?, waiting: u64::try_from(row.get::<_, i64>(1)?).unwrap_or(0), held_until })
+        Ok(QueuedGroup { group: row.get(0)?, waiting: u64::try_from(row.get::<_, i64>(1)?).unwrap_or(0), held_until })
     };
     let mut busiest = view.conn.prepare_cached(&sql)?;
-    let busiest = busiest.query_map(params![queue, name, WaitingGroup::LISTED], read)?;
+    let busiest = busiest.query_map(params![queue, name, QueuedGroup::LISTED], read)?;
     Ok((u64::try_from(count).unwrap_or(0), busiest.collect::<rusqlite::Result<_>>()?))
 }

@@ -80,7 +80,7 @@ pub(super) fn describe(entry: &AuditEntry) -> String {
     let action = match entry.action {
         AuditAction::Cancel => on_tasks("cancelled"),
         AuditAction::Requeue => on_tasks("requeued"),
-        AuditAction::RunNow => on_tasks("ended the delay of"),
+        AuditAction::RunNow => format!("ran {} in {queue} early", count(entry.tasks, "task")),
         AuditAction::Discard => on_tasks("discarded"),
         AuditAction::PurgeDeadLetters => on_tasks("purged"),
         AuditAction::Prune => on_tasks("pruned the records of"),

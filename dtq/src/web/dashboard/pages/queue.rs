@@ -166,12 +166,12 @@ fn charts(visit: &Visit, queue: &QueueState, span: SeriesSpan, points: &[SeriesP
         note: if is_at_limit { "at the limit".into() } else { String::new() },
         ..Chart::new(Row::HIGH, "Running", sampled("running", |sample| sample.running), stats.running)
     };
-    let down = Series::counts("failed for good", timeline.values(points, |point| point.counts.failed));
+    let down = Series::counts("failed permanently", timeline.values(points, |point| point.counts.failed));
     let dead_letters = Chart {
         unit: &per_step,
         status: Some("dead_lettered"),
         note: format!("{} in total", count(stats.dead_letters, "dead letter")),
-        ..Chart::new(Row::DEEP, "Failed for good", Bars { down, ..Bars::default() }, last.failed)
+        ..Chart::new(Row::DEEP, "Failed permanently", Bars { down, ..Bars::default() }, last.failed)
     };
     let all = [attempts, waiting_time(&timeline, queue, points, &last), ready, running, dead_letters];
     let rows = html! { @for chart in all { (chart.row(&timeline, &queue.name)) } };
@@ -231,14 +231,14 @@ fn groups(visit: &Visit, queue: &QueueState) -> Markup {
     let by_task = queue.limits.tasks.iter();
     let mut groups: Vec<_> =
         by_task.flat_map(|task| task.busiest_groups.iter().map(move |group| (task, group))).collect();
-    groups.sort_by_key(|(_, group)| Reverse(group.waiting));
+    groups.sort_by_key(|(_, group)| Reverse(group.queued));
     html! {
         @if !groups.is_empty() {
             table {
                 thead { tr { th { "Group" } th { "Task" } (heads(&["Queued", "Rate limited until"])) } }
                 tbody { @for (task, group) in groups.iter().take(20) { tr {
                     th title=(group.group) { (group.group) } td { (task.task) }
-                    (Cell::number(group.waiting)) (Cell::time(group.held_until, visit.now()))
+                    (Cell::number(group.queued)) (Cell::time(group.held_until, visit.now()))
                 } } }
             }
         }

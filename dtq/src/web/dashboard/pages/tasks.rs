@@ -49,14 +49,16 @@ async fn matching(visit: &Visit) -> Result<Page, HttpError> {
     }
 
     let may_scan = visit.fields.get("scan").is_some();
+    let is_search = may_scan || has_conditions(&filter);
+    let _permit = if is_search { Some(visit.site.search_permits.try_acquire(&visit.access)?) } else { None };
     let page = list(visit, &filter, may_scan).await?;
     let main = html! {
         (filter_form(visit, html! { (buttons(visit, &filter)) (counts(visit, &filter)) }))
         (table(visit, &page.tasks))
-        (footer(visit, &page))
+        (footer(visit, &filter, &page))
     };
     // A search runs only when a person asks for it.
-    Ok(Page { is_live: !may_scan && !has_conditions(&filter), ..Page::new("Tasks", "Tasks", main) })
+    Ok(Page { is_live: !is_search, ..Page::new("Tasks", "Tasks", main) })
 }
 
 /// Returns true if the filter selects by more than queue and status.
@@ -167,7 +169,7 @@ pub(super) fn table(visit: &Visit, tasks: &[TaskSummary]) -> Markup {
 }
 
 /// Returns the link to the next page, or says why there is none.
-fn footer(visit: &Visit, page: &TaskPage) -> Markup {
+fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
     html! {
         p.more {
             @match &page.next {
@@ -176,7 +178,7 @@ fn footer(visit: &Visit, page: &TaskPage) -> Markup {
                     a href=(visit.link_with(&[("after", next), ("scan", "yes")])) { "Continue the search" }
                 },
                 Some(next) => a href=(visit.link_with(&[("after", next)])) { "Next " (ROWS) },
-                None if page.tasks.is_empty() => "No task matches.",
+                None if page.tasks.is_empty() => { "No task matches " code { (filter) } },
                 None => {},
             }
         }
@@ -201,10 +203,11 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
                 @if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {
                     "waits for " (excerpt(waits))
                 } @else if let Some(failure) = task.failure.as_ref().filter(|_| task.status != Status::Succeeded) {
+                    @if let Some(due) = task.due_at { "due at " (minute(due, visit.now())) " " }
                     code { (excerpt(&failure.message)) }
                 } @else {
                     @if let Some(due) = task.due_at { "starts at " (minute(due, visit.now())) " " }
-                    @if visit.is_operator() { code.payload { (task.payload_start) } }
+                    @if visit.is_operator() { code.payload { (task.payload_preview) } }
                 }
             }
         }

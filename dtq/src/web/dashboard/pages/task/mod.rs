@@ -102,7 +102,7 @@ fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
         (Status::Succeeded, _) => plain(&format!("succeeded at {finished}"), &format!("It took {attempts}.")),
         (Status::Failed | Status::DeadLettered, _) => {
             let discarded = if task.discarded_at.is_some() { " Its dead letter was discarded." } else { "" };
-            (Severity::Bad, format!("failed for good at {finished}"), format!("It had {attempts}.{discarded}"))
+            (Severity::Bad, format!("failed permanently at {finished}"), format!("It had {attempts}.{discarded}"))
         }
         (Status::Cancelled, _) => plain(&format!("was cancelled at {finished}"), ""),
         (Status::Expired, _) => plain(&format!("expired at {finished}"), "It did not start within its time to live."),
@@ -114,7 +114,7 @@ fn buttons(visit: &Visit, task: &Record) -> Markup {
     html! {
         @if !task.status.is_terminal() {
             @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
-            (form().ask("Cancel", "The task does not start again. A running attempt is asked to end.", &[("cancel", "Cancel task")]))
+            (form().ask("Cancel", "The task does not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
         } @else if task.status != Status::Succeeded {
             (form().button("requeue", "Requeue"))
             @if task.payload.len() <= SHOWN_BYTES {
@@ -149,7 +149,7 @@ fn data(visit: &Visit, task: &Record) -> Markup {
             section.section {
                 h2 { (name) }
                 @if !visit.is_operator() {
-                    p.zero { "Only the role operate sees it." }
+                    p.zero { "Only the operate role sees it." }
                 } @else if json.len() > SHOWN_BYTES {
                     @let file = link("download", [("id", task.id.to_string().as_str()), ("part", name)]);
                     p { a href=(file) { "Download " (number(json.len() as u64)) " bytes" } }
