@@ -615,9 +615,10 @@ fn debounce(wait: &Entry, max_wait: Option<&Entry>, private: &TokenStream, error
 fn every_option_is_documented_where_people_look() {
     let known: std::collections::BTreeSet<_> =
         OPTIONS.iter().map(|(names, _)| names.split(' ').next().unwrap()).collect();
-    for (text, heading) in
-        [(include_str!("../../dtq/src/lib.rs"), "/// # Options"), (include_str!("../../docs/tasks.md"), "## Options")]
-    {
+    for (text, heading) in [
+        (include_str!("../../dtq/src/lib.rs"), "/// # Options"),
+        (include_str!("../../docs/guide/tasks.md"), "## Options"),
+    ] {
         // The rows of the table: `| `queue` | ..` or `| `queue = ".."` | ..`.
         let section = text.split_once(heading).unwrap().1.lines().skip(1);
         let rows = section.take_while(|line| !line.contains("# ")).filter_map(|line| line.split_once("| `"));

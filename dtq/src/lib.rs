@@ -27,7 +27,7 @@
 //!   [`macro@subscriber`]. `publish::Publisher` sends such messages.
 //! - A store keeps the tasks: a SQLite file, or a Redis or Valkey server. The URL selects it.
 //!
-//! The file `docs/guarantee.md` in the repository states the exact guarantees.
+//! The file `docs/reference/guarantee.md` in the repository states the exact guarantees.
 
 #![cfg_attr(
     not(any(feature = "sqlite", feature = "redis")),
@@ -166,11 +166,11 @@ pub use workflow::{Flow, FlowFuture, StepError, StepSummary};
 /// | `crate` | a path | `::dtq` | the path of the dtq crate, when it is renamed or re-exported |
 ///
 /// Durations are text such as `"30s"`, `"5m"`, `"1h30m"`. Most options can also be set for one call: see [`Call`]. The
-/// page `docs/tasks.md` in the repository describes each option.
+/// page `docs/guide/tasks.md` in the repository describes each option.
 pub use dtq_macros::task;
 
 /// Turns a function into a handler of messages that other programs write to a Redis stream, list or channel. The page
-/// `docs/settlement.md` lists the forms, the options, and how each outcome is settled. It needs the `subscribers`
+/// `docs/guide/subscribers.md` lists the forms, the options, and how each outcome is settled. It needs the `subscribers`
 /// feature, which is on by default.
 ///
 /// ```
@@ -194,7 +194,7 @@ pub use dtq_macros::subscriber;
 /// Turns a set-up function into a worker program with a runtime, logging, settings, signal handling and a command line.
 ///
 /// The function is `async` and takes `&mut App` or nothing. It returns `()` or a `Result<(), E>` with any error type
-/// that a task may return. The page `docs/workers.md` lists the settings and exit codes.
+/// that a task may return. The page `docs/guide/workers.md` lists the settings and exit codes.
 ///
 /// ```no_run
 /// #[dtq::main]

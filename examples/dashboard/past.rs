@@ -63,19 +63,9 @@ pub(crate) async fn remove_workers(client: &Client, real: usize) -> anyhow::Resu
 }
 
 async fn start_version(client: &Client, version: &str) -> anyhow::Result<()> {
-    let worker = WorkerInfo {
-        id: WorkerId::named(version),
-        version: version.into(),
-        queues: Vec::new(),
-        tasks: Vec::new(),
-        longest: Vec::new(),
-        concurrency: 0,
-        running: 0,
-        hanging: 0,
-        stalled: None,
-        started_at: Default::default(),
-        seen_at: Default::default(),
-    };
+    let mut worker = WorkerInfo::new(WorkerId::named(version));
+    worker.version = version.into();
+    worker.concurrency = 0;
     client.store().heartbeat(Heartbeat::new(worker, HOURS, Vec::new())).await?;
     Ok(())
 }
@@ -89,7 +79,9 @@ async fn add_load(client: &Client) -> anyhow::Result<()> {
             continue;
         }
         let retried = u64::from(queue == "webhooks" && fastrand::u8(..10) == 0);
-        let mut counts = AttemptCounts { succeeded: tasks as u64, retried, ..AttemptCounts::default() };
+        let mut counts = AttemptCounts::default();
+        counts.succeeded = tasks as u64;
+        counts.retried = retried;
         for _ in 0..tasks {
             counts.waits.record(Duration::from_millis(fastrand::u64(..20)));
             counts.durations.record(Duration::from_millis(fastrand::u64(100..1500)));
@@ -117,7 +109,8 @@ fn claim() -> anyhow::Result<Claim> {
 
 /// Settles and counts calls of the gateway.
 async fn end_attempts(client: &Client, running: Vec<Delivery>, version: &str) -> anyhow::Result<()> {
-    let (mut by_task, mut settlements) = (BTreeMap::<String, AttemptCounts>::new(), Vec::new());
+    let mut by_task = BTreeMap::<String, AttemptCounts>::new();
+    let mut settlements = Vec::new();
     for delivery in running {
         let counts = by_task.entry(delivery.task.clone()).or_default();
         let failure = shop::gateway_error(version).map(|error| Failure::new(ErrorKind::Error, error));

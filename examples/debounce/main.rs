@@ -22,7 +22,8 @@ async fn main() -> anyhow::Result<()> {
     let client = Client::connect(&format!("sqlite:{}", folder.path().join("dtq.db").display()))?;
     let worker =
         Worker::new(client.clone(), App::new(), WorkerConfig::new().queues(["sync".parse()?]))?.start().await?;
-    let (began, mut last) = (Instant::now(), None);
+    let began = Instant::now();
+    let mut last = None;
     for version in 1..=20 {
         last = Some(sync::enqueue("ann".into(), version).on(&client).await?);
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -1,4 +1,4 @@
-# Alert rules for the metrics of /metrics/fleet: see docs/metrics.md.
+# Alert rules for the metrics of /metrics/fleet: see docs/operations/metrics.md.
 groups:
   - name: dtq
     rules:

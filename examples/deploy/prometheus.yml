@@ -1,4 +1,4 @@
-# Prometheus for dtq: see docs/metrics.md. Replace the targets with yours.
+# Prometheus for dtq: see docs/operations/metrics.md. Replace the targets with yours.
 # The file dtq.key contains a key of the role `read`: dtq key prometheus --role read > dtq.key
 global:
   scrape_interval: 30s

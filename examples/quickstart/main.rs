@@ -63,14 +63,16 @@ async fn main() -> anyhow::Result<()> {
     bar.finish_and_clear();
 
     infos.sort_by_key(|info| std::cmp::Reverse(info.bytes));
-    let (bytes, read) = (infos.iter().map(|info| info.bytes).sum(), infos.len());
+    let bytes = infos.iter().map(|info| info.bytes).sum();
+    let read = infos.len();
     infos.truncate(LARGEST);
     let largest = report::enqueue(infos).await?.result(PATIENCE).await?;
     let elapsed = began.elapsed();
     worker.stop().await;
 
     // The files, the flaky task and the report.
-    let (accepted, succeeded) = (digests.len() + 3, read + 2);
+    let accepted = digests.len() + 3;
+    let succeeded = read + 2;
     Summary { accepted, succeeded, failed, elapsed, bytes, largest, attempts, error }.print()
 }
 

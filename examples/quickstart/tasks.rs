@@ -24,7 +24,9 @@ pub(crate) struct FileInfo {
 #[dtq::task(queue = "quickstart", max_attempts = 3, timeout = "2m", backoff = fixed("100ms"))]
 pub(crate) fn digest(#[state] chunk: &ChunkSize, path: PathBuf) -> io::Result<FileInfo> {
     let mut reader = BufReader::with_capacity(chunk.0, File::open(&path)?);
-    let (mut hash, mut bytes, mut lines) = (Sha256::new(), 0, 0);
+    let mut hash = Sha256::new();
+    let mut bytes = 0;
+    let mut lines = 0;
     loop {
         let chunk = reader.fill_buf()?;
         if chunk.is_empty() {
@@ -62,7 +64,9 @@ pub(crate) async fn hopeless(what: String) -> Result<(), TaskError> {
 #[dtq::task(queue = "quickstart", priority = 9)]
 pub(crate) async fn report(largest: Vec<FileInfo>) -> String {
     let line = |file: &FileInfo| {
-        let (bytes, lines, path) = (file.bytes, file.lines, file.path.display());
+        let bytes = file.bytes;
+        let lines = file.lines;
+        let path = file.path.display();
         format!("  {bytes:>12} bytes {lines:>8} lines  {}  {path}", &file.sha256[..16])
     };
     largest.iter().map(line).collect::<Vec<_>>().join("\n")

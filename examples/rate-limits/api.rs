@@ -39,7 +39,8 @@ impl Api {
     /// Refuses a call if the customer has made too many within the last second. A store and a worker add some milliseconds to
     /// the time between two calls, or take them from it, so the API permits one more.
     fn admit(&self, customer: u64) -> Result<(), &'static str> {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         // Every hundredth customer has used up its first second with another program.
         let is_used_up = customer % 100 == 1 && !state.refused.contains_key(&customer);
         let calls = state.of.entry(customer).or_default();

@@ -30,8 +30,8 @@ pub(crate) async fn fulfill(flow: &Flow, order: u64, cents: u64) -> Result<Strin
     }
     let delivery = async {
         // Both steps start together.
-        let (label, invoice) =
-            (flow.run(print_label::enqueue(order)), flow.run(write_invoice::enqueue(order, receipt.clone())));
+        let label = flow.run(print_label::enqueue(order));
+        let invoice = flow.run(write_invoice::enqueue(order, receipt.clone()));
         flow.run(ship::enqueue(order, label.await?, invoice.await?)).await
     };
     let parcel = delivery.await;

@@ -70,12 +70,12 @@ const PIECES: [&str; 58] = [
 ];
 
 fn agree(text: &str) {
-    let (macros, library) = (cron::check(text), Recurrence::cron(text, "UTC"));
+    let macros = cron::check(text);
+    let library = Recurrence::cron(text, "UTC");
     // The macros check the syntax only.
-    let library = library.map(drop).or_else(|error| match error.to_string().contains("never matches") {
-        true => Ok(()),
-        false => Err(error),
-    });
+    let library = library
+        .map(drop)
+        .or_else(|error| if error.to_string().contains("never matches") { Ok(()) } else { Err(error) });
     assert_eq!(macros.is_ok(), library.is_ok(), "{text:?}: {macros:?} {library:?}");
 }
 

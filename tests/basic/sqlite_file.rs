@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::store::{BATCH, Settlement, Store, StoreError, TaskStore, Transition};
 use dtq::types::Status;
-use dtq_tests::{RETENTION, Reply, World, assert_sound, eventually, promptly, task, temp_dir, want};
+use dtq_tests::{RETENTION, Reply, World, assert_sound, claim_request, eventually, promptly, task, temp_dir};
 use rusqlite::Connection;
 
 /// The error for a file that cannot be used.
@@ -28,7 +28,7 @@ async fn a_reopened_file_still_holds_everything() {
     let w = World::sqlite().await;
     let mut ids = Vec::new();
     for status in Status::ALL {
-        ids.push(w.bring(status, task("a").queue(&format!("q-{status}")).retention(RETENTION * 10)).await.id);
+        ids.push(w.create_as(status, task("a").queue(&format!("q-{status}")).retention(RETENTION * 10)).await.id);
     }
     let mut before = Vec::new();
     for id in &ids {
@@ -136,7 +136,7 @@ async fn a_damaged_file_is_an_error_and_not_a_panic() {
     let error = match SqliteStore::open(&copy, SqliteOptions::default()) {
         Err(error) => error,
         Ok(store) => {
-            let claimed = store.claim(want(10)).await;
+            let claimed = store.claim(claim_request(10)).await;
             claimed.err().or(store.enqueue(vec![task("a").build()]).await.err()).expect("an error")
         }
     };
@@ -175,7 +175,7 @@ async fn a_long_reader_blocks_no_writer() {
 async fn raw_rows_nothing_is_left_of_drained_tasks_without_retention() {
     let w = World::sqlite().await;
     w.enqueue_many(200, || task("a").retention(Duration::ZERO)).await;
-    for (n, delivery) in w.drain(want(64)).await.iter().enumerate() {
+    for (n, delivery) in w.drain(claim_request(64)).await.iter().enumerate() {
         match n % 4 {
             0 => w.drop_task(delivery).await,
             1 => w.retry(delivery, Duration::ZERO).await,
@@ -183,7 +183,7 @@ async fn raw_rows_nothing_is_left_of_drained_tasks_without_retention() {
             _ => w.succeed(delivery).await,
         }
     }
-    for delivery in w.drain(want(64)).await {
+    for delivery in w.drain(claim_request(64)).await {
         w.succeed(&delivery).await;
     }
     assert_eq!(rows(&w, "tasks"), 0);
@@ -228,7 +228,7 @@ async fn the_file_is_sound_after_a_busy_life() {
     w.enqueue_many(300, || task("a").payload("x".repeat(1000))).await;
     let workers = [w.store(), second].map(|store| {
         tokio::spawn(async move {
-            while store.claim(want(20)).await.unwrap().more {
+            while store.claim(claim_request(20)).await.unwrap().more {
                 store.enqueue(vec![task("b").retention(Duration::ZERO).build()]).await.unwrap();
             }
         })
@@ -244,9 +244,10 @@ async fn the_file_is_sound_after_a_busy_life() {
 #[tokio::test]
 async fn memory_is_one_store_per_opening() {
     let open = || SqliteStore::open(":memory:", SqliteOptions::default()).unwrap();
-    let (one, two) = (open(), open());
+    let one = open();
+    let two = open();
     let new = one.enqueue(vec![task("a").build()]).await.unwrap().remove(0);
-    assert_eq!(one.claim(want(1)).await.unwrap().deliveries.len(), 1);
+    assert_eq!(one.claim(claim_request(1)).await.unwrap().deliveries.len(), 1);
     assert_eq!(two.get(new.id()).await.unwrap(), None);
     assert_eq!(one.dedicated().await.unwrap().get(new.id()).await.unwrap().unwrap().status, Status::Running);
     assert!(!Path::new(":memory:").exists());
@@ -272,7 +273,7 @@ fn rows(w: &World, table: &str) -> i64 {
 async fn finish_large_tasks(w: &World, count: usize) {
     w.enqueue_new(vec![task("a").payload(format!("{:?}", "x".repeat(20_000))).build(); count]).await;
     let settle = |delivery| Settlement { delivery, transition: Transition::Succeeded { result: None } };
-    w.store().settle(w.drain(want(BATCH)).await.into_iter().map(settle).collect()).await.unwrap();
+    w.store().settle(w.drain(claim_request(BATCH)).await.into_iter().map(settle).collect()).await.unwrap();
 }
 
 #[tokio::test]
@@ -283,10 +284,11 @@ async fn an_idle_worker_deletes_expired_records_and_shrinks_the_file_without_wai
     assert!(size() > 15, "{} MB", size());
 
     // The clock moves only as far as each claim asks the worker to wait.
-    let (began, mut wait) = (w.now().plus(2 * RETENTION), Some(2 * RETENTION));
+    let began = w.now().plus(2 * RETENTION);
+    let mut wait = Some(2 * RETENTION);
     while let Some(time) = wait {
         w.advance(time);
-        wait = w.claim_with(want(1)).await.next_upkeep;
+        wait = w.claim_with(claim_request(1)).await.next_upkeep;
     }
     assert!(w.now().since(began) < Duration::from_secs(1));
     eventually("the file has shrunk", || async { (size() < 6).then_some(()) }).await;
@@ -298,9 +300,10 @@ async fn the_documented_backup_ends_while_tasks_are_enqueued_and_can_be_used() {
     let w = World::sqlite().await;
     finish_large_tasks(&w, BATCH).await;
     let waiting = w.enqueue(task("a")).await;
-    let (dir, file) = (temp_dir(), w.file());
+    let dir = temp_dir();
+    let file = w.file();
     let copy = dir.path().join("backup.db");
-    let page = include_str!("../../docs/production.md");
+    let page = include_str!("../../docs/operations/production.md");
     let statement = page.split('"').find(|part| part.starts_with("VACUUM INTO")).unwrap();
     let statement = statement.replace("backup.db", copy.to_str().unwrap());
 
@@ -310,5 +313,5 @@ async fn the_documented_backup_ends_while_tasks_are_enqueued_and_can_be_used() {
     }
     backup.await.unwrap().unwrap();
     let restored = SqliteStore::open(&copy, SqliteOptions::default()).unwrap();
-    assert_eq!(restored.claim(want(1)).await.unwrap().deliveries[0].lease.task_id, waiting);
+    assert_eq!(restored.claim(claim_request(1)).await.unwrap().deliveries[0].lease.task_id, waiting);
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::ActionOutcome;
 use dtq::types::{Status, TaskId};
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores};
 use futures_util::future::join_all;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Requeues the workflow that is a dead letter. The store refuses that until the steps that its failure cancelled have ended.
-async fn requeue(b: &Bench<'_>) {
-    let letters = b.client.queue("default").dead_letters();
+async fn requeue(fixture: &WorkerFixture<'_>) {
+    let letters = fixture.client.queue("default").dead_letters();
     let requeued = || async { (letters.requeue("repaired").await.unwrap().done == 1).then_some(()) };
     eventually("the workflow is requeued", requeued).await;
 }
@@ -47,11 +47,11 @@ async fn flow_chain(flow: &Flow, name: String) -> Result<String, TaskError> {
 }
 
 async fn a_chain_passes_results_on_and_calls_each_step_once(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_chain::enqueue("a".into()).on(&b.client).await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), "a 1! 2!");
-    assert_eq!((b.probe.count("a 1"), b.probe.count("a 1! 2")), (1, 1));
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_chain::enqueue("a".into()).on(&fixture.client).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "a 1! 2!");
+    assert_eq!((fixture.probe.count("a 1"), fixture.probe.count("a 1! 2")), (1, 1));
     worker.stop().await;
 }
 
@@ -62,11 +62,11 @@ async fn flow_parallel(flow: &Flow) -> Result<Vec<String>, TaskError> {
 }
 
 async fn parallel_steps_all_end(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_parallel::enqueue().on(&b.client).await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), ["x!", "y!", "z!"]);
-    assert_eq!(b.probe.notes().len(), 3);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_parallel::enqueue().on(&fixture.client).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), ["x!", "y!", "z!"]);
+    assert_eq!(fixture.probe.notes().len(), 3);
     worker.stop().await;
 }
 
@@ -79,11 +79,11 @@ async fn flow_many(flow: &Flow, count: u32) -> usize {
 }
 
 async fn many_steps_return_their_results_in_order(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_many::enqueue(300).on(&b.client).await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 300);
-    assert_eq!(b.probe.notes().len(), 300);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_many::enqueue(300).on(&fixture.client).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 300);
+    assert_eq!(fixture.probe.notes().len(), 300);
     worker.stop().await;
 }
 
@@ -95,13 +95,14 @@ async fn flow_catch(flow: &Flow) -> Result<String, TaskError> {
 }
 
 async fn a_failed_step_returns_its_error_and_is_no_dead_letter(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().queues(["default", "elsewhere"].map(dtq_tests::queue))).await;
-    let handle = flow_catch::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker =
+        fixture.worker_with(WorkerFixture::config().queues(["default", "elsewhere"].map(dtq_tests::queue))).await;
+    let handle = flow_catch::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
     let record = handle.record().await.unwrap().unwrap();
     assert_eq!(record.last_failure().unwrap().message, "step `step_fail` failed: no mercy");
-    assert_eq!(b.client.queue("elsewhere").stats().await.unwrap().dead_lettered, 0);
+    assert_eq!(fixture.client.queue("elsewhere").stats().await.unwrap().dead_lettered, 0);
     worker.stop().await;
 }
 
@@ -114,26 +115,26 @@ async fn flow_approval(flow: &Flow) -> Result<String, TaskError> {
 }
 
 async fn a_signal_or_a_time_resumes(w: &World) {
-    let b = Bench::new(w);
-    let early = flow_approval::enqueue().on(&b.client).await.unwrap();
-    assert!(b.client.signal(early.id(), "approved", &"ann").await.unwrap());
-    let worker = b.worker().await;
-    assert_eq!(early.result(PATIENCE).await.unwrap(), "approved by ann");
-    assert!(!b.client.signal(early.id(), "approved", &"ann").await.unwrap(), "it is finished");
+    let fixture = WorkerFixture::new(w);
+    let early = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    assert!(fixture.client.signal(early.id(), "approved", &"ann").await.unwrap());
+    let worker = fixture.worker().await;
+    assert_eq!(early.result(TIMEOUT).await.unwrap(), "approved by ann");
+    assert!(!fixture.client.signal(early.id(), "approved", &"ann").await.unwrap(), "it is finished");
 
-    let (asked, late) =
-        (flow_approval::enqueue().on(&b.client).await.unwrap(), flow_approval::enqueue().on(&b.client).await.unwrap());
-    b.reaches(&asked, Status::Waiting).await;
-    b.reaches(&late, Status::Waiting).await;
+    let asked = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    let late = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&asked, Status::Waiting).await;
+    fixture.reaches(&late, Status::Waiting).await;
     let record = asked.record().await.unwrap().unwrap();
     assert_eq!((record.waits_for.as_deref(), record.due_at.is_some()), (Some("signal approved"), true));
-    let listed = b.client.queue("default").tasks().status(Status::Waiting).list(10).await.unwrap();
+    let listed = fixture.client.queue("default").tasks().status(Status::Waiting).list(10).await.unwrap();
     assert!(listed.len() == 2 && listed.iter().all(|task| task.waits_for == record.waits_for), "{listed:?}");
-    assert!(b.client.signal(asked.id(), "approved", &17).await.unwrap(), "a value of another type is ignored");
-    assert!(b.client.signal(asked.id(), "approved", &"bob").await.unwrap());
-    assert_eq!(asked.result(PATIENCE).await.unwrap(), "approved by bob");
+    assert!(fixture.client.signal(asked.id(), "approved", &17).await.unwrap(), "a value of another type is ignored");
+    assert!(fixture.client.signal(asked.id(), "approved", &"bob").await.unwrap());
+    assert_eq!(asked.result(TIMEOUT).await.unwrap(), "approved by bob");
     w.advance(HOUR);
-    assert_eq!(late.result(PATIENCE).await.unwrap(), "too late");
+    assert_eq!(late.result(TIMEOUT).await.unwrap(), "too late");
     worker.stop().await;
 }
 
@@ -146,11 +147,11 @@ async fn flow_deadline(flow: &Flow) -> Result<String, TaskError> {
 }
 
 async fn a_time_counts_from_the_call_however_long_the_workflow_was_queued(w: &World) {
-    let b = Bench::new(w);
-    let handle = flow_deadline::enqueue().on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let handle = flow_deadline::enqueue().on(&fixture.client).await.unwrap();
     w.advance(3 * HOUR);
-    let worker = b.worker().await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), "in time!");
+    let worker = fixture.worker().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "in time!");
     worker.stop().await;
 }
 
@@ -174,19 +175,19 @@ async fn flow_pay(flow: &Flow, order: u32) -> Result<u32, TaskError> {
 }
 
 async fn a_step_that_another_task_has_done_ends_as_that_task_did(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let paid = step_pay::enqueue(17).on(&b.client).await.unwrap();
-    assert_eq!(paid.result(PATIENCE).await.unwrap(), 17);
-    assert_eq!(flow_pay::enqueue(17).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap(), 17);
-    assert_eq!(b.probe.count("pays"), 1);
-    let unpaid = step_pay::enqueue(13).on(&b.client).await.unwrap();
-    b.reaches(&unpaid, Status::DeadLettered).await;
-    let error = flow_pay::enqueue(13).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap_err().to_string();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let paid = step_pay::enqueue(17).on(&fixture.client).await.unwrap();
+    assert_eq!(paid.result(TIMEOUT).await.unwrap(), 17);
+    assert_eq!(flow_pay::enqueue(17).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap(), 17);
+    assert_eq!(fixture.probe.count("pays"), 1);
+    let unpaid = step_pay::enqueue(13).on(&fixture.client).await.unwrap();
+    fixture.reaches(&unpaid, Status::DeadLettered).await;
+    let error = flow_pay::enqueue(13).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("step `step_pay` dead_lettered: no luck"), "{error}");
     // An unfinished task is not the step.
-    let later = step_pay::enqueue(18).delay(HOUR).on(&b.client).await.unwrap();
-    let error = flow_pay::enqueue(18).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap_err().to_string();
+    let later = step_pay::enqueue(18).delay(HOUR).on(&fixture.client).await.unwrap();
+    let error = flow_pay::enqueue(18).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains(&format!("not enqueued, because task {} has not ended", later.id())), "{error}");
     worker.stop().await;
 }
@@ -201,17 +202,17 @@ async fn flow_ends(flow: &Flow) -> Vec<String> {
 }
 
 async fn a_workflow_gets_each_end_of_a_step(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_ends::enqueue().on(&b.client).await.unwrap();
-    let unread = b.client.queue("unread");
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_ends::enqueue().on(&fixture.client).await.unwrap();
+    let unread = fixture.client.queue("unread");
     let waits = || async { (unread.stats().await.unwrap().queued == 1).then_some(()) };
     eventually("the first step waits", waits).await;
     unread.tasks().backlog().cancel("not needed").await.unwrap();
     eventually("the second step waits", waits).await;
     w.advance(2 * HOUR);
-    let other = b.worker_with(Bench::config().queues([dtq_tests::queue("unread")])).await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), ["cancelled", "expired", "unrecorded!"]);
+    let other = fixture.worker_with(WorkerFixture::config().queues([dtq_tests::queue("unread")])).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), ["cancelled", "expired", "unrecorded!"]);
     other.stop().await;
     worker.stop().await;
 }
@@ -225,10 +226,10 @@ async fn flow_nested(flow: &Flow, depth: u32) -> Result<u32, TaskError> {
 }
 
 async fn nested_workflows_need_one_slot(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(1)).await;
-    let handle = flow_nested::enqueue(5).on(&b.client).await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 5);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    let handle = flow_nested::enqueue(5).on(&fixture.client).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 5);
     worker.stop().await;
 }
 
@@ -251,32 +252,32 @@ async fn flow_with_inner(flow: &Flow) -> Result<u32, TaskError> {
 }
 
 async fn a_requeue_continues_the_failed_workflow_within_a_workflow(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_with_inner::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_with_inner::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
     w.advance(24 * HOUR);
-    b.probe.note("opened");
-    requeue(&b).await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 6);
-    let times = |note: &str| b.probe.count(note);
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 6);
+    let times = |note: &str| fixture.probe.count(note);
     assert_eq!((times("paid"), times("gated 0"), times("gated 1"), times("paid! 6")), (1, 1, 2, 1));
     worker.stop().await;
 }
 
 async fn a_failed_step_that_a_person_has_repeated_counts(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_with_inner::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    let inner = b.client.steps(handle.id()).await.unwrap().remove(0).error.unwrap().id;
-    b.probe.note("opened");
-    b.client.requeue([inner.clone()]).send("first this").await.unwrap();
-    assert_eq!(b.client.handle::<u32>(inner).result(PATIENCE).await.unwrap(), 6);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_with_inner::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    let inner = fixture.client.steps(handle.id()).await.unwrap().remove(0).error.unwrap().id;
+    fixture.probe.note("opened");
+    fixture.client.requeue([inner.clone()]).send("first this").await.unwrap();
+    assert_eq!(fixture.client.handle::<u32>(inner).result(TIMEOUT).await.unwrap(), 6);
     w.advance(24 * HOUR);
-    requeue(&b).await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 6);
-    let times = |note: &str| b.probe.count(note);
+    requeue(&fixture).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 6);
+    let times = |note: &str| fixture.probe.count(note);
     assert_eq!((times("paid"), times("gated 0"), times("gated 1"), times("paid! 6")), (1, 1, 2, 1));
     worker.stop().await;
 }
@@ -294,15 +295,15 @@ async fn flow_branches(flow: &Flow) -> Result<u32, TaskError> {
 }
 
 async fn a_requeue_repeats_the_failure_of_one_branch_whatever_the_other_has_called(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     // The steps end together, before the workflow continues.
-    let handle = flow_branches::enqueue().on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().concurrency(1)).await;
-    b.reaches(&handle, Status::DeadLettered).await;
-    b.probe.note("opened");
-    requeue(&b).await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 3);
-    assert_eq!((["one", "gated 1", "gated 2"].map(|note| b.probe.count(note))), [1, 2, 1]);
+    let handle = flow_branches::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 3);
+    assert_eq!((["one", "gated 1", "gated 2"].map(|note| fixture.probe.count(note))), [1, 2, 1]);
     worker.stop().await;
 }
 
@@ -326,63 +327,61 @@ async fn flow_outer_stubborn(flow: &Flow) -> Result<(), TaskError> {
 }
 
 async fn a_workflow_is_requeued_only_when_its_steps_have_ended(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     // A step may still run at the end.
-    let worker = b.worker_with(Bench::config().drain_timeout(Duration::from_millis(100))).await;
+    let worker = fixture.worker_with(WorkerFixture::config().drain_timeout(Duration::from_millis(100))).await;
     let requeue = |id: &TaskId| {
-        let request = b.client.requeue([id.clone()]);
+        let request = fixture.client.requeue([id.clone()]);
         async move { request.send("").await.unwrap().remove(0) }
     };
-    let (one, outer) = (
-        flow_stubborn::enqueue().on(&b.client).await.unwrap(),
-        flow_outer_stubborn::enqueue().on(&b.client).await.unwrap(),
-    );
-    b.probe.noted("stubborn", 2).await;
+    let one = flow_stubborn::enqueue().on(&fixture.client).await.unwrap();
+    let outer = flow_outer_stubborn::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("stubborn", 2).await;
     for handle in [&one, &outer] {
         handle.cancel("").await.unwrap();
-        b.reaches(handle, Status::Cancelled).await;
+        fixture.reaches(handle, Status::Cancelled).await;
     }
     assert_eq!(requeue(one.id()).await, ActionOutcome::HasSteps);
     // The inner workflow has ended, but not its step.
-    let inner_ended = || async { (b.client.steps(outer.id()).await.unwrap()[0].ended == 1).then_some(()) };
+    let inner_ended = || async { (fixture.client.steps(outer.id()).await.unwrap()[0].ended == 1).then_some(()) };
     eventually("the inner workflow ends", inner_ended).await;
     assert_eq!(requeue(outer.id()).await, ActionOutcome::Done);
-    b.reaches(&outer, Status::DeadLettered).await;
+    fixture.reaches(&outer, Status::DeadLettered).await;
     let record = outer.record().await.unwrap().unwrap();
     assert!(record.last_failure().unwrap().message.contains("has steps that have not ended"), "{record:?}");
-    b.probe.open(2);
+    fixture.probe.open(2);
     eventually("all has ended", || async {
-        (b.client.queue("default").stats().await.unwrap().unfinished() == 0).then_some(())
+        (fixture.client.queue("default").stats().await.unwrap().unfinished() == 0).then_some(())
     })
     .await;
     for handle in [&one, &outer] {
         assert_eq!(requeue(handle.id()).await, ActionOutcome::Done);
     }
-    b.probe.noted("stubborn", 4).await;
+    fixture.probe.wait_for("stubborn", 4).await;
     for handle in [&one, &outer] {
         handle.cancel("").await.unwrap();
     }
-    b.probe.open(2);
+    fixture.probe.open(2);
     worker.stop().await;
 }
 
 async fn a_deadline_begins_again_after_each_requeue(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     // A step may still run at the end.
-    let worker = b.worker_with(Bench::config().drain_timeout(Duration::from_millis(100))).await;
-    let handle = flow_gateway_with_deadline::enqueue().on(&b.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().drain_timeout(Duration::from_millis(100))).await;
+    let handle = flow_gateway_with_deadline::enqueue().on(&fixture.client).await.unwrap();
     for round in 1..=3 {
-        b.probe.noted("stubborn", round).await;
-        b.reaches(&handle, Status::Waiting).await;
+        fixture.probe.wait_for("stubborn", round).await;
+        fixture.reaches(&handle, Status::Waiting).await;
         w.advance(HOUR + HOUR / 10);
-        b.reaches(&handle, Status::DeadLettered).await;
-        b.probe.open(1);
-        let ended = || async { (b.client.steps(handle.id()).await.unwrap()[0].ended == 1).then_some(()) };
+        fixture.reaches(&handle, Status::DeadLettered).await;
+        fixture.probe.open(1);
+        let ended = || async { (fixture.client.steps(handle.id()).await.unwrap()[0].ended == 1).then_some(()) };
         eventually("the step has ended", ended).await;
-        requeue(&b).await;
+        requeue(&fixture).await;
     }
-    b.probe.noted("stubborn", 4).await;
-    b.probe.open(1);
+    fixture.probe.wait_for("stubborn", 4).await;
+    fixture.probe.open(1);
     handle.cancel("").await.unwrap();
     worker.stop().await;
 }
@@ -406,18 +405,18 @@ async fn flow_refund(flow: &Flow) -> Result<u32, TaskError> {
 }
 
 async fn a_requeue_that_can_repeat_nothing_says_so(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_refund::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    b.probe.note("opened");
-    requeue(&b).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_refund::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
     let requeued = || async { handle.record().await.unwrap()?.requeued };
     eventually("it is requeued", requeued).await;
-    b.reaches(&handle, Status::DeadLettered).await;
+    fixture.reaches(&handle, Status::DeadLettered).await;
     let record = handle.record().await.unwrap().unwrap();
     assert!(record.last_failure().unwrap().message.ends_with("enqueue a new one)"), "{record:?}");
-    assert_eq!((b.probe.count("refund"), b.probe.count("gated 1")), (1, 1));
+    assert_eq!((fixture.probe.count("refund"), fixture.probe.count("gated 1")), (1, 1));
     worker.stop().await;
 }
 
@@ -427,37 +426,37 @@ async fn flow_sizes(flow: &Flow, sizes: Vec<u32>) -> Result<Vec<u32>, TaskError>
 }
 
 async fn corrected_arguments_have_their_own_key(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    assert_eq!(step_pay::enqueue(18).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap(), 18);
-    let handle = flow_pay::enqueue(13).on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    b.client.requeue([handle.id().clone()]).arguments(r#"{"order":18}"#).send("").await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 18);
-    assert_eq!(b.probe.count("pays"), 2);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    assert_eq!(step_pay::enqueue(18).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap(), 18);
+    let handle = flow_pay::enqueue(13).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    fixture.client.requeue([handle.id().clone()]).arguments(r#"{"order":18}"#).send("").await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 18);
+    assert_eq!(fixture.probe.count("pays"), 2);
     worker.stop().await;
 }
 
 async fn corrected_arguments_never_give_old_results(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_sizes::enqueue(vec![2, 1]).on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    b.probe.note("opened");
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_sizes::enqueue(vec![2, 1]).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    fixture.probe.note("opened");
     let correct = |sizes: &str| {
-        let request = b.client.requeue([handle.id().clone()]).arguments(format!(r#"{{"sizes":{sizes}}}"#));
+        let request = fixture.client.requeue([handle.id().clone()]).arguments(format!(r#"{{"sizes":{sizes}}}"#));
         async move { request.send("").await.unwrap() }
     };
     // The first task has succeeded with another argument.
     correct("[4,3]").await;
-    b.reaches(&handle, Status::DeadLettered).await;
+    fixture.reaches(&handle, Status::DeadLettered).await;
     let record = handle.record().await.unwrap().unwrap();
     assert!(
         record.last_failure().unwrap().message.contains("`step_gated` was called with other arguments before"),
         "{record:?}"
     );
     correct("[2,1]").await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), [2, 1]);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), [2, 1]);
     worker.stop().await;
 }
 
@@ -469,34 +468,35 @@ async fn flow_early(flow: &Flow) -> Result<(), TaskError> {
 }
 
 async fn an_early_signal_and_a_limit_keep_the_history(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let limits = dtq::types::limits::LimitChanges::new().concurrency(3);
-    b.client.queue("limited").set_limits(limits, "").await.unwrap();
-    let handle = flow_early::enqueue().on(&b.client).await.unwrap();
-    assert!(b.client.signal(handle.id(), "go", &()).await.unwrap());
-    let worker = b.worker_with(Bench::config().queues(["default", "limited"].map(dtq_tests::queue))).await;
-    b.probe.noted("waits", 1).await;
-    b.reaches(&handle, Status::Waiting).await;
+    fixture.client.queue("limited").set_limits(limits, "").await.unwrap();
+    let handle = flow_early::enqueue().on(&fixture.client).await.unwrap();
+    assert!(fixture.client.signal(handle.id(), "go", &()).await.unwrap());
+    let worker =
+        fixture.worker_with(WorkerFixture::config().queues(["default", "limited"].map(dtq_tests::queue))).await;
+    fixture.probe.wait_for("waits", 1).await;
+    fixture.reaches(&handle, Status::Waiting).await;
     handle.cancel("").await.unwrap();
-    b.probe.noted("cancelled", 1).await;
-    b.reaches(&handle, Status::Cancelled).await;
+    fixture.probe.wait_for("cancelled", 1).await;
+    fixture.reaches(&handle, Status::Cancelled).await;
     worker.stop().await;
 }
 
 async fn a_requeue_with_corrected_arguments_keeps_what_is_done(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_address::enqueue(17, String::new()).on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    let requeue = b.client.requeue([handle.id().clone()]).arguments(r#"{"order":17,"street":"Elm St"}"#);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_address::enqueue(17, String::new()).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    let requeue = fixture.client.requeue([handle.id().clone()]).arguments(r#"{"order":17,"street":"Elm St"}"#);
     requeue.send("street added").await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), "17 to Elm St!");
-    assert_eq!((b.probe.count("charge 17"), b.probe.count("ships")), (1, 2));
-    let handle = flow_address::enqueue(18, String::new()).on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    let requeue = b.client.requeue([handle.id().clone()]).arguments(r#"{"order":19,"street":"Elm St"}"#);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "17 to Elm St!");
+    assert_eq!((fixture.probe.count("charge 17"), fixture.probe.count("ships")), (1, 2));
+    let handle = flow_address::enqueue(18, String::new()).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    let requeue = fixture.client.requeue([handle.id().clone()]).arguments(r#"{"order":19,"street":"Elm St"}"#);
     requeue.send("another order").await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
+    fixture.reaches(&handle, Status::DeadLettered).await;
     let record = handle.record().await.unwrap().unwrap();
     assert!(
         record
@@ -510,14 +510,14 @@ async fn a_requeue_with_corrected_arguments_keeps_what_is_done(w: &World) {
 }
 
 async fn a_requeued_workflow_repeats_the_steps_that_its_failure_cancelled(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_unfinished::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    b.probe.note("opened");
-    b.probe.open(2);
-    requeue(&b).await;
-    handle.result(PATIENCE).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_unfinished::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    fixture.probe.note("opened");
+    fixture.probe.open(2);
+    requeue(&fixture).await;
+    handle.result(TIMEOUT).await.unwrap();
     worker.stop().await;
 }
 
@@ -532,14 +532,14 @@ async fn flow_inner(flow: &Flow) -> Result<(), TaskError> {
 }
 
 async fn a_deadline_does_not_pass_while_the_workflow_is_a_dead_letter(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_gateway::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_gateway::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
     w.advance(3 * HOUR);
-    b.probe.note("opened");
-    requeue(&b).await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
     worker.stop().await;
 }
 
@@ -552,15 +552,15 @@ async fn flow_gateway(flow: &Flow) -> Result<u32, TaskError> {
 }
 
 async fn a_cancellation_reaches_running_steps_at_any_depth(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_outer::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("waits", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_outer::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("waits", 1).await;
     handle.cancel("").await.unwrap();
-    b.probe.noted("cancelled", 1).await;
-    b.reaches(&handle, Status::Cancelled).await;
+    fixture.probe.wait_for("cancelled", 1).await;
+    fixture.reaches(&handle, Status::Cancelled).await;
     // The audit log has what a person did.
-    assert_eq!(b.client.queue("default").audit(None, 10).await.unwrap().len(), 1);
+    assert_eq!(fixture.client.queue("default").audit(None, 10).await.unwrap().len(), 1);
     worker.stop().await;
 }
 
@@ -575,12 +575,12 @@ async fn flow_race(flow: &Flow) -> Result<String, TaskError> {
 }
 
 async fn a_dropped_step_is_cancelled(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_race::enqueue().on(&b.client).await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), "quick!");
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_race::enqueue().on(&fixture.client).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "quick!");
     let left = || async {
-        let stats = b.client.queue("default").stats().await.unwrap();
+        let stats = fixture.client.queue("default").stats().await.unwrap();
         (stats.unfinished() == 0).then_some(())
     };
     eventually("the other step ends", left).await;
@@ -607,14 +607,14 @@ async fn flow_repaired(flow: &Flow) -> Result<u32, TaskError> {
 }
 
 async fn a_requeued_workflow_repeats_only_the_steps_that_failed(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_repaired::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    b.probe.note("opened");
-    requeue(&b).await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 6);
-    let times = |note: &str| b.probe.count(note);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_repaired::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 6);
+    let times = |note: &str| fixture.probe.count(note);
     assert_eq!((times("paid"), times("gated 0"), times("gated 1"), times("paid! 6")), (1, 1, 2, 1));
     worker.stop().await;
 }
@@ -641,18 +641,18 @@ async fn flow_random(flow: &Flow) -> Result<(), TaskError> {
 }
 
 async fn a_workflow_that_breaks_the_rule_waits_for_a_correction(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for (handle, words) in [
-        (flow_tokio::enqueue().on(&b.client).await.unwrap(), "it used Tokio"),
-        (flow_awaits::enqueue().on(&b.client).await.unwrap(), "it awaited a call: write `flow.run("),
-        (flow_random::enqueue().on(&b.client).await.unwrap(), "the same program called `step_note` before"),
+        (flow_tokio::enqueue().on(&fixture.client).await.unwrap(), "it used Tokio"),
+        (flow_awaits::enqueue().on(&fixture.client).await.unwrap(), "it awaited a call: write `flow.run("),
+        (flow_random::enqueue().on(&fixture.client).await.unwrap(), "the same program called `step_note` before"),
     ] {
-        b.reaches(&handle, Status::Retrying).await;
+        fixture.reaches(&handle, Status::Retrying).await;
         let record = handle.record().await.unwrap().unwrap();
         assert!(record.last_failure().unwrap().message.contains(words), "{record:?}");
     }
-    assert_eq!(b.probe.count("never"), 0);
+    assert_eq!(fixture.probe.count("never"), 0);
     worker.stop().await;
 }
 
@@ -667,23 +667,23 @@ async fn flow_render(flow: &Flow, page: u32) -> Result<String, TaskError> {
 }
 
 async fn a_step_is_not_merged_into_a_waiting_task(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let holder = step_render::enqueue(1, "first".into()).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let holder = step_render::enqueue(1, "first".into()).on(&fixture.client).await.unwrap();
     let before = holder.record().await.unwrap().unwrap().payload;
-    let handle = flow_render::enqueue(1).on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
+    let handle = flow_render::enqueue(1).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
     assert_eq!(holder.record().await.unwrap().unwrap().payload, before);
     worker.stop().await;
 }
 
 async fn a_call_is_not_merged_into_a_step(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_render::enqueue(1).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_render::enqueue(1).on(&fixture.client).await.unwrap();
     let first_step = || async { w.store().unfinished_steps(handle.id()).await.unwrap().pop() };
     let (_, step) = eventually("the step is enqueued", first_step).await;
-    let refused = step_render::enqueue(1, "other".into()).on(&b.client).await.unwrap_err();
+    let refused = step_render::enqueue(1, "other".into()).on(&fixture.client).await.unwrap_err();
     assert!(matches!(&refused, EnqueueError::Unique { holder, .. } if *holder == step), "{refused}");
     worker.stop().await;
 }
@@ -700,22 +700,24 @@ async fn flow_dispatch(flow: &Flow, carrier: String, street: String) -> Result<u
 }
 
 async fn a_failed_step_runs_again_only_with_arguments_that_keep_its_group(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().queues(["default", "carriers"].map(dtq_tests::queue))).await;
-    let dispatch = |carrier: &str, street: &str| flow_dispatch::enqueue(carrier.into(), street.into()).on(&b.client);
-    b.reaches(&dispatch("post", "").await.unwrap(), Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker =
+        fixture.worker_with(WorkerFixture::config().queues(["default", "carriers"].map(dtq_tests::queue))).await;
+    let dispatch =
+        |carrier: &str, street: &str| flow_dispatch::enqueue(carrier.into(), street.into()).on(&fixture.client);
+    fixture.reaches(&dispatch("post", "").await.unwrap(), Status::DeadLettered).await;
 
-    let refused = b.reaches(&dispatch("courier", "High Street").await.unwrap(), Status::DeadLettered).await;
+    let refused = fixture.reaches(&dispatch("courier", "High Street").await.unwrap(), Status::DeadLettered).await;
     assert!(refused.last_failure().unwrap().message.contains("has its key and other arguments"), "{refused:?}");
-    assert_eq!(dispatch("post", "High Street").await.unwrap().result(PATIENCE).await.unwrap(), 17);
-    assert_eq!(b.probe.notes(), ["post", "post"]);
+    assert_eq!(dispatch("post", "High Street").await.unwrap().result(TIMEOUT).await.unwrap(), 17);
+    assert_eq!(fixture.probe.notes(), ["post", "post"]);
     worker.stop().await;
 }
 
 async fn a_workflow_that_loses_five_workers_in_a_row_becomes_a_dead_letter(w: &World) {
     for (crashes, status) in [(4, Status::Succeeded), (5, Status::DeadLettered)] {
-        let b = Bench::new(w);
-        let handle = flow_chain::enqueue("a".into()).on(&b.client).await.unwrap();
+        let fixture = WorkerFixture::new(w);
+        let handle = flow_chain::enqueue("a".into()).on(&fixture.client).await.unwrap();
         let mut running = w.claim_one().await;
         for _ in 0..crashes {
             w.advance(HOUR);
@@ -723,11 +725,11 @@ async fn a_workflow_that_loses_five_workers_in_a_row_becomes_a_dead_letter(w: &W
         }
         w.release(&running).await;
 
-        let worker = b.worker().await;
-        b.reaches(&handle, status).await;
+        let worker = fixture.worker().await;
+        fixture.reaches(&handle, status).await;
         if status == Status::DeadLettered {
-            requeue(&b).await;
-            handle.result(PATIENCE).await.unwrap();
+            requeue(&fixture).await;
+            handle.result(TIMEOUT).await.unwrap();
         }
         worker.stop().await;
     }
@@ -745,16 +747,17 @@ async fn flow_with_its_step_in_one_queue(flow: &Flow) -> Result<(), TaskError> {
 }
 
 async fn a_bulk_requeue_leaves_failed_steps_to_their_workflow(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = flow_with_its_step_in_one_queue::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_with_its_step_in_one_queue::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
 
     w.pause("default").await;
-    let report = b.client.queue("default").dead_letters().status(Status::Failed).requeue("repaired").await.unwrap();
+    let report =
+        fixture.client.queue("default").dead_letters().status(Status::Failed).requeue("repaired").await.unwrap();
     assert_eq!((report.done, report.skipped_steps), (1, 1));
     w.resume("default").await;
-    b.reaches(&handle, Status::Succeeded).await;
+    fixture.reaches(&handle, Status::Succeeded).await;
     assert_eq!(w.dead_letters().await, []);
     worker.stop().await;
 }

@@ -1,11 +1,11 @@
 //! Short runs of the `chaos` tool, which injects faults and checks every accepted task.
 
-use dtq_tests::{Ended, Program, build_binary, run};
+use dtq_tests::{ProcessOutput, Program, build_binary, run};
 use serde_json::Value;
 
 const TASKS: u64 = 400;
 
-fn chaos(arguments: &str) -> Ended {
+fn chaos(arguments: &str) -> ProcessOutput {
     let arguments: Vec<_> = arguments.split(' ').collect();
     // It starts redis-server, and sends signals.
     let inherited = std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "DTQ_TEST_SERVER");
@@ -72,7 +72,8 @@ fn moving_slots_and_a_failover_lose_no_replicated_task_on_a_cluster() {
 #[test]
 fn a_power_failure_takes_tasks_that_redis_had_not_synced_and_chaos_says_so() {
     let (line, code) = result("--store redis --persistence everysec --power-loss --seed 1");
-    let (lost, unexplained) = (number(&line, "lost"), number(&line, "unexplained"));
+    let lost = number(&line, "lost");
+    let unexplained = number(&line, "unexplained");
     assert!(number(&line, "dropped_bytes") > 0, "{line}");
     assert_eq!((number(&line, "lost_with_server"), unexplained), (lost, 0), "{line}");
     assert_eq!(code, Some(if lost > 0 { 3 } else { 0 }), "{line}");

@@ -2,18 +2,18 @@
 
 use std::fs;
 
-use dtq_tests::{Desk, Program, World, build_example, eventually, on_both_stores};
+use dtq_tests::{Program, ProgramFixture, World, build_example, eventually, on_both_stores};
 
 const FILES: u64 = 10_000;
 
 async fn each_of_10_000_steps_is_created_once_although_the_worker_is_killed(w: &World) {
-    let desk = Desk::new(w);
-    let texts = desk.folder.path().join("texts");
+    let fixture = ProgramFixture::new(w);
+    let texts = fixture.folder.path().join("texts");
     let start = || {
         let mut command = Program::command_of(build_example("fan-out"), &["--lease", "1500ms"]);
-        Program::start(command.env("DTQ_URL", &desk.url).env("TEXTS", &texts))
+        Program::start(command.env("DTQ_URL", &fixture.url).env("TEXTS", &texts))
     };
-    let queue = desk.client.queue("default");
+    let queue = fixture.client.queue("default");
     // The time limit applies to each progress, because a busy machine can take any time for thousands of steps.
     let succeeded = async |count: u64| {
         let mut done = 0;

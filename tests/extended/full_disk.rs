@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::store::{Settlement, StoreError, TaskStore, TelemetryStore, Transition};
 use dtq::types::Status;
-use dtq_tests::{Reply, assert_sound, queue, task, temp_dir, want};
+use dtq_tests::{Reply, assert_sound, claim_request, queue, task, temp_dir};
 
 const DISK: &str = "DTQ_TEST_SMALL_DISK";
 
@@ -74,7 +74,7 @@ fn assert_full(error: &StoreError, operation: &str, dir: &Path) {
 async fn nothing_is_half_claimed(store: &SqliteStore, dir: &Path, tasks: usize) {
     let mut claimed = 0;
     while claimed < tasks {
-        match store.claim(want(1)).await {
+        match store.claim(claim_request(1)).await {
             Ok(answer) => claimed += answer.deliveries.len(),
             Err(error) => {
                 assert_full(&error, "claim", dir);
@@ -89,7 +89,7 @@ async fn nothing_is_half_claimed(store: &SqliteStore, dir: &Path, tasks: usize) 
 async fn works_to_the_end(store: &SqliteStore, tasks: usize) {
     // The log may use the space at first. It becomes free in steps.
     let fresh = store.enqueue(vec![task("b").build()]).await.unwrap().remove(0);
-    let left = store.claim(want(128)).await.unwrap().deliveries;
+    let left = store.claim(claim_request(128)).await.unwrap().deliveries;
     assert!(left.iter().any(|delivery| delivery.lease.task_id == *fresh.id()), "{} of {tasks}", left.len());
     for delivery in left {
         let id = delivery.lease.task_id.clone();

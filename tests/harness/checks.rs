@@ -50,3 +50,14 @@ fn run(world: impl Future<Output = World>, check: Check) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async { check(&world.await).await });
 }
+
+/// Returns a value with some fields replaced: `with!(info("w1"), running = 3)`. Struct update syntax does not work for
+/// `non_exhaustive` types.
+#[macro_export]
+macro_rules! with {
+    ($base:expr, $($field:ident = $value:expr),+ $(,)?) => {{
+        let mut changed = $base;
+        $(changed.$field = $value;)+
+        changed
+    }};
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{Report, Transition};
 use dtq::types::{Delivery, Fraction, Policy, Status};
 
-use crate::{LEASE, World, task, want};
+use crate::{LEASE, World, claim_request, task};
 
 /// Each panics when the store returns an error, or an unexpected reply.
 #[allow(clippy::missing_panics_doc, reason = "said once above")]
@@ -13,7 +13,8 @@ impl World {
     /// Reports everything that a running task can report: progress 0.5, `a line`, and the checkpoint `[7]`.
     pub async fn report_everything(&self, of: &Delivery) {
         let progress = Some((Fraction::new(0.5), "half".to_owned()));
-        let (lines, checkpoint) = (vec!["a line".to_owned()], Some("[7]".into()));
+        let lines = vec!["a line".to_owned()];
+        let checkpoint = Some("[7]".into());
         let report = Report { lease: of.lease.clone(), progress, lines, first_line: 0, checkpoint };
         assert_eq!(self.store().report(vec![report]).await.expect("report"), [true]);
     }
@@ -32,7 +33,7 @@ impl World {
             }
         }
         self.advance(Policy::DEAD_LETTER_RETENTION + Duration::from_secs(3600));
-        self.claim_with(dtq::store::Claim { sweep: true, ..want(1) }).await;
+        self.claim_with(dtq::store::Claim { sweep: true, ..claim_request(1) }).await;
     }
 
     async fn end_as(&self, held: &Delivery, status: Status) {

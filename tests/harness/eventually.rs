@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 /// The time limit for events in real time. It is long because the machine may be busy.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Polls until `ready` returns a value.
 ///
@@ -16,7 +16,7 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ready:
         if let Some(answer) = ready().await {
             return answer;
         }
-        assert!(started.elapsed() < PATIENCE, "{what}: still not so after {PATIENCE:?}");
+        assert!(started.elapsed() < TIMEOUT, "{what}: still not so after {TIMEOUT:?}");
         // A long wait polls less often, which leaves the processor to other tests.
         tokio::time::sleep((started.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(10))).await;
     }
@@ -27,9 +27,9 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ready:
 /// # Panics
 /// When it has not completed after 20 seconds.
 pub async fn promptly<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
-        Err(_) => panic!("{what}: not done after {PATIENCE:?}"),
+        Err(_) => panic!("{what}: not done after {TIMEOUT:?}"),
     }
 }
 

@@ -71,7 +71,8 @@ pub async fn send(address: &str, request: &str, headers: &[&str], body: &str) ->
     stream.read_to_string(&mut text).await.expect("a response");
     let (head, body) = text.split_once("\r\n\r\n").expect("headers");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    let (text, body) = (body.to_owned(), serde_json::from_str(body).unwrap_or_else(|_| body.into()));
+    let text = body.to_owned();
+    let body = serde_json::from_str(body).unwrap_or_else(|_| body.into());
     Response { status, head: head.to_lowercase(), body, text }
 }
 

@@ -5,14 +5,13 @@
 //! [`eventually`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a harness fails by panicking")]
 
-mod bench;
 mod checks;
-mod drive;
 mod ends;
 mod eventually;
 mod folders;
 #[cfg(feature = "standard")]
 pub mod http;
+mod operations;
 #[cfg(doctest)]
 mod pages;
 mod processes;
@@ -20,24 +19,26 @@ mod queues;
 mod replies;
 mod schedules;
 mod servers;
+mod statuses;
 mod tasks;
 mod transitions;
-mod verbs;
+mod worker_fixture;
 mod world;
 
-pub use bench::{Bench, Probe, RealTime, failures};
 pub use checks::*;
-pub use drive::{Brought, LIFE};
-pub use eventually::{PATIENCE, eventually, lasting, promptly};
+pub use eventually::{TIMEOUT, eventually, lasting, promptly};
 pub use folders::{temp_dir, workspace_dir};
+pub use operations::Snapshot;
 pub use processes::*;
 pub use queues::{all_pages, applied};
 pub use replies::{Reply, existing, in_progress};
 pub use schedules::{NIGHTLY, due_run, every};
 pub use servers::*;
+pub use statuses::{CreatedTask, TTL};
 pub use tasks::{
-    DEFAULT, LEASE, RETENTION, SILENCE, TaskBuilder, failure, info, queue, task, unknown_id, want, worker,
+    DEFAULT, HEARTBEAT_TIMEOUT, LEASE, RETENTION, TaskBuilder, claim_request, failure, info, queue, task, unknown_id,
+    worker,
 };
 pub use transitions::TRANSITIONS;
-pub use verbs::Snapshot;
+pub use worker_fixture::{Probe, RealTime, WorkerFixture, failures};
 pub use world::{World, assert_sound};

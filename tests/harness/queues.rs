@@ -3,7 +3,7 @@
 use dtq::admin::{BulkReport, Tasks};
 use dtq::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
 use dtq::types::limits::{LimitChanges, QueueLimits};
-use dtq::types::{By, TaskSummary};
+use dtq::types::{Actor, TaskSummary};
 
 use crate::{DEFAULT, World, queue};
 
@@ -21,14 +21,14 @@ impl World {
     }
 
     async fn set_paused(&self, name: &str, pause: bool) -> bool {
-        let by = By::new("tests", if pause { "pause" } else { "resume" });
-        self.store().pause(PauseRequest { queue: queue(name), pause, by }).await.expect("pause")
+        let actor = Actor::new("tests", if pause { "pause" } else { "resume" });
+        self.store().pause(PauseRequest { queue: queue(name), pause, actor }).await.expect("pause")
     }
 
     /// Changes limits of the default queue.
     pub async fn set_limits(&self, changes: LimitChanges) {
-        let by = By::new("tests", "to test them");
-        self.store().set_limits(LimitsRequest { queue: queue(DEFAULT), changes, by }).await.expect("set_limits");
+        let actor = Actor::new("tests", "to test them");
+        self.store().set_limits(LimitsRequest { queue: queue(DEFAULT), changes, actor }).await.expect("set_limits");
     }
 
     /// Declares the concurrency limit of a task of the default queue.

@@ -7,9 +7,9 @@ use dtq::store::{
     ScheduleRun,
 };
 use dtq::types::schedule::{Schedule, ScheduleId, ScheduleSpec, Timing};
-use dtq::types::{By, NewTask, TaskId, Timestamp};
+use dtq::types::{Actor, NewTask, TaskId, Timestamp};
 
-use crate::{World, queue, want};
+use crate::{World, claim_request, queue};
 
 /// The queue and name of the default schedule.
 pub const NIGHTLY: &str = "default:nightly";
@@ -26,7 +26,7 @@ pub fn every(seconds: u64, id: &str) -> ScheduleSpec {
 
 /// A run with this many tasks, and the next run `next_in` from now.
 pub fn due_run(tick: &DueSchedule, tasks: usize, next_in: Duration) -> ScheduleRun {
-    let Schedule { spec, revision, next, .. } = &tick.schedule;
+    let Schedule { spec, revision, next_run_at: next, .. } = &tick.schedule;
     ScheduleRun {
         id: spec.id.clone(),
         revision: *revision,
@@ -52,7 +52,7 @@ impl World {
     /// Changes a schedule.
     pub async fn change_schedule(&self, id: &ScheduleId, action: ScheduleAction) -> ScheduleOutcome {
         self.store()
-            .change_schedule(ScheduleRequest { id: id.clone(), action, by: By::new("ann", "tidying up") })
+            .change_schedule(ScheduleRequest { id: id.clone(), action, actor: Actor::new("ann", "tidying up") })
             .await
             .expect("change_schedule")
     }
@@ -72,7 +72,7 @@ impl World {
 
     /// The schedules of a queue that are due.
     pub async fn due_schedules_of(&self, name: &str) -> Vec<DueSchedule> {
-        let claim = dtq::store::Claim { queue: queue(name), ..want(0) };
+        let claim = dtq::store::Claim { queue: queue(name), ..claim_request(0) };
         self.claim_with(claim).await.due_schedules
     }
 

@@ -19,7 +19,7 @@ pub const LEASE: Duration = Duration::from_secs(600);
 pub const RETENTION: Duration = Policy::DEFAULT.retention;
 
 /// The heartbeat timeout of checks. It is longer than any lease, so that it only matters in checks that set it.
-pub const SILENCE: Duration = Duration::from_secs(10_000 * 24 * 3600);
+pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10_000 * 24 * 3600);
 
 /// A queue's name.
 ///
@@ -36,19 +36,7 @@ pub fn worker(name: &str) -> WorkerId {
 
 /// The description of a worker with one slot.
 pub fn info(name: &str) -> WorkerInfo {
-    WorkerInfo {
-        id: worker(name),
-        queues: vec![queue(DEFAULT)],
-        tasks: Vec::new(),
-        concurrency: 1,
-        running: 0,
-        hanging: 0,
-        stalled: None,
-        version: String::new(),
-        longest: Vec::new(),
-        started_at: Timestamp::default(),
-        seen_at: Timestamp::default(),
-    }
+    crate::with!(WorkerInfo::new(worker(name)), queues = vec![queue(DEFAULT)])
 }
 
 /// A failure of the kind `error`.
@@ -57,13 +45,13 @@ pub fn failure(message: &str) -> Failure {
 }
 
 /// A claim by worker `w1` of up to `max` tasks of the default queue, without a sweep. Change it by struct update.
-pub fn want(max: usize) -> Claim {
+pub fn claim_request(max: usize) -> Claim {
     Claim {
         queue: queue(DEFAULT),
         worker: worker("w1"),
         max,
         lease: LEASE,
-        heartbeat_timeout: SILENCE,
+        heartbeat_timeout: HEARTBEAT_TIMEOUT,
         reclaim_until: Some(Timestamp::MAX),
         sweep: false,
         holding: None,

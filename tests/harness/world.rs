@@ -17,7 +17,7 @@ use crate::{DEFAULT, RedisServer, Topology, temp_dir};
 const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An empty store for one test. The test moves its clock; on Redis, real time passes, too. Redis stores are used with the
-/// rights of the user `dtq` in docs/redis.md.
+/// rights of the user `dtq` in docs/operations/redis.md.
 pub struct World {
     store: Arc<dyn Store>,
     home: Home,

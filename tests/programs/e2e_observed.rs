@@ -47,7 +47,12 @@ impl Drop for Flush {
 
 async fn measure(ctx: Context, next: Next) -> AttemptOutcome {
     let ended = next.run().await;
-    println!("measured {} attempt {}: {:?}", ctx.task(), ctx.attempt(), ended.failure().map(|it| &it.message));
+    println!(
+        "measured {} attempt {}: {:?}",
+        ctx.task(),
+        ctx.attempt(),
+        ended.failure().map(|failure| &failure.message)
+    );
     ended
 }
 

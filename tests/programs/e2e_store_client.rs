@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::store::{Claim, Settlement, Store, Transition};
-use dtq_tests::{Reply, task, want};
+use dtq_tests::{Reply, claim_request, task};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -44,7 +44,7 @@ async fn produce(store: &dyn Store) {
 async fn work(store: &dyn Store) {
     let worker = dtq::types::worker::WorkerId::random();
     loop {
-        let claimed = store.claim(Claim { worker: worker.clone(), ..want(5) }).await.unwrap();
+        let claimed = store.claim(Claim { worker: worker.clone(), ..claim_request(5) }).await.unwrap();
         if claimed.deliveries.is_empty() && !claimed.more {
             return;
         }
@@ -58,7 +58,7 @@ async fn work(store: &dyn Store) {
 }
 
 async fn hold(store: &dyn Store) {
-    for delivery in store.claim(want(3)).await.unwrap().deliveries {
+    for delivery in store.claim(claim_request(3)).await.unwrap().deliveries {
         report(&delivery.lease.task_id);
     }
     std::future::pending::<()>().await;

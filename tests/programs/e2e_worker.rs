@@ -83,10 +83,13 @@ async fn acts(ctx: &Context, folder: PathBuf, how: String) -> Result<u32, TaskEr
         "snoozes" if !again => Err(TaskError::snooze(Duration::from_secs(1))),
         "fails" => Err(TaskError::permanent("no way")),
         "waits" => stays(ctx, &folder).await.map(|_| ctx.attempt()),
-        "waits and fails when cancelled" => match stays(ctx, &folder).await? {
-            true => Err(TaskError::new("cancelled")),
-            false => Ok(ctx.attempt()),
-        },
+        "waits and fails when cancelled" => {
+            if stays(ctx, &folder).await? {
+                Err(TaskError::new("cancelled"))
+            } else {
+                Ok(ctx.attempt())
+            }
+        }
         _ => Ok(ctx.attempt()),
     };
     report(&folder, &format!("ended {}", ctx.attempt()))?;

@@ -8,7 +8,7 @@ use dtq::admin::Tasks;
 use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
 use dtq::web::Role;
-use dtq_tests::{Desk, World, on_both_stores, task};
+use dtq_tests::{ProgramFixture, World, on_both_stores, task};
 use serde_json::{Value, json};
 
 use crate::dashboard::{between, encode, open, send, site};
@@ -180,7 +180,9 @@ impl Fixture {
             fixture.tasks.push(("retrying", retrying.lease.task_id));
             for status in [Status::Succeeded, Status::Cancelled, Status::Waiting, Status::Running, Status::Queued] {
                 let name = if status == Status::Queued { "charge" } else { "report" };
-                fixture.tasks.push((status.as_str(), w.bring(status, fixture.task(status.as_str(), name)).await.id));
+                fixture
+                    .tasks
+                    .push((status.as_str(), w.create_as(status, fixture.task(status.as_str(), name)).await.id));
             }
             fixture.tasks.sort();
         }
@@ -297,7 +299,7 @@ impl Fixture {
 
 fn cli(w: &World, command: &[&str], flags: &[String]) -> Vec<Value> {
     let arguments: Vec<_> = command.iter().copied().chain(flags.iter().map(String::as_str)).collect();
-    Desk::new(w).json(&arguments)
+    ProgramFixture::new(w).json(&arguments)
 }
 
 async fn a_filter_lists_the_same_tasks_everywhere(w: &World) {

@@ -88,7 +88,7 @@ fn rustc_specific_cases_are_in_their_own_folder() {
 /// The page's first column quotes the compiler, so that a search for an error finds it.
 #[test]
 fn documented_errors_are_the_compiler_s() {
-    let page = include_str!("../../docs/compiler-errors.md");
+    let page = include_str!("../../docs/reference/compiler-errors.md");
     let errors = files("fail", "stderr").into_iter().chain(files("fail/rustc", "stderr"));
     let errors: String = errors.map(|path| fs::read_to_string(path).unwrap()).collect();
     let quoted = page.lines().filter_map(|line| Some(line.strip_prefix("| ``")?.split_once("`` |")?.0.trim()));

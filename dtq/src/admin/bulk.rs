@@ -310,7 +310,7 @@ impl BulkAction {
             targets: tasks.iter().map(|task| Target { id: task.id.clone(), finished_at: task.finished_at }).collect(),
             action: self.store_action(first.status),
             description: TaskFilter { queue: Vec::new(), ..self.tasks.filter.clone() }.to_string(),
-            by: client.by(reason),
+            actor: client.actor(reason),
         };
 
         let outcomes = client.store().act(request).await?;
@@ -458,12 +458,10 @@ impl Snapshot {
     fn contains(&self, task: &TaskSummary, now: Timestamp) -> bool {
         // A time in the future was recorded earlier, before the store's clock was set back.
         let is_later = |time: Timestamp| self.as_of < time && time <= now.plus(Self::MARGIN);
-        let has_changed = task.status_since.is_some_and(is_later);
+        let is_new = is_later(task.enqueued_at) || task.requeued_at.is_some_and(is_later);
+        let has_moved_on = !self.follows_tasks && task.status_since.is_some_and(is_later);
+        let is_done = task.cancel_requested && self.action == Action::Cancel;
 
-        self.conditions.matches(task, self.as_of)
-            && !(task.cancel_requested && self.action == Action::Cancel)
-            && !is_later(task.enqueued_at)
-            && !task.requeued_at.is_some_and(is_later)
-            && (!has_changed || self.follows_tasks)
+        self.conditions.matches(task, self.as_of) && !(is_new || has_moved_on || is_done)
     }
 }

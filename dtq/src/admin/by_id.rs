@@ -160,7 +160,7 @@ impl Client {
                 } else {
                     format!("{} tasks by id", indexes.len())
                 },
-                by: self.by(reason),
+                actor: self.actor(reason),
             };
             for (&index, outcome) in indexes.iter().zip(self.store().act(request).await?) {
                 outcomes[index] = outcome;

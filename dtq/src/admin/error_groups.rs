@@ -53,7 +53,7 @@ pub(super) struct Grouper {
 impl Grouper {
     /// Adds a task to its group, if it has an error.
     pub(super) fn add(&mut self, task: TaskSummary) {
-        let Some(failure) = task.failure else { return };
+        let Some(failure) = task.last_failure else { return };
         let at = task.status_since.unwrap_or(task.enqueued_at);
         let is_full = self.groups.len() >= ErrorGroups::MAX_GROUPS;
         let key = (task.id.queue().clone(), task.task, failure.kind, ErrorGroup::pattern_of(&failure.message));

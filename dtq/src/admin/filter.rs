@@ -58,10 +58,19 @@ impl TaskFilter {
     pub fn matches(&self, task: &TaskSummary, now: Timestamp) -> bool {
         // Without `..`, so that a new field cannot be forgotten here.
         let Self {
-            queue, status, task: name, search, error_kind, error_contains, error_pattern, enqueued_since, enqueued_before,
-            finished_since, finished_before,
+            queue,
+            status,
+            task: name,
+            search,
+            error_kind,
+            error_contains,
+            error_pattern,
+            enqueued_since,
+            enqueued_before,
+            finished_since,
+            finished_before,
         } = self;
-        let failure = task.failure.as_ref();
+        let failure = task.last_failure.as_ref();
         let error_has = |text: &String| failure.is_some_and(|failure| failure.message.contains(text));
         let error_is_like = |text: &String| failure.is_some_and(|failure| ErrorGroup::is_alike(&failure.message, text));
 
@@ -342,8 +351,7 @@ mod tests {
             "queue:a,b status:queued task:t error_kind:panic enqueued_since:1h30m enqueued_before:2026-05-01 \
              finished_since:2026-05-01T08:00:00.123Z finished_before:3d",
         );
-        for text in ["word", "/a", ":a", "two words", "\"", "a\\", "'a'", "line\nbreak\u{2028}\0", "status:queued"]
-        {
+        for text in ["word", "/a", ":a", "two words", "\"", "a\\", "'a'", "line\nbreak\u{2028}\0", "status:queued"] {
             filter.search = Some(text.to_owned());
             filter.error_contains = Some(text.to_owned());
             filter.error_pattern = Some(text.to_owned());

@@ -28,6 +28,8 @@ pub(crate) mod signals;
 pub(crate) mod submission;
 mod tasks;
 pub(crate) mod unavailable;
+#[cfg(any(feature = "cli", feature = "web"))]
+pub(crate) mod unknown_tasks;
 pub(crate) mod views;
 
 pub use bulk::{BulkError, BulkReport, KeyConflict};

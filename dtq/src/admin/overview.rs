@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
-use crate::admin::diagnostics::unknown_tasks;
-use crate::admin::diagnostics::unknown_tasks::UnknownTasks;
 use crate::admin::unavailable::{FLEET, Unavailable};
+use crate::admin::unknown_tasks::{self, UnknownTasks};
 use crate::client::{Client, ScheduleInfo};
 use crate::store::{StoreError, StoreInfo};
 use crate::types::{

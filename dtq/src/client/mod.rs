@@ -45,7 +45,7 @@ use crate::store::connect::SqliteOptions;
 use crate::store::{
     CancelOutcome, CancelRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning, connect,
 };
-use crate::types::{By, EventPage, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
+use crate::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
 
 use batching::Batcher;
 use completion::CompletionWatcher;
@@ -129,8 +129,8 @@ impl Client {
         Self { inner: self.inner.clone(), actor: actor.into().into() }
     }
 
-    pub(crate) fn by(&self, reason: impl Into<String>) -> By {
-        By::new(&*self.actor, reason)
+    pub(crate) fn actor(&self, reason: impl Into<String>) -> Actor {
+        Actor::new(&*self.actor, reason)
     }
 
     /// Returns the current client: the one of the surrounding [`Client::scope`], or else the client of the process.
@@ -240,7 +240,7 @@ impl Client {
 
     /// Cancels a task. The reason is kept in its record, and in the audit log with the name of the client's user.
     pub async fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
-        self.inner.store.cancel(CancelRequest { id: id.clone(), by: self.by(reason) }).await
+        self.inner.store.cancel(CancelRequest { id: id.clone(), actor: self.actor(reason) }).await
     }
 
     /// Returns a handle to a task that was enqueued elsewhere. `T` is its result type.

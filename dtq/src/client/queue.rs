@@ -48,7 +48,7 @@ impl Queue {
     }
 
     async fn set_paused(&self, pause: bool, reason: String) -> Result<bool, StoreError> {
-        let request = PauseRequest { queue: self.name()?.clone(), pause, by: self.client.by(reason) };
+        let request = PauseRequest { queue: self.name()?.clone(), pause, actor: self.client.actor(reason) };
         self.client.store().pause(request).await
     }
 
@@ -71,7 +71,7 @@ impl Queue {
     /// value.
     pub async fn set_limits(&self, changes: LimitChanges, reason: impl Into<String>) -> Result<(), StoreError> {
         changes.task_names().try_for_each(check_task_name)?;
-        let request = LimitsRequest { queue: self.name()?.clone(), changes, by: self.client.by(reason) };
+        let request = LimitsRequest { queue: self.name()?.clone(), changes, actor: self.client.actor(reason) };
         self.client.store().set_limits(request).await
     }
 
@@ -96,7 +96,7 @@ impl Queue {
             queue: self.name()?.clone(),
             keep,
             min_age: Duration::ZERO,
-            by: Some(self.client.by(reason)),
+            actor: Some(self.client.actor(reason)),
         };
         request.complete(&**self.client.store()).await
     }

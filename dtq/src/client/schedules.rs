@@ -135,7 +135,7 @@ pub struct ScheduleInfo {
 impl ScheduleInfo {
     pub(super) fn of(schedule: Schedule) -> Self {
         let recurrence = Recurrence::from_timing(&schedule.spec.timing);
-        let first = |recurrence: &Recurrence| schedule.next.or_else(|| recurrence.next_after(schedule.since));
+        let first = |recurrence: &Recurrence| schedule.next_run_at.or_else(|| recurrence.next_after(schedule.since));
         let next = recurrence.as_ref().ok().filter(|_| !schedule.paused && schedule.declared).and_then(first);
         // The schedule may be from a program with more features, or from a newer version.
         let description = recurrence.map_or_else(|error| error.to_string(), |recurrence| recurrence.to_string());
@@ -239,16 +239,16 @@ impl Schedules {
             let info = self.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
             let schedule = info.schedule;
             // At least the time from now to the next run, without reading a clock.
-            let next_run = info.next.unwrap_or(Timestamp::MAX).since(schedule.last.unwrap_or(schedule.since));
+            let next_run = info.next.unwrap_or(Timestamp::MAX).since(schedule.last_run_at.unwrap_or(schedule.since));
             let run = ScheduleRun {
                 id: id.clone(),
                 revision: schedule.revision,
-                from: schedule.next,
+                from: schedule.next_run_at,
                 next: None,
                 latest: None,
                 missed: 0,
                 tasks: vec![schedule.spec.task_before(next_run)],
-                requested_by: Some(self.client.by(&*self.reason)),
+                requested_by: Some(self.client.actor(&*self.reason)),
             };
             if let RunOutcome::Applied(mut tasks) = self.client.store().run_schedule(run).await?
                 && let Some(id) = tasks.pop()
@@ -275,8 +275,8 @@ impl Schedules {
     }
 
     async fn act(&self, id: &ScheduleId, action: ScheduleAction) -> Result<(), ScheduleError> {
-        let by = self.client.by(&*self.reason);
-        match self.client.store().change_schedule(ScheduleRequest { id: id.clone(), action, by }).await? {
+        let actor = self.client.actor(&*self.reason);
+        match self.client.store().change_schedule(ScheduleRequest { id: id.clone(), action, actor }).await? {
             ScheduleOutcome::Done => Ok(()),
             ScheduleOutcome::NotFound => Err(ScheduleError::NotFound(id.clone())),
             ScheduleOutcome::Exists => Err(ScheduleError::Exists(id.clone())),

@@ -125,12 +125,15 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     })
 }
 
-/// Parses an instant in UTC.
-#[cfg(any(feature = "cli", feature = "web"))]
-pub(crate) fn utc(text: &str) -> Result<Timestamp, String> {
+/// Parses an RFC 3339 instant. Without an offset, it is in UTC.
+pub(crate) fn rfc3339(text: &str) -> Result<Timestamp, String> {
+    #[cfg(any(feature = "cli", feature = "web"))]
+    if let Some(time) = text.parse::<jiff::Timestamp>().ok().filter(|time| time.as_second() >= 0) {
+        return Ok(Timestamp::from_millis(time.as_millisecond()));
+    }
     humantime::parse_rfc3339_weak(text)
         .map(Timestamp::from)
-        .map_err(|_| "write a time in UTC, such as 2026-05-01T08:00:00Z".to_owned())
+        .map_err(|_| "write a time such as 2026-05-01T08:00:00Z".to_owned())
 }
 
 /// Parses a duration such as `2h`, or an instant such as `2026-11-30T13:22:16Z` or a part of it.
@@ -138,11 +141,10 @@ fn when(text: &str) -> Result<TimeBound, String> {
     if let Ok(ago) = duration(text) {
         return Ok(TimeBound::Ago(ago));
     }
-    let day = |text: &str| humantime::parse_rfc3339_weak(&format!("{text} 00:00:00"));
-    let at: SystemTime = humantime::parse_rfc3339_weak(text)
-        .or_else(|_| day(text))
+    let at = rfc3339(text)
+        .or_else(|_| rfc3339(&format!("{text} 00:00:00")))
         .map_err(|_| "write an instant such as 2026-11-30T13:22:16Z or 2026-11-30 (UTC), or a time ago such as 2h")?;
-    Ok(TimeBound::At(at.into()))
+    Ok(TimeBound::At(at))
 }
 
 #[cfg(test)]
@@ -174,6 +176,7 @@ mod tests {
         assert_eq!(when("2h").unwrap().resolve(noon).as_millis(), noon.as_millis() - 7_200_000);
         assert_eq!(when("2024-11-30T20:53:20Z").unwrap().resolve(noon), noon);
         assert_eq!(when("2024-11-30 20:53:20").unwrap().resolve(noon), noon);
+        assert_eq!(when("2024-11-30T22:53:20+02:00").unwrap().resolve(noon), noon);
         assert_eq!(when("1970-01-02").unwrap().resolve(noon).as_millis(), 86_400_000);
         assert!(when("yesterday").unwrap_err().contains("2h"));
     }

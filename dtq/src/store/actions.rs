@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::types::{AuditAction, By, QueueName, Status, TaskId, Timestamp};
+use crate::types::{Actor, AuditAction, QueueName, Status, TaskId, Timestamp};
 
 /// A request to act on tasks of one queue.
 #[derive(Debug, Clone)]
@@ -18,7 +18,7 @@ pub struct ActionRequest {
     /// The target as the audit log shows it: a task id or a description of the filter.
     pub description: String,
     /// Who acts, and why. An action without an actor, such as that of a workflow on its steps, is not in the audit log.
-    pub by: By,
+    pub actor: Actor,
 }
 
 /// A task to act on.

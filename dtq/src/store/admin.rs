@@ -9,7 +9,7 @@ use super::errors::Result;
 use super::listing::{ListedTasks, TaskQuery};
 #[cfg(doc)]
 use super::{MAX_SCAN, StoreError, TaskStore, Transition};
-use crate::types::{AuditEntry, By, LimitChanges, QueueLimits, QueueName, Status, TaskId};
+use crate::types::{Actor, AuditEntry, LimitChanges, QueueLimits, QueueName, Status, TaskId};
 
 /// The default size of the records of succeeded tasks in one queue, in bytes.
 pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
@@ -62,13 +62,13 @@ pub trait AdminStore: Send + Sync {
     ///
     /// The default implementation calls [`AdminStore::act`] for one task. Stores do not override it.
     async fn cancel(&self, request: CancelRequest) -> Result<CancelOutcome> {
-        let CancelRequest { id, by } = request;
+        let CancelRequest { id, actor } = request;
         let request = ActionRequest {
             queue: id.queue().clone(),
             description: id.to_string(),
             targets: vec![id.into()],
             action: TaskAction::Cancel { statuses: Vec::new() },
-            by,
+            actor,
         };
         Ok(self.act(request).await?.first().map_or(CancelOutcome::NotFound, CancelOutcome::from))
     }
@@ -98,7 +98,7 @@ pub trait AdminStore: Send + Sync {
         Ok(DEFAULT_RETENTION_SIZE)
     }
 
-    /// Returns the audit log of a queue, newest first. At least [`AuditEntry::KEPT`] entries are kept. Each entry is
+    /// Returns the audit log of a queue, newest first. At least [`AuditEntry::MAX_KEPT`] entries are kept. Each entry is
     /// written in the transition that it describes.
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>>;
 }
@@ -109,7 +109,7 @@ pub struct CancelRequest {
     /// The id of the task.
     pub id: TaskId,
     /// Who cancels the task, and why. The record keeps the reason, the audit log keeps both.
-    pub by: By,
+    pub actor: Actor,
 }
 
 /// The reply to a [`CancelRequest`].
@@ -145,7 +145,7 @@ pub struct PauseRequest {
     /// True to pause the queue, false to resume it.
     pub pause: bool,
     /// Who pauses or resumes the queue, and why.
-    pub by: By,
+    pub actor: Actor,
 }
 
 /// A request to change the limits of a queue.
@@ -156,7 +156,7 @@ pub struct LimitsRequest {
     /// The limits to change.
     pub changes: LimitChanges,
     /// Who changes the limits, and why.
-    pub by: By,
+    pub actor: Actor,
 }
 
 /// A query for a page of a queue's audit log.
@@ -180,7 +180,7 @@ pub struct PruneRequest {
     /// Records of tasks that finished less than this long ago stay.
     pub min_age: Duration,
     /// Who acts, and why. A worker has none, and its calls are not in the audit log.
-    pub by: Option<By>,
+    pub actor: Option<Actor>,
 }
 
 /// The result of pruning a queue.

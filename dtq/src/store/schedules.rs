@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::errors::Result;
-use crate::types::{AuditAction, By, NewTask, QueueName, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp};
+use crate::types::{Actor, AuditAction, NewTask, QueueName, Schedule, ScheduleId, ScheduleSpec, TaskId, Timestamp};
 
 /// The maximum number of schedules in one queue.
 pub const MAX_SCHEDULES: usize = 1_000;
@@ -107,7 +107,7 @@ pub struct ScheduleRequest {
     /// The action.
     pub action: ScheduleAction,
     /// Who requests it, and why.
-    pub by: By,
+    pub actor: Actor,
 }
 
 /// The result of an action on a schedule.
@@ -141,7 +141,7 @@ pub struct ScheduleRun {
     pub id: ScheduleId,
     /// [`Schedule::revision`] of the schedule from which the runs were computed.
     pub revision: u64,
-    /// [`Schedule::next`] of the same schedule.
+    /// [`Schedule::next_run_at`] of the same schedule.
     pub from: Option<Timestamp>,
     /// The next run after these; `None` if there is none.
     pub next: Option<Timestamp>,
@@ -154,7 +154,7 @@ pub struct ScheduleRun {
     pub tasks: Vec<NewTask>,
     /// Who requested a run by hand, and why; `None` for a scheduled run. A requested run applies even if the schedule is
     /// paused or its last task is unfinished, and does not change `next`.
-    pub requested_by: Option<By>,
+    pub requested_by: Option<Actor>,
 }
 
 /// The reply to a [`ScheduleRun`].

@@ -145,7 +145,7 @@ impl OutgoingMessage {
     }
 
     /// Adds a header. In a stream it becomes a field with the header prefix. For lists and channels,
-    /// `docs/settlement.md` describes the format.
+    /// `docs/guide/subscribers.md` describes the format.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.headers.push((name.into(), value.into()));
         self

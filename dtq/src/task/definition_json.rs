@@ -10,7 +10,7 @@ use crate::types::Backoff;
 /// The options and arguments of a task function.
 // A worker of another version may have stored it, so a new field must be optional.
 #[derive(Serialize, Deserialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Definition))]
 pub(crate) struct DefinitionView {
     pub(crate) name: String,
     pub(crate) aliases: Vec<String>,

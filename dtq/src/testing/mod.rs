@@ -1,5 +1,5 @@
 //! Tests of tasks, with a store in memory, a clock that the test advances, and a worker that runs on request. See
-//! `docs/testing.md`.
+//! `docs/guide/testing.md`.
 
 mod drain;
 mod duration;

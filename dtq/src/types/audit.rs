@@ -8,22 +8,23 @@ use super::timestamp::Timestamp;
 
 /// The user or program that requests an action, and the reason. Both are stored with the action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct By {
-    /// The name of a person or a program; truncated to [`By::MAX_ACTOR`] bytes.
-    pub actor: String,
-    /// The reason, as free text; truncated to [`By::MAX_REASON`] bytes.
+#[non_exhaustive]
+pub struct Actor {
+    /// The name of a person or a program; truncated to [`Actor::MAX_NAME`] bytes.
+    pub name: String,
+    /// The reason, as free text; truncated to [`Actor::MAX_REASON`] bytes.
     pub reason: String,
 }
 
-impl By {
-    /// The maximum length of an actor in bytes.
-    pub const MAX_ACTOR: usize = 128;
+impl Actor {
+    /// The maximum length of a name in bytes.
+    pub const MAX_NAME: usize = 128;
     /// The maximum length of a reason in bytes.
     pub const MAX_REASON: usize = super::record::Failure::MAX_MESSAGE;
 
     /// Creates the value. Texts that are too long are truncated and marked.
-    pub fn new(actor: impl Into<String>, reason: impl Into<String>) -> Self {
-        Self { actor: cut(actor.into(), Self::MAX_ACTOR), reason: cut(reason.into(), Self::MAX_REASON) }
+    pub fn new(name: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self { name: cut(name.into(), Self::MAX_NAME), reason: cut(reason.into(), Self::MAX_REASON) }
     }
 }
 
@@ -135,12 +136,12 @@ pub struct AuditEntry {
     /// The number of tasks that the action changed.
     pub tasks: u64,
     /// By whom, and why.
-    pub by: By,
+    pub actor: Actor,
 }
 
 impl AuditEntry {
     /// The minimum number of entries that each queue's log keeps.
-    pub const KEPT: usize = 10_000;
+    pub const MAX_KEPT: usize = 10_000;
 }
 
 #[cfg(test)]
@@ -157,8 +158,8 @@ mod tests {
 
     #[test]
     fn what_is_overlong_is_cut() {
-        let by = By::new("é".repeat(100), "x".repeat(5000));
-        assert!(by.actor.len() <= By::MAX_ACTOR && by.actor.ends_with(" [cut]"));
-        assert_eq!(by.reason.len(), By::MAX_REASON);
+        let actor = Actor::new("é".repeat(100), "x".repeat(5000));
+        assert!(actor.name.len() <= Actor::MAX_NAME && actor.name.ends_with(" [cut]"));
+        assert_eq!(actor.reason.len(), Actor::MAX_REASON);
     }
 }

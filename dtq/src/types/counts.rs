@@ -63,6 +63,7 @@ impl Histogram {
 
 /// Attempts that ended. An attempt whose worker was lost counts as `retried` or `failed`, without times.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct AttemptCounts {
     /// Attempts that succeeded.
     pub succeeded: u64,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::audit::By;
+use super::audit::Actor;
 pub use super::rate::Rate;
 use super::timestamp::Timestamp;
 
@@ -15,7 +15,7 @@ pub struct PauseInfo {
     /// When it was paused, by the store's clock.
     pub since: Timestamp,
     /// By whom, and why.
-    pub by: By,
+    pub actor: Actor,
 }
 
 /// A maximum, or none. It is a number of tasks, or a [`Rate`].
@@ -186,6 +186,7 @@ impl fmt::Display for LimitChanges {
 
 /// The limits of each group of a task; `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct GroupLimits {
     /// How many tasks of one group may run at once.
     pub concurrency: Option<u32>,
@@ -194,6 +195,11 @@ pub struct GroupLimits {
 }
 
 impl GroupLimits {
+    /// Creates the limits of each group.
+    pub const fn new(concurrency: Option<u32>, rate: Option<Rate>) -> Self {
+        Self { concurrency, rate }
+    }
+
     /// Formats the limits for a store.
     pub(crate) fn write(self) -> String {
         let [starts, seconds, burst] = self.rate.map_or([0; 3], Rate::parts);
@@ -217,7 +223,7 @@ pub struct QueuedGroup {
     pub queued: u64,
     /// Until when none of them starts, because a service refused a call:
     /// [`TaskError::rate_limited`](crate::TaskError::rate_limited).
-    pub held_until: Option<Timestamp>,
+    pub rate_limited_until: Option<Timestamp>,
 }
 
 impl QueuedGroup {
@@ -227,17 +233,18 @@ impl QueuedGroup {
 
 /// The limits of one task in a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct TaskLimit {
     /// The name of the task.
     pub task: String,
-    /// The limit that its workers declare.
-    pub declared: Option<u32>,
-    /// The limit that was set by hand. It takes precedence.
-    pub set: Option<Limit>,
+    /// The concurrency limit that its workers declare.
+    pub declared_concurrency: Option<u32>,
+    /// The concurrency limit that was set by hand. It takes precedence.
+    pub concurrency_override: Option<Limit>,
     /// The rate that its workers declare.
     pub declared_rate: Option<Rate>,
     /// The rate that was set by hand. It takes precedence.
-    pub set_rate: Option<Limit<Rate>>,
+    pub rate_override: Option<Limit<Rate>>,
     /// The limits of each of its groups, if it has any.
     pub groups: Option<GroupLimits>,
     /// The number of its groups with queued tasks.
@@ -246,25 +253,25 @@ pub struct TaskLimit {
     pub busiest_groups: Vec<QueuedGroup>,
     /// Until when no task with this name starts, because a service refused a call:
     /// [`TaskError::rate_limited`](crate::TaskError::rate_limited).
-    pub held_until: Option<Timestamp>,
+    pub rate_limited_until: Option<Timestamp>,
     /// The number of running tasks.
     pub running: u64,
     /// The number of ready tasks that wait because of a limit, without those that have a group. The `queued` count of the
     /// queue includes them.
-    pub held_back: u64,
+    pub throttled: u64,
 }
 
 impl TaskLimit {
     /// Returns the rate in force.
     pub fn rate(&self) -> Limit<Rate> {
         let declared = self.declared_rate.map_or(Limit::Unlimited, Limit::AtMost);
-        self.set_rate.unwrap_or(declared)
+        self.rate_override.unwrap_or(declared)
     }
 
     /// Returns the concurrency limit in force.
-    pub fn limit(&self) -> Limit {
-        let declared = self.declared.map_or(Limit::Unlimited, Limit::AtMost);
-        self.set.unwrap_or(declared)
+    pub fn concurrency(&self) -> Limit {
+        let declared = self.declared_concurrency.map_or(Limit::Unlimited, Limit::AtMost);
+        self.concurrency_override.unwrap_or(declared)
     }
 }
 
@@ -296,8 +303,8 @@ mod tests {
     #[test]
     fn what_is_set_by_hand_goes_before_what_is_declared() {
         let limit = |declared, set| {
-            let task = TaskLimit { declared, set, ..TaskLimit::default() };
-            task.limit().bound()
+            let task = TaskLimit { declared_concurrency: declared, concurrency_override: set, ..TaskLimit::default() };
+            task.concurrency().bound()
         };
         assert_eq!(limit(None, None), None);
         assert_eq!(limit(Some(3), None), Some(3));

@@ -33,7 +33,7 @@ mod timestamp;
 pub mod worker;
 mod workflow;
 
-pub use audit::{AuditAction, AuditEntry, By};
+pub use audit::{Actor, AuditAction, AuditEntry};
 pub use id::{ParseTaskIdError, TaskId};
 pub use keys::{Idempotency, MAX_KEY_LEN, OnConflict, Unique, Until};
 pub use name::{NameError, Priority, PriorityError, QueueName};

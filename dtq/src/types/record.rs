@@ -170,6 +170,7 @@ impl Attempt {
 
 /// The record of a task: all data that the store has about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Record {
     /// The task's id, which contains its queue.
     pub id: TaskId,
@@ -228,6 +229,33 @@ pub struct RequeueInfo {
 }
 
 impl Record {
+    /// Returns the record of a queued task with default options and no arguments, as a test fixture.
+    pub fn new(id: TaskId, task: impl Into<String>) -> Self {
+        Self {
+            id,
+            task: task.into(),
+            status: Status::Queued,
+            attempt: 1,
+            priority: Priority::default(),
+            policy: Policy::DEFAULT,
+            payload: Bytes::from_static(b"{}"),
+            result: None,
+            enqueued_at: Timestamp::default(),
+            due_at: None,
+            waits_for: None,
+            finished_at: None,
+            attempts: Vec::new(),
+            cancel_requested: false,
+            idempotency_key: None,
+            unique_key: None,
+            progress: None,
+            log: Vec::new(),
+            checkpoint: None,
+            requeued: None,
+            discarded_at: None,
+        }
+    }
+
     /// Returns the number of attempts, including those before a requeue.
     pub fn total_attempts(&self) -> u64 {
         u64::from(self.attempt) + self.requeued.map_or(0, |requeued| u64::from(requeued.attempts))
@@ -241,6 +269,7 @@ impl Record {
 
 /// Counts of one queue. The first six are current, the others are totals since the queue was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct QueueStats {
     /// Delayed tasks that are not due yet.
     pub delayed: u64,

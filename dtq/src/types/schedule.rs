@@ -232,11 +232,11 @@ pub struct Schedule {
     /// When the schedule was created, changed or resumed. The first run comes after this time.
     pub since: Timestamp,
     /// The next run; `None` until a worker has computed it.
-    pub next: Option<Timestamp>,
+    pub next_run_at: Option<Timestamp>,
     /// The time of the latest run that enqueued a task.
-    pub last: Option<Timestamp>,
+    pub last_run_at: Option<Timestamp>,
     /// The id of the latest task.
-    pub last_task: Option<TaskId>,
+    pub last_task_id: Option<TaskId>,
     /// The number of tasks that were enqueued.
     pub enqueued: u64,
     /// The number of runs that were skipped, because no worker was running in time or the previous task was not

@@ -35,7 +35,7 @@ pub struct TaskSummary {
     /// When it finished.
     pub finished_at: Option<Timestamp>,
     /// The last failure.
-    pub failure: Option<Failure>,
+    pub last_failure: Option<Failure>,
     /// How often it was requeued by hand.
     pub requeues: u32,
     /// When it was last requeued by hand.
@@ -72,7 +72,7 @@ impl From<&Record> for TaskSummary {
             due_at: record.due_at,
             waits_for: record.waits_for.clone(),
             finished_at: record.finished_at,
-            failure: record.last_failure().cloned(),
+            last_failure: record.last_failure().cloned(),
             requeues: record.requeued.as_ref().map_or(0, |requeued| requeued.times),
             requeued_at: record.requeued.map(|requeued| requeued.at),
             is_step: false,

@@ -56,6 +56,7 @@ impl fmt::Debug for WorkerId {
 
 /// A worker's heartbeat record.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct WorkerInfo {
     /// The worker's id.
     pub id: WorkerId,
@@ -76,11 +77,11 @@ pub struct WorkerInfo {
     /// The version of its program; empty if it is unknown. See [`WorkerConfig::version`](crate::WorkerConfig::version).
     pub version: String,
     /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::MAX_LONGEST`] at most.
-    pub longest: Vec<RunningTask>,
+    pub longest_running: Vec<RunningTask>,
     /// The time of its first heartbeat, by the store's clock. The store ignores the value that a worker sends.
     pub started_at: Timestamp,
     /// The time of its latest heartbeat, by the store's clock. The store ignores the value that a worker sends.
-    pub seen_at: Timestamp,
+    pub last_heartbeat_at: Timestamp,
 }
 
 impl WorkerInfo {
@@ -89,6 +90,23 @@ impl WorkerInfo {
 
     /// The maximum number of running tasks in a heartbeat.
     pub const MAX_LONGEST: usize = 5;
+
+    /// Returns the record of an idle worker with one slot, and without queues and tasks.
+    pub fn new(id: WorkerId) -> Self {
+        Self {
+            id,
+            queues: Vec::new(),
+            tasks: Vec::new(),
+            concurrency: 1,
+            running: 0,
+            hanging: 0,
+            stalled: None,
+            version: String::new(),
+            longest_running: Vec::new(),
+            started_at: Timestamp::default(),
+            last_heartbeat_at: Timestamp::default(),
+        }
+    }
 
     /// Returns true when the worker has a task with this name, or does not report all its names.
     pub fn may_have_task(&self, task: &str) -> bool {
@@ -99,6 +117,7 @@ impl WorkerInfo {
 /// A task that a worker is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[non_exhaustive]
 pub struct RunningTask {
     /// The task's id.
     pub id: TaskId,
@@ -107,6 +126,13 @@ pub struct RunningTask {
     /// When the attempt began.
     #[serde(deserialize_with = "Timestamp::deserialize")]
     pub since: Timestamp,
+}
+
+impl RunningTask {
+    /// Describes an attempt that began at `since`.
+    pub fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self {
+        Self { id, task: task.into(), since }
+    }
 }
 
 /// The start of a version of a program: see [`Client::versions`](crate::Client::versions).

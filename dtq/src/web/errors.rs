@@ -165,7 +165,7 @@ impl HttpError {
     }
 
     pub(super) fn unauthorized() -> Self {
-        Self::new(StatusCode::UNAUTHORIZED, "send a key with the header `Authorization: Bearer KEY`")
+        Self::new(StatusCode::UNAUTHORIZED, "sign in, or send an API key with the header `Authorization: Bearer KEY`")
     }
 
     pub(super) fn forbidden(detail: impl Into<String>) -> Self {

@@ -7,11 +7,11 @@ mod dashboard;
 mod errors;
 mod extract;
 mod metrics;
+mod permits;
 mod probes;
 #[cfg(feature = "cli")]
 pub(crate) mod server;
 mod snapshot;
-mod permits;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -38,8 +38,8 @@ use access::Authenticator;
 pub use access::{Access, Role};
 use dashboard::Dashboard;
 use errors::HttpError;
-use snapshot::{Cache, Snapshot};
 use permits::Permits;
+use snapshot::{Cache, Snapshot};
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(60);

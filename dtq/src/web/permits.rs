@@ -40,7 +40,11 @@ pub(super) struct Permit {
 impl Permits {
     /// Creates the permits of requests that wait for tasks or events.
     pub(super) fn for_waits() -> Self {
-        Self { per_caller: 32, exhausted: "too many requests are waiting: retry without `wait`", holders: Arc::default() }
+        Self {
+            per_caller: 32,
+            exhausted: "too many requests are waiting: retry without `wait`",
+            holders: Arc::default(),
+        }
     }
 
     /// Creates the permits of requests that read many tasks.

@@ -63,7 +63,8 @@ impl Server {
                 .label(label)
                 .shutdown(stop.clone().cancelled_owned())
                 .router();
-            let router = router.fallback(async || HttpError::not_found("there is no such path: see docs/http.md"));
+            let router =
+                router.fallback(async || HttpError::not_found("there is no such path: see docs/reference/http.md"));
             run(&listener, router, &stop).await;
             Ok::<_, io::Error>(())
         };

@@ -86,7 +86,7 @@ impl Pruner {
             Some(limit) => limit,
             None => store.default_retention_size(queue).await?,
         };
-        let pruned = PruneRequest { queue: queue.clone(), keep, min_age: MIN_AGE, by: None }.complete(store).await?;
+        let pruned = PruneRequest { queue: queue.clone(), keep, min_age: MIN_AGE, actor: None }.complete(store).await?;
         if pruned.tasks > 0 {
             tracing::debug!(%queue, tasks = pruned.tasks, keep, "records pruned before the end of their retention");
         }

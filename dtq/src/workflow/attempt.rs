@@ -19,7 +19,7 @@ use crate::internal::{codec, lock, traces};
 use crate::store::{ActionRequest, AdvanceRequest, Store, StoreError, Suspension, TaskAction};
 use crate::task::definition::Task;
 use crate::task::outcome::AttemptOutcome;
-use crate::types::{By, ErrorKind, Failure, QueueName, TaskId};
+use crate::types::{Actor, ErrorKind, Failure, QueueName, TaskId};
 
 /// Decodes the arguments and calls the task function.
 type Function = fn(Context, Bytes) -> HandlerFuture;
@@ -138,8 +138,8 @@ async fn cancel(store: &dyn Store, workflow: &TaskId, which: impl Fn(u32) -> boo
         let action = TaskAction::Cancel { statuses: Vec::new() };
         let description = format!("steps of {workflow}");
         // Without an actor, because the audit log has only manual actions.
-        let by = By::new("", format!("the workflow {workflow} does not need it"));
-        store.act(ActionRequest { queue, targets, action, description, by }).await?;
+        let actor = Actor::new("", format!("the workflow {workflow} does not need it"));
+        store.act(ActionRequest { queue, targets, action, description, actor }).await?;
     }
     Ok(())
 }

@@ -101,7 +101,8 @@ pub(super) struct Replay {
 impl Replay {
     /// `now`: when this attempt began.
     pub(super) fn new(history: History, now: Timestamp) -> Result<Self, String> {
-        let (entries, since) = (history.entries.len(), now.minus(uptime()));
+        let entries = history.entries.len();
+        let since = now.minus(uptime());
         let mut replay = Self { messages: history.messages, entries, since, ..Self::default() };
         for entry in &history.entries {
             replay.read(parse(entry)?);
@@ -275,7 +276,8 @@ impl Replay {
         {
             self.caught.push(*number);
         }
-        (self.now, self.received) = (self.now.max(at), self.received.max(received));
+        self.now = self.now.max(at);
+        self.received = self.received.max(received);
         Some(value)
     }
 
@@ -328,7 +330,8 @@ impl Replay {
         let at = if is_message { self.messages[index].0 } else { due }.max(self.first_saw(index + 1));
         // A timer completes before the message with which it resumed the workflow.
         let is_received = is_message || matches!(self.messages[index].1, Message::Timer);
-        let (value, received) = (self.value(id, index), index + usize::from(is_received));
+        let value = self.value(id, index);
+        let received = index + usize::from(is_received);
         self.offered = Some(Offer { id, at, value, received });
         self.futures[id].waker.clone()
     }
@@ -341,8 +344,10 @@ impl Replay {
             self.numbered.push(id);
             self.futures[id].number = self.numbered.len();
             let Wanted::Step { call, stored, .. } = &mut self.futures[id].wanted else { continue };
-            (call.after, call.at) = (self.received, self.now.as_millis());
-            (call.requeues, call.since) = (self.requeues, self.since.as_millis());
+            call.after = self.received;
+            call.at = self.now.as_millis();
+            call.requeues = self.requeues;
+            call.since = self.since.as_millis();
             call.caught.clone_from(&self.caught);
             let find = |fits: &dyn Fn(&Step) -> bool| {
                 self.uncalled.iter().copied().find(|&number| fits(&self.steps[number as usize]))
@@ -514,7 +519,8 @@ mod tests {
     ) -> Result<Option<u32>, Stop> {
         let Wanted::Step { call, .. } = wanted("a", r#"{"x":1}"#) else { panic!("a call") };
         let mut stored = serde_json::to_value(Entry::Call(call)).unwrap();
-        (stored["call"]["build"], stored["call"]["since"]) = (1.into(), since.into());
+        stored["call"]["build"] = 1.into();
+        stored["call"]["since"] = since.into();
         let entries = [&stored.to_string(), r#"{"enqueued":[0,1,0]}"#];
         let mut replay = Replay::new(history(&entries, &[]), Timestamp::from_millis(1000)).unwrap();
         let id = replay.add(wanted(task, payload), Location::caller());

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dtq::types::Status;
 use dtq::{Client, EnqueueError};
-use dtq_tests::{Bench, PATIENCE, World, on_both_stores, task};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, on_both_stores, task};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -19,20 +19,20 @@ fn nested(depth: usize) -> Value {
 }
 
 async fn arguments_that_are_nested_too_deeply_are_refused(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let deepest = reads_tree::enqueue(nested(127)).on(&b.client).await.unwrap();
-    assert!(deepest.result(PATIENCE).await.unwrap());
-    let error = reads_tree::enqueue(nested(128)).on(&b.client).await.unwrap_err().to_string();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let deepest = reads_tree::enqueue(nested(127)).on(&fixture.client).await.unwrap();
+    assert!(deepest.result(TIMEOUT).await.unwrap());
+    let error = reads_tree::enqueue(nested(128)).on(&fixture.client).await.unwrap_err().to_string();
     assert!(error.contains("\"reads_tree\"") && error.contains("127"), "{error}");
     // Brackets within text do not count, and many arrays side by side are not nested.
     let flat = json!([vec![json!([1]); 300], "[[{{\\\"".repeat(300)]);
-    assert!(reads_tree::enqueue(flat).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap());
+    assert!(reads_tree::enqueue(flat).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap());
     let raw = task("reads_tree").payload(json!({ "tree": nested(128) }).to_string()).build();
-    b.client.enqueue_raw(vec![raw]).await.unwrap_err();
-    let dead = w.bring(Status::DeadLettered, task("reads_tree").queue("dead")).await.id;
+    fixture.client.enqueue_raw(vec![raw]).await.unwrap_err();
+    let dead = w.create_as(Status::DeadLettered, task("reads_tree").queue("dead")).await.id;
     let deep = json!({ "tree": nested(128) }).to_string();
-    b.client.requeue([dead]).arguments(deep).send("again").await.unwrap_err();
+    fixture.client.requeue([dead]).arguments(deep).send("again").await.unwrap_err();
     worker.stop().await;
 }
 

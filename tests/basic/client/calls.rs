@@ -2,7 +2,7 @@
 
 use dtq::types::Status;
 use dtq::{EnqueueError, Handle};
-use dtq_tests::{Bench, World, on_both_stores};
+use dtq_tests::{WorkerFixture, World, on_both_stores};
 use futures_util::future::join_all;
 
 #[dtq::task]
@@ -11,18 +11,20 @@ async fn spawned_or_joined(n: u64) -> u64 {
 }
 
 async fn a_call_is_a_future(w: &World) {
-    let b = Bench::new(w);
-    let spawned = tokio::spawn(spawned_or_joined::enqueue(1).on(&b.client));
-    let (second, third) =
-        tokio::join!(spawned_or_joined::enqueue(2).on(&b.client), spawned_or_joined::enqueue(3).on(&b.client));
+    let fixture = WorkerFixture::new(w);
+    let spawned = tokio::spawn(spawned_or_joined::enqueue(1).on(&fixture.client));
+    let (second, third) = tokio::join!(
+        spawned_or_joined::enqueue(2).on(&fixture.client),
+        spawned_or_joined::enqueue(3).on(&fixture.client)
+    );
     for handle in [spawned.await.unwrap(), second, third] {
         assert_eq!(handle.unwrap().status().await.unwrap(), Some(Status::Queued));
     }
 }
 
 async fn a_call_with_a_key_that_is_awaited_again_makes_no_second_task(w: &World) {
-    let b = Bench::new(w);
-    let mut call = spawned_or_joined::enqueue(1).idempotency_key("k").on(&b.client);
+    let fixture = WorkerFixture::new(w);
+    let mut call = spawned_or_joined::enqueue(1).idempotency_key("k").on(&fixture.client);
     let first = (&mut call).await.unwrap();
     let again = call.await.unwrap_err();
     assert!(matches!(&again, EnqueueError::InProgress { id, .. } if id == first.id()), "{again:?}");
@@ -35,15 +37,15 @@ async fn one_of_two(text: String) -> usize {
 }
 
 async fn different_tasks_are_enqueued_together(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let calls = (spawned_or_joined::enqueue(1), one_of_two::enqueue_many(["a".into(), "b".into()]));
-    let (first, others) = b.client.enqueue_all(calls).await.unwrap();
+    let (first, others) = fixture.client.enqueue_all(calls).await.unwrap();
     let _: (&Handle<u64>, &Vec<Handle<usize>>) = (&first, &others);
     let names = [first.id(), others[0].id(), others[1].id()].map(async |id| w.record(id).await.task);
     assert_eq!(join_all(names).await, ["spawned_or_joined", "one_of_two", "one_of_two"]);
     // An invalid call is sent with none of the others.
     let calls = (spawned_or_joined::enqueue(2), spawned_or_joined::enqueue(3).priority(10));
-    assert!(b.client.enqueue_all(calls).await.is_err());
+    assert!(fixture.client.enqueue_all(calls).await.is_err());
     assert_eq!(w.stats().await.queued, 3);
 }
 
@@ -63,12 +65,12 @@ mod redis_only {
     #[tokio::test]
     async fn tasks_that_are_enqueued_together_are_one_call_to_redis() {
         let w = World::redis().await;
-        let b = Bench::new(&w);
+        let fixture = WorkerFixture::new(&w);
         let mut monitor = Monitor::start(w.server());
         let large = "x".repeat(200 << 10);
-        let others = (0..10).map(|_| one_of_two::enqueue(large.clone()).on(&b.client));
+        let others = (0..10).map(|_| one_of_two::enqueue(large.clone()).on(&fixture.client));
         let pairs =
-            (0..10).map(|_| b.client.enqueue_all((spawned_or_joined::enqueue(1), spawned_or_joined::enqueue(2))));
+            (0..10).map(|_| fixture.client.enqueue_all((spawned_or_joined::enqueue(1), spawned_or_joined::enqueue(2))));
         let (others, pairs) = tokio::join!(join_all(others), join_all(pairs));
         assert!(others.iter().all(Result::is_ok) && pairs.iter().all(Result::is_ok), "{others:?} {pairs:?}");
         let calls = monitor.seen_by(w.server());

@@ -26,7 +26,8 @@ async fn greets_user(user: u64, words: String) {
 async fn different_arguments_make_different_keys(w: &World) {
     let client = Client::with_store(w.store());
     for (folder, name) in [("a:b", "c"), ("a", "b:c"), (r"a\", "b"), (r"a\:b", ""), ("a", r"\:b"), (r"a\\", "b:")] {
-        let (folder, name) = (folder.to_owned(), name.to_owned());
+        let folder = folder.to_owned();
+        let name = name.to_owned();
         let stored = stores_file::enqueue(folder.clone(), name.clone()).on(&client).await;
         assert!(stored.is_ok_and(|handle| !handle.is_duplicate()), "{folder:?} {name:?}");
         let renamed = renames_file::enqueue(folder.clone(), name.clone()).on(&client).await.unwrap();

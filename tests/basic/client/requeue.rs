@@ -44,7 +44,9 @@ async fn a_key_that_is_held_for_a_period_counts_after_its_task_too(w: &World) {
 
 async fn many_are_requeued_but_for_those_whose_key_is_held(w: &World) {
     let client = Client::with_store(w.store());
-    let (held, first, second) = (dead(w, "held").await, dead(w, "twice").await, dead(w, "twice").await);
+    let held = dead(w, "held").await;
+    let first = dead(w, "twice").await;
+    let second = dead(w, "twice").await;
     let holder = w.enqueue(task("quick").unique("held")).await;
     let report = client.queue(DEFAULT).dead_letters().requeue("fixed").await.unwrap();
     assert_eq!(report.done, 1);

@@ -9,7 +9,9 @@ use dtq::store::{
 };
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, OnConflict, Record, Status, TaskId, Unique, Until};
-use dtq_tests::{LEASE, RETENTION, TaskBuilder, World, existing, failure, in_progress, on_both_stores, task, want};
+use dtq_tests::{
+    LEASE, RETENTION, TaskBuilder, World, claim_request, existing, failure, in_progress, on_both_stores, task,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// The number of tasks.
@@ -55,7 +57,7 @@ pub(super) async fn succeed_all(w: &World, held: &[Delivery]) {
 
 /// Asserts that exactly these tasks are ready, and settles them as succeeded.
 pub(super) async fn assert_run_out(w: &World, expected: &[TaskId]) {
-    let held = w.drain(want(BATCH)).await;
+    let held = w.drain(claim_request(BATCH)).await;
     assert_eq!(ids(&held), expected);
     succeed_all(w, &held).await;
     assert_eq!(w.stats().await.unfinished(), 0);
@@ -69,7 +71,8 @@ async fn renew_all(w: &World, held: &[Delivery]) {
 async fn one_is_cancelled_while_it_waits(w: &World) {
     for retention in RETENTIONS {
         let row = w.enqueue_many(ROW, || task("a").retention(retention)).await;
-        let (others, before) = (neighbours(&row), records(w, &neighbours(&row)).await);
+        let others = neighbours(&row);
+        let before = records(w, &neighbours(&row)).await;
         assert_eq!(w.cancel(&row[AT]).await, CancelOutcome::Cancelled);
         assert_eq!(records(w, &others).await, before);
         let kept = (!retention.is_zero()).then_some(Status::Cancelled);
@@ -99,7 +102,8 @@ fn transitions() -> [Transition; 7] {
 /// Ends one of the tasks in this way, optionally after a cancellation request, and then the others.
 async fn one_ends(w: &World, like: &TaskBuilder, asked: bool, transition: Transition) {
     let held = running(w, || like.clone()).await;
-    let (one, others) = (&held[AT], neighbours(&held));
+    let one = &held[AT];
+    let others = neighbours(&held);
     let before = records(w, &ids(&others)).await;
     if asked {
         assert_eq!(w.cancel(&one.lease.task_id).await, CancelOutcome::Requested);
@@ -114,7 +118,7 @@ async fn one_ends(w: &World, like: &TaskBuilder, asked: bool, transition: Transi
     }
     succeed_all(w, &others).await;
     w.advance(MINUTE);
-    let rest = w.drain(want(BATCH)).await;
+    let rest = w.drain(claim_request(BATCH)).await;
     let expected = match status {
         Status::Retrying => vec![2],
         Status::Delayed | Status::Queued => vec![1],
@@ -148,10 +152,12 @@ async fn one_is_cancelled_and_ends_in_each_way(w: &World) {
 async fn one_is_renewed_and_reports_progress(w: &World) {
     for retention in RETENTIONS {
         let held = running(w, || task("a").retention(retention)).await;
-        let (one, before) = (&held[AT], records(w, &neighbours(&ids(&held))).await);
+        let one = &held[AT];
+        let before = records(w, &neighbours(&ids(&held))).await;
         renew_all(w, std::slice::from_ref(one)).await;
         w.report_everything(one).await;
-        let (lease, key) = (one.lease.clone(), retention.as_secs().to_string());
+        let lease = one.lease.clone();
+        let key = retention.as_secs().to_string();
         let request = BeginOnceRequest { lease: lease.clone(), key: key.clone(), run: 1 };
         assert_eq!(w.store().begin_once(request).await.unwrap(), OnceState::Begun);
         let done = Some(("1".into(), MINUTE));

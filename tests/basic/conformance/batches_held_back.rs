@@ -99,7 +99,8 @@ async fn a_full_queue_accepts_as_many_as_fit(w: &World) {
         w.set_limits(LimitChanges::new().depth(5)).await;
         for _ in 0..2 {
             let row = vec![task("a").retention(retention).build(); ROW];
-            let (taken, refused) = (w.enqueue_all(row).await, 5);
+            let taken = w.enqueue_all(row).await;
+            let refused = 5;
             assert!(taken[..refused].iter().all(Reply::is_new), "{taken:?}");
             let is_full = |reply: &_| matches!(reply, EnqueueOutcome::Refused(Refusal::Full(full)) if full.limit == 5);
             assert!(taken[refused..].iter().all(is_full), "{taken:?}");

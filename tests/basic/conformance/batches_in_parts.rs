@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{BATCH, Claim, SettleOutcome, Settlement, TaskQuery, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delay, Delivery, NewTask, Priority, Status};
-use dtq_tests::{DEFAULT, RETENTION, World, failure, on_both_stores, queue, task, want, worker};
+use dtq_tests::{DEFAULT, RETENTION, World, claim_request, failure, on_both_stores, queue, task, worker};
 
 use super::batches::{RETENTIONS, ROW, ids, records, succeed_all};
 
@@ -25,7 +25,7 @@ async fn claims_of_any_size_take_them_in_order(w: &World) {
         let queued = w.enqueue_many(MANY, || task("a").retention(Duration::ZERO)).await;
         let mut started = 0;
         while started < MANY {
-            let claimed = w.claim_with(want(max)).await;
+            let claimed = w.claim_with(claim_request(max)).await;
             let expected = max.min(MANY - started);
             assert_eq!(ids(&claimed.deliveries), queued[started..started + expected]);
             started += expected;
@@ -45,7 +45,7 @@ async fn workers_take_parts_and_end_them_in_any_order(w: &World) {
         let mut held: Vec<Delivery> = Vec::new();
         for round in 0.. {
             let (name, max) = [("w1", 1), ("w2", 30), ("w3", 7)][round % 3];
-            let claim = Claim { worker: worker(name), ..want(max) };
+            let claim = Claim { worker: worker(name), ..claim_request(max) };
             let more = w.claim_with(claim).await.deliveries;
             if more.is_empty() {
                 break;
@@ -91,7 +91,7 @@ async fn all_transitions_mix_in_one_batch(w: &World) {
             assert_eq!(kept, (!is_gone).then_some(status));
         }
         w.advance(MINUTE);
-        succeed_all(w, &w.drain(want(BATCH)).await).await;
+        succeed_all(w, &w.drain(claim_request(BATCH)).await).await;
         assert_eq!(w.stats().await.unfinished(), 0);
     }
 }
@@ -129,7 +129,8 @@ async fn settlements_sent_twice_count_once(w: &World) {
         let part: Vec<_> = held[2..5].iter().cloned().map(|delivery| (delivery, transition.clone())).collect();
         let first = settle(w, part.clone()).await;
         assert_eq!(first, [SettleOutcome::Applied(Status::Succeeded); 3]);
-        let (seen, stats) = (records(w, &queued).await, w.stats().await);
+        let seen = records(w, &queued).await;
+        let stats = w.stats().await;
         // Without a record, the store does not know how the task ended.
         let known = if retention.is_zero() { SettleOutcome::Stale } else { first[0] };
         assert_eq!(settle(w, part).await, [known; 3]);
@@ -148,7 +149,7 @@ async fn tasks_of_a_lost_reply_are_redelivered(w: &World) {
         let received = w.claim(2).await;
         w.claim(3).await;
         let holding = Some(received.iter().map(|delivery| delivery.lease.clone()).collect());
-        let again = w.claim_with(Claim { holding, ..want(ROW) }).await.deliveries;
+        let again = w.claim_with(Claim { holding, ..claim_request(ROW) }).await.deliveries;
         assert_eq!(ids(&again), queued[2..]);
         assert!(again.iter().all(|delivery| delivery.lease.attempt == 1 && !delivery.reclaimed));
         succeed_all(w, &[again, received].concat()).await;
@@ -192,12 +193,12 @@ async fn they_are_listed_by_their_status(w: &World) {
 async fn halfway_everything_changes(w: &World) {
     const WHOLE: usize = 12;
     let changes: [fn(&mut NewTask); 6] = [
-        |it| it.priority = Priority::new(9).unwrap(),
-        |it| it.task = "b".into(),
-        |it| it.delay = Delay::After(MINUTE),
-        |it| it.policy.max_attempts = 2,
-        |it| it.policy.retention = Duration::ZERO,
-        |it| it.unique = Some(std::str::from_utf8(&it.payload).unwrap().into()),
+        |task| task.priority = Priority::new(9).unwrap(),
+        |task| task.task = "b".into(),
+        |task| task.delay = Delay::After(MINUTE),
+        |task| task.policy.max_attempts = 2,
+        |task| task.policy.retention = Duration::ZERO,
+        |task| task.unique = Some(std::str::from_utf8(&task.payload).unwrap().into()),
     ];
     for change in changes {
         for changed in [6..WHOLE, 0..6, 4..8, 5..6] {
@@ -215,12 +216,12 @@ async fn halfway_everything_changes(w: &World) {
                 row.iter().zip(made).partition(|(new, _)| new.delay == Delay::None);
             ready.sort_by_key(|(new, _)| 9 - new.priority.level());
             let ready: Vec<_> = ready.into_iter().map(|(_, id)| id).collect();
-            let held = w.drain(want(5)).await;
+            let held = w.drain(claim_request(5)).await;
             assert_eq!(ids(&held), ready, "{changed:?}");
             succeed_all(w, &held).await;
             w.advance(MINUTE);
             assert_eq!(w.stats().await.unfinished(), late.len() as u64);
-            let held = w.drain(want(BATCH)).await;
+            let held = w.drain(claim_request(BATCH)).await;
             assert_eq!(held.len(), late.len());
             succeed_all(w, &held).await;
             assert_eq!(w.stats().await.unfinished(), 0);

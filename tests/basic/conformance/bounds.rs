@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, RenewOutcome, SettleOutcome, Settlement, Transition};
 use dtq::types::{Status, TaskId};
-use dtq_tests::{LEASE, World, failure, on_both_stores, task, want};
+use dtq_tests::{LEASE, World, claim_request, failure, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn three_hundred_tasks_are_enqueued_in_one_call(w: &World) {
     let ids = w.enqueue_many(300, || task("a")).await;
     assert_eq!(w.stats().await.queued, 300);
-    let got: Vec<_> = w.drain(want(100)).await.into_iter().map(|delivery| delivery.lease.task_id).collect();
+    let got: Vec<_> = w.drain(claim_request(100)).await.into_iter().map(|delivery| delivery.lease.task_id).collect();
     assert_eq!(got, ids);
 }
 
 async fn three_hundred_attempts_are_settled_in_one_call(w: &World) {
     w.enqueue_many(300, || task("a")).await;
-    let deliveries = w.drain(want(BATCH)).await;
+    let deliveries = w.drain(claim_request(BATCH)).await;
     w.release(&deliveries[200]).await;
     let done = Transition::Succeeded { result: None };
     let settlements: Vec<_> =
@@ -31,7 +31,7 @@ async fn three_hundred_attempts_are_settled_in_one_call(w: &World) {
 
 async fn three_hundred_leases_are_renewed_in_one_call(w: &World) {
     w.enqueue_many(300, || task("a")).await;
-    let deliveries = w.drain(want(BATCH)).await;
+    let deliveries = w.drain(claim_request(BATCH)).await;
     w.succeed(&deliveries[150]).await;
     w.advance(LEASE - Duration::from_secs(1));
     let answers = w.renew(&deliveries.iter().map(|delivery| &delivery.lease).collect::<Vec<_>>()).await;
@@ -44,26 +44,26 @@ async fn three_hundred_leases_are_renewed_in_one_call(w: &World) {
 async fn a_thousand_tasks_due_at_once_are_promoted_in_bounded_steps(w: &World) {
     w.enqueue_many(1000, || task("a").delay(MINUTE)).await;
     w.advance(MINUTE);
-    let first = w.claim_with(want(1)).await;
+    let first = w.claim_with(claim_request(1)).await;
     assert_eq!(first.deliveries.len(), 1);
     assert!(first.more, "the rest is ready, whether promoted or not");
     let promoted = 1000 - usize::try_from(w.stats().await.delayed).unwrap();
     assert!(promoted <= BATCH, "{promoted} were promoted in one step");
-    assert_eq!(w.drain(want(BATCH)).await.len(), 999);
+    assert_eq!(w.drain(claim_request(BATCH)).await.len(), 999);
 }
 
 async fn due_tasks_beyond_a_batch_are_due_now(w: &World) {
     w.enqueue_many(BATCH + 10, || task("a").delay(MINUTE)).await;
     w.advance(MINUTE);
-    let claimed = w.claim_with(want(BATCH)).await;
+    let claimed = w.claim_with(claim_request(BATCH)).await;
     // A worker that waits until `next_due`, or claims again because of `more`, must not be late.
     assert!(claimed.more || claimed.next_due == Some(Duration::ZERO), "{claimed:?}");
-    assert_eq!(claimed.deliveries.len() + w.drain(want(BATCH)).await.len(), BATCH + 10);
+    assert_eq!(claimed.deliveries.len() + w.drain(claim_request(BATCH)).await.len(), BATCH + 10);
 }
 
 async fn three_hundred_lost_tasks_all_come_back(w: &World) {
     w.enqueue_many(300, || task("a")).await;
-    w.drain(want(BATCH)).await;
+    w.drain(claim_request(BATCH)).await;
     w.advance(LEASE + Duration::from_secs(1));
     let mut back = Vec::new();
     for _ in 0..10 {
@@ -75,7 +75,7 @@ async fn three_hundred_lost_tasks_all_come_back(w: &World) {
 
 async fn three_hundred_lost_last_attempts_all_fail(w: &World) {
     w.enqueue_many(300, || task("a").max_attempts(1)).await;
-    w.drain(want(BATCH)).await;
+    w.drain(claim_request(BATCH)).await;
     w.advance(LEASE + Duration::from_secs(1));
     for _ in 0..10 {
         assert!(w.sweep(BATCH).await.is_empty());
@@ -132,9 +132,9 @@ async fn without_retention_the_final_event_is_still_written(w: &World) {
 
 async fn a_sweep_takes_no_more_than_a_batch(w: &World) {
     w.enqueue_many(BATCH * 2, || task("a")).await;
-    w.drain(want(BATCH)).await;
+    w.drain(claim_request(BATCH)).await;
     w.advance(LEASE + Duration::from_secs(1));
-    let claim = Claim { sweep: true, ..want(BATCH * 2) };
+    let claim = Claim { sweep: true, ..claim_request(BATCH * 2) };
     let taken = w.claim_with(claim).await.deliveries.len();
     assert!(taken > 0 && taken <= BATCH, "{taken}");
 }

@@ -6,7 +6,7 @@ use dtq::admin::{BulkError, BulkReport, RequeueError};
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Transition};
 use dtq::types::{AuditAction, AuditEntry, ErrorKind, Failure, Status, TaskId};
 use dtq::{Client, ClientLimits};
-use dtq_tests::{DEFAULT, World, applied, on_both_stores, queue, task, unknown_id, want};
+use dtq_tests::{DEFAULT, World, applied, claim_request, on_both_stores, queue, task, unknown_id};
 
 fn client(w: &World) -> Client {
     Client::with_store(w.store()).acting_as("ann")
@@ -41,7 +41,7 @@ async fn all_that_match_are_requeued(w: &World) {
     let report = letters.requeue("deployed the fix").await.expect("requeue");
     assert_eq!(applied(&report), (300, 0));
     assert_eq!((w.dead_letters().await.len(), w.stats().await.queued), (100, 300));
-    let again = w.drain(want(BATCH)).await;
+    let again = w.drain(claim_request(BATCH)).await;
     let mut got: Vec<_> = again.into_iter().map(|held| held.lease.task_id).collect();
     let mut wanted = wanted;
     got.sort();
@@ -65,7 +65,7 @@ async fn an_action_is_audited_by_its_filter_and_what_it_reached(w: &World) {
             (entry.action, entry.target.as_str()),
             (AuditAction::Discard, "status:dead_lettered task:charge finished_before:1m")
         );
-        assert_eq!((entry.by.actor.as_str(), entry.by.reason.as_str()), ("ann", "known"));
+        assert_eq!((entry.actor.name.as_str(), entry.actor.reason.as_str()), ("ann", "known"));
     }
 }
 
@@ -101,11 +101,12 @@ async fn what_dies_again_meanwhile_is_left_for_the_next_time(w: &World) {
     let client = client(w);
     let letters = client.queue(DEFAULT).dead_letters();
     // A worker that fails every task at once, as long as there are any.
-    let (busy, stop) = (w.store(), std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false)));
+    let busy = w.store();
+    let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let stopped = stop.clone();
     let worker = tokio::spawn(async move {
         while !stopped.load(std::sync::atomic::Ordering::Relaxed) {
-            let held = busy.claim(want(BATCH)).await.expect("claim").deliveries;
+            let held = busy.claim(claim_request(BATCH)).await.expect("claim").deliveries;
             let fail = |delivery| Settlement {
                 delivery,
                 transition: Transition::Failed { failure: dtq_tests::failure("again") },
@@ -132,7 +133,7 @@ async fn ids_of_several_queues_are_answered_in_order(w: &World) {
     ids.push(ids[0].clone());
     let reply = client(w).requeue(ids).send("again").await.expect("requeue");
     assert_eq!((&reply[1], &reply[301]), (&ActionOutcome::NotFound, &ActionOutcome::InvalidStatus(Status::Queued)));
-    assert_eq!(reply.iter().filter(|it| **it == ActionOutcome::Done).count(), 300);
+    assert_eq!(reply.iter().filter(|outcome| **outcome == ActionOutcome::Done).count(), 300);
     for name in ["a", "b", "c"] {
         assert_eq!(w.stats_of(name).await.queued, 100);
     }
@@ -155,7 +156,7 @@ async fn arguments_that_are_not_json_are_refused_before_anything_is_done(w: &Wor
 }
 
 async fn a_succeeded_task_runs_again_only_when_that_is_insisted_on(w: &World) {
-    let id = w.bring_to(Status::Succeeded).await.id;
+    let id = w.create_with_status(Status::Succeeded).await.id;
     let client = client(w);
     assert_eq!(
         client.requeue([id.clone()]).send("why").await.expect("requeue"),
@@ -176,7 +177,8 @@ async fn letters_are_grouped_by_what_they_share(w: &World) {
     die(w, 1, "charge", "refused").await;
     let client = client(w);
     let found = client.queue(DEFAULT).dead_letters().error_groups().await.expect("groups");
-    let seen: Vec<_> = found.groups.iter().map(|it| (it.task.as_str(), it.error_pattern.as_str(), it.count)).collect();
+    let seen: Vec<_> =
+        found.groups.iter().map(|group| (group.task.as_str(), group.error_pattern.as_str(), group.count)).collect();
     assert_eq!(
         seen,
         [("charge", "timed out after #", 7), ("send", "timed out after #", 2), ("charge", "refused #", 1)]
@@ -230,8 +232,8 @@ async fn a_step_returns_an_outcome_for_each_kind_of_target(w: &World) {
 }
 
 async fn an_action_on_finished_tasks_needs_their_status(w: &World) {
-    let dead = w.bring(Status::DeadLettered, task("a")).await.id;
-    let cancelled = w.bring(Status::Cancelled, task("a")).await.id;
+    let dead = w.create_as(Status::DeadLettered, task("a")).await.id;
+    let cancelled = w.create_as(Status::Cancelled, task("a")).await.id;
     for result in [w.tasks().requeue("").await, w.tasks().discard("").await, w.tasks().purge("").await] {
         assert!(matches!(result, Err(BulkError::InvalidStatus { selected: None, .. })), "{result:?}");
     }
@@ -245,7 +247,7 @@ async fn an_action_on_finished_tasks_needs_their_status(w: &World) {
 async fn requeued_dead_letters_keep_their_order(w: &World) {
     let ids = die(w, 600, "a", "x").await;
     client(w).queue(DEFAULT).dead_letters().requeue("").await.unwrap();
-    assert!(w.drain(want(BATCH)).await.iter().map(|delivery| &delivery.lease.task_id).eq(&ids));
+    assert!(w.drain(claim_request(BATCH)).await.iter().map(|delivery| &delivery.lease.task_id).eq(&ids));
 }
 
 async fn an_invalid_queue_name_selects_nothing(w: &World) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{CancelOutcome, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::{By, ErrorKind, Status, TaskId};
+use dtq::types::{Actor, ErrorKind, Status, TaskId};
 use dtq_tests::{World, failure, on_both_stores, task, unknown_id};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -16,7 +16,7 @@ const WORKED: Duration = Duration::from_secs(7);
 
 async fn a_task_that_does_not_run_is_cancelled_at_once(w: &World) {
     for status in [Status::Delayed, Status::Queued, Status::Retrying] {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         assert_eq!(w.cancel(&id).await, CancelOutcome::Cancelled, "{status}");
         let record = w.record(&id).await;
         assert_eq!((record.status, record.due_at), (Status::Cancelled, None), "{status}");
@@ -29,9 +29,9 @@ async fn a_task_that_does_not_run_is_cancelled_at_once(w: &World) {
 
 async fn a_task_that_was_cancelled_is_never_delivered(w: &World) {
     for status in [Status::Delayed, Status::Queued, Status::Retrying] {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         w.cancel(&id).await;
-        let claim = dtq::store::Claim { queue: id.queue().clone(), sweep: true, ..dtq_tests::want(10) };
+        let claim = dtq::store::Claim { queue: id.queue().clone(), sweep: true, ..dtq_tests::claim_request(10) };
         assert!(w.claim_with(claim.clone()).await.deliveries.is_empty(), "{status}");
         w.advance(HOURS);
         let claimed = w.claim_with(claim).await;
@@ -41,7 +41,7 @@ async fn a_task_that_was_cancelled_is_never_delivered(w: &World) {
 
 async fn the_reason_is_kept_in_the_record(w: &World) {
     for status in [Status::Delayed, Status::Queued, Status::Retrying] {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         w.cancel(&id).await;
         let failure = w.record(&id).await.last_failure().cloned().expect("a reason");
         assert_eq!((failure.kind, failure.message.as_str()), (ErrorKind::Cancelled, "withdrawn"), "{status}");
@@ -123,7 +123,7 @@ async fn a_task_that_finishes_in_spite_of_the_request_is_finished(w: &World) {
 
 async fn a_finished_task_is_left_as_it_is(w: &World) {
     for status in Status::ALL.into_iter().filter(|status| status.is_terminal()) {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         let before = (w.snapshot(&id).await, w.events_of(&id).await);
         assert_eq!(w.cancel(&id).await, CancelOutcome::AlreadyFinished(status));
         assert_eq!((w.snapshot(&id).await, w.events_of(&id).await), before, "{status}");
@@ -141,7 +141,7 @@ async fn the_neighbours_of_a_cancelled_task_run_in_order(w: &World) {
     let ids = w.enqueue_many(5, || task("a")).await;
     w.cancel(&ids[0]).await;
     w.cancel(&ids[2]).await;
-    let claimed = w.claim_with(dtq_tests::want(3)).await;
+    let claimed = w.claim_with(dtq_tests::claim_request(3)).await;
     let got: Vec<_> = claimed.deliveries.into_iter().map(|delivery| delivery.lease.task_id).collect();
     assert_eq!(got, [ids[1].clone(), ids[3].clone(), ids[4].clone()]);
     assert_eq!(w.stats().await.queued, 0);
@@ -211,8 +211,10 @@ async fn a_task_with_a_requested_cancellation_that_fails_is_cancelled(w: &World)
 async fn the_first_reason_stands(w: &World) {
     let delivery = w.running(task("a")).await;
     w.cancel(&delivery.lease.task_id).await;
-    let again =
-        dtq::store::CancelRequest { id: delivery.lease.task_id.clone(), by: By::new("another client", "another") };
+    let again = dtq::store::CancelRequest {
+        id: delivery.lease.task_id.clone(),
+        actor: Actor::new("another client", "another"),
+    };
     assert_eq!(w.store().cancel(again).await.unwrap(), CancelOutcome::Requested);
     assert_eq!(w.renew(&[&delivery.lease]).await, [RenewOutcome::CancelRequested("withdrawn".into())]);
 }

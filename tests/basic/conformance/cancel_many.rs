@@ -29,7 +29,7 @@ async fn one_of_each(w: &World, name: &str) {
 
 async fn everything_unfinished_is_cancelled(w: &World) {
     one_of_each(w, "a").await;
-    w.bring(Status::Delayed, task("b")).await;
+    w.create_as(Status::Delayed, task("b")).await;
     let report = client(w).queue(DEFAULT).tasks().cancel("moot").await.expect("cancel");
     assert_eq!(applied(&report), (4, 1));
     let stats = w.stats().await;
@@ -40,7 +40,7 @@ async fn everything_unfinished_is_cancelled(w: &World) {
 
 async fn only_what_matches_is(w: &World) {
     one_of_each(w, "a").await;
-    let queued = w.bring(Status::Queued, task("b")).await.id;
+    let queued = w.create_as(Status::Queued, task("b")).await.id;
     let tasks = client(w).queue(DEFAULT).tasks();
     let report = tasks.clone().task("b").cancel("x").await.expect("cancel");
     assert_eq!((report.done, w.status(&queued).await), (1, Status::Cancelled));

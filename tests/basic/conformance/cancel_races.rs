@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use dtq::store::{CancelOutcome, CancelRequest, Claim, SettleOutcome, Settlement, Store, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::{By, Delivery, Status, TaskId};
-use dtq_tests::{LEASE, World, failure, on_both_stores, promptly, task, want, worker};
+use dtq::types::{Actor, Delivery, Status, TaskId};
+use dtq_tests::{LEASE, World, claim_request, failure, on_both_stores, promptly, task, worker};
 
 const ROUNDS: usize = 60;
 
 async fn cancel(store: Arc<dyn Store>, id: TaskId) -> CancelOutcome {
-    store.cancel(CancelRequest { id, by: By::new("a test", "withdrawn") }).await.unwrap()
+    store.cancel(CancelRequest { id, actor: Actor::new("a test", "withdrawn") }).await.unwrap()
 }
 
 async fn settle(store: Arc<dyn Store>, delivery: Delivery, verdict: Transition) -> SettleOutcome {
@@ -121,7 +121,7 @@ async fn a_cancellation_during_a_reclaim_is_not_lost(w: &World) {
         let lost = w.running(task("a")).await;
         let id = lost.lease.task_id.clone();
         w.advance(LEASE * 2);
-        let sweep = Claim { worker: worker("w2"), sweep: true, ..want(1) };
+        let sweep = Claim { worker: worker("w2"), sweep: true, ..claim_request(1) };
         let taker = stores.0.clone();
         let takes = tokio::spawn(async move { taker.claim(sweep).await.unwrap().deliveries });
         let outcome = promptly("cancel", cancel(stores.1.clone(), id.clone())).await;
@@ -147,7 +147,7 @@ async fn a_cancellation_during_a_claim_prevents_it_or_reaches_the_worker(w: &Wor
     for _ in 0..ROUNDS {
         let id = w.enqueue(task("a")).await;
         let claimer = stores.0.clone();
-        let claims = tokio::spawn(async move { claimer.claim(want(1)).await.unwrap().deliveries });
+        let claims = tokio::spawn(async move { claimer.claim(claim_request(1)).await.unwrap().deliveries });
         let outcome = promptly("cancel", cancel(stores.1.clone(), id.clone())).await;
         let claimed = promptly("claim", claims).await.unwrap();
         match (outcome, claimed.first()) {

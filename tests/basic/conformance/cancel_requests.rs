@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dtq::store::{CancellationQuery, Cancellations, Store};
-use dtq::types::{By, Delivery, TaskId};
+use dtq::types::{Actor, Delivery, TaskId};
 use dtq_tests::{DEFAULT, World, on_both_stores, promptly, queue, task};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -70,7 +70,7 @@ async fn news(w: &World, canceller: Arc<dyn Store>) -> (Vec<TaskId>, TaskId, Dur
     let store = w.store();
     let waits = tokio::spawn(async move { ask(&store, &[DEFAULT, "other"], next, LONG).await.tasks });
     let began = Instant::now();
-    let request = dtq::store::CancelRequest { id: id.clone(), by: By::new("a test", "x") };
+    let request = dtq::store::CancelRequest { id: id.clone(), actor: Actor::new("a test", "x") };
     canceller.cancel(request).await.unwrap();
     let cancellations = promptly("the news", waits).await.unwrap();
     (cancellations, id, began.elapsed())
@@ -98,11 +98,13 @@ async fn waiting_for_nothing_ends_at_its_time(w: &World) {
 async fn none_of_many_is_lost_unnoticed(w: &World) {
     const MANY: usize = 1500;
     w.enqueue_many(MANY, || task("a")).await;
-    let all = w.drain(dtq_tests::want(128)).await;
+    let all = w.drain(dtq_tests::claim_request(128)).await;
     for delivery in &all {
         w.cancel(&delivery.lease.task_id).await;
     }
-    let (mut seen, mut after, mut incomplete) = (0, None, false);
+    let mut seen = 0;
+    let mut after = None;
+    let mut incomplete = false;
     loop {
         let cancellations = now(w, after).await;
         if cancellations.tasks.is_empty() {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use dtq::store::{BATCH, Claim};
 use dtq::types::event::EventKind;
 use dtq::types::{Priority, Status};
-use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, World, claim_request, on_both_stores, task, worker};
 
 async fn an_empty_queue_gives_nothing(w: &World) {
-    let claimed = w.claim_with(want(10)).await;
+    let claimed = w.claim_with(claim_request(10)).await;
     assert!(claimed.deliveries.is_empty() && !claimed.more);
     assert_eq!(claimed.next_due, None);
 }
@@ -61,9 +61,9 @@ async fn a_claim_for_none_gets_none(w: &World) {
 async fn a_claim_reports_whether_more_is_ready(w: &World) {
     w.enqueue_many(5, || task("a")).await;
     w.enqueue(task("low").priority(0)).await;
-    assert!(w.claim_with(want(3)).await.more);
-    assert!(w.claim_with(want(2)).await.more, "the task of another priority counts");
-    assert!(!w.claim_with(want(5)).await.more);
+    assert!(w.claim_with(claim_request(3)).await.more);
+    assert!(w.claim_with(claim_request(2)).await.more, "the task of another priority counts");
+    assert!(!w.claim_with(claim_request(5)).await.more);
 }
 
 async fn a_full_hand_does_not_promise_what_is_not_there(w: &World) {
@@ -73,11 +73,11 @@ async fn a_full_hand_does_not_promise_what_is_not_there(w: &World) {
     let moot = w.enqueue(task("a").priority(0)).await;
     w.cancel(&moot).await;
     w.enqueue(task("a").priority(9)).await;
-    let claimed = w.claim_with(Claim { sweep: true, ..want(1) }).await;
+    let claimed = w.claim_with(Claim { sweep: true, ..claim_request(1) }).await;
     assert_eq!((claimed.deliveries.len(), claimed.more), (1, false));
-    assert!(!w.claim_with(want(0)).await.more);
+    assert!(!w.claim_with(claim_request(0)).await.more);
     w.enqueue(task("a").priority(0)).await;
-    assert!(w.claim_with(want(0)).await.more);
+    assert!(w.claim_with(claim_request(0)).await.more);
 }
 
 async fn a_running_task_is_not_redelivered(w: &World) {
@@ -88,7 +88,7 @@ async fn a_running_task_is_not_redelivered(w: &World) {
 
 async fn one_claim_never_takes_more_than_a_batch(w: &World) {
     w.enqueue_many(BATCH * 2, || task("a")).await;
-    let claimed = w.claim_with(want(BATCH * 2)).await;
+    let claimed = w.claim_with(claim_request(BATCH * 2)).await;
     assert!(!claimed.deliveries.is_empty() && claimed.deliveries.len() <= BATCH);
     assert!(claimed.more);
 }
@@ -102,7 +102,7 @@ async fn different_workers_get_different_tasks(w: &World) {
     w.enqueue_many(6, || task("a")).await;
     let mut seen = std::collections::HashSet::new();
     for name in ["w1", "w2", "w3"] {
-        let claim = Claim { worker: worker(name), ..want(2) };
+        let claim = Claim { worker: worker(name), ..claim_request(2) };
         for delivery in w.claim_with(claim).await.deliveries {
             assert!(seen.insert(delivery.lease.task_id), "delivered twice");
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{BATCH, Claim, DECLARATION_TTL, DeclaredLimits, RunOutcome, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{ErrorKind, Failure, OnConflict, Status, Unique};
-use dtq_tests::{LEASE, NIGHTLY, World, due_run, every, info, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, NIGHTLY, World, claim_request, due_run, every, info, on_both_stores, task, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -15,7 +15,7 @@ const WAIT: Duration = Duration::from_secs(600);
 
 /// Returns the number of tasks that start now, including reclaimed ones. They succeed at once.
 async fn started(w: &World) -> usize {
-    let deliveries = w.drain(Claim { worker: worker("w2"), ..want(100) }).await;
+    let deliveries = w.drain(Claim { worker: worker("w2"), ..claim_request(100) }).await;
     for delivery in &deliveries {
         w.succeed(delivery).await;
     }
@@ -32,7 +32,7 @@ async fn assert_start_after_the_wait(w: &World, count: usize) {
 }
 
 async fn declare_groups(w: &World, rate: Option<Rate>) {
-    let groups = Some(GroupLimits { concurrency: None, rate });
+    let groups = Some(GroupLimits::new(None, rate));
     w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
 }
 
@@ -111,24 +111,24 @@ async fn leases_begin_again(w: &World) {
 
 async fn heartbeat_timeouts_begin_again(w: &World) {
     w.enqueue(task("a")).await;
-    w.claim_with(Claim { lease: 2 * DAY, heartbeat_timeout: WAIT, ..want(1) }).await;
+    w.claim_with(Claim { lease: 2 * DAY, heartbeat_timeout: WAIT, ..claim_request(1) }).await;
     w.set_back(DAY);
     assert_start_after_the_wait(w, 1).await;
 }
 
 async fn each_process_continues_to_look_for_lost_workers(w: &World) {
     w.enqueue(task("a")).await;
-    w.claim_with(Claim { lease: 2 * DAY, heartbeat_timeout: WAIT, ..want(1) }).await;
+    w.claim_with(Claim { lease: 2 * DAY, heartbeat_timeout: WAIT, ..claim_request(1) }).await;
     assert_eq!(started(w).await, 0);
     w.set_back(DAY);
-    w.second_store().await.claim(Claim { worker: worker("w3"), ..want(1) }).await.unwrap();
+    w.second_store().await.claim(Claim { worker: worker("w3"), ..claim_request(1) }).await.unwrap();
     assert_start_after_the_wait(w, 1).await;
 }
 
 async fn a_dead_worker_is_not_listed_for_as_long_as_the_step(w: &World) {
-    w.beat(info("dead"), WAIT).await;
+    w.heartbeat(info("dead"), WAIT).await;
     w.set_back(DAY);
-    w.beat(info("alive"), WAIT).await;
+    w.heartbeat(info("alive"), WAIT).await;
     let listed: Vec<_> = w.store().workers().await.unwrap().into_iter().map(|listed| listed.id).collect();
     assert_eq!(listed, [worker("alive")]);
 }
@@ -244,7 +244,7 @@ async fn bulk_actions_reach_the_tasks_from_before_the_step(w: &World) {
 }
 
 async fn tasks_from_after_the_step_have_their_true_times(w: &World) {
-    let dead = w.bring(Status::DeadLettered, task("a")).await.id;
+    let dead = w.create_as(Status::DeadLettered, task("a")).await.id;
     w.set_back(DAY);
     let queued = w.enqueue(task("a").ttl(WAIT)).await;
     let delayed = w.enqueue(task("a").delay(DAY)).await;

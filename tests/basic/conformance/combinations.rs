@@ -8,10 +8,10 @@ use dtq::store::{
 };
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
-use dtq::types::{By, OnConflict, Status, Unique};
+use dtq::types::{Actor, OnConflict, Status, Unique};
 use dtq_tests::{
-    DEFAULT, NIGHTLY, Reply, TaskBuilder, World, due_run, every, existing, in_progress, on_both_stores, queue, task,
-    want,
+    DEFAULT, NIGHTLY, Reply, TaskBuilder, World, claim_request, due_run, every, existing, in_progress, on_both_stores,
+    queue, task,
 };
 
 use super::skipped::unique;
@@ -81,13 +81,16 @@ async fn a_paused_queue_starts_no_runs(w: &World) {
     assert_eq!((w.stats().await.queued, w.schedule(&id).await.expect("it stands").enqueued), (0, 0));
     // A run requested by hand creates a task, which waits for the resume.
     let now = w.schedule(&id).await.expect("it stands");
-    let asked =
-        ScheduleRun { requested_by: Some(By::new("ann", "at once")), next: now.next, ..due_run(&tick, 1, MINUTE) };
+    let asked = ScheduleRun {
+        requested_by: Some(Actor::new("ann", "at once")),
+        next: now.next_run_at,
+        ..due_run(&tick, 1, MINUTE)
+    };
     w.ran(asked).await;
     assert!(w.claim(10).await.is_empty());
     w.advance(SCHEDULE_VISIBILITY_TIMEOUT);
     w.resume(DEFAULT).await;
-    let claimed = w.claim_with(want(10)).await;
+    let claimed = w.claim_with(claim_request(10)).await;
     assert_eq!((claimed.deliveries.len(), claimed.due_schedules.len()), (1, 1), "the run is late, and not lost");
     w.ran(due_run(&claimed.due_schedules[0], 1, MINUTE)).await;
 }
@@ -99,7 +102,7 @@ async fn schedules_and_what_they_fire_have_no_depth_limit(w: &World) {
     let first = w.enqueue(task("a")).await;
     assert!(!w.enqueue_again(task("a")).await.is_new());
     w.advance(MINUTE);
-    let tick = w.claim_with(want(0)).await.due_schedules.remove(0);
+    let tick = w.claim_with(claim_request(0)).await.due_schedules.remove(0);
     w.ran(due_run(&tick, 2, MINUTE)).await;
     assert_eq!((w.limits().await.depth, w.schedule(&id).await.expect("it stands").enqueued), (3, 2));
     let held = w.claim(10).await;

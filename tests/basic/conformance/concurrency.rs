@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use dtq::store::{CancelOutcome, CancelRequest, Claim, SettleOutcome, Settlement, Store, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::{By, Delivery, Status, TaskId};
-use dtq_tests::{LEASE, Reply, World, failure, on_both_stores, promptly, task, want, worker};
+use dtq::types::{Actor, Delivery, Status, TaskId};
+use dtq_tests::{LEASE, Reply, World, claim_request, failure, on_both_stores, promptly, task, worker};
 use tokio::task::JoinSet;
 
 const ROUNDS: usize = 20;
@@ -16,7 +16,7 @@ const ROUNDS: usize = 20;
 async fn claim_all(store: Arc<dyn Store>, name: String) -> Vec<Delivery> {
     let mut all = Vec::new();
     loop {
-        let claim = Claim { worker: worker(&name), sweep: true, ..want(7) };
+        let claim = Claim { worker: worker(&name), sweep: true, ..claim_request(7) };
         let claimed = store.claim(claim).await.unwrap();
         if claimed.deliveries.is_empty() && !claimed.more {
             return all;
@@ -125,7 +125,8 @@ async fn a_cancellation_and_a_claim_agree_on_who_was_first(w: &World) {
     let second = w.second_store().await;
     for _ in 0..ROUNDS {
         let id = w.enqueue(task("a")).await;
-        let (store, request) = (w.store(), CancelRequest { id: id.clone(), by: By::new("tests", "race") });
+        let store = w.store();
+        let request = CancelRequest { id: id.clone(), actor: Actor::new("tests", "race") };
         let cancelling = tokio::spawn(async move { store.cancel(request).await.unwrap() });
         let claiming = tokio::spawn(claim_all(second.clone(), "claimer".into()));
         let (outcome, claimed) = promptly("the race", async { tokio::join!(cancelling, claiming) }).await;
@@ -156,7 +157,7 @@ async fn many_producers_lose_nothing(w: &World) {
     }
     promptly("eight producers", producers.join_all()).await;
     assert_eq!(w.stats().await.queued, 400);
-    assert_eq!(w.drain(want(128)).await.len(), 400);
+    assert_eq!(w.drain(claim_request(128)).await.len(), 400);
 }
 
 async fn producers_and_workers_at_once_run_everything_once(w: &World) {
@@ -176,7 +177,7 @@ async fn producers_and_workers_at_once_run_everything_once(w: &World) {
         workers.spawn(async move {
             let queue = dtq_tests::queue(dtq_tests::DEFAULT);
             loop {
-                let claim = Claim { worker: worker(&format!("racer-{n}")), ..want(3) };
+                let claim = Claim { worker: worker(&format!("racer-{n}")), ..claim_request(3) };
                 let deliveries = store.claim(claim).await.unwrap().deliveries;
                 let done = Transition::Succeeded { result: None };
                 let settlements: Vec<_> =

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq::store::Claim;
 use dtq::types::Status;
-use dtq_tests::{LEASE, Role, StoreClient, World, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, Role, StoreClient, World, claim_request, on_both_stores, task, worker};
 
 const MARGIN: Duration = Duration::from_secs(60);
 
@@ -19,7 +19,7 @@ async fn a_killed_producer_loses_nothing_that_was_accepted(w: &World) {
     // One more may have been stored without a reply to its producer.
     let queued = usize::try_from(w.stats().await.queued).unwrap();
     assert!((accepted.len()..=accepted.len() + 1).contains(&queued), "{queued} queued, {} reported", accepted.len());
-    assert_eq!(w.drain(want(128)).await.len(), queued);
+    assert_eq!(w.drain(claim_request(128)).await.len(), queued);
 }
 
 async fn a_killed_workers_tasks_are_reclaimed(w: &World) {
@@ -30,7 +30,7 @@ async fn a_killed_workers_tasks_are_reclaimed(w: &World) {
     assert_eq!(held, ids[..3].iter().map(ToString::to_string).collect());
     assert!(w.sweep(10).await.iter().all(|delivery| !delivery.reclaimed), "their leases have not run out");
     w.advance(LEASE + MARGIN);
-    let taken = w.claim_with(Claim { worker: worker("w3"), sweep: true, ..want(10) }).await.deliveries;
+    let taken = w.claim_with(Claim { worker: worker("w3"), sweep: true, ..claim_request(10) }).await.deliveries;
     let lost: HashSet<_> = taken.iter().map(|delivery| delivery.lease.task_id.to_string()).collect();
     assert!(held.is_subset(&lost));
     assert!(taken.iter().all(|delivery| delivery.lease.attempt == 2));
@@ -48,7 +48,7 @@ async fn workers_killed_again_and_again_lose_nothing(w: &World) {
         assert_eq!(w.status(&id.parse().unwrap()).await, Status::Succeeded, "{id} had been settled");
     }
     w.advance(LEASE + MARGIN);
-    for delivery in w.drain(Claim { sweep: true, ..want(50) }).await {
+    for delivery in w.drain(Claim { sweep: true, ..claim_request(50) }).await {
         w.succeed(&delivery).await;
     }
     let stats = w.stats().await;

@@ -19,7 +19,7 @@ async fn a_task_that_failed_for_good_is_a_dead_letter(w: &World) {
     let letters = w.dead_letters().await;
     assert_eq!(letters.len(), 1);
     assert_eq!((&letters[0].id, letters[0].task.as_str()), (&delivery.lease.task_id, "billing::charge"));
-    assert_eq!((letters[0].attempt, &letters[0].failure), (1, &Some(failure)));
+    assert_eq!((letters[0].attempt, &letters[0].last_failure), (1, &Some(failure)));
     assert_eq!(letters[0].finished_at, record.finished_at);
 }
 

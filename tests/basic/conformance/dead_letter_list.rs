@@ -125,7 +125,7 @@ async fn a_filter_fills_its_pages_and_continues_where_it_was(w: &World) {
 async fn the_newest_come_first_down_to_the_end_of_the_retention(w: &World) {
     let mut ids = Vec::new();
     for _ in 0..4 {
-        ids.push(w.bring(Status::DeadLettered, task("a")).await.id);
+        ids.push(w.create_as(Status::DeadLettered, task("a")).await.id);
         w.advance(Duration::from_secs(8 * 24 * 3600));
     }
     let newest = dtq::Client::with_store(w.store()).queue(DEFAULT).dead_letters().newest_first();

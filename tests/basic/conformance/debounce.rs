@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::EnqueueOutcome;
 use dtq::types::{Status, Unique};
-use dtq_tests::{Reply, TaskBuilder, World, existing, on_both_stores, task, want};
+use dtq_tests::{Reply, TaskBuilder, World, claim_request, existing, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -20,7 +20,7 @@ async fn the_last_arguments_run_once_after_a_quiet_time(w: &World) {
         assert!(w.claim(10).await.is_empty());
         assert_eq!(w.enqueue_again(call(n)).await, existing(&id));
     }
-    w.assert_left(w.claim_with(want(1)).await.next_due, 10 * MINUTE);
+    w.assert_left(w.claim_with(claim_request(1)).await.next_due, 10 * MINUTE);
     w.advance(10 * MINUTE);
     let held = w.claim_one().await;
     assert_eq!((&held.lease.task_id, held.payload.as_ref()), (&id, &b"3"[..]));
@@ -43,7 +43,7 @@ async fn calls_that_never_end_delay_the_task_up_to_its_maximum(w: &World) {
 async fn a_task_that_is_ready_waits_again(w: &World) {
     let id = w.enqueue(call(0)).await;
     w.advance(10 * MINUTE);
-    assert!(w.claim_with(want(0)).await.deliveries.is_empty());
+    assert!(w.claim_with(claim_request(0)).await.deliveries.is_empty());
     assert_eq!(w.status(&id).await, Status::Queued);
     w.enqueue_again(call(1)).await;
     assert_eq!(w.status(&id).await, Status::Delayed);

@@ -48,7 +48,7 @@ async fn an_edit_in_code_leaves_one_next_run(w: &World) {
     w.advance(Duration::from_secs(1));
     w.declare(&[every(5, NIGHTLY)], None).await;
     let tick = w.due_schedule().await;
-    assert_eq!((tick.schedule.next, &tick.schedule.spec), (None, &every(5, NIGHTLY)));
+    assert_eq!((tick.schedule.next_run_at, &tick.schedule.spec), (None, &every(5, NIGHTLY)));
     w.run_schedule(due_run(&tick, 0, MINUTE / 2)).await;
     w.advance(MINUTE / 2);
     w.run_schedule(due_run(&w.due_schedule().await, 1, MINUTE * 10)).await;
@@ -89,13 +89,13 @@ async fn what_no_code_has_any_more_stops(w: &World) {
 async fn what_is_declared_again_makes_up_for_what_was_missed(w: &World) {
     w.declare(&[every(60, NIGHTLY)], None).await;
     w.run_schedule(due_run(&w.due_schedule().await, 0, MINUTE)).await;
-    let next = w.schedule(&id()).await.unwrap().next;
+    let next = w.schedule(&id()).await.unwrap().next_run_at;
     w.advance(DECLARATION_TTL * 60);
     // A worker of another program.
     assert!(w.nothing_is_due().await);
     w.declare(&[every(60, NIGHTLY)], None).await;
     let tick = w.due_schedule().await;
-    assert_eq!(tick.schedule.next, next, "missed runs count from there");
+    assert_eq!(tick.schedule.next_run_at, next, "missed runs count from there");
     w.ran(due_run(&tick, 1, MINUTE)).await;
     assert!(w.schedule(&id()).await.unwrap().declared);
 }

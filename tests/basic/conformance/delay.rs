@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::types::event::EventKind;
 use dtq::types::{Status, Timestamp};
-use dtq_tests::{World, on_both_stores, task, want};
+use dtq_tests::{World, claim_request, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -71,11 +71,11 @@ async fn a_claim_reports_when_the_next_task_is_due(w: &World) {
     w.enqueue(task("late").delay(MINUTE * 10)).await;
     w.enqueue(task("soon").delay(MINUTE * 2)).await;
     w.enqueue(task("later").delay(MINUTE * 5)).await;
-    w.assert_left(w.claim_with(want(1)).await.next_due, MINUTE * 2);
+    w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE * 2);
     w.advance(MINUTE);
-    w.assert_left(w.claim_with(want(1)).await.next_due, MINUTE);
+    w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE);
     w.advance(MINUTE);
-    let claimed = w.claim_with(want(1)).await;
+    let claimed = w.claim_with(claim_request(1)).await;
     assert_eq!(claimed.deliveries.len(), 1);
     w.assert_left(claimed.next_due, MINUTE * 3);
 }
@@ -84,21 +84,21 @@ async fn a_claim_reports_due_retries_too(w: &World) {
     let delivery = w.running(task("a")).await;
     w.enqueue(task("late").delay(MINUTE * 10)).await;
     w.retry(&delivery, MINUTE).await;
-    w.assert_left(w.claim_with(want(1)).await.next_due, MINUTE);
+    w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE);
 }
 
 async fn nothing_waiting_means_nothing_due(w: &World) {
     w.enqueue(task("a")).await;
     w.enqueue(task("elsewhere").queue("other").delay(MINUTE)).await;
-    assert_eq!(w.claim_with(want(1)).await.next_due, None);
-    assert_eq!(w.claim_with(want(1)).await.next_due, None);
+    assert_eq!(w.claim_with(claim_request(1)).await.next_due, None);
+    assert_eq!(w.claim_with(claim_request(1)).await.next_due, None);
 }
 
 async fn a_wait_of_a_century_is_kept(w: &World) {
     let century = Duration::from_secs(100 * 365 * 86_400);
     let id = w.enqueue(task("a").delay(century)).await;
     assert_eq!(w.status(&id).await, Status::Delayed);
-    w.assert_left(w.claim_with(want(1)).await.next_due, century);
+    w.assert_left(w.claim_with(claim_request(1)).await.next_due, century);
 }
 
 async fn an_endless_delay_does_not_overflow(w: &World) {

@@ -6,7 +6,7 @@ use dtq::store::{EnqueueOutcome, QueueFull, Refusal};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
-use dtq_tests::{DEFAULT, LEASE, Reply, TaskBuilder, World, existing, on_both_stores, promptly, task, want};
+use dtq_tests::{DEFAULT, LEASE, Reply, TaskBuilder, World, claim_request, existing, on_both_stores, promptly, task};
 use tokio::task::JoinSet;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -78,8 +78,8 @@ async fn what_is_in_the_queue_never_meets_the_limit_again(w: &World) {
     w.snooze(&held[1], SECOND).await;
     w.release(&held[2]).await;
     w.advance(LEASE * 2);
-    let all = w.drain(want(20)).await;
-    let taken = w.drain(dtq::store::Claim { sweep: true, ..want(20) }).await;
+    let all = w.drain(claim_request(20)).await;
+    let taken = w.drain(dtq::store::Claim { sweep: true, ..claim_request(20) }).await;
     assert_eq!(all.len() + taken.len(), 9, "6 that ran, and 3 that waited");
     assert!(!takes_one(w).await);
 }

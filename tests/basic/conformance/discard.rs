@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{ActionOutcome, RequeueFrom, TaskAction};
-use dtq::types::{QueueStats, Status, TaskId};
-use dtq_tests::{World, on_both_stores, task};
+use dtq::types::{Status, TaskId};
+use dtq_tests::{World, on_both_stores, task, with};
 use futures_util::future::join_all;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -22,15 +22,16 @@ fn requeue() -> TaskAction {
 async fn a_discarded_letter_leaves_the_list_and_keeps_its_record(w: &World) {
     let id = dead(w).await;
     let before = w.record(&id).await;
-    let (counts, events) = (w.stats().await, w.events_of(&id).await);
+    let counts = w.stats().await;
+    let events = w.events_of(&id).await;
     w.advance(Duration::from_secs(5));
     assert_eq!(w.act_on(&id, TaskAction::Discard).await, ActionOutcome::Done);
     assert_eq!(w.dead_letters().await, []);
     let after = w.record(&id).await;
     let at = after.discarded_at.expect("it is marked");
     w.assert_passed(at.since(before.finished_at.expect("it is dead")), Duration::from_secs(5));
-    assert_eq!(dtq::types::Record { discarded_at: None, ..after }, before);
-    assert_eq!((w.stats().await, w.events_of(&id).await), (QueueStats { dead_letters: 0, ..counts }, events));
+    assert_eq!(with!(after, discarded_at = None), before);
+    assert_eq!((w.stats().await, w.events_of(&id).await), (with!(counts, dead_letters = 0), events));
 }
 
 async fn a_discarded_letter_is_discarded_once(w: &World) {
@@ -71,7 +72,7 @@ async fn a_purged_letter_leaves_nothing(w: &World) {
     let counts = w.stats().await;
     assert_eq!(w.act_on(&id, TaskAction::Purge).await, ActionOutcome::Done);
     assert_eq!((w.get(&id).await, w.dead_letters().await), (None, vec![]));
-    assert_eq!(w.stats().await, QueueStats { dead_letters: 0, ..counts }, "the counts of the past stay");
+    assert_eq!(w.stats().await, with!(counts, dead_letters = 0), "the counts of the past stay");
     for action in [TaskAction::Discard, TaskAction::Purge, requeue()] {
         assert_eq!(w.act_on(&id, action).await, ActionOutcome::NotFound);
     }
@@ -79,7 +80,7 @@ async fn a_purged_letter_leaves_nothing(w: &World) {
 
 async fn only_dead_letters_can_be_discarded_or_purged(w: &World) {
     for status in Status::ALL.into_iter().filter(|&status| status != Status::DeadLettered) {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         let before = w.snapshot(&id).await;
         for action in [TaskAction::Discard, TaskAction::Purge] {
             assert_eq!(w.act_on(&id, action).await, ActionOutcome::InvalidStatus(status));
@@ -108,11 +109,14 @@ async fn of_concurrent_actions_one_wins_and_the_others_report_the_new_status(w: 
         let actions =
             [requeue(), TaskAction::Discard, TaskAction::Purge, requeue(), TaskAction::Purge, TaskAction::Discard];
         let act = |(n, action): (usize, TaskAction)| {
-            let (id, store) = (id.clone(), if n % 2 == 0 { w.store() } else { other.clone() });
+            let id = id.clone();
+            let store = if n % 2 == 0 { w.store() } else { other.clone() };
             async move {
-                let (queue, by) = (id.queue().clone(), dtq::types::By::new("tests", "a race"));
-                let (targets, words) = (vec![id.clone().into()], id.to_string());
-                let request = dtq::store::ActionRequest { queue, targets, action, description: words, by };
+                let queue = id.queue().clone();
+                let actor = dtq::types::Actor::new("tests", "a race");
+                let targets = vec![id.clone().into()];
+                let description = id.to_string();
+                let request = dtq::store::ActionRequest { queue, targets, action, description, actor };
                 store.act(request).await.expect("act").remove(0)
             }
         };
@@ -124,8 +128,8 @@ async fn of_concurrent_actions_one_wins_and_the_others_report_the_new_status(w: 
             TaskAction::Purge => ActionOutcome::NotFound,
             _ => ActionOutcome::InvalidStatus(Status::Queued),
         };
-        let losers = outcomes.iter().filter(|it| **it != ActionOutcome::Done);
-        assert!(losers.clone().all(|it| *it == expected), "{outcomes:?}");
+        let losers = outcomes.iter().filter(|outcome| **outcome != ActionOutcome::Done);
+        assert!(losers.clone().all(|outcome| *outcome == expected), "{outcomes:?}");
         for held in w.claim(9).await {
             w.succeed(&held).await;
         }

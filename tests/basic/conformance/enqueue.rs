@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::store::EnqueueOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::{Policy, Priority, Status, Timestamp};
-use dtq_tests::{World, in_progress, on_both_stores, task, want};
+use dtq_tests::{World, claim_request, in_progress, on_both_stores, task};
 
 async fn a_new_task_is_queued_with_all_it_was_given(w: &World) {
     let id = w.enqueue(task("billing::charge").priority(7).payload("{\"order\":17}")).await;
@@ -61,7 +61,7 @@ async fn the_id_says_queue_priority_and_time(w: &World) {
 async fn equal_tasks_have_ids_of_their_own(w: &World) {
     let like = || task("a").retention(Duration::ZERO);
     let mut ids = w.enqueue_many(300, like).await;
-    for delivery in w.drain(want(128)).await {
+    for delivery in w.drain(claim_request(128)).await {
         w.succeed(&delivery).await;
     }
     // Also after the first ones are deleted.

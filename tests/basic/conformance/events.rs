@@ -4,9 +4,8 @@ use std::time::{Duration, Instant};
 
 use dtq::store::EventQuery;
 use dtq::types::event::{Event, EventCursor, EventKind, EventPage};
-use dtq::types::worker::WorkerInfo;
 use dtq::types::{QueueName, Status};
-use dtq_tests::{LEASE, World, info, on_both_stores, promptly, queue, task, worker};
+use dtq_tests::{LEASE, World, info, on_both_stores, promptly, queue, task, with, worker};
 
 async fn page(w: &World, queues: &[&str], after: EventCursor, limit: usize) -> EventPage {
     let queues = queues.iter().map(|name| queue(name)).collect();
@@ -75,7 +74,8 @@ async fn the_log_can_be_read_page_by_page(w: &World) {
     }
     let whole = page(w, &["default"], EventCursor::start(), 1000).await.events;
     assert_eq!(whole.len(), 30);
-    let (mut pieces, mut after) = (Vec::new(), EventCursor::start());
+    let mut pieces = Vec::new();
+    let mut after = EventCursor::start();
     loop {
         let next = page(w, &["default"], after, 4).await;
         if next.events.is_empty() {
@@ -90,7 +90,8 @@ async fn the_log_can_be_read_page_by_page(w: &World) {
 async fn a_batch_is_read_whole_over_small_pages(w: &World) {
     w.enqueue_many(50, || task("a")).await;
     w.claim(50).await;
-    let (mut count, mut after) = (0, EventCursor::start());
+    let mut count = 0;
+    let mut after = EventCursor::start();
     for _ in 0..200 {
         let next = page(w, &["default"], after, 1).await;
         count += next.events.len();
@@ -146,7 +147,7 @@ async fn several_queues_can_be_read_on_together(w: &World) {
 }
 
 async fn worker_events_come_whatever_the_queues(w: &World) {
-    w.beat(WorkerInfo { queues: vec![queue("elsewhere")], ..info("w9") }, LEASE).await;
+    w.heartbeat(with!(info("w9"), queues = vec![queue("elsewhere")]), LEASE).await;
     w.store().deregister_worker(&worker("w9")).await.unwrap();
     for queues in [&["default"][..], &[]] {
         let events = page(w, queues, EventCursor::start(), 10).await.events;
@@ -188,7 +189,7 @@ async fn a_reader_with_something_to_read_does_not_wait(w: &World) {
 
 async fn every_final_event_is_written_once_and_last(w: &World) {
     for status in Status::ALL.into_iter().filter(|status| status.is_terminal()) {
-        let brought = w.bring_to(status).await;
+        let brought = w.create_with_status(status).await;
         let kinds = w.events_of(&brought.id).await;
         assert_eq!(kinds.iter().filter(|kind| kind.is_terminal()).count(), 1, "{status}: {kinds:?}");
         assert!(kinds.last().unwrap().is_terminal(), "{status}: {kinds:?}");

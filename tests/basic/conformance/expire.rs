@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq_tests::{LEASE, World, failure, on_both_stores, task, want};
+use dtq_tests::{LEASE, World, claim_request, failure, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ async fn a_lost_task_past_its_time_is_reclaimed_because_it_had_started(w: &World
 
 async fn a_delayed_task_expires_when_its_time_ends_and_not_when_it_is_due(w: &World) {
     let id = w.enqueue(task("a").ttl(MINUTE).delay(MINUTE * 5)).await;
-    let claimed = w.claim_with(want(1)).await;
+    let claimed = w.claim_with(claim_request(1)).await;
     w.assert_left(claimed.next_due, MINUTE);
     let record = w.record(&id).await;
     w.assert_same_step(record.due_at.unwrap(), record.enqueued_at.plus(MINUTE));
@@ -60,7 +60,7 @@ async fn a_delayed_task_expires_when_its_time_ends_and_not_when_it_is_due(w: &Wo
 async fn a_retrying_task_expires_when_its_time_ends_and_not_when_it_is_due(w: &World) {
     let delivery = w.running(task("a").ttl(MINUTE)).await;
     w.settle(&delivery, Transition::Retry { delay: MINUTE * 2, failure: failure("x") }).await;
-    w.assert_left(w.claim_with(want(1)).await.next_due, MINUTE);
+    w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE);
     w.advance(MINUTE);
     assert!(w.claim(10).await.is_empty());
     let record = w.record(&delivery.lease.task_id).await;
@@ -91,14 +91,16 @@ async fn expired_tasks_use_no_slot_in_a_claim(w: &World) {
     let live = w.enqueue(task("live")).await;
     w.advance(MINUTE + SECOND);
     assert_eq!(w.claim_one().await.lease.task_id, live);
-    assert!(w.drain(want(1)).await.is_empty());
+    assert!(w.drain(claim_request(1)).await.is_empty());
     assert_eq!(w.stats().await.expired, 5);
 }
 
 async fn an_expired_task_stays_expired(w: &World) {
-    let id = w.bring_to(Status::Expired).await.id;
+    let id = w.create_with_status(Status::Expired).await.id;
     w.advance(LEASE * 2);
-    assert!(w.drain(dtq::store::Claim { queue: id.queue().clone(), sweep: true, ..want(10) }).await.is_empty());
+    assert!(
+        w.drain(dtq::store::Claim { queue: id.queue().clone(), sweep: true, ..claim_request(10) }).await.is_empty()
+    );
     assert_eq!(w.status(&id).await, Status::Expired);
 }
 

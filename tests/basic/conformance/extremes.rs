@@ -5,23 +5,11 @@ use std::time::Duration;
 use dtq::store::{Claim, EventQuery, RenewOutcome, Renewal, TaskQuery, Transition, WaitRequest};
 use dtq::types::event::EventCursor;
 use dtq::types::worker::WorkerInfo;
-use dtq::types::{By, Status, Timestamp};
-use dtq_tests::{World, failure, on_both_stores, promptly, queue, task, want, worker};
+use dtq::types::{Actor, Status};
+use dtq_tests::{World, claim_request, failure, on_both_stores, promptly, queue, task, with, worker};
 
 fn info(name: &str) -> WorkerInfo {
-    WorkerInfo {
-        id: worker(name),
-        queues: vec![],
-        tasks: Vec::new(),
-        concurrency: u32::MAX,
-        running: u32::MAX,
-        hanging: u32::MAX,
-        stalled: None,
-        version: String::new(),
-        longest: Vec::new(),
-        started_at: Timestamp::default(),
-        seen_at: Timestamp::default(),
-    }
+    with!(WorkerInfo::new(worker(name)), concurrency = u32::MAX, running = u32::MAX, hanging = u32::MAX)
 }
 
 async fn a_policy_without_ends_is_kept_and_obeyed(w: &World) {
@@ -40,7 +28,8 @@ async fn a_policy_without_ends_is_kept_and_obeyed(w: &World) {
 }
 
 async fn an_endless_retry_or_snooze_waits(w: &World) {
-    let (one, two) = (w.running(task("a")).await, w.running(task("b")).await);
+    let one = w.running(task("a")).await;
+    let two = w.running(task("b")).await;
     w.retry(&one, Duration::MAX).await;
     w.snooze(&two, Duration::MAX).await;
     w.advance(Duration::from_secs(86_400));
@@ -50,7 +39,7 @@ async fn an_endless_retry_or_snooze_waits(w: &World) {
 
 async fn an_endless_lease_is_held_and_renewed(w: &World) {
     let id = w.enqueue(task("a")).await;
-    let claim = Claim { lease: Duration::MAX, sweep: true, ..want(1) };
+    let claim = Claim { lease: Duration::MAX, sweep: true, ..claim_request(1) };
     let held = w.claim_with(claim.clone()).await.deliveries.remove(0);
     w.advance(Duration::from_secs(86_400));
     assert!(w.claim_with(claim).await.deliveries.is_empty());
@@ -136,11 +125,11 @@ async fn a_position_that_no_store_gave_is_no_panic(w: &World) {
 
 async fn odd_worker_names_work_like_any(w: &World) {
     for name in ["with space", "line\nbreak\r\n", "nul\0", "é🦀", "a,b:c{d}", "\\n", "-", "$"] {
-        w.beat(info(name), Duration::from_secs(60)).await;
+        w.heartbeat(info(name), Duration::from_secs(60)).await;
         let listed = w.store().workers().await.unwrap();
         assert!(listed.iter().any(|info| info.id == worker(name)), "{name:?} is not among {listed:?}");
         w.enqueue(task("a")).await;
-        let claim = Claim { worker: worker(name), ..want(1) };
+        let claim = Claim { worker: worker(name), ..claim_request(1) };
         let held = w.claim_with(claim).await.deliveries.remove(0);
         assert_eq!(w.renew_as(name, &[&held.lease]).await, [RenewOutcome::Renewed], "{name:?}");
         w.advance(dtq_tests::LEASE * 2);
@@ -153,10 +142,10 @@ async fn odd_worker_names_work_like_any(w: &World) {
 }
 
 async fn a_worker_of_no_queue_and_of_many_survives(w: &World) {
-    w.beat(info("none"), Duration::MAX).await;
-    let many = WorkerInfo { queues: (0..300).map(|n| queue(&format!("q{n}"))).collect(), ..info("many") };
+    w.heartbeat(info("none"), Duration::MAX).await;
+    let many = with!(info("many"), queues = (0..300).map(|n| queue(&format!("q{n}"))).collect());
     w.advance(Duration::from_secs(1));
-    w.beat(many.clone(), Duration::MAX).await;
+    w.heartbeat(many.clone(), Duration::MAX).await;
     w.advance(Duration::from_secs(86_400));
     let listed = w.store().workers().await.unwrap();
     assert_eq!(listed.len(), 2);
@@ -167,7 +156,8 @@ async fn a_worker_of_no_queue_and_of_many_survives(w: &World) {
 async fn a_long_reason_and_a_long_result_are_kept_whole(w: &World) {
     let held = w.running(task("a")).await;
     let reason = "because ".repeat(500);
-    let request = dtq::store::CancelRequest { id: held.lease.task_id.clone(), by: By::new("tests", reason.clone()) };
+    let request =
+        dtq::store::CancelRequest { id: held.lease.task_id.clone(), actor: Actor::new("tests", reason.clone()) };
     w.store().cancel(request).await.unwrap();
     assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::CancelRequested(reason)]);
     let result = bytes::Bytes::from(vec![b'1'; 3_000_000]);
@@ -178,7 +168,7 @@ async fn a_long_reason_and_a_long_result_are_kept_whole(w: &World) {
 async fn a_large_batch_of_large_payloads_is_accepted_and_delivered(w: &World) {
     let batch: Vec<_> = (0..130).map(|_| task("a").payload(vec![7_u8; 100_000]).build()).collect();
     w.enqueue_new(batch).await;
-    let got = w.drain(want(128)).await;
+    let got = w.drain(claim_request(128)).await;
     assert_eq!(got.len(), 130);
     assert!(got.iter().all(|delivery| delivery.payload.len() == 100_000));
 }

@@ -2,12 +2,12 @@
 
 use dtq::store::{Claim, FunctionLimit};
 use dtq::types::TaskId;
-use dtq_tests::{World, on_both_stores, task, want};
+use dtq_tests::{World, claim_request, on_both_stores, task};
 
 /// Returns the delivered tasks, and whether others wait for a thread.
 async fn claim_with_threads(w: &World, threads: usize) -> (Vec<TaskId>, bool) {
     let names = ["resize", "render"].map(String::from).into();
-    let claimed = w.claim_with(Claim { functions: Some(FunctionLimit { names, threads }), ..want(10) }).await;
+    let claimed = w.claim_with(Claim { functions: Some(FunctionLimit { names, threads }), ..claim_request(10) }).await;
     assert!(!claimed.more, "nothing else can start on this worker");
     (claimed.deliveries.into_iter().map(|delivery| delivery.lease.task_id).collect(), claimed.needs_threads)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
-use dtq_tests::{World, on_both_stores, task, want};
+use dtq_tests::{World, claim_request, on_both_stores, task};
 
 /// The unit of time in the model. The real time that a test takes is much shorter.
 const TICK: Duration = Duration::from_secs(600);
@@ -26,7 +26,7 @@ struct Limits {
 struct Group {
     /// Tasks whose call was refused. They start first.
     refused: Vec<TaskId>,
-    waiting: Vec<TaskId>,
+    queued: Vec<TaskId>,
     running: u32,
     /// The tick until which its starts use up its rate.
     used_until: u32,
@@ -97,12 +97,14 @@ impl Model {
         group.queued.retain(|other| other != id);
         group.running += 1;
         group.used_until = group.used_until.max(self.now) + INTERVAL;
-        (group.turn, group.latest_turn) = (self.step, self.step);
+        group.turn = self.step;
+        group.latest_turn = self.step;
         n
     }
 
     fn refuse(&mut self, n: usize, id: TaskId, ticks: u32) {
-        let (until, ahead) = (self.now + ticks, self.ahead());
+        let until = self.now + ticks;
+        let ahead = self.ahead();
         let group = &mut self.groups[n];
         group.refused.push(id);
         group.held_until = group.held_until.max(until);
@@ -112,9 +114,10 @@ impl Model {
 
 async fn compare(w: &World, seed: u64, limits: Limits) {
     let rate = limits.burst.map(|burst| Rate::per_hour(6 / INTERVAL).burst(burst));
-    let groups = Some(GroupLimits { concurrency: limits.of_group, rate });
+    let groups = Some(GroupLimits::new(limits.of_group, rate));
     w.declare_limits("a", DeclaredLimits { concurrency: limits.of_name, groups, rate: None }).await;
-    let (mut rng, mut model) = (fastrand::Rng::with_seed(seed), Model { limits, ..Model::default() });
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let mut model = Model { limits, ..Model::default() };
     let mut running: Vec<(usize, Delivery)> = Vec::new();
     for _ in 0..600 {
         // Redis orders the turns of different calls by their ms.
@@ -130,13 +133,13 @@ async fn compare(w: &World, seed: u64, limits: Limits) {
             3..=5 => {
                 let slots = rng.usize(1..8);
                 let started =
-                    w.claim_with(Claim { lease: DAY, heartbeat_timeout: DAY, ..want(slots) }).await.deliveries;
+                    w.claim_with(Claim { lease: DAY, heartbeat_timeout: DAY, ..claim_request(slots) }).await.deliveries;
                 let is_full = started.len() == slots;
                 running.extend(started.into_iter().map(|one| (model.start(&one.lease.task_id), one)));
                 assert!(is_full || model.permitted().is_empty(), "another task may start: {model:?}");
             }
             6 => {
-                if let Some(id) = model.groups[n].waiting.pop() {
+                if let Some(id) = model.groups[n].queued.pop() {
                     w.cancel(&id).await;
                 }
             }
@@ -146,7 +149,8 @@ async fn compare(w: &World, seed: u64, limits: Limits) {
                 model.groups[n].running -= 1;
                 match rng.u8(..8) {
                     0 => {
-                        let (ticks, failure) = (rng.u32(1..4), Failure::new(ErrorKind::RateLimited, "429"));
+                        let ticks = rng.u32(1..4);
+                        let failure = Failure::new(ErrorKind::RateLimited, "429");
                         w.settle_to(&one, Transition::RateLimited { delay: TICK * ticks, failure }, Status::Queued)
                             .await;
                         model.refuse(n, one.lease.task_id.clone(), ticks);

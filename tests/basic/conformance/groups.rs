@@ -7,7 +7,7 @@ use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
-use dtq_tests::{DEFAULT, LEASE, World, on_both_stores, queue, task, want, worker};
+use dtq_tests::{DEFAULT, LEASE, World, claim_request, on_both_stores, queue, task, worker};
 use futures_util::future::join_all;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -15,7 +15,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Declares that task `a` has groups with these limits.
 async fn declare(w: &World, concurrency: Option<u32>, rate: Option<Rate>) {
-    let groups = Some(GroupLimits { concurrency, rate });
+    let groups = Some(GroupLimits::new(concurrency, rate));
     w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
 }
 
@@ -29,7 +29,7 @@ async fn enqueue(w: &World, groups: &mut HashMap<TaskId, String>, group: &str, c
 /// Claims up to `slots` tasks. The store may need several claims to find the group whose turn it is.
 async fn start(w: &World, slots: usize) -> Vec<Delivery> {
     for _ in 0..1000 {
-        let claimed = w.claim_with(want(slots)).await;
+        let claimed = w.claim_with(claim_request(slots)).await;
         if !claimed.deliveries.is_empty() || !claimed.more {
             return claimed.deliveries;
         }
@@ -81,7 +81,7 @@ async fn a_group_runs_no_more_tasks_than_its_limit(w: &World) {
     let mut started: Vec<_> = groups_of(&held, &groups).chars().collect();
     started.sort_unstable();
     assert_eq!(started, ['-', 'A', 'A', 'B']);
-    let none = w.claim_with(want(10)).await;
+    let none = w.claim_with(claim_request(10)).await;
     assert!(none.deliveries.is_empty() && !none.more);
     let of_a: Vec<_> = held.iter().filter(|one| groups_of(std::slice::from_ref(one), &groups) == "A").collect();
     w.retry(of_a[0], Duration::ZERO).await;
@@ -118,7 +118,7 @@ async fn each_group_has_its_own_rate(w: &World) {
         for delivery in &held {
             w.succeed(delivery).await;
         }
-        let claimed = w.claim_with(want(10)).await;
+        let claimed = w.claim_with(claim_request(10)).await;
         assert!(claimed.deliveries.is_empty() && !claimed.more);
         let waits = claimed.next_due.is_some_and(|due| due > 9 * MINUTE && due <= 11 * MINUTE);
         assert!(waits || expected.len() < 2, "{:?}", claimed.next_due);
@@ -127,7 +127,7 @@ async fn each_group_has_its_own_rate(w: &World) {
 }
 
 async fn the_limits_of_the_name_apply_too(w: &World) {
-    let groups = Some(GroupLimits { concurrency: Some(2), rate: None });
+    let groups = Some(GroupLimits::new(Some(2), None));
     w.declare_limits("a", DeclaredLimits { concurrency: Some(3), groups, rate: None }).await;
     let mut groups = HashMap::new();
     for group in ["A", "B", "C"] {
@@ -169,7 +169,7 @@ async fn a_worker_that_does_not_know_the_task_changes_no_group(w: &World) {
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 3).await;
     enqueue(w, &mut groups, "B", 2).await;
-    let old = Claim { worker: worker("old"), unknown: vec!["a".into()], ..want(10) };
+    let old = Claim { worker: worker("old"), unknown: vec!["a".into()], ..claim_request(10) };
     assert!(w.drain(old).await.is_empty());
     assert_eq!(groups_of(&start(w, 10).await, &groups), "AB");
     assert!(start(w, 10).await.is_empty());
@@ -224,19 +224,22 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
     let held = start(w, 10).await;
     assert_eq!(groups_of(&held, &groups), "B");
     w.succeed(&held[0]).await;
-    let claimed = w.claim_with(want(10)).await;
+    let claimed = w.claim_with(claim_request(10)).await;
     let due = claimed.next_due.unwrap();
     assert!(claimed.deliveries.is_empty() && due > 17 * MINUTE && due <= 18 * MINUTE, "{claimed:?}");
     // The group is known although it has no other tasks.
     let shown = w.limits().await.tasks.remove(0);
     let busiest = &shown.busiest_groups[0];
-    assert_eq!((shown.queued_groups, busiest.group.as_str(), busiest.waiting), (1, "A", 4));
-    assert!(busiest.held_until.is_some());
+    assert_eq!((shown.queued_groups, busiest.group.as_str(), busiest.queued), (1, "A", 4));
+    assert!(busiest.rate_limited_until.is_some());
     w.advance(18 * MINUTE + MINUTE / 2);
     let next = start(w, 10).await;
     assert_eq!((&next[0].lease.task_id, next[0].lease.attempt), (&a[0], 1), "the refused call is repeated first");
     assert_eq!(next.len(), if rate.is_some() { 1 } else { 4 }, "after that, the rate is even");
-    assert_eq!(w.limits().await.tasks.remove(0).busiest_groups.iter().filter_map(|group| group.held_until).count(), 0);
+    assert_eq!(
+        w.limits().await.tasks.remove(0).busiest_groups.iter().filter_map(|group| group.rate_limited_until).count(),
+        0
+    );
     if rate.is_none() {
         refuse(w, &next[0], 60 * MINUTE).await;
         assert!(start(w, 10).await.is_empty());
@@ -294,7 +297,7 @@ async fn a_held_group_delays_no_other_task(w: &World) {
     assert_eq!(groups_of(&start(w, 10).await, &groups), "-B");
     // The worker of a running task of the group dies: its next attempt waits, too.
     w.advance(LEASE * 2);
-    let again = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..want(10) }).await.deliveries;
+    let again = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..claim_request(10) }).await.deliveries;
     assert!(!groups_of(&again, &groups).contains('A'), "{}", groups_of(&again, &groups));
 }
 
@@ -335,14 +338,15 @@ async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
         let rate = (seed % 2 == 1).then(|| Rate::per_hour(60).burst(2));
         declare(w, Some(2), rate).await;
         w.set_limits(LimitChanges::new().task_concurrency("a", 5)).await;
-        let (mut groups, mut ids) = (HashMap::new(), Vec::new());
+        let mut groups = HashMap::new();
+        let mut ids = Vec::new();
         let mut held: Vec<Delivery> = Vec::new();
         for round in 0..400 {
             let is_ending = round >= 150;
             match rng.u8(..if is_ending { 5 } else { 10 }) {
                 0 => w.advance(Duration::from_secs(rng.u64(1..200))),
                 1 | 2 => {
-                    let claim = Claim { lease: DAY, heartbeat_timeout: DAY, ..want(rng.usize(1..8)) };
+                    let claim = Claim { lease: DAY, heartbeat_timeout: DAY, ..claim_request(rng.usize(1..8)) };
                     let unknown = if !is_ending && rng.u8(..4) == 0 { vec!["a".to_owned()] } else { Vec::new() };
                     held.extend(w.claim_with(Claim { unknown, ..claim }).await.deliveries);
                     let mut running: HashMap<&str, usize> = HashMap::new();
@@ -365,7 +369,8 @@ async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
                     }
                 }
                 5..=7 => {
-                    let (group, count) = (["A", "B", "C", "D"][rng.usize(..4)], rng.usize(1..4));
+                    let group = ["A", "B", "C", "D"][rng.usize(..4)];
+                    let count = rng.usize(1..4);
                     ids.extend(enqueue(w, &mut groups, group, count).await);
                 }
                 8 if rng.bool() => drop(w.enqueue(task("a").priority(rng.u8(..10))).await),
@@ -400,7 +405,7 @@ async fn a_new_group_starts_although_many_are_at_their_limit(w: &World) {
     for n in 0..200 {
         w.enqueue_many(2, || task("a").group(format!("g{n}"))).await;
     }
-    assert_eq!(w.drain(want(100)).await.len(), 200);
+    assert_eq!(w.drain(claim_request(100)).await.len(), 200);
     w.enqueue(task("a").group("new")).await;
     assert_eq!(start(w, 10).await.len(), 1);
 }

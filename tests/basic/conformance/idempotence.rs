@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{CancelOutcome, CancelRequest, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::{By, Status};
+use dtq::types::{Actor, Status};
 use dtq_tests::{LEASE, World, failure, info, on_both_stores, task, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -132,7 +132,7 @@ async fn a_running_task_can_be_asked_twice(w: &World) {
     let held = w.running(task("a")).await;
     assert_eq!(w.cancel(&held.lease.task_id).await, CancelOutcome::Requested);
     let before = (w.snapshot(&held.lease.task_id).await, w.events_of(&held.lease.task_id).await);
-    let again = CancelRequest { id: held.lease.task_id.clone(), by: By::new("tests", "withdrawn") };
+    let again = CancelRequest { id: held.lease.task_id.clone(), actor: Actor::new("tests", "withdrawn") };
     assert_eq!(w.store().cancel(again).await.unwrap(), CancelOutcome::Requested);
     assert_eq!((w.snapshot(&held.lease.task_id).await, w.events_of(&held.lease.task_id).await), before);
 }
@@ -159,7 +159,7 @@ async fn a_stale_settlement_sent_twice_changes_nothing_twice(w: &World) {
 
 async fn heartbeat_and_deregistration_can_be_sent_twice(w: &World) {
     for _ in 0..2 {
-        w.beat(info("w1"), MINUTE).await;
+        w.heartbeat(info("w1"), MINUTE).await;
     }
     assert_eq!(w.store().workers().await.unwrap().len(), 1);
     for _ in 0..2 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::EnqueueOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::{Idempotency, Status, TaskId};
-use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, in_progress, on_both_stores, queue, task, want};
+use dtq_tests::{LEASE, Reply, TaskBuilder, World, claim_request, existing, in_progress, on_both_stores, queue, task};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -19,7 +19,8 @@ fn keyed() -> TaskBuilder {
 
 /// Asserts that another call with the key and other arguments creates no task, changes nothing and gets this reply.
 async fn assert_reply(w: &World, id: &TaskId, expected: EnqueueOutcome) {
-    let (before, events) = (w.snapshot(id).await, w.events(std::slice::from_ref(id.queue())).await);
+    let before = w.snapshot(id).await;
+    let events = w.events(std::slice::from_ref(id.queue())).await;
     let again = w.enqueue_again(keyed().payload("other").priority(9)).await;
     assert_eq!(again, expected, "{:?}", before.record.map(|record| record.status));
     assert_eq!(w.snapshot(id).await, before);
@@ -36,7 +37,7 @@ async fn assert_answered(w: &World, id: &TaskId) {
 }
 
 async fn in_status(w: &World, status: Status) {
-    let id = w.bring(status, keyed()).await.id;
+    let id = w.create_as(status, keyed()).await.id;
     assert_eq!(w.record(&id).await.idempotency_key.as_deref(), Some("k"));
     if !status.is_terminal() {
         assert_in_progress(w, &id).await;
@@ -160,7 +161,7 @@ async fn twins_within_a_batch_are_one_task(w: &World) {
         let expected = if n < 3 { EnqueueOutcome::New(made[n].clone()) } else { in_progress(made[n % 3]) };
         assert_eq!(*answer, expected, "{n}");
     }
-    assert_eq!(w.drain(want(10)).await.len(), 3);
+    assert_eq!(w.drain(claim_request(10)).await.len(), 3);
 }
 
 async fn tasks_with_and_without_keys_mix_in_a_batch(w: &World) {
@@ -180,7 +181,7 @@ async fn tasks_with_and_without_keys_mix_in_a_batch(w: &World) {
     let events = w.events(&[queue(dtq_tests::DEFAULT)]).await;
     assert_eq!(events.iter().filter(|event| event.kind == EventKind::Queued).count(), 31);
     w.advance(HOUR);
-    assert_eq!(w.drain(want(50)).await.len(), 31);
+    assert_eq!(w.drain(claim_request(50)).await.len(), 31);
 }
 
 async fn keys_belong_to_a_queue(w: &World) {
@@ -204,7 +205,7 @@ async fn odd_keys_are_kept_apart(w: &World) {
         assert_eq!(w.enqueue_again(task("a").key(*key)).await, in_progress(id), "{key:?}");
         assert_eq!(w.enqueue_again(task("a").unique(*key)).await, existing(id), "{key:?}");
     }
-    for delivery in w.drain(want(50)).await {
+    for delivery in w.drain(claim_request(50)).await {
         w.succeed(&delivery).await;
     }
     for key in odd {

@@ -59,7 +59,7 @@ async fn the_time_of_acceptance_never_changes(w: &World) {
 }
 
 async fn a_finished_record_still_has_its_arguments(w: &World) {
-    let id = w.bring(Status::Succeeded, task("a").payload("{\"kept\":true}")).await.id;
+    let id = w.create_as(Status::Succeeded, task("a").payload("{\"kept\":true}")).await.id;
     assert_eq!(w.record(&id).await.payload.as_ref(), b"{\"kept\":true}");
 }
 
@@ -72,7 +72,7 @@ async fn a_second_handle_sees_the_same_tasks(w: &World) {
     let second = w.second_store().await;
     let id = w.enqueue(task("a").payload("[1]")).await;
     assert_eq!(second.get(&id).await.unwrap(), w.get(&id).await);
-    let delivery = second.claim(dtq_tests::want(1)).await.unwrap().deliveries.remove(0);
+    let delivery = second.claim(dtq_tests::claim_request(1)).await.unwrap().deliveries.remove(0);
     assert_eq!(delivery.lease.task_id, id);
     w.succeed(&delivery).await;
     assert_eq!(second.get(&id).await.unwrap().unwrap().status, Status::Succeeded);
@@ -86,7 +86,8 @@ async fn a_dedicated_handle_sees_the_same_tasks(w: &World) {
 
 async fn a_dedicated_handle_works_while_the_main_runtime_is_blocked(w: &World) {
     let held = w.running(task("a")).await;
-    let (store, lease) = (w.store(), held.lease.clone());
+    let store = w.store();
+    let lease = held.lease.clone();
     let (blocked, is_blocked) = std::sync::mpsc::channel::<()>();
     let (answer, answered) = std::sync::mpsc::channel();
     let thread = std::thread::spawn(move || {
@@ -104,7 +105,8 @@ async fn a_dedicated_handle_works_while_the_main_runtime_is_blocked(w: &World) {
     let (release, held_back) = std::sync::mpsc::channel::<()>();
     let held_back = std::sync::Arc::new(std::sync::Mutex::new(held_back));
     for _ in 0..tokio::runtime::Handle::current().metrics().num_workers() {
-        let (blocked, held_back) = (blocked.clone(), held_back.clone());
+        let blocked = blocked.clone();
+        let held_back = held_back.clone();
         tokio::spawn(async move {
             drop(blocked);
             let _ = held_back.lock().unwrap().recv();

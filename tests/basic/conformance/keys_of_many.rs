@@ -8,8 +8,8 @@ use dtq::store::{Claim, EnqueueOutcome, Store};
 use dtq::types::event::EventKind;
 use dtq::types::{OnConflict, Status, TaskId, Unique};
 use dtq_tests::{
-    DEFAULT, LEASE, Reply, Role, StoreClient, TaskBuilder, World, existing, in_progress, on_both_stores, promptly,
-    queue, task, want, worker,
+    DEFAULT, LEASE, Reply, Role, StoreClient, TaskBuilder, World, claim_request, existing, in_progress, on_both_stores,
+    promptly, queue, task, worker,
 };
 use tokio::task::JoinSet;
 
@@ -30,7 +30,8 @@ async fn submitted(stores: &[Arc<dyn Store>], task: impl Fn() -> TaskBuilder) ->
     let mut all = JoinSet::new();
     for store in stores {
         for _ in 0..EACH {
-            let (store, task) = (store.clone(), task().build());
+            let store = store.clone();
+            let task = task().build();
             all.spawn(async move { store.enqueue(vec![task]).await.unwrap().remove(0) });
         }
     }
@@ -52,7 +53,7 @@ async fn an_idempotency_key_that_many_submit_at_once_is_one_task(w: &World) {
         assert_one(round, &answers, in_progress);
     }
     assert_eq!(w.stats().await.queued, ROUNDS as u64);
-    assert_eq!(w.drain(want(128)).await.len(), ROUNDS);
+    assert_eq!(w.drain(claim_request(128)).await.len(), ROUNDS);
     let events = w.events(&[queue(DEFAULT)]).await;
     assert_eq!(events.iter().filter(|event| event.kind == EventKind::Queued).count(), ROUNDS);
 }
@@ -74,7 +75,8 @@ async fn arguments_that_many_replace_at_once_are_one_of_theirs(w: &World) {
     for round in 0..ROUNDS / 10 {
         let mut all = JoinSet::new();
         for (n, store) in stores.iter().enumerate() {
-            let (store, payload) = (store.clone(), format!("{round}-{n}"));
+            let store = store.clone();
+            let payload = format!("{round}-{n}");
             sent.insert(payload.clone());
             let task = task("a").unique(Unique::new("k").on_conflict(OnConflict::Replace)).payload(payload).build();
             all.spawn(async move { store.enqueue(vec![task]).await.unwrap().remove(0) });
@@ -95,7 +97,7 @@ async fn a_key_is_submitted_while_its_task_ends(w: &World) {
         let task = task("a").unique("k").build();
         let (answer, ()) = tokio::join!(async { other.enqueue(vec![task]).await.unwrap().remove(0) }, ending);
         // Before the end the call is skipped, and after it the call creates a task.
-        let next = w.drain(want(10)).await;
+        let next = w.drain(claim_request(10)).await;
         match answer {
             EnqueueOutcome::New(id) => {
                 assert!(next.len() == 1 && next[0].lease.task_id == id, "round {round}: {next:?}");
@@ -117,7 +119,8 @@ async fn a_holder_that_is_killed_is_not_stopped_by_its_own_key(w: &World) {
     assert_eq!(w.enqueue_again(keyed()).await, in_progress(&id));
     assert_eq!(w.enqueue_again(task("a").unique("u")).await, existing(&id));
     w.advance(LEASE + Duration::from_secs(60));
-    let taken = w.claim_with(Claim { worker: worker("w3"), sweep: true, ..want(10) }).await.deliveries.remove(0);
+    let taken =
+        w.claim_with(Claim { worker: worker("w3"), sweep: true, ..claim_request(10) }).await.deliveries.remove(0);
     assert_eq!((&taken.lease.task_id, taken.lease.attempt), (&id, 2));
     assert_eq!(w.enqueue_again(keyed()).await, in_progress(&id));
     w.succeed(&taken).await;

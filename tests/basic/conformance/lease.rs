@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{Claim, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, World, claim_request, on_both_stores, task, worker};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -133,7 +133,7 @@ async fn last_attempt_lost_becomes_a_dead_letter(w: &World) {
     assert_eq!(record.last_failure().unwrap().kind, ErrorKind::WorkerLost);
     assert!(record.finished_at.is_some());
     let letters = w.dead_letters().await;
-    assert_eq!((letters[0].attempt, letters[0].failure.as_ref().unwrap().kind), (1, ErrorKind::WorkerLost));
+    assert_eq!((letters[0].attempt, letters[0].last_failure.as_ref().unwrap().kind), (1, ErrorKind::WorkerLost));
     assert_eq!(w.events_of(&lost.lease.task_id).await.last(), Some(&EventKind::DeadLettered));
     let stats = w.stats().await;
     assert_eq!((stats.running, stats.dead_lettered), (0, 1));
@@ -234,7 +234,7 @@ async fn run_out_leases_are_found_without_a_sweep_within_a_quarter_lease(w: &Wor
     // The store may record this as its latest check.
     assert!(w.claim(1).await.is_empty());
     w.advance(LEASE / 4 + w.slack() + SECOND);
-    let taken = w.claim_with(Claim { worker: worker("w2"), ..want(1) }).await.deliveries;
+    let taken = w.claim_with(Claim { worker: worker("w2"), ..claim_request(1) }).await.deliveries;
     assert_eq!(taken.len(), 1, "a quarter of a lease has passed since the last look");
     assert_eq!((&taken[0].lease.task_id, taken[0].lease.attempt), (&lost.lease.task_id, 2));
 }
@@ -253,7 +253,7 @@ async fn a_sweep_looks_however_recently_another_did(w: &World) {
 async fn a_claim_whose_reply_was_lost_is_made_good_for_the_same_worker(w: &World) {
     let unseen = w.running(task("a")).await;
     w.advance(LEASE + SECOND);
-    let again = w.claim_with(Claim { sweep: true, ..want(1) }).await.deliveries;
+    let again = w.claim_with(Claim { sweep: true, ..claim_request(1) }).await.deliveries;
     assert_eq!(again.len(), 1, "a lone worker must get the tasks of a lost reply again");
     assert_eq!((&again[0].lease.task_id, again[0].lease.attempt), (&unseen.lease.task_id, 2));
 }
@@ -261,9 +261,9 @@ async fn a_claim_whose_reply_was_lost_is_made_good_for_the_same_worker(w: &World
 async fn each_lease_is_judged_by_its_own_length(w: &World) {
     let long = w.running(task("long")).await;
     w.enqueue(task("short")).await;
-    let short = w.claim_with(Claim { worker: worker("w2"), lease: LEASE / 4, ..want(1) }).await.deliveries;
+    let short = w.claim_with(Claim { worker: worker("w2"), lease: LEASE / 4, ..claim_request(1) }).await.deliveries;
     w.advance(LEASE / 2);
-    let claim = |lease| Claim { worker: worker("w3"), lease, sweep: true, ..want(10) };
+    let claim = |lease| Claim { worker: worker("w3"), lease, sweep: true, ..claim_request(10) };
     let taken = w.claim_with(claim(LEASE)).await.deliveries;
     assert_eq!(taken.len(), 1, "the claimer's longer lease does not keep the short one alive");
     assert_eq!(taken[0].lease.task_id, short[0].lease.task_id);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{ErrorKind, Failure, Status};
-use dtq_tests::{World, on_both_stores, task, want};
+use dtq_tests::{World, claim_request, on_both_stores, task};
 
 const HOURLY: Rate = Rate::per_hour(1);
 const BACKLOG: usize = 10;
@@ -49,7 +49,7 @@ impl Scope {
             }
             Self::DeclaredName => w.declare_limits("a", DeclaredLimits { concurrency, rate, groups: None }).await,
             Self::Group => {
-                let groups = Some(GroupLimits { concurrency, rate });
+                let groups = Some(GroupLimits::new(concurrency, rate));
                 w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
             }
         }
@@ -58,7 +58,7 @@ impl Scope {
 
 /// Returns the number of tasks that start now. They keep running.
 async fn started(w: &World) -> usize {
-    w.drain(want(100)).await.len()
+    w.drain(claim_request(100)).await.len()
 }
 
 /// Enqueues a backlog, of which the limits let one task start.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dtq::store::{AuditQuery, Claim, Settlement, Store, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{AuditAction, Delivery, Status};
-use dtq_tests::{DEFAULT, LEASE, World, failure, on_both_stores, promptly, queue, task, want, worker};
+use dtq_tests::{DEFAULT, LEASE, World, claim_request, failure, on_both_stores, promptly, queue, task, worker};
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
@@ -26,8 +26,8 @@ const ALL: u32 = 4;
 impl Gauge {
     fn started(&self, delivery: &Delivery) {
         let kind = KINDS.iter().position(|kind| *kind == delivery.task).expect("a kind");
-        let (now, all) =
-            (1 + self.kinds[kind].fetch_add(1, Ordering::SeqCst), 1 + self.all.fetch_add(1, Ordering::SeqCst));
+        let now = 1 + self.kinds[kind].fetch_add(1, Ordering::SeqCst);
+        let all = 1 + self.all.fetch_add(1, Ordering::SeqCst);
         assert!(now <= LIMITS[kind], "{now} of {} run at once", delivery.task);
         assert!(all <= ALL, "{all} run at once");
     }
@@ -43,7 +43,8 @@ impl Gauge {
 async fn work(store: Arc<dyn Store>, gauge: Arc<Gauge>, n: u64) {
     let mut rng = Rng::with_seed(n);
     while store.stats(&queue(DEFAULT)).await.unwrap().unfinished() > 0 {
-        let claim = Claim { worker: worker(&format!("racer-{n}")), sweep: rng.u8(..8) == 0, ..want(rng.usize(1..4)) };
+        let claim =
+            Claim { worker: worker(&format!("racer-{n}")), sweep: rng.u8(..8) == 0, ..claim_request(rng.usize(1..4)) };
         for delivery in store.claim(claim).await.unwrap().deliveries {
             gauge.started(&delivery);
             tokio::task::yield_now().await;
@@ -75,7 +76,7 @@ async fn many_workers_at_once_never_pass_them(w: &World) {
     }
     promptly("eight workers", workers.join_all()).await;
     let limits = w.limits().await;
-    assert!(limits.tasks.iter().all(|task| (task.running, task.held_back) == (0, 0)), "{limits:?}");
+    assert!(limits.tasks.iter().all(|task| (task.running, task.throttled) == (0, 0)), "{limits:?}");
     assert_eq!(w.stats().await.succeeded, 180);
 }
 
@@ -99,8 +100,10 @@ impl Life<'_> {
         let w = self.w;
         match self.rng.u8(..20) {
             0..5 => {
-                let (kind, count) = (KINDS[self.rng.usize(..3)], self.rng.usize(1..4));
-                let (level, ttl) = (self.rng.u8(..10), self.rng.u8(..6) == 0);
+                let kind = KINDS[self.rng.usize(..3)];
+                let count = self.rng.usize(1..4);
+                let level = self.rng.u8(..10);
+                let ttl = self.rng.u8(..6) == 0;
                 let like = || {
                     let one = task(kind).priority(level).max_attempts(3);
                     if ttl { one.ttl(LEASE) } else { one }
@@ -135,13 +138,15 @@ impl Life<'_> {
     }
 
     async fn claim(&mut self) {
-        let (name, max) = (format!("w{}", self.rng.u8(..4)), self.rng.usize(1..6));
-        let claim = Claim { worker: worker(&name), sweep: self.rng.bool(), ..want(max) };
+        let name = format!("w{}", self.rng.u8(..4));
+        let max = self.rng.usize(1..6);
+        let claim = Claim { worker: worker(&name), sweep: self.rng.bool(), ..claim_request(max) };
         let claimed = self.w.claim_with(claim).await.deliveries;
         let mut still = vec![];
         for delivery in std::mem::take(&mut self.lost) {
             let record = self.w.get(&delivery.lease.task_id).await;
-            let runs = record.is_some_and(|it| it.status == Status::Running && it.attempt == delivery.lease.attempt);
+            let runs = record
+                .is_some_and(|record| record.status == Status::Running && record.attempt == delivery.lease.attempt);
             if runs { still.push(delivery) } else { self.past.push(delivery) }
         }
         self.lost = still;
@@ -174,7 +179,8 @@ impl Life<'_> {
     }
 
     async fn change_a_limit(&mut self) {
-        let (kind, limit) = (KINDS[self.rng.usize(..3)], self.rng.u32(..4));
+        let kind = KINDS[self.rng.usize(..3)];
+        let limit = self.rng.u32(..4);
         if limit == 3 {
             self.limits.remove(kind);
             self.w.set_limits(LimitChanges::new().no_task_concurrency(kind)).await;
@@ -201,7 +207,7 @@ async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
     .await;
     w.advance(LEASE * 2);
     for _ in 0..10_000 {
-        let claimed = w.claim_with(Claim { worker: worker("last"), sweep: true, ..want(10) }).await;
+        let claimed = w.claim_with(Claim { worker: worker("last"), sweep: true, ..claim_request(10) }).await;
         if claimed.deliveries.is_empty() && !claimed.more && w.stats().await.unfinished() == 0 {
             break;
         }
@@ -210,11 +216,12 @@ async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
         }
         w.advance(Duration::from_secs(60));
     }
-    let (stats, limits) = (w.stats().await, w.limits().await);
+    let stats = w.stats().await;
+    let limits = w.limits().await;
     assert_eq!(stats.unfinished(), 0, "seed {seed}: {stats:?}, {limits:?}");
     let ended = stats.succeeded + stats.failed + stats.dead_lettered + stats.cancelled + stats.expired;
     assert_eq!(ended, life.accepted, "seed {seed}");
-    assert!(limits.tasks.iter().all(|task| (task.running, task.held_back) == (0, 0)), "seed {seed}: {limits:?}");
+    assert!(limits.tasks.iter().all(|task| (task.running, task.throttled) == (0, 0)), "seed {seed}: {limits:?}");
 }
 
 async fn changes_are_in_the_audit_log_and_no_changes_are_not(w: &World) {
@@ -233,8 +240,8 @@ async fn changes_are_in_the_audit_log_and_no_changes_are_not(w: &World) {
         ]
     );
     let limits = w.limits().await;
-    assert_eq!((limits.max_depth, limits.concurrency, limits.tasks[0].declared), (None, Some(10), Some(5)));
-    assert_eq!(limits.tasks[0].set, None);
+    assert_eq!((limits.max_depth, limits.concurrency, limits.tasks[0].declared_concurrency), (None, Some(10), Some(5)));
+    assert_eq!(limits.tasks[0].concurrency_override, None);
 }
 
 async fn a_queue_that_is_not_there_yet_can_be_limited(w: &World) {

@@ -8,7 +8,7 @@ use dtq::Client;
 use dtq::admin::Tasks;
 use dtq::store::{Claim, MAX_SCAN, TaskQuery, Transition};
 use dtq::types::{Status, TaskId, TaskSummary};
-use dtq_tests::{DEFAULT, World, all_pages, failure, on_both_stores, queue, task, want};
+use dtq_tests::{DEFAULT, World, all_pages, claim_request, failure, on_both_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -47,7 +47,7 @@ async fn of_record(w: &World, id: &TaskId, listed: &TaskSummary) -> TaskSummary 
 async fn a_summary_matches_the_record(w: &World) {
     for status in Status::ALL {
         let name = format!("of-{status}");
-        let id = w.bring(status, task("brought").queue(&name).priority(7).payload("{\"large\":1}")).await.id;
+        let id = w.create_as(status, task("brought").queue(&name).priority(7).payload("{\"large\":1}")).await.id;
         let listed = list(w, &name, &[status]).await;
         assert_eq!(listed, [of_record(w, &id, &listed[0]).await], "{status}");
         assert_eq!(listed[0].status, status);
@@ -61,7 +61,7 @@ async fn what_happened_before_is_reported_too(w: &World) {
     let check = async |status: Status| {
         let listed = list(w, DEFAULT, &[status]).await;
         assert_eq!(listed, [of_record(w, &first.lease.task_id, &listed[0]).await], "{status}");
-        assert_eq!((listed[0].requeues, listed[0].failure.is_some()), (1, true), "{status}");
+        assert_eq!((listed[0].requeues, listed[0].last_failure.is_some()), (1, true), "{status}");
     };
     check(Status::Queued).await;
     let held = w.claim_one().await;
@@ -133,7 +133,7 @@ async fn finished_tasks_stand_in_the_order_of_their_end(w: &World) {
         let name = format!("end-{status}");
         let mut expected = Vec::new();
         for _ in 0..9 {
-            expected.push(w.bring(status, task("a").queue(&name)).await.id);
+            expected.push(w.create_as(status, task("a").queue(&name)).await.id);
             w.advance(Duration::from_secs(5));
         }
         assert_eq!(in_all_ways(select(w, &name, &[status])).await, expected, "{status}");
@@ -151,8 +151,8 @@ async fn finished_tasks_stand_in_the_order_of_their_end(w: &World) {
 }
 
 async fn discarded_letters_are_left_out(w: &World) {
-    let kept = w.bring(Status::DeadLettered, task("a")).await.id;
-    let gone = w.bring(Status::DeadLettered, task("a")).await.id;
+    let kept = w.create_as(Status::DeadLettered, task("a")).await.id;
+    let gone = w.create_as(Status::DeadLettered, task("a")).await.id;
     w.act_on(&gone, dtq::store::TaskAction::Discard).await;
     assert_eq!(ids(&list(w, DEFAULT, &[Status::DeadLettered]).await), vec![kept.clone()]);
     assert_eq!(ids(&list(w, DEFAULT, &[]).await), [kept]);
@@ -161,7 +161,7 @@ async fn discarded_letters_are_left_out(w: &World) {
 async fn all_statuses_are_listed_one_after_the_other(w: &World) {
     for status in Status::ALL {
         // Other tasks are delivered or promoted on the way, so they are in another queue.
-        let id = w.bring(status, task("a").queue(&format!("q-{status}"))).await.id;
+        let id = w.create_as(status, task("a").queue(&format!("q-{status}"))).await.id;
         assert_eq!(ids(&list(w, &format!("q-{status}"), &[]).await), vec![id.clone()], "{status}");
         for limit in [1, 100] {
             let listed = all_pages(&select(w, &format!("q-{status}"), &Status::ALL), limit).await;
@@ -185,17 +185,20 @@ async fn all_statuses_are_listed_one_after_the_other(w: &World) {
 }
 
 async fn each_condition_of_a_filter_counts(w: &World) {
-    let old = w.bring(Status::Succeeded, task("a")).await.id;
+    let old = w.create_as(Status::Succeeded, task("a")).await.id;
     w.advance(HOUR / 4);
     let middle = w.now();
     w.advance(Duration::from_secs(1));
-    let new = w.bring(Status::Succeeded, task("b")).await.id;
+    let new = w.create_as(Status::Succeeded, task("b")).await.id;
     let waiting = w.enqueue(task("a")).await;
     let record = w.record(&new).await;
-    let (accepted, ended) = (record.enqueued_at, record.finished_at.expect("an end"));
+    let accepted = record.enqueued_at;
+    let ended = record.finished_at.expect("an end");
     let after = |at: dtq::types::Timestamp| at.plus(Duration::from_millis(1));
     let all = || w.tasks();
-    let (old, new, waiting) = (&old, &new, &waiting);
+    let old = &old;
+    let new = &new;
+    let waiting = &waiting;
     let cases: [(Tasks, &[&TaskId]); 11] = [
         (all(), &[waiting, old, new]),
         (all().task("a"), &[waiting, old]),
@@ -239,7 +242,7 @@ async fn a_task_whose_status_stays_is_listed_once_while_others_come_and_go(w: &W
             break;
         }
         w.enqueue_many(2, passing).await;
-        let churn = Claim { queue: queue("churn"), ..want(3) };
+        let churn = Claim { queue: queue("churn"), ..claim_request(3) };
         for (n, held) in w.claim_with(churn).await.deliveries.into_iter().enumerate() {
             match n {
                 0 => w.succeed(&held).await,
@@ -292,7 +295,7 @@ async fn one_call_looks_at_a_bounded_number(w: &World) {
 async fn an_invalid_page_position_does_not_panic(w: &World) {
     for status in Status::ALL {
         let name = format!("q-{status}");
-        w.bring(status, task("a").queue(&name)).await;
+        w.create_as(status, task("a").queue(&name)).await;
         for text in
             ["", "garbage", " ", "queued", "queued x", "1:1-1", "-1 -1", "5:99999999999999999999-1", "é é", "0 0"]
         {
@@ -306,7 +309,7 @@ async fn an_invalid_page_position_does_not_panic(w: &World) {
 }
 
 async fn a_requeued_task_is_ready_since_the_requeue(w: &World) {
-    let id = w.bring(Status::DeadLettered, task("a")).await.id;
+    let id = w.create_as(Status::DeadLettered, task("a")).await.id;
     w.advance(HOUR);
     w.requeue(&id).await;
     let listed = w.tasks().list(1).await.unwrap().remove(0);

@@ -75,7 +75,7 @@ async fn a_task_that_would_have_expired_gets_the_due_time_of_the_call(w: &World)
 }
 
 async fn new_arguments_bring_their_group(w: &World) {
-    let groups = Some(GroupLimits { concurrency: Some(1), rate: None });
+    let groups = Some(GroupLimits::new(Some(1), None));
     w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
     w.running(task("a").group("busy")).await;
     let id = w.enqueue(replacing().group("busy")).await;

@@ -26,7 +26,8 @@ fn done(result: &str) -> OnceState {
 }
 
 async fn a_result_is_given_to_all_who_ask_while_it_is_remembered(w: &World) {
-    let (first, second) = (w.running(task("a")).await, w.running(task("b")).await);
+    let first = w.running(task("a")).await;
+    let second = w.running(task("b")).await;
     assert_eq!(begin(w, &first, "k").await, OnceState::Begun);
     assert!(end(w, &first, "k", Some(("\"r\"", HOUR))).await);
     assert_eq!(begin(w, &first, "k").await, done("\"r\""));
@@ -45,7 +46,8 @@ async fn it_is_remembered_for_its_time_and_no_longer(w: &World) {
 }
 
 async fn others_wait_while_an_attempt_is_at_it(w: &World) {
-    let (first, second) = (w.running(task("a")).await, w.running(task("b")).await);
+    let first = w.running(task("a")).await;
+    let second = w.running(task("b")).await;
     begin(w, &first, "k").await;
     assert_eq!(begin(w, &second, "k").await, OnceState::Busy);
     assert!(!end(w, &second, "k", Some(("1", HOUR))).await, "it is not the second one's to end");
@@ -65,7 +67,8 @@ async fn it_may_be_remembered_for_ever_or_not_at_all(w: &World) {
 }
 
 async fn what_failed_starts_again(w: &World) {
-    let (first, second) = (w.running(task("a")).await, w.running(task("b")).await);
+    let first = w.running(task("a")).await;
+    let second = w.running(task("b")).await;
     begin(w, &first, "k").await;
     assert!(end(w, &first, "k", None).await);
     assert_eq!(begin(w, &second, "k").await, OnceState::Begun);
@@ -130,7 +133,8 @@ async fn an_attempt_that_lost_its_lease_ends_nothing_even_if_it_was_not_reclaime
 }
 
 async fn an_attempt_that_was_settled_is_at_nothing(w: &World) {
-    let (first, second) = (w.running(task("a")).await, w.running(task("b")).await);
+    let first = w.running(task("a")).await;
+    let second = w.running(task("b")).await;
     begin(w, &first, "k").await;
     w.retry(&first, HOUR).await;
     assert_eq!(begin(w, &first, "k").await, OnceState::Lost);

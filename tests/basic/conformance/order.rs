@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::types::{Delivery, TaskId};
-use dtq_tests::{World, on_both_stores, task, want};
+use dtq_tests::{World, claim_request, on_both_stores, task};
 
 fn ids(deliveries: &[Delivery]) -> Vec<TaskId> {
     deliveries.iter().map(|delivery| delivery.lease.task_id.clone()).collect()
@@ -101,7 +101,7 @@ async fn queues_do_not_mix(w: &World) {
 
 async fn a_queue_whose_name_begins_like_another_is_another(w: &World) {
     w.enqueue(task("a").queue("jobs.eu")).await;
-    let claim = dtq::store::Claim { queue: dtq_tests::queue("jobs"), ..want(10) };
+    let claim = dtq::store::Claim { queue: dtq_tests::queue("jobs"), ..claim_request(10) };
     assert!(w.claim_with(claim).await.deliveries.is_empty());
     assert_eq!(w.stats_of("jobs").await.queued, 0);
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dtq::store::{Claim, RenewOutcome, Transition, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::{AuditAction, Status};
-use dtq_tests::{DEFAULT, LEASE, World, failure, on_both_stores, promptly, queue, task, want};
+use dtq_tests::{DEFAULT, LEASE, World, claim_request, failure, on_both_stores, promptly, queue, task};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -13,18 +13,18 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn audit_entries(w: &World) -> Vec<(AuditAction, String, u64)> {
     let query = dtq::store::AuditQuery { queue: queue(DEFAULT), before: None, limit: 100 };
     let entries = w.store().audit(query).await.expect("audit");
-    entries.into_iter().rev().map(|entry| (entry.action, entry.by.reason, entry.tasks)).collect()
+    entries.into_iter().rev().map(|entry| (entry.action, entry.actor.reason, entry.tasks)).collect()
 }
 
 async fn a_paused_queue_delivers_nothing_and_reports_the_pause(w: &World) {
     w.enqueue_many(3, || task("a")).await;
     assert!(w.pause(DEFAULT).await);
-    let claimed = w.claim_with(Claim { sweep: true, ..want(10) }).await;
+    let claimed = w.claim_with(Claim { sweep: true, ..claim_request(10) }).await;
     assert!(claimed.paused && claimed.deliveries.is_empty());
     assert!(!claimed.more && claimed.next_due.is_none(), "a worker must not claim again at once");
     assert_eq!(w.stats().await.queued, 3);
     assert!(w.resume(DEFAULT).await);
-    let claimed = w.claim_with(want(10)).await;
+    let claimed = w.claim_with(claim_request(10)).await;
     assert!(!claimed.paused);
     assert_eq!(claimed.deliveries.len(), 3);
 }
@@ -55,7 +55,7 @@ async fn what_runs_finishes(w: &World) {
     w.advance(SECOND * 5);
     assert!(w.claim(10).await.is_empty());
     w.resume(DEFAULT).await;
-    assert_eq!(w.drain(want(10)).await.len(), 3);
+    assert_eq!(w.drain(claim_request(10)).await.len(), 3);
 }
 
 async fn what_comes_due_waits_for_the_resume(w: &World) {
@@ -83,7 +83,7 @@ async fn a_lost_task_is_reclaimed_after_the_resume(w: &World) {
 async fn a_task_of_a_lost_reply_is_redelivered_even_then(w: &World) {
     w.running(task("a").max_attempts(1)).await;
     w.pause(DEFAULT).await;
-    let claimed = w.claim_with(Claim { holding: Some(Vec::new()), ..want(10) }).await;
+    let claimed = w.claim_with(Claim { holding: Some(Vec::new()), ..claim_request(10) }).await;
     assert!(claimed.paused);
     let [lost] = &claimed.deliveries[..] else { panic!("{claimed:?}") };
     assert_eq!(lost.lease.attempt, 1);
@@ -113,7 +113,8 @@ async fn waiting_for_a_paused_queue_is_as_calm_as_for_an_empty_one(w: &World) {
     w.pause(DEFAULT).await;
     assert!(w.claim(1).await.is_empty());
     w.enqueue(task("b")).await;
-    let (began, timeout) = (Instant::now(), Duration::from_millis(300));
+    let began = Instant::now();
+    let timeout = Duration::from_millis(300);
     w.store().wait(WaitRequest { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
     assert!(began.elapsed() >= timeout, "woken after {:?}", began.elapsed());
 }
@@ -123,7 +124,7 @@ async fn a_pause_has_its_actor_time_and_reason(w: &World) {
     let before = w.now();
     assert!(w.pause(DEFAULT).await);
     let pause = w.limits().await.paused.expect("it is paused");
-    assert_eq!((pause.by.actor.as_str(), pause.by.reason.as_str()), ("tests", "pause"));
+    assert_eq!((pause.actor.name.as_str(), pause.actor.reason.as_str()), ("tests", "pause"));
     w.assert_passed(pause.since.since(before), Duration::ZERO);
     assert!(!w.pause(DEFAULT).await, "the first one stands");
     assert_eq!(w.limits().await.paused, Some(pause));
@@ -138,7 +139,7 @@ async fn a_queue_that_is_not_there_yet_can_be_paused(w: &World) {
     assert!(w.pause("new").await);
     assert_eq!(w.store().queues().await.expect("queues"), [queue("new")]);
     let id = w.enqueue(task("a").queue("new")).await;
-    let claim = Claim { queue: queue("new"), ..want(1) };
+    let claim = Claim { queue: queue("new"), ..claim_request(1) };
     assert!(w.claim_with(claim.clone()).await.paused);
     w.resume("new").await;
     assert_eq!(w.claim_with(claim).await.deliveries[0].lease.task_id, id);

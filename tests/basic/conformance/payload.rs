@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::{CancelRequest, Transition};
-use dtq::types::{By, ErrorKind, Failure, Record, Status};
+use dtq::types::{Actor, ErrorKind, Failure, Record, Status};
 use dtq_tests::{World, on_both_stores, task};
 
 /// Texts that have caused errors in task queues.
@@ -93,7 +93,7 @@ async fn odd_error_texts_never_block_a_dead_letter(w: &World) {
         let delivery = w.running(task("a")).await;
         let failure = Failure::new(ErrorKind::Error, text);
         w.settle_to(&delivery, Transition::Failed { failure: failure.clone() }, Status::DeadLettered).await;
-        assert_eq!(w.dead_letters().await.last().unwrap().failure.as_ref(), Some(&failure));
+        assert_eq!(w.dead_letters().await.last().unwrap().last_failure.as_ref(), Some(&failure));
         assert_eq!(w.record(&delivery.lease.task_id).await.last_failure(), Some(&failure));
     }
 }
@@ -103,13 +103,13 @@ async fn the_longest_error_text_is_kept_whole(w: &World) {
     let failure = Failure::new(ErrorKind::Error, "é".repeat(4000));
     w.settle(&delivery, Transition::Failed { failure: failure.clone() }).await;
     assert_eq!(w.record(&delivery.lease.task_id).await.last_failure(), Some(&failure));
-    assert_eq!(w.dead_letters().await[0].failure, Some(failure));
+    assert_eq!(w.dead_letters().await[0].last_failure, Some(failure));
 }
 
 async fn odd_reasons_never_block_a_cancellation(w: &World) {
     for text in ODD {
         let held = w.running(task("a")).await;
-        let request = CancelRequest { id: held.lease.task_id.clone(), by: By::new("tests", text) };
+        let request = CancelRequest { id: held.lease.task_id.clone(), actor: Actor::new("tests", text) };
         w.store().cancel(request).await.unwrap();
         let renewed = w.renew(&[&held.lease]).await.remove(0);
         assert_eq!(renewed, dtq::store::RenewOutcome::CancelRequested(text.into()));
@@ -119,7 +119,8 @@ async fn odd_reasons_never_block_a_cancellation(w: &World) {
 }
 
 async fn the_longest_names_come_through(w: &World) {
-    let (task_name, queue_name) = (format!("_{}", "a:".repeat(31)), "Q".repeat(64));
+    let task_name = format!("_{}", "a:".repeat(31));
+    let queue_name = "Q".repeat(64);
     let id = w.enqueue(task(&task_name).queue(&queue_name)).await;
     assert_eq!(w.record(&id).await.task, task_name);
     assert_eq!(w.claim_one_of(&queue_name).await.task, task_name);

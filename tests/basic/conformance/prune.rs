@@ -37,7 +37,8 @@ async fn are_kept<const N: usize>(w: &World, ids: [&TaskId; N]) -> Vec<bool> {
 
 async fn records_go_in_the_order_in_which_their_retention_ends(w: &World) {
     let long = succeeded(w, large().retention(600 * MINUTE)).await;
-    let (older, newer) = (succeeded(w, large()).await, succeeded(w, large()).await);
+    let older = succeeded(w, large()).await;
+    let newer = succeeded(w, large()).await;
     let short = succeeded(w, large().retention(10 * MINUTE)).await;
     assert_eq!(prune(w, 5 * SIZE).await.tasks, 0);
 
@@ -47,14 +48,14 @@ async fn records_go_in_the_order_in_which_their_retention_ends(w: &World) {
     assert_eq!(w.stats().await.succeeded, 4);
 
     let audit = Client::with_store(w.store()).queue("default").audit(None, 10).await.unwrap();
-    let entries: Vec<_> = audit.iter().map(|entry| (entry.action, entry.tasks, entry.by.actor.as_str())).collect();
+    let entries: Vec<_> = audit.iter().map(|entry| (entry.action, entry.tasks, entry.actor.name.as_str())).collect();
     assert_eq!(entries, [(AuditAction::Prune, 2, "ann")]);
 }
 
 async fn tasks_with_another_status_stay(w: &World) {
     for status in Status::ALL {
         let name = format!("q-{status}");
-        let id = w.bring(status, task("a").queue(&name)).await.id;
+        let id = w.create_as(status, task("a").queue(&name)).await.id;
         Client::with_store(w.store()).queue(name).prune(0, "").await.unwrap();
         assert_eq!(w.get(&id).await.is_some(), status != Status::Succeeded, "{status}");
     }
@@ -63,7 +64,8 @@ async fn tasks_with_another_status_stay(w: &World) {
 async fn a_task_with_a_key_loses_only_its_payload_and_still_deduplicates(w: &World) {
     let running = w.running(large().key("k")).await;
     w.settle(&running, Transition::Succeeded { result: Some("7".into()) }).await;
-    let (keyed, small) = (running.lease.task_id, succeeded(w, task("a").key("small")).await);
+    let keyed = running.lease.task_id;
+    let small = succeeded(w, task("a").key("small")).await;
     let unique = succeeded(w, large().unique("u")).await;
     let pruned = prune(w, 0).await;
     assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes), (2, 2, 0));
@@ -126,7 +128,7 @@ async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
     let old = succeeded(w, large().retention(600 * MINUTE)).await;
     w.advance(10 * MINUTE);
     let new = succeeded(w, large()).await;
-    let request = PruneRequest { queue: queue("default"), keep: 0, min_age: 5 * MINUTE, by: None };
+    let request = PruneRequest { queue: queue("default"), keep: 0, min_age: 5 * MINUTE, actor: None };
     assert_eq!(w.store().prune(request.clone()).await.unwrap().kept_bytes / SIZE, 1);
     assert_eq!(are_kept(w, [&old, &new]).await, [false, true]);
     w.advance(5 * MINUTE);

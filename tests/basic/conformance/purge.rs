@@ -8,7 +8,7 @@ use dtq::store::RenewOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, QueueStats, Status, TaskId};
-use dtq_tests::{DEFAULT, RETENTION, World, applied, on_both_stores, promptly, task, want};
+use dtq_tests::{DEFAULT, RETENTION, World, applied, claim_request, on_both_stores, promptly, task, with};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -35,7 +35,7 @@ async fn waiting_tasks_are_cancelled_and_running_ones_continue(w: &World) {
     }
     assert_eq!(w.status(&ids[3]).await, Status::Running);
     let stats = w.stats().await;
-    assert_eq!(stats, QueueStats { running: 1, cancelled: 3, retries: 1, ..QueueStats::default() });
+    assert_eq!(stats, with!(QueueStats::default(), running = 1, cancelled = 3, retries = 1));
     w.advance(MINUTE * 2);
     assert!(w.claim(10).await.is_empty());
     w.advance(RETENTION * 2);
@@ -78,9 +78,9 @@ async fn a_skipped_task_is_purged_too(w: &World) {
     w.set_limits(LimitChanges::new().task_concurrency("a", 1)).await;
     w.enqueue_many(5, || task("a")).await;
     let held = w.claim(10).await;
-    assert_eq!((held.len(), w.limits().await.tasks[0].held_back), (1, 4));
+    assert_eq!((held.len(), w.limits().await.tasks[0].throttled), (1, 4));
     assert_eq!(w.purge().await, 4);
-    assert_eq!(w.limits().await.tasks[0].held_back, 0);
+    assert_eq!(w.limits().await.tasks[0].throttled, 0);
     w.succeed(&held[0]).await;
     assert!(w.claim(10).await.is_empty());
     let next = w.running(task("a")).await;
@@ -100,7 +100,7 @@ async fn nothing_kept_leaves_nothing(w: &World) {
     let id = w.enqueue(task("a").retention(Duration::ZERO)).await;
     assert_eq!(w.purge().await, 1);
     assert!(w.get(&id).await.is_none());
-    assert!(w.drain(want(5)).await.is_empty());
+    assert!(w.drain(claim_request(5)).await.is_empty());
 }
 
 on_both_stores! {

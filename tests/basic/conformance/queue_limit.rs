@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dtq::store::{Claim, Transition, WaitRequest};
 use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
-use dtq_tests::{DEFAULT, LEASE, World, on_both_stores, promptly, queue, task, want, worker};
+use dtq_tests::{DEFAULT, LEASE, World, claim_request, on_both_stores, promptly, queue, task, worker};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,10 +23,10 @@ async fn it_holds_over_all_workers(w: &World) {
     w.set_limits(at_most(3)).await;
     w.enqueue_many(10, || task("a")).await;
     let first = w.claim(2).await;
-    let second = w.claim_with(Claim { worker: worker("w2"), ..want(10) }).await;
+    let second = w.claim_with(Claim { worker: worker("w2"), ..claim_request(10) }).await;
     assert_eq!((first.len(), second.deliveries.len()), (2, 1));
     assert!(!second.more, "only the end of a task frees a slot");
-    let none = w.claim_with(Claim { sweep: true, ..want(10) }).await;
+    let none = w.claim_with(Claim { sweep: true, ..claim_request(10) }).await;
     assert!(none.deliveries.is_empty() && !none.more && !none.paused);
     let limits = w.limits().await;
     assert_eq!((limits.concurrency, limits.running, limits.depth), (Some(3), 3, 7));
@@ -61,7 +61,8 @@ async fn a_wait_ends_when_a_slot_is_free(w: &World, limit: LimitChanges) {
     w.enqueue(task("a").delay(SECOND * 3600)).await;
     let held = w.claim(1).await.remove(0);
     assert!(w.claim(1).await.is_empty());
-    let (began, timeout) = (Instant::now(), Duration::from_millis(200));
+    let began = Instant::now();
+    let timeout = Duration::from_millis(200);
     w.store().wait(WaitRequest { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
     assert!(began.elapsed() >= timeout, "woken for nothing after {:?}", began.elapsed());
     let waiting = wait_in_another_process(w).await;
@@ -83,14 +84,14 @@ async fn a_dead_workers_task_counts_once_and_its_end_frees_a_slot(w: &World) {
     let lost = w.running(task("a").max_attempts(2)).await;
     w.enqueue_many(4, || task("b")).await;
     w.advance(LEASE * 2);
-    let taken = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..want(10) }).await.deliveries;
+    let taken = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..claim_request(10) }).await.deliveries;
     let names: Vec<_> = taken.iter().map(|delivery| delivery.task.as_str()).collect();
     assert_eq!(names, ["a", "b"], "the reclaimed task has a slot already");
     assert_eq!(taken[0].lease.task_id, lost.lease.task_id);
     w.succeed(&taken[1]).await;
     // Its last attempt is lost, too. The same step gives its slot to the next task.
     w.advance(LEASE * 2);
-    let rest = w.claim_with(Claim { worker: worker("w3"), sweep: true, ..want(10) }).await.deliveries;
+    let rest = w.claim_with(Claim { worker: worker("w3"), sweep: true, ..claim_request(10) }).await.deliveries;
     assert_eq!(rest.len(), 2);
     assert_eq!(w.status(&lost.lease.task_id).await, Status::DeadLettered);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, Limit, LimitChanges, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status};
-use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, on_both_stores, task, want};
+use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, claim_request, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -15,7 +15,7 @@ fn at_most(rate: Rate) -> LimitChanges {
 
 /// The number of tasks that start now. They succeed at once.
 async fn started(w: &World) -> usize {
-    let held = w.drain(want(100)).await;
+    let held = w.drain(claim_request(100)).await;
     for delivery in &held {
         w.succeed(delivery).await;
     }
@@ -26,7 +26,7 @@ async fn starts_are_spread_evenly(w: &World) {
     w.set_limits(at_most(Rate::per_hour(6))).await;
     w.enqueue_many(4, || task("a")).await;
     w.enqueue_many(2, || task("b")).await;
-    let claimed = w.claim_with(want(10)).await;
+    let claimed = w.claim_with(claim_request(10)).await;
     assert_eq!(claimed.deliveries.len(), 3, "one of them, and all others");
     assert!(!claimed.more, "a worker must not claim again at once");
     for delivery in &claimed.deliveries {
@@ -64,7 +64,7 @@ async fn waiting_tasks_keep_their_order_and_can_be_cancelled(w: &World) {
     w.retry(&first, Duration::ZERO).await;
     assert!(w.claim(10).await.is_empty());
     let limits = w.limits().await.tasks.remove(0);
-    assert_eq!((limits.rate(), limits.held_back), (Limit::AtMost(Rate::per_hour(1)), 4));
+    assert_eq!((limits.rate(), limits.throttled), (Limit::AtMost(Rate::per_hour(1)), 4));
     w.cancel(&ids[1]).await;
     w.advance(61 * MINUTE);
     let next = w.claim_one().await;
@@ -103,7 +103,7 @@ async fn a_rate_set_by_hand_goes_before_a_declared_one(w: &World) {
     assert_eq!(started(w).await, 1);
     assert_eq!(started(w).await, 0);
     w.set_limits(LimitChanges::new().no_task_rate("a")).await;
-    let rest = w.drain(want(10)).await;
+    let rest = w.drain(claim_request(10)).await;
     assert_eq!(rest.len(), 3);
     w.settle_to(&rest[0], Transition::Succeeded { result: None }, Status::Succeeded).await;
     w.set_limits(LimitChanges::new().task_rate_as_declared("a")).await;
@@ -124,14 +124,14 @@ async fn a_refused_call_holds_all_tasks_of_its_name(w: &World) {
     // The later end counts.
     refuse(w, &held[1], 10 * MINUTE).await;
     w.enqueue(task("b")).await;
-    let claimed = w.claim_with(want(10)).await;
+    let claimed = w.claim_with(claim_request(10)).await;
     let names: Vec<_> = claimed.deliveries.iter().map(|delivery| delivery.task.as_str()).collect();
     assert_eq!((names, claimed.more), (vec!["b"], false));
     w.succeed(&claimed.deliveries[0]).await;
     w.advance(11 * MINUTE);
     assert!(w.claim(10).await.is_empty());
     let limits = w.limits().await.tasks.remove(0);
-    assert_eq!((limits.task.as_str(), limits.held_until.is_some(), limits.held_back), ("a", true, 3));
+    assert_eq!((limits.task.as_str(), limits.rate_limited_until.is_some(), limits.throttled), ("a", true, 3));
     w.advance(10 * MINUTE);
     let rest = w.claim(10).await;
     let (order, attempts): (Vec<_>, Vec<_>) =
@@ -186,7 +186,7 @@ async fn other_changes_do_not_restart_a_rate(w: &World) {
 async fn tasks_that_run_when_a_limit_is_set_are_no_starts(w: &World) {
     w.set_limits(at_most(Rate::per_hour(1))).await;
     w.enqueue(task("a")).await;
-    let held = w.claim_with(Claim { lease: MINUTE * 600, heartbeat_timeout: MINUTE * 600, ..want(1) }).await;
+    let held = w.claim_with(Claim { lease: MINUTE * 600, heartbeat_timeout: MINUTE * 600, ..claim_request(1) }).await;
     assert_eq!(held.deliveries.len(), 1);
     w.advance(61 * MINUTE);
     w.set_limits(LimitChanges::new().concurrency(10)).await;
@@ -220,10 +220,10 @@ async fn a_hold_that_ended_leaves_nothing(w: &World) {
         } else {
             w.advance(61 * MINUTE);
         }
-        assert!(w.limits().await.tasks.iter().all(|limit| limit.held_until.is_none()));
+        assert!(w.limits().await.tasks.iter().all(|limit| limit.rate_limited_until.is_none()));
         assert!(!w.resume(DEFAULT).await);
         assert_eq!(started(w).await, 2);
-        assert_eq!((w.claim_with(want(10)).await.next_due, w.limits().await.tasks), (None, vec![]));
+        assert_eq!((w.claim_with(claim_request(10)).await.next_due, w.limits().await.tasks), (None, vec![]));
     }
 }
 
@@ -232,7 +232,7 @@ async fn a_queue_can_have_a_rate(w: &World) {
     w.set_limits(LimitChanges::new().rate(rate)).await;
     w.enqueue_many(3, || task("a")).await;
     w.enqueue_many(3, || task("b")).await;
-    let claimed = w.claim_with(want(10)).await;
+    let claimed = w.claim_with(claim_request(10)).await;
     assert_eq!((claimed.deliveries.len(), claimed.more), (2, false));
     let next = claimed.next_due.unwrap();
     assert!(next > 9 * MINUTE && next <= 11 * MINUTE, "{next:?}");
@@ -250,7 +250,10 @@ async fn a_queue_can_have_a_rate(w: &World) {
     assert_eq!(started(w).await, 0, "the only name left that may start has a rate of its own");
     assert_eq!(w.limits().await.rate, Some(rate));
     w.set_limits(LimitChanges::new().no_rate().no_task_concurrency("b").no_task_rate("a")).await;
-    assert_eq!((started(w).await, w.claim_with(want(10)).await.next_due, w.limits().await.rate), (2, None, None));
+    assert_eq!(
+        (started(w).await, w.claim_with(claim_request(10)).await.next_due, w.limits().await.rate),
+        (2, None, None)
+    );
 }
 
 async fn a_rate_is_reached(w: &World) {
@@ -259,7 +262,7 @@ async fn a_rate_is_reached(w: &World) {
 }
 
 async fn the_rate_of_a_group_is_reached(w: &World) {
-    let groups = Some(GroupLimits { concurrency: None, rate: Some(Rate::per_second(5)) });
+    let groups = Some(GroupLimits::new(None, Some(Rate::per_second(5))));
     w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
     take_12_seconds(w, || task("a").group("customer")).await;
 }
@@ -267,9 +270,10 @@ async fn the_rate_of_a_group_is_reached(w: &World) {
 /// Starts 60 tasks at 5 a second, as soon as each may start.
 async fn take_12_seconds(w: &World, task: impl Fn() -> TaskBuilder) {
     w.enqueue_many(60, task).await;
-    let (mut done, mut waits) = (0, Vec::new());
+    let mut done = 0;
+    let mut waits = Vec::new();
     while done < 60 {
-        let claimed = w.claim_with(want(10)).await;
+        let claimed = w.claim_with(claim_request(10)).await;
         done += claimed.deliveries.len();
         for delivery in &claimed.deliveries {
             w.succeed(delivery).await;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use dtq::store::{Claim, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, Lease, Status};
-use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, World, claim_request, on_both_stores, task, worker};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Claims for worker `w1`, which only knows of these leases.
 async fn ask(w: &World, max: usize, holding: &[&Delivery]) -> Vec<Delivery> {
     let holding: Vec<Lease> = holding.iter().map(|one| one.lease.clone()).collect();
-    w.claim_with(Claim { holding: Some(holding), ..want(max) }).await.deliveries
+    w.claim_with(Claim { holding: Some(holding), ..claim_request(max) }).await.deliveries
 }
 
 async fn a_task_of_a_lost_reply_is_redelivered_with_its_attempt(w: &World) {
@@ -39,7 +39,8 @@ async fn the_only_attempt_is_not_lost(w: &World) {
 }
 
 async fn what_the_worker_holds_is_left_alone(w: &World) {
-    let (known, lost) = (w.running(task("a")).await, w.running(task("b").priority(9)).await);
+    let known = w.running(task("a")).await;
+    let lost = w.running(task("b").priority(9)).await;
     let given = ask(w, 10, &[&known]).await;
     assert_eq!(given.len(), 1);
     assert_eq!(given[0].lease.task_id, lost.lease.task_id);
@@ -50,7 +51,7 @@ async fn what_the_worker_holds_is_left_alone(w: &World) {
 
 async fn what_others_hold_is_left_alone(w: &World) {
     w.enqueue(task("a")).await;
-    let others = w.claim_with(Claim { worker: worker("w2"), ..want(1) }).await.deliveries.remove(0);
+    let others = w.claim_with(Claim { worker: worker("w2"), ..claim_request(1) }).await.deliveries.remove(0);
     assert!(ask(w, 10, &[]).await.is_empty());
     w.succeed(&others).await;
 }
@@ -66,7 +67,7 @@ async fn it_comes_before_ready_tasks_and_counts_toward_the_limit(w: &World) {
     w.claim(5).await;
     w.enqueue_many(3, || task("ready").priority(9)).await;
     let holding = Some(Vec::new());
-    let first = w.claim_with(Claim { holding: holding.clone(), ..want(4) }).await;
+    let first = w.claim_with(Claim { holding: holding.clone(), ..claim_request(4) }).await;
     assert!(first.more);
     assert!(first.deliveries.iter().all(|delivery| delivery.task == "lost"));
     let mine: Vec<_> = first.deliveries.iter().collect();
@@ -88,7 +89,7 @@ async fn a_run_out_lease_that_was_not_reclaimed_is_still_its_workers(w: &World) 
     w.running(task("a").max_attempts(1)).await;
     w.advance(LEASE * 2);
     let holding = Some(Vec::new());
-    let again = w.claim_with(Claim { holding, sweep: true, ..want(1) }).await.deliveries.remove(0);
+    let again = w.claim_with(Claim { holding, sweep: true, ..claim_request(1) }).await.deliveries.remove(0);
     assert_eq!(again.lease.attempt, 1);
     w.succeed(&again).await;
 }

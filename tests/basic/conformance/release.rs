@@ -3,7 +3,7 @@
 use dtq::store::{Claim, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, World, claim_request, on_both_stores, task, worker};
 
 async fn a_released_task_is_queued_again_at_once(w: &World) {
     let first = w.running(task("a")).await;
@@ -13,7 +13,7 @@ async fn a_released_task_is_queued_again_at_once(w: &World) {
         (Status::Queued, None)
     );
     assert_eq!((w.stats().await.queued, w.stats().await.running), (1, 0));
-    let claim = Claim { worker: worker("w2"), ..want(1) };
+    let claim = Claim { worker: worker("w2"), ..claim_request(1) };
     assert_eq!(w.claim_with(claim).await.deliveries.len(), 1);
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq::store::{ActionOutcome, RequeueFrom, SettleOutcome, Target, TaskAction, Transition, WaitRequest};
 use dtq::types::event::EventKind;
-use dtq::types::{Priority, Record, Status};
-use dtq_tests::{DEFAULT, World, failure, on_both_stores, promptly, queue, task, unknown_id};
+use dtq::types::{Priority, Status};
+use dtq_tests::{DEFAULT, World, failure, on_both_stores, promptly, queue, task, unknown_id, with};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -20,15 +20,16 @@ fn finished() -> impl Iterator<Item = Status> {
 
 async fn any_finished_task_can_be(w: &World) {
     for status in finished() {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         let before = w.record(&id).await;
         assert_eq!(w.act_on(&id, from(RequeueFrom::Finished)).await, ActionOutcome::Done, "{status}");
         let after = w.record(&id).await;
         assert_eq!((after.status, after.attempt), (Status::Queued, 1), "{status}");
         let requeued = after.requeued.expect("it says so");
         assert_eq!((requeued.times, requeued.attempts), (1, before.attempt), "{status}");
-        let kept = Record { status, finished_at: before.finished_at, result: before.result.clone(), ..after.clone() };
-        assert_eq!(kept, Record { requeued: Some(requeued), ..before }, "{status}");
+        let kept =
+            with!(after.clone(), status = status, finished_at = before.finished_at, result = before.result.clone());
+        assert_eq!(kept, with!(before, requeued = Some(requeued)), "{status}");
         assert_eq!((after.finished_at, after.result, after.due_at), (None, None, None), "{status}");
         assert_eq!(w.dead_letters_of(id.queue()).await, [], "{status}");
         assert_eq!(w.stats_of(id.queue().as_str()).await.queued, 1, "{status}");
@@ -37,7 +38,7 @@ async fn any_finished_task_can_be(w: &World) {
 
 async fn it_runs_as_any_other_then(w: &World) {
     for status in finished() {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         w.act_on(&id, from(RequeueFrom::Finished)).await;
         let again = w.claim_one_of(id.queue().as_str()).await;
         assert_eq!((&again.lease.task_id, again.lease.attempt, again.reclaimed), (&id, 1, false), "{status}");
@@ -52,7 +53,7 @@ async fn it_runs_as_any_other_then(w: &World) {
 
 async fn what_is_not_finished_is_left_alone(w: &World) {
     for status in Status::ALL.into_iter().filter(|status| !status.is_terminal()) {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         let before = w.snapshot(&id).await;
         for action in [from(RequeueFrom::Finished), TaskAction::Discard, TaskAction::Purge] {
             assert_eq!(w.act_on(&id, action).await, ActionOutcome::InvalidStatus(status));
@@ -63,7 +64,7 @@ async fn what_is_not_finished_is_left_alone(w: &World) {
 
 async fn which_finished_tasks_may_be_is_the_callers_choice(w: &World) {
     for status in finished() {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         if status != Status::DeadLettered {
             let outcome = w.act_on(&id, from(RequeueFrom::DeadLetters)).await;
             assert_eq!(outcome, ActionOutcome::InvalidStatus(status), "only dead letters were meant");
@@ -96,7 +97,8 @@ async fn it_goes_to_the_end_of_its_priority(w: &World) {
     let high = w.enqueue(task("a").priority(9)).await;
     let same = w.enqueue(task("a").priority(7)).await;
     w.requeue(&dead.lease.task_id).await;
-    let order: Vec<_> = w.claim(9).await.into_iter().map(|it| (it.priority.level(), it.lease.task_id)).collect();
+    let order: Vec<_> =
+        w.claim(9).await.into_iter().map(|delivery| (delivery.priority.level(), delivery.lease.task_id)).collect();
     assert_eq!(order, [(9, high), (7, same), (7, dead.lease.task_id), (3, low)]);
     assert_eq!(dead.priority, Priority::new(7).expect("a priority"));
 }
@@ -175,7 +177,7 @@ async fn a_requeue_deletes_a_requested_cancellation(w: &World) {
 }
 
 async fn an_old_result_is_forgotten(w: &World) {
-    let done = w.bring_to(Status::Succeeded).await.id;
+    let done = w.create_with_status(Status::Succeeded).await.id;
     assert!(w.record(&done).await.result.is_some());
     w.act_on(&done, from(RequeueFrom::Finished)).await;
     let again = w.claim_one_of(done.queue().as_str()).await;

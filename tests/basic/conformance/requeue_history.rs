@@ -98,7 +98,7 @@ async fn a_snooze_a_release_and_a_reclaim_keep_the_history(w: &World) {
 
 async fn every_end_keeps_count(w: &World) {
     for status in Status::ALL {
-        let first = w.bring_to(Status::DeadLettered).await;
+        let first = w.create_with_status(Status::DeadLettered).await;
         w.requeue(&first.id).await;
         let before = lives_of(w, &first.id).await;
         if status == Status::Cancelled {
@@ -116,8 +116,10 @@ async fn every_end_keeps_count(w: &World) {
         }
         assert_eq!(lives_of(w, &first.id).await, before, "{status}");
         w.cancel(&first.id).await;
-        for held in
-            w.claim_with(dtq::store::Claim { queue: first.id.queue().clone(), ..dtq_tests::want(9) }).await.deliveries
+        for held in w
+            .claim_with(dtq::store::Claim { queue: first.id.queue().clone(), ..dtq_tests::claim_request(9) })
+            .await
+            .deliveries
         {
             w.drop_task(&held).await;
         }

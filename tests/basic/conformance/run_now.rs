@@ -27,7 +27,7 @@ async fn a_delayed_task_is_queued_once(w: &World) {
 }
 
 async fn a_retry_starts_its_next_attempt(w: &World) {
-    let id = w.bring(Status::Retrying, task("a")).await.id;
+    let id = w.create_as(Status::Retrying, task("a")).await.id;
     assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::Done);
     assert_eq!(w.events_of(&id).await.last(), Some(&EventKind::Retried));
     assert_eq!(w.claim_one().await.lease.attempt, 2);
@@ -36,7 +36,7 @@ async fn a_retry_starts_its_next_attempt(w: &World) {
 
 async fn tasks_with_another_status_are_unchanged(w: &World) {
     for status in Status::ALL.into_iter().filter(|status| !matches!(status, Status::Delayed | Status::Retrying)) {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         let before = w.snapshot(&id).await;
         assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::InvalidStatus(status));
         assert_eq!(w.snapshot(&id).await, before, "{status}");

@@ -5,20 +5,20 @@ use std::time::Duration;
 use dtq::store::{Claim, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleRun, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::schedule::OverlapPolicy;
-use dtq::types::{By, Status};
-use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, on_both_stores, promptly, queue, task, want};
+use dtq::types::{Actor, Status};
+use dtq_tests::{DEFAULT, NIGHTLY, World, claim_request, due_run, every, on_both_stores, promptly, queue, task};
 use futures_util::future::join_all;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn a_new_schedule_is_computed_at_once_and_due_in_its_time(w: &World) {
     w.planned(every(60, NIGHTLY), MINUTE).await;
-    let claimed = w.claim_with(want(1)).await;
+    let claimed = w.claim_with(claim_request(1)).await;
     assert!(claimed.due_schedules.is_empty());
     w.assert_left(claimed.next_due, MINUTE);
     w.advance(MINUTE);
     let tick = w.due_schedule().await;
-    assert!(tick.schedule.next.unwrap() <= tick.now);
+    assert!(tick.schedule.next_run_at.unwrap() <= tick.now);
 }
 
 async fn a_run_creates_an_ordinary_task(w: &World) {
@@ -31,8 +31,8 @@ async fn a_run_creates_an_ordinary_task(w: &World) {
     assert_eq!((&delivery.lease.task_id, delivery.task.as_str(), delivery.lease.attempt), (made, "report", 1));
     w.succeed(&delivery).await;
     let schedule = w.schedule(&id).await.unwrap();
-    assert_eq!((schedule.enqueued, schedule.last_task.as_ref(), schedule.last), (1, Some(made), run.latest));
-    assert_eq!(schedule.next, run.next);
+    assert_eq!((schedule.enqueued, schedule.last_task_id.as_ref(), schedule.last_run_at), (1, Some(made), run.latest));
+    assert_eq!(schedule.next_run_at, run.next);
 }
 
 async fn concurrent_workers_start_a_run_once(w: &World) {
@@ -53,7 +53,7 @@ async fn one_of_many_concurrent_claims_returns_a_run(w: &World) {
     w.planned(every(60, NIGHTLY), MINUTE).await;
     w.advance(MINUTE);
     let stores = join_all((0..6).map(|_| w.second_store())).await;
-    let claims = join_all(stores.iter().map(|store| store.claim(want(1)))).await;
+    let claims = join_all(stores.iter().map(|store| store.claim(claim_request(1)))).await;
     assert_eq!(claims.into_iter().map(|claimed| claimed.unwrap().due_schedules.len()).sum::<usize>(), 1);
 }
 
@@ -106,7 +106,7 @@ async fn a_run_is_skipped_while_the_last_task_is_unfinished(w: &World) {
     let id = w.planned(skipping, MINUTE).await;
     w.advance(MINUTE);
     w.ran(due_run(&w.due_schedule().await, 1, MINUTE)).await;
-    let last = w.schedule(&id).await.unwrap().last;
+    let last = w.schedule(&id).await.unwrap().last_run_at;
     let mut running = None;
     for status in [Status::Queued, Status::Running, Status::Retrying] {
         match &running {
@@ -119,8 +119,8 @@ async fn a_run_is_skipped_while_the_last_task_is_unfinished(w: &World) {
         assert_eq!(w.stats().await.unfinished(), 1);
     }
     let schedule = w.schedule(&id).await.unwrap();
-    assert_eq!((schedule.enqueued, schedule.skipped, schedule.last), (1, 3, last));
-    let finished = schedule.last_task.unwrap();
+    assert_eq!((schedule.enqueued, schedule.skipped, schedule.last_run_at), (1, 3, last));
+    let finished = schedule.last_task_id.unwrap();
     w.cancel(&finished).await;
     w.advance(MINUTE);
     w.ran(due_run(&w.due_schedule().await, 1, MINUTE)).await;
@@ -148,24 +148,28 @@ async fn what_was_asked_for_fires_also_when_it_is_paused_or_overlaps(w: &World) 
         let run = ScheduleRun {
             id: id.clone(),
             revision: schedule.revision,
-            from: schedule.next,
+            from: schedule.next_run_at,
             next: None,
             latest: None,
             missed: 0,
             tasks: vec![schedule.spec.new_task()],
-            requested_by: Some(By::new("ann", "now")),
+            requested_by: Some(Actor::new("ann", "now")),
         };
         w.ran(run).await;
         let after = w.schedule(&id).await.unwrap();
-        assert_eq!((after.enqueued, after.paused, after.next), (count, true, schedule.next));
+        assert_eq!((after.enqueued, after.paused, after.next_run_at), (count, true, schedule.next_run_at));
     }
     w.advance(MINUTE * 2);
     assert!(w.nothing_is_due().await, "it is still paused");
 }
 
 async fn a_run_by_hand_does_not_change_the_next_run(w: &World) {
-    let asked =
-        |run: ScheduleRun| ScheduleRun { next: None, latest: None, requested_by: Some(By::new("ann", "now")), ..run };
+    let asked = |run: ScheduleRun| ScheduleRun {
+        next: None,
+        latest: None,
+        requested_by: Some(Actor::new("ann", "now")),
+        ..run
+    };
     let id = w.add(every(60, NIGHTLY)).await;
     let unreckoned = w.due_schedule().await;
     w.ran(asked(due_run(&unreckoned, 1, MINUTE))).await;
@@ -192,7 +196,7 @@ async fn one_claim_returns_runs_and_due_tasks(w: &World) {
     w.planned(every(60, NIGHTLY), MINUTE).await;
     let delayed = w.enqueue(task("a").delay(MINUTE)).await;
     w.advance(MINUTE * 2);
-    let claimed = w.claim_with(want(5)).await;
+    let claimed = w.claim_with(claim_request(5)).await;
     assert_eq!(claimed.due_schedules.len(), 1);
     assert_eq!(claimed.deliveries.iter().map(|one| &one.lease.task_id).collect::<Vec<_>>(), [&delayed]);
 }
@@ -219,7 +223,7 @@ async fn a_run_wakes_a_waiting_worker(w: &World) {
     w.advance(MINUTE);
     let tick = w.due_schedule().await;
     // No other event can wake the worker.
-    w.drain(Claim { max: 1, ..want(1) }).await;
+    w.drain(Claim { max: 1, ..claim_request(1) }).await;
     let store = w.second_store().await;
     let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
     let waiting = tokio::spawn(async move { store.wait(wait).await });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{AuditQuery, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRun};
-use dtq::types::By;
+use dtq::types::Actor;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy, ScheduleId, Timing};
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, on_both_stores, queue};
 
@@ -22,7 +22,7 @@ async fn a_schedule_is_listed_as_it_was_made(w: &World) {
     let schedule = w.schedule(&id).await.unwrap();
     assert_eq!(schedule.spec, spec);
     assert!(!schedule.paused && schedule.declared && schedule.since >= before);
-    assert_eq!((schedule.next, schedule.last, schedule.enqueued), (None, None, 0));
+    assert_eq!((schedule.next_run_at, schedule.last_run_at, schedule.enqueued), (None, None, 0));
 }
 
 async fn a_queue_with_nothing_but_a_schedule_is_listed(w: &World) {
@@ -53,7 +53,7 @@ async fn a_change_leaves_one_next_run_with_the_new_payload(w: &World) {
     w.schedule_action(&id, ScheduleAction::Change(every(5, NIGHTLY))).await;
     w.schedule_action(&id, ScheduleAction::Change(payload.clone())).await;
     let tick = w.due_schedule().await;
-    assert_eq!((tick.schedule.next, &tick.schedule.spec), (None, &payload));
+    assert_eq!((tick.schedule.next_run_at, &tick.schedule.spec), (None, &payload));
     w.ran(due_run(&tick, 0, MINUTE)).await;
     assert!(w.nothing_is_due().await, "the run of the old one is gone");
     w.advance(MINUTE);
@@ -99,7 +99,10 @@ async fn a_paused_schedule_fires_nothing_and_continues_from_its_end(w: &World) {
     let resumed_at = w.now();
     w.schedule_action(&id, ScheduleAction::Resume).await;
     let tick = w.due_schedule().await;
-    assert!(tick.schedule.since >= resumed_at && tick.schedule.next.is_none(), "runs during the pause do not count");
+    assert!(
+        tick.schedule.since >= resumed_at && tick.schedule.next_run_at.is_none(),
+        "runs during the pause do not count"
+    );
     for action in [ScheduleAction::Pause, ScheduleAction::Pause, ScheduleAction::Resume, ScheduleAction::Resume] {
         w.schedule_action(&id, action).await;
     }
@@ -160,7 +163,7 @@ async fn what_was_done_by_hand_is_in_the_audit_log(w: &World) {
         latest: None,
         missed: 0,
         tasks: vec![schedule.spec.new_task()],
-        requested_by: Some(By::new("ben", "a customer waits")),
+        requested_by: Some(Actor::new("ben", "a customer waits")),
     };
     w.ran(run.clone()).await;
     w.schedule_action(&id, ScheduleAction::Resume).await;
@@ -180,8 +183,8 @@ async fn what_was_done_by_hand_is_in_the_audit_log(w: &World) {
         ["add", "change", "pause", "run", "resume", "remove", "add"].map(|action| format!("{action}_schedule"));
     assert_eq!(actions, expected);
     assert!(log.iter().all(|entry| entry.target == NIGHTLY));
-    assert_eq!((log[3].tasks, &log[3].by), (1, &By::new("ben", "a customer waits")));
-    assert_eq!((log[0].tasks, &log[0].by), (0, &By::new("ann", "tidying up")));
+    assert_eq!((log[3].tasks, &log[3].actor), (1, &Actor::new("ben", "a customer waits")));
+    assert_eq!((log[0].tasks, &log[0].actor), (0, &Actor::new("ann", "tidying up")));
 }
 
 on_both_stores! {

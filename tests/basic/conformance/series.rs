@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::store::{Measurement, sampling};
 use dtq::types::metrics::{AttemptCounts, QueueSample, SeriesPoint, SeriesSpan};
-use dtq_tests::{DEFAULT, World, on_both_stores, queue, task};
+use dtq_tests::{DEFAULT, World, on_both_stores, queue, task, with};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -17,13 +17,8 @@ fn align(w: &World) {
 
 /// Counts in which all numbers differ. The sum of the waits has more digits than Lua writes.
 fn counts(times: u64) -> AttemptCounts {
-    let mut counts = AttemptCounts {
-        succeeded: times,
-        retried: 2 * times,
-        failed: 3 * times,
-        other: 4 * times,
-        ..AttemptCounts::default()
-    };
+    let mut counts =
+        with!(AttemptCounts::default(), succeeded = times, retried = 2 * times, failed = 3 * times, other = 4 * times);
     for _ in 0..times {
         counts.waits.record(Duration::from_secs(1_000_000_000));
         counts.durations.record(Duration::from_micros(70));
@@ -52,7 +47,8 @@ async fn a_queue_without_data_has_all_its_points(w: &World) {
         let points = read(w, "never", span).await;
         assert_eq!((points.len(), active(&points)), (span.points(), vec![]));
         assert!(points.windows(2).all(|pair| pair[1].at.since(pair[0].at) == span.step()));
-        let (now, step) = (w.now().as_millis(), span.step().as_millis() as i64);
+        let now = w.now().as_millis();
+        let step = span.step().as_millis() as i64;
         assert_eq!(points.last().unwrap().at.as_millis(), now - now % step);
     }
 }

@@ -8,7 +8,8 @@ use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique, Until};
 use dtq_tests::{
-    DEFAULT, LEASE, NIGHTLY, TaskBuilder, World, due_run, every, existing, on_both_stores, queue, task, want, worker,
+    DEFAULT, LEASE, NIGHTLY, TaskBuilder, World, claim_request, due_run, every, existing, on_both_stores, queue, task,
+    worker,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -29,7 +30,7 @@ async fn held_back<const N: usize>(w: &World, others: [TaskBuilder; N]) -> (Deli
 async fn counts(w: &World) -> (u64, u64) {
     let limits = w.limits().await;
     let [kind] = &limits.tasks[..] else { panic!("{limits:?}") };
-    (kind.running, kind.held_back)
+    (kind.running, kind.throttled)
 }
 
 /// Asserts that the remaining tasks of the name run one at a time, in this order, and that no slot is lost.
@@ -186,7 +187,7 @@ async fn a_task_that_reports_progress_keeps_its_slot_and_frees_it(w: &World) {
     assert_eq!((taken.len(), &taken[0].lease.task_id, taken[0].lease.attempt), (1, &second, 2));
     assert_eq!(w.record(&second).await.checkpoint.as_deref(), Some(&b"[7]"[..]));
     w.report_everything(&taken[0]).await;
-    assert!(w.claim_with(Claim { worker: worker("w2"), ..want(10) }).await.deliveries.is_empty());
+    assert!(w.claim_with(Claim { worker: worker("w2"), ..claim_request(10) }).await.deliveries.is_empty());
     assert_continues(w, &taken[0], &[&third]).await;
 }
 
@@ -208,7 +209,7 @@ async fn kinds_that_were_skipped_start_in_their_order(w: &World) {
     let ids = w.enqueue_new(kinds.map(|kind| task(kind).build()).to_vec()).await;
     assert!(w.claim(10).await.is_empty());
     w.set_limits(LimitChanges::new().no_task_concurrency("a").no_task_concurrency("b")).await;
-    let started: Vec<_> = w.drain(want(3)).await.into_iter().map(|held| held.lease.task_id).collect();
+    let started: Vec<_> = w.drain(claim_request(3)).await.into_iter().map(|held| held.lease.task_id).collect();
     assert_eq!(started, ids);
 }
 

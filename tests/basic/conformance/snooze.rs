@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{CancelOutcome, SettleOutcome, Transition};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq_tests::{World, on_both_stores, task, want};
+use dtq_tests::{World, claim_request, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -17,7 +17,7 @@ async fn a_snoozed_task_is_delayed_until_it_is_due(w: &World) {
     w.assert_passed(record.due_at.unwrap().since(first.claimed_at), MINUTE);
     assert_eq!((w.stats().await.delayed, w.stats().await.running), (1, 0));
     w.advance(MINUTE / 2);
-    let claimed = w.claim_with(want(1)).await;
+    let claimed = w.claim_with(claim_request(1)).await;
     assert!(claimed.deliveries.is_empty());
     w.assert_left(claimed.next_due, MINUTE / 2);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{CancelOutcome, Claim, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique};
-use dtq_tests::{LEASE, TRANSITIONS, World, existing, failure, on_both_stores, task, want};
+use dtq_tests::{LEASE, TRANSITIONS, World, claim_request, existing, failure, on_both_stores, task};
 
 use Status::{Cancelled, DeadLettered, Delayed, Expired, Failed, Queued, Retrying, Running, Succeeded, Waiting};
 
@@ -20,7 +20,7 @@ async fn start(w: &World, from: Status, to: Status) -> (TaskId, Option<Delivery>
     if to == Failed {
         new = new.no_dead_letter();
     }
-    let brought = w.bring(from, new).await;
+    let brought = w.create_as(from, new).await;
     (brought.id, brought.delivery)
 }
 
@@ -33,12 +33,12 @@ fn transition(to: Status) -> Option<Transition> {
         Succeeded => Transition::Succeeded { result: None },
         Failed | DeadLettered => Transition::Failed { failure: failure("x") },
         Cancelled => Transition::Cancelled { reason: "x".into() },
-        Running | Waiting | Expired => return None,
+        _ => return None,
     })
 }
 
 async fn claim_from(w: &World, id: &TaskId, max: usize) -> Vec<Delivery> {
-    w.claim_with(Claim { queue: id.queue().clone(), sweep: true, ..want(max) }).await.deliveries
+    w.claim_with(Claim { queue: id.queue().clone(), sweep: true, ..claim_request(max) }).await.deliveries
 }
 
 /// Causes the transition.
@@ -112,6 +112,7 @@ async fn every_transition_writes_an_event(w: &World) {
             (_, DeadLettered) => &[EventKind::DeadLettered],
             (_, Cancelled) => &[EventKind::Cancelled],
             (_, Expired) => &[EventKind::Expired],
+            (_, other) => panic!("add the events of {other} to this table"),
         };
         assert_eq!(&w.events_of(&id).await[before..], expected, "{from} to {to}");
     }
@@ -132,10 +133,10 @@ async fn with_old_lease(w: &World, status: Status) -> Delivery {
         Cancelled | Expired => {
             let mut delivery = w.running(task("other").queue("other")).await;
             w.advance(Duration::from_secs(1));
-            delivery.lease.task_id = w.bring(status, new).await.id;
+            delivery.lease.task_id = w.create_as(status, new).await.id;
             delivery
         }
-        _ => w.bring(status, new).await.delivery.expect("it ran"),
+        _ => w.create_as(status, new).await.delivery.expect("it ran"),
     }
 }
 
@@ -145,7 +146,7 @@ async fn nothing_settles(w: &World, status: Status) {
     let before = w.snapshot(&delivery.lease.task_id).await;
     for to in Status::ALL.into_iter().filter(|&to| to != status) {
         let Some(transition) = transition(to) else { continue };
-        if [status, to].iter().all(|it| [Failed, DeadLettered].contains(it)) {
+        if [status, to].iter().all(|status| [Failed, DeadLettered].contains(status)) {
             // This transition leads to one of two statuses, depending on the policy.
             continue;
         }
@@ -169,7 +170,7 @@ async fn what_is_finished_cannot_be_settled_otherwise(w: &World) {
 
 async fn what_is_finished_is_never_claimed_or_cancelled(w: &World) {
     for status in [Succeeded, Failed, DeadLettered, Cancelled, Expired] {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         let before = w.snapshot(&id).await;
         assert!(claim_from(w, &id, 10).await.is_empty(), "{status}");
         assert_eq!(w.cancel(&id).await, CancelOutcome::AlreadyFinished(status));
@@ -182,7 +183,7 @@ async fn what_is_finished_is_never_claimed_or_cancelled(w: &World) {
 async fn time_alone_changes_no_status(w: &World) {
     let mut brought = Vec::new();
     for status in Status::UNFINISHED {
-        brought.push((status, w.bring_to(status).await.id));
+        brought.push((status, w.create_with_status(status).await.id));
     }
     // Promotion, reclaiming and expiry only happen in claims.
     w.advance(HOUR * 24 * 50);

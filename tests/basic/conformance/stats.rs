@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::TaskAction;
 use dtq::types::{QueueStats, Status};
-use dtq_tests::{DEFAULT, RETENTION, World, on_both_stores, queue, task};
+use dtq_tests::{DEFAULT, RETENTION, World, on_both_stores, queue, task, with};
 
 async fn a_queue_that_never_was_counts_nothing(w: &World) {
     assert_eq!(w.stats_of("never").await, QueueStats::default());
@@ -12,7 +12,7 @@ async fn a_queue_that_never_was_counts_nothing(w: &World) {
 
 async fn every_status_is_counted(w: &World) {
     for status in Status::ALL {
-        let id = w.bring_to(status).await.id;
+        let id = w.create_with_status(status).await.id;
         let stats = w.stats_of(id.queue().as_str()).await;
         for other in Status::ALL {
             assert_eq!(stats.of(other), u64::from(other == status), "{status}: {stats:?}");
@@ -33,28 +33,28 @@ async fn counts_add_up_over_many_tasks(w: &World) {
             _ => {}
         }
     }
-    let expected = QueueStats {
-        delayed: 4,
-        queued: 8,
-        running: 2,
-        retrying: 2,
-        succeeded: 5,
-        dead_lettered: 3,
-        dead_letters: 3,
-        retries: 2,
-        ..QueueStats::default()
-    };
+    let expected = with!(
+        QueueStats::default(),
+        delayed = 4,
+        queued = 8,
+        running = 2,
+        retrying = 2,
+        succeeded = 5,
+        dead_lettered = 3,
+        dead_letters = 3,
+        retries = 2
+    );
     assert_eq!(w.stats().await, expected);
 }
 
 async fn totals_outlive_the_records(w: &World) {
     for status in Status::ALL.into_iter().filter(|status| status.is_terminal()) {
-        w.bring(status, task("a")).await;
+        w.create_as(status, task("a")).await;
     }
     let before = w.stats().await;
     w.advance(RETENTION * 24 * 40);
     assert!(w.sweep(10).await.is_empty());
-    assert_eq!(w.stats().await, QueueStats { dead_letters: 0, ..before });
+    assert_eq!(w.stats().await, with!(before, dead_letters = 0));
     assert_eq!((before.succeeded, before.failed, before.dead_lettered), (1, 1, 1));
     assert_eq!((before.cancelled, before.expired), (1, 1));
 }
@@ -94,7 +94,7 @@ async fn both_handles_count_alike(w: &World) {
 async fn dead_letters_count_while_they_are_listed(w: &World) {
     let mut ids = Vec::new();
     for _ in 0..5 {
-        ids.push(w.bring(Status::DeadLettered, task("a")).await.id);
+        ids.push(w.create_as(Status::DeadLettered, task("a")).await.id);
     }
     for (id, action, left) in [(0, TaskAction::Discard, 4), (0, TaskAction::Purge, 4), (1, TaskAction::Purge, 3)] {
         w.act_on(&ids[id], action).await;

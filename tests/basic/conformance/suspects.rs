@@ -5,14 +5,14 @@ use std::time::Duration;
 use dtq::store::{CancelOutcome, Claim, ClaimReply, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, Status, TaskId};
-use dtq_tests::{LEASE, TaskBuilder, World, failure, on_both_stores, task, want};
+use dtq_tests::{LEASE, TaskBuilder, World, claim_request, failure, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Lets all leases expire, and reclaims their tasks without accepting a suspect.
 async fn crash(w: &World) -> ClaimReply {
     w.advance(LEASE + MINUTE);
-    w.claim_with(Claim { sweep: true, accepts_suspect: false, ..want(100) }).await
+    w.claim_with(Claim { sweep: true, accepts_suspect: false, ..claim_request(100) }).await
 }
 
 /// Enqueues tasks, and lets each lose two attempts.
@@ -36,7 +36,7 @@ async fn the_next_suspect(w: &World) -> Delivery {
 }
 
 async fn declare_groups(w: &World, concurrency: Option<u32>, rate: Option<Rate>) {
-    let groups = Some(GroupLimits { concurrency, rate });
+    let groups = Some(GroupLimits::new(concurrency, rate));
     w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
 }
 
@@ -46,7 +46,7 @@ async fn tasks_that_lost_two_attempts_start_one_by_one(w: &World) {
     assert_eq!(w.tasks().status(Status::Queued).list(10).await.unwrap().len(), 3);
 
     for left in (0..3).rev() {
-        let claimed = w.claim_with(want(100)).await;
+        let claimed = w.claim_with(claim_request(100)).await;
         assert_eq!((claimed.deliveries.len(), claimed.has_suspects), (1, left > 0));
         assert_eq!(claimed.deliveries[0].lease.attempt, 3);
         assert_eq!(w.status(&claimed.deliveries[0].lease.task_id).await, Status::Running);
@@ -59,7 +59,7 @@ async fn a_task_with_one_attempt_left_is_a_suspect_after_one_crash(w: &World) {
     let other = w.running(task("a")).await.lease.task_id;
     w.advance(LEASE + MINUTE);
     // The other task may have caused the crash, so the claim that reclaims it delivers no suspect.
-    let claimed = w.claim_with(Claim { sweep: true, ..want(100) }).await;
+    let claimed = w.claim_with(Claim { sweep: true, ..claim_request(100) }).await;
     assert_eq!((claimed.deliveries.len(), &claimed.deliveries[0].lease.task_id), (1, &other));
     assert_eq!(the_next_suspect(w).await.lease.task_id, last);
 }
@@ -72,7 +72,7 @@ async fn suspects_wait_for_the_other_reclaimed_tasks(w: &World, like: TaskBuilde
     w.advance(LEASE + MINUTE);
     // The first worker has only one free slot, so it leaves a reclaimed task to the next.
     for max in [1, 100] {
-        let claimed = w.claim_with(Claim { sweep: true, ..want(max) }).await;
+        let claimed = w.claim_with(Claim { sweep: true, ..claim_request(max) }).await;
         assert!(claimed.deliveries.len() == 1 && !claimed.deliveries[0].suspect, "{claimed:?}");
     }
     assert_eq!(the_next_suspect(w).await.lease.task_id, last);
@@ -100,7 +100,7 @@ async fn a_reclaimed_task_that_may_not_start_delays_the_suspects_only_for_a_minu
 async fn a_released_suspect_is_still_a_suspect(w: &World) {
     suspects(w, [task("a")]).await;
     w.settle_to(&the_next_suspect(w).await, Transition::Release, Status::Queued).await;
-    let claimed = w.claim_with(Claim { accepts_suspect: false, ..want(1) }).await;
+    let claimed = w.claim_with(Claim { accepts_suspect: false, ..claim_request(1) }).await;
     assert!(claimed.deliveries.is_empty() && claimed.has_suspects);
     assert_eq!(the_next_suspect(w).await.lease.attempt, 3);
 }
@@ -115,7 +115,7 @@ async fn a_suspect_starts_behind_many_large_ones_that_may_not(w: &World) {
         crash(w).await;
     }
 
-    let claim = Claim { unknown: vec!["unknown".into()], ..want(1) };
+    let claim = Claim { unknown: vec!["unknown".into()], ..claim_request(1) };
     let started = [w.claim_with(claim.clone()).await.deliveries, w.claim_with(claim).await.deliveries].concat();
     assert!(started.iter().map(|delivery| &delivery.task).eq(["a"]));
 }
@@ -124,7 +124,7 @@ async fn a_suspect_starts_first_and_blocks_no_other_task(w: &World) {
     suspects(w, vec![task("a"); 2]).await;
     let others = w.enqueue_many(2, || task("a").priority(9)).await;
     assert!(w.claim(1).await[0].suspect);
-    let claimed = w.claim_with(Claim { accepts_suspect: false, ..want(100) }).await;
+    let claimed = w.claim_with(Claim { accepts_suspect: false, ..claim_request(100) }).await;
     assert!(claimed.deliveries.iter().map(|delivery| &delivery.lease.task_id).eq(&others));
     assert!(claimed.has_suspects && !claimed.more);
 }
@@ -132,7 +132,7 @@ async fn a_suspect_starts_first_and_blocks_no_other_task(w: &World) {
 async fn a_suspect_that_fails_is_retried_like_any_task(w: &World) {
     suspects(w, [task("a")]).await;
     w.retry(&the_next_suspect(w).await, Duration::ZERO).await;
-    let retried = w.claim_with(Claim { accepts_suspect: false, ..want(1) }).await.deliveries.remove(0);
+    let retried = w.claim_with(Claim { accepts_suspect: false, ..claim_request(1) }).await.deliveries.remove(0);
     assert_eq!((retried.lease.attempt, retried.suspect), (4, false));
 }
 
@@ -142,7 +142,7 @@ async fn a_waiting_suspect_can_be_paused_cancelled_and_requeued(w: &World) {
     assert!(w.claim(1).await.is_empty());
     w.resume("default").await;
     assert_eq!(w.cancel(&id).await, CancelOutcome::Cancelled);
-    let claimed = w.claim_with(want(1)).await;
+    let claimed = w.claim_with(claim_request(1)).await;
     assert!(claimed.deliveries.is_empty() && !claimed.has_suspects);
 
     w.requeue(&id).await;
@@ -161,7 +161,7 @@ async fn suspects_obey_the_limits_of_their_queue(w: &World) {
 async fn a_suspect_that_may_not_start_blocks_no_other_suspect(w: &World) {
     let ids = suspects(w, [task("unknown"), task("a"), task("a"), task("b")]).await;
     w.declare_limit("a", Some(1)).await;
-    let claim = Claim { unknown: vec!["unknown".into()], ..want(100) };
+    let claim = Claim { unknown: vec!["unknown".into()], ..claim_request(100) };
     let started = w.drain(claim.clone()).await;
     assert!(started.iter().map(|delivery| &delivery.lease.task_id).eq([&ids[1], &ids[3]]));
     w.succeed(&started[0]).await;
@@ -172,7 +172,7 @@ async fn suspects_obey_the_concurrency_limit_of_their_group(w: &World) {
     let ids = suspects(w, ["A", "A", "B"].map(|group| task("a").group(group))).await;
     declare_groups(w, Some(1), None).await;
     w.enqueue(task("a").group("A")).await;
-    let started = w.drain(want(100)).await;
+    let started = w.drain(claim_request(100)).await;
     assert!(started.iter().map(|delivery| &delivery.lease.task_id).eq([&ids[0], &ids[2]]));
     w.succeed(&started[0]).await;
     assert_eq!(the_next_suspect(w).await.lease.task_id, ids[1]);
@@ -183,7 +183,7 @@ async fn suspects_use_the_rate_of_their_group(w: &World) {
     declare_groups(w, None, Some(Rate::per_minute(1))).await;
     w.enqueue(task("a").group("A")).await;
     for is_suspect in [true, true, false] {
-        let started = w.drain(want(100)).await;
+        let started = w.drain(claim_request(100)).await;
         assert_eq!((started.len(), started[0].suspect), (1, is_suspect));
         w.advance(MINUTE);
     }
@@ -195,7 +195,7 @@ async fn a_claim_says_when_the_rate_permits_the_next_suspect(w: &World) {
     for limits in [LimitChanges::new().rate(rate), LimitChanges::new().no_rate().task_rate("a", rate)] {
         w.set_limits(limits).await;
         the_next_suspect(w).await;
-        let claimed = w.claim_with(want(100)).await;
+        let claimed = w.claim_with(claim_request(100)).await;
         assert!(claimed.deliveries.is_empty());
         w.assert_left(claimed.next_due, MINUTE);
         w.advance(MINUTE);
@@ -208,7 +208,7 @@ async fn suspects_wait_while_their_name_is_held(w: &World) {
     w.settle_to(&the_next_suspect(w).await, refused, Status::Queued).await;
     assert!(w.claim(100).await.is_empty());
     w.advance(MINUTE);
-    assert_eq!(w.drain(want(100)).await.len(), 2);
+    assert_eq!(w.drain(claim_request(100)).await.len(), 2);
 }
 
 on_both_stores! {

@@ -6,7 +6,7 @@ use dtq::store::{BATCH, Claim, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::{Limit, LimitChanges, TaskLimit};
 use dtq::types::{Delivery, Status};
-use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, World, claim_request, on_both_stores, task, with, worker};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,19 +23,19 @@ async fn counts(w: &World) -> (u64, u64) {
     let limits = w.limits().await;
     let [a] = &limits.tasks[..] else { panic!("{limits:?}") };
     assert_eq!(a.task, "a");
-    (a.running, a.held_back)
+    (a.running, a.throttled)
 }
 
 async fn tasks_beyond_it_do_not_hold_up_others(w: &World) {
     w.set_limits(at_most(2)).await;
     w.enqueue_many(5, || task("a")).await;
     w.enqueue_many(3, || task("b")).await;
-    let held = w.drain(want(4)).await;
+    let held = w.drain(claim_request(4)).await;
     assert_eq!(names(&held), ["a", "a", "b", "b", "b"]);
     assert_eq!(counts(w).await, (2, 3));
     let stats = w.stats().await;
     assert_eq!((stats.queued, stats.running), (3, 5));
-    let none = w.claim_with(want(10)).await;
+    let none = w.claim_with(claim_request(10)).await;
     assert!(none.deliveries.is_empty() && !none.more, "a worker must not claim again at once");
 }
 
@@ -145,7 +145,7 @@ async fn a_dead_workers_slot_is_freed_when_its_task_ends_for_good(w: &World) {
     let taken = w.sweep(10).await;
     assert_eq!((taken.len(), &taken[0].lease.task_id), (1, &lost.lease.task_id), "it keeps its slot");
     w.advance(LEASE * 2);
-    let after = w.claim_with(Claim { worker: worker("w3"), sweep: true, ..want(10) }).await.deliveries;
+    let after = w.claim_with(Claim { worker: worker("w3"), sweep: true, ..claim_request(10) }).await.deliveries;
     assert_eq!((after.len(), &after[0].lease.task_id), (1, &next), "in the step that ended the other one");
     assert_eq!(w.status(&lost.lease.task_id).await, Status::DeadLettered);
     // A task whose cancellation was requested ends in the same way.
@@ -160,7 +160,7 @@ async fn a_task_of_a_lost_reply_has_its_slot(w: &World) {
     w.set_limits(at_most(1)).await;
     w.enqueue_many(2, || task("a")).await;
     w.claim(1).await;
-    let again = w.claim_with(Claim { holding: Some(Vec::new()), ..want(10) }).await.deliveries;
+    let again = w.claim_with(Claim { holding: Some(Vec::new()), ..claim_request(10) }).await.deliveries;
     assert_eq!((again.len(), counts(w).await.0), (1, 1));
     w.succeed(&again[0]).await;
     assert_eq!(w.claim(10).await.len(), 1);
@@ -169,7 +169,8 @@ async fn a_task_of_a_lost_reply_has_its_slot(w: &World) {
 async fn a_skipped_task_can_be_cancelled(w: &World) {
     w.set_limits(at_most(1)).await;
     let held = w.running(task("a")).await;
-    let (second, third) = (w.enqueue(task("a")).await, w.enqueue(task("a")).await);
+    let second = w.enqueue(task("a")).await;
+    let third = w.enqueue(task("a")).await;
     assert!(w.claim(10).await.is_empty());
     w.cancel(&second).await;
     assert_eq!((w.status(&second).await, counts(w).await), (Status::Cancelled, (1, 1)));
@@ -228,15 +229,15 @@ async fn what_runs_when_it_is_set_counts(w: &World) {
     let many = 2 * BATCH + 10;
     w.enqueue_many(many, || task("a")).await;
     w.enqueue_many(3, || task("b").priority(9)).await;
-    let mut held = w.drain(want(BATCH)).await;
+    let mut held = w.drain(claim_request(BATCH)).await;
     assert_eq!(held.len(), many + 3);
     w.set_limits(at_most(u32::try_from(many).unwrap())).await;
     w.enqueue_many(5, || task("a")).await;
-    assert!(w.drain(want(10)).await.is_empty());
+    assert!(w.drain(claim_request(10)).await.is_empty());
     assert_eq!(counts(w).await.0, many as u64);
     let ended = held.iter().position(|delivery| delivery.task == "a").expect("one of them");
     w.succeed(&held.remove(ended)).await;
-    assert_eq!(w.drain(want(10)).await.len(), 1);
+    assert_eq!(w.drain(claim_request(10)).await.len(), 1);
     assert_eq!(counts(w).await, (many as u64, 4));
 }
 
@@ -250,14 +251,14 @@ async fn what_is_set_by_hand_goes_before_what_workers_declare(w: &World) {
     w.declare_limit("a", Some(5)).await;
     assert!(w.claim(10).await.is_empty());
     let limits = w.limits().await.tasks;
-    let expected = TaskLimit {
-        task: "a".into(),
-        declared: Some(5),
-        set: Some(Limit::AtMost(3)),
-        running: 3,
-        held_back: 3,
-        ..TaskLimit::default()
-    };
+    let expected = with!(
+        TaskLimit::default(),
+        task = "a".into(),
+        declared_concurrency = Some(5),
+        concurrency_override = Some(Limit::AtMost(3)),
+        running = 3,
+        throttled = 3
+    );
     assert_eq!(limits, [expected]);
     w.set_limits(LimitChanges::new().task_concurrency_as_declared("a")).await;
     held.extend(w.claim(10).await);
@@ -272,12 +273,12 @@ async fn names_are_counted_apart_and_the_queue_over_all(w: &World) {
     w.enqueue_many(4, || task("a")).await;
     w.enqueue_many(4, || task("b")).await;
     w.enqueue_many(4, || task("c")).await;
-    let held = w.drain(want(10)).await;
+    let held = w.drain(claim_request(10)).await;
     assert_eq!(names(&held), ["a", "a", "b"]);
     w.succeed(&held[0]).await;
-    assert_eq!(names(&w.drain(want(10)).await), ["a"]);
+    assert_eq!(names(&w.drain(claim_request(10)).await), ["a"]);
     w.set_limits(LimitChanges::new().no_concurrency()).await;
-    assert_eq!(names(&w.drain(want(10)).await), ["b", "c", "c", "c", "c"]);
+    assert_eq!(names(&w.drain(claim_request(10)).await), ["b", "c", "c", "c", "c"]);
 }
 
 async fn a_long_row_of_them_is_skipped_in_bounded_steps(w: &World) {
@@ -287,7 +288,7 @@ async fn a_long_row_of_them_is_skipped_in_bounded_steps(w: &World) {
     let mut claims = 0;
     let other = loop {
         claims += 1;
-        let claimed = w.claim_with(want(1)).await;
+        let claimed = w.claim_with(claim_request(1)).await;
         assert!(claimed.more || !claimed.deliveries.is_empty());
         if let Some(other) = claimed.deliveries.into_iter().find(|delivery| delivery.task == "b") {
             break other;

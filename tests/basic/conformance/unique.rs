@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{EnqueueOutcome, Refusal, SettleOutcome, Transition};
 use dtq::types::{OnConflict, Status, TaskId, Unique, Until};
-use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, in_progress, on_both_stores, task, want};
+use dtq_tests::{LEASE, Reply, TaskBuilder, World, claim_request, existing, in_progress, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const PERIOD: Until = Until::Period(Duration::from_secs(7200));
@@ -33,7 +33,7 @@ async fn assert_free(w: &World) {
 
 async fn every_end_frees(w: &World, until: Until) {
     for status in Status::ALL {
-        let brought = w.bring(status, holds(until)).await;
+        let brought = w.create_as(status, holds(until)).await;
         if status.is_terminal() {
             assert_free(w).await;
             continue;
@@ -140,19 +140,27 @@ async fn until_started_a_key_is_free_from_the_claim_on(w: &World) {
     assert_eq!(again.lease.task_id, first);
     let third = w.enqueue(holds(Until::Started)).await;
     w.retry(&again, Duration::ZERO).await;
-    w.fail(&w.claim_with(want(2)).await.deliveries.into_iter().find(|it| it.lease.task_id == first).unwrap()).await;
+    w.fail(
+        &w.claim_with(claim_request(2))
+            .await
+            .deliveries
+            .into_iter()
+            .find(|delivery| delivery.lease.task_id == first)
+            .unwrap(),
+    )
+    .await;
     assert_eq!(w.status(&third).await, Status::Running);
     assert_free(w).await;
 }
 
 async fn until_started_a_key_is_held_while_the_task_waits(w: &World) {
     for status in [Status::Delayed, Status::Queued] {
-        let id = w.bring(status, holds(Until::Started)).await.id;
+        let id = w.create_as(status, holds(Until::Started)).await.id;
         assert_held_by(w, &id).await;
         w.cancel(&id).await;
         assert_free(w).await;
     }
-    w.bring(Status::Expired, holds(Until::Started)).await;
+    w.create_as(Status::Expired, holds(Until::Started)).await;
     assert_free(w).await;
     let id = w.enqueue(holds(Until::Started).delay(MINUTE)).await;
     w.advance(MINUTE * 100);
@@ -200,7 +208,7 @@ async fn for_a_period_a_key_outlives_the_record_of_a_success(w: &World) {
 
 async fn for_a_period_an_end_without_success_frees_the_key(w: &World) {
     for status in [Status::Failed, Status::DeadLettered, Status::Cancelled, Status::Expired] {
-        w.bring(status, holds(PERIOD)).await;
+        w.create_as(status, holds(PERIOD)).await;
         assert_free(w).await;
     }
 }
@@ -226,8 +234,8 @@ async fn keys_belong_to_a_queue_and_a_task(w: &World) {
 
 async fn a_taken_idempotency_key_is_the_first_answer(w: &World) {
     let first = w.enqueue(task("a").key("i").unique("u")).await;
-    let (answer, other) =
-        (w.enqueue_again(task("a").key("i").unique("u")).await, w.enqueue(task("a").unique("v")).await);
+    let answer = w.enqueue_again(task("a").key("i").unique("u")).await;
+    let other = w.enqueue(task("a").unique("v")).await;
     assert_eq!(answer, in_progress(&first));
     // It is skipped because of its unique key, so it does not take the idempotency key.
     let skipped = w.enqueue_again(task("a").key("j").unique("v")).await;

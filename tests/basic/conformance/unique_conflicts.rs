@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{Claim, EnqueueOutcome, Refusal, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{OnConflict, Status, TaskId, Unique};
-use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, Reply, TaskBuilder, World, claim_request, existing, on_both_stores, task, with, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -19,7 +19,7 @@ fn refused(holder: &TaskId) -> EnqueueOutcome {
 
 async fn a_skipped_submission_changes_nothing(w: &World) {
     for status in [Status::Delayed, Status::Queued, Status::Running, Status::Retrying] {
-        let brought = w.bring(status, unique(OnConflict::Skip)).await;
+        let brought = w.create_as(status, unique(OnConflict::Skip)).await;
         let before = w.snapshot(&brought.id).await;
         let again = w.enqueue_again(unique(OnConflict::Skip).payload("other").delay(MINUTE).priority(9)).await;
         assert_eq!(again, existing(&brought.id).with_other_arguments(), "{status}");
@@ -53,13 +53,14 @@ async fn a_running_or_finished_holder_is_not_changed(w: &World) {
 /// Replaces the arguments of a task in this status, and returns its id.
 async fn replaced(w: &World, status: Status) -> TaskId {
     let old = unique(OnConflict::Replace).payload("\"old\"").priority(3).max_attempts(9);
-    let id = w.bring(status, old).await.id;
-    let (before, events) = (w.record(&id).await, w.events_of(&id).await);
+    let id = w.create_as(status, old).await.id;
+    let before = w.record(&id).await;
+    let events = w.events_of(&id).await;
     let again = w.enqueue_again(unique(OnConflict::Replace).payload("\"new\"").priority(8).delay(MINUTE)).await;
     assert_eq!(again, existing(&id), "{status}");
     let after = w.record(&id).await;
     assert_eq!(after.payload.as_ref(), b"\"new\"", "{status}");
-    assert_eq!(dtq::types::Record { payload: before.payload.clone(), ..after }, before, "{status}");
+    assert_eq!(with!(after, payload = before.payload.clone()), before, "{status}");
     assert_eq!(w.events_of(&id).await, events, "{status}");
     id
 }
@@ -79,7 +80,7 @@ async fn newest_arguments_run(w: &World) {
 async fn newest_arguments_are_kept_by_every_later_step(w: &World) {
     let id = replaced(w, Status::Queued).await;
     let lost = w.claim_one().await;
-    let again = Claim { holding: Some(vec![]), ..want(1) };
+    let again = Claim { holding: Some(vec![]), ..claim_request(1) };
     let held = w.claim_with(again).await.deliveries.remove(0);
     assert_eq!((&held.lease.task_id, &held.payload), (&lost.lease.task_id, &lost.payload));
     w.cancel(&id).await;
@@ -89,7 +90,8 @@ async fn newest_arguments_are_kept_by_every_later_step(w: &World) {
     let id = replaced(w, Status::Queued).await;
     w.claim_one().await;
     w.advance(LEASE + MINUTE);
-    let taken = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..want(1) }).await.deliveries.remove(0);
+    let taken =
+        w.claim_with(Claim { worker: worker("w2"), sweep: true, ..claim_request(1) }).await.deliveries.remove(0);
     assert_eq!(taken.payload.as_ref(), b"\"new\"");
     w.settle(&taken, Transition::Release).await;
     assert_eq!(w.record(&id).await.payload.as_ref(), b"\"new\"");
@@ -134,7 +136,7 @@ async fn a_replaced_task_keeps_its_place(w: &World) {
 
 /// Reschedules a task of this status by two hours.
 async fn put_off(w: &World, status: Status, task: TaskBuilder) -> TaskId {
-    let id = w.bring(status, task).await.id;
+    let id = w.create_as(status, task).await.id;
     let again = w.enqueue_again(unique(OnConflict::Reschedule).payload("\"new\"").delay(MINUTE * 120)).await;
     assert_eq!(again, existing(&id).with_other_arguments(), "{status}");
     id
@@ -148,7 +150,7 @@ async fn a_waiting_task_takes_the_new_due_time(w: &World) {
         let stats = w.stats().await;
         assert_eq!((stats.unfinished(), stats.queued), (1, 0), "{status}");
         assert_eq!(stats.retrying, u64::from(status == Status::Retrying));
-        w.assert_left(w.claim_with(want(1)).await.next_due, MINUTE * 120);
+        w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE * 120);
         w.advance(MINUTE * 119);
         assert!(w.claim(1).await.is_empty(), "{status}");
         w.advance(MINUTE);
@@ -162,7 +164,7 @@ async fn a_waiting_task_takes_the_new_due_time(w: &World) {
 
 async fn a_waiting_task_can_be_brought_forward(w: &World) {
     for status in [Status::Delayed, Status::Retrying] {
-        let id = w.bring(status, unique(OnConflict::Error)).await.id;
+        let id = w.create_as(status, unique(OnConflict::Error)).await.id;
         assert!(w.claim(1).await.is_empty());
         assert_eq!(w.enqueue_again(unique(OnConflict::Reschedule)).await, existing(&id));
         let held = w.claim_one().await;
@@ -188,13 +190,14 @@ async fn a_task_that_is_rescheduled_keeps_all_but_its_time_to_live(w: &World) {
 async fn conflicts_within_one_batch_meet_the_task_of_that_batch(w: &World) {
     let put_off = |n: u32| unique(OnConflict::Reschedule).delay(MINUTE * n).build();
     let answers = w.enqueue_all(vec![put_off(0), put_off(5), put_off(3), task("b").build()]).await;
-    let (first, last) = (answers[0].id(), answers[3].id());
+    let first = answers[0].id();
+    let last = answers[3].id();
     assert!(answers[0].is_new() && answers[3].is_new());
     assert_eq!(answers[1..3], [existing(first), existing(first)]);
     let kinds = w.events_of(first).await;
     assert_eq!(kinds, [EventKind::Queued, EventKind::RetryScheduled, EventKind::RetryScheduled]);
     assert_eq!(w.claim_one().await.lease.task_id, *last);
-    w.assert_left(w.claim_with(want(1)).await.next_due, MINUTE * 3);
+    w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE * 3);
     let replace = |n: usize| task("c").unique(Unique::new("k").on_conflict(OnConflict::Replace)).payload(n.to_string());
     w.enqueue_all((0..200).map(|n| replace(n).build()).collect()).await;
     assert_eq!(w.claim_one().await.payload.as_ref(), b"199");

@@ -5,13 +5,13 @@ use std::time::Duration;
 use dtq::store::{Claim, ClaimReply};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Status, TaskId};
-use dtq_tests::{LEASE, World, on_both_stores, task, want, worker};
+use dtq_tests::{LEASE, World, claim_request, on_both_stores, task, worker};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Claims for worker `old`, which does not know tasks named `new`.
 async fn claim_as_old(w: &World, max: usize) -> ClaimReply {
-    w.claim_with(Claim { worker: worker("old"), unknown: vec!["x".into(), "new".into()], ..want(max) }).await
+    w.claim_with(Claim { worker: worker("old"), unknown: vec!["x".into(), "new".into()], ..claim_request(max) }).await
 }
 
 fn ids(claimed: ClaimReply) -> Vec<TaskId> {
@@ -29,16 +29,16 @@ async fn unknown_tasks_are_left_to_other_workers_in_their_order(w: &World) {
     assert_eq!(ids(looked), [last]);
     assert_eq!((w.status(&first).await, w.stats().await.queued), (Status::Queued, 2));
     let later = w.enqueue(task("old")).await;
-    assert_eq!(ids(w.claim_with(want(10)).await), [first, second, later]);
+    assert_eq!(ids(w.claim_with(claim_request(10)).await), [first, second, later]);
 }
 
 async fn unknown_tasks_hold_up_no_known_one_however_many_they_are(w: &World) {
     w.enqueue_many(300, || task("new")).await;
     let known = w.enqueue(task("old")).await;
-    let claim = Claim { worker: worker("old"), unknown: vec!["new".into()], ..want(10) };
+    let claim = Claim { worker: worker("old"), unknown: vec!["new".into()], ..claim_request(10) };
     let taken = w.drain(claim).await;
     assert_eq!(taken.iter().map(|delivery| &delivery.lease.task_id).collect::<Vec<_>>(), [&known]);
-    assert_eq!(w.drain(want(100)).await.len(), 300);
+    assert_eq!(w.drain(claim_request(100)).await.len(), 300);
     w.enqueue(task("old")).await;
     assert_eq!(w.claim(10).await.len(), 1);
 }
@@ -61,7 +61,7 @@ async fn an_unknown_task_that_was_skipped_can_be_cancelled(w: &World) {
     assert!(claim_as_old(w, 10).await.deliveries.is_empty());
     w.cancel(&ids_of_new[0]).await;
     assert_eq!(w.status(&ids_of_new[0]).await, Status::Cancelled);
-    assert_eq!(ids(w.claim_with(want(10)).await), ids_of_new[1..]);
+    assert_eq!(ids(w.claim_with(claim_request(10)).await), ids_of_new[1..]);
 }
 
 async fn a_limit_holds_for_tasks_that_another_worker_does_not_know(w: &World) {

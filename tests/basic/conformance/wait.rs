@@ -18,7 +18,7 @@ async fn wait_for(store: &Arc<dyn Store>, queues: &[&str], timeout: Duration) {
 async fn wait_and_claim(store: Arc<dyn Store>, name: &'static str) {
     eventually("a task arrives", || async {
         wait_for(&store, &[name], LONG).await;
-        let claim = dtq::store::Claim { queue: queue(name), ..dtq_tests::want(1) };
+        let claim = dtq::store::Claim { queue: queue(name), ..dtq_tests::claim_request(1) };
         store.claim(claim).await.unwrap().deliveries.pop().map(drop)
     })
     .await;
@@ -107,7 +107,7 @@ async fn one_task_is_enough_for_one_of_two_waiters(w: &World) {
         let store: Arc<dyn Store> = store;
         tokio::spawn(async move {
             wait_for(&store, &[DEFAULT], LONG).await;
-            store.claim(dtq_tests::want(1)).await.unwrap().deliveries.len()
+            store.claim(dtq_tests::claim_request(1)).await.unwrap().deliveries.len()
         })
     });
     w.enqueue(task("a")).await;

@@ -5,29 +5,28 @@ use std::time::Duration;
 use dtq::types::Timestamp;
 use dtq::types::event::EventKind;
 use dtq::types::worker::{ProgramVersion, WorkerInfo};
-use dtq_tests::{World, on_both_stores, queue, task, worker};
+use dtq_tests::{World, on_both_stores, queue, task, with, worker};
 
 const TTL: Duration = Duration::from_secs(60);
 
 fn info(name: &str, running: u32) -> WorkerInfo {
-    WorkerInfo {
-        id: worker(name),
-        queues: ["high", "default", "low"].map(queue).to_vec(),
-        tasks: vec!["billing:charge".into(), "refund".into()],
-        concurrency: 8,
-        running,
-        hanging: 2,
-        stalled: Some("claim tasks".into()),
-        // The claim must ignore these values from the worker.
-        version: String::new(),
-        longest: Vec::new(),
-        started_at: Timestamp::from_millis(1),
-        seen_at: Timestamp::from_millis(2),
-    }
+    // The store must ignore the times that the worker sends.
+    with!(
+        WorkerInfo::new(worker(name)),
+        queues = ["high", "default", "low"].map(queue).to_vec(),
+        tasks = vec!["billing:charge".into(), "refund".into()],
+        concurrency = 8,
+        running = running,
+        hanging = 2,
+        stalled = Some("claim tasks".into()),
+        version = String::new(),
+        started_at = Timestamp::from_millis(1),
+        last_heartbeat_at = Timestamp::from_millis(2)
+    )
 }
 
 async fn beat(w: &World, name: &str, running: u32) {
-    w.beat(info(name, running), TTL).await;
+    w.heartbeat(info(name, running), TTL).await;
 }
 
 async fn listed(w: &World) -> Vec<WorkerInfo> {
@@ -49,7 +48,7 @@ async fn a_live_worker_is_listed_with_what_it_said(w: &World) {
 }
 
 async fn a_worker_may_report_no_tasks(w: &World) {
-    w.beat(WorkerInfo { tasks: Vec::new(), ..info("w1", 0) }, TTL).await;
+    w.heartbeat(with!(info("w1", 0), tasks = Vec::new()), TTL).await;
     assert_eq!(listed(w).await.remove(0).tasks, [""; 0]);
 }
 
@@ -60,7 +59,7 @@ async fn a_heartbeat_is_dated_by_the_stores_clock(w: &World) {
     beat(w, "w1", 5).await;
     let info = listed(w).await.remove(0);
     w.assert_passed(info.started_at.since(now), Duration::ZERO);
-    w.assert_passed(info.seen_at.since(info.started_at), TTL / 2);
+    w.assert_passed(info.last_heartbeat_at.since(info.started_at), TTL / 2);
     assert_eq!(info.running, 5);
 }
 
@@ -125,7 +124,7 @@ async fn a_worker_is_seen_by_every_handle(w: &World) {
 }
 
 async fn start(w: &World, name: &str, version: &str) {
-    w.beat(WorkerInfo { version: version.into(), ..info(name, 0) }, TTL).await;
+    w.heartbeat(with!(info(name, 0), version = version.into()), TTL).await;
 }
 
 async fn a_version_starts_with_its_first_worker_and_again_after_a_rollback(w: &World) {

@@ -38,7 +38,8 @@ fn follows_a_word(chars: &[char], at: usize) -> bool {
 }
 
 fn block_comment(chars: &[char], at: usize) -> usize {
-    let (mut depth, mut i) = (0, at);
+    let mut depth = 0;
+    let mut i = at;
     while i + 1 < chars.len() {
         match (chars[i], chars[i + 1]) {
             ('/', '*') => (depth, i) = (depth + 1, i + 2),

@@ -49,7 +49,8 @@ async fn a_handler_may_block_in_place_on_several_threads(t: &TestApp) {
 
 #[tokio::test]
 async fn two_apps_share_nothing() {
-    let (a, b) = (TestApp::new(), TestApp::new());
+    let a = TestApp::new();
+    let b = TestApp::new();
     a.scope(async { shout::enqueue("a".into()).await.unwrap() }).await;
     b.assert_not_enqueued::<shout>(|_| true);
     b.advance("10m").await;

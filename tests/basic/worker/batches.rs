@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::Status;
-use dtq_tests::{Bench, PATIENCE, Probe, RealTime, World, eventually, on_both_stores};
+use dtq_tests::{Probe, RealTime, TIMEOUT, WorkerFixture, World, eventually, on_both_stores};
 
 /// Starts only when it is full.
 #[dtq::task(batch(size = 6, wait = "1h"))]
@@ -14,26 +14,26 @@ async fn batch_full(#[state] probe: &Probe, tenant: u64, #[each] documents: Vec<
 }
 
 async fn a_full_batch_runs_once_whatever_the_number_of_slots(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let documents = |tenant: u64| (0..6).map(move |n| (tenant, format!("{tenant}.{n}")));
     let calls = documents(1).zip(documents(2)).flat_map(|(one, other)| [one, other]);
-    let handles = batch_full::enqueue_many(calls).on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().concurrency(2)).await;
+    let handles = batch_full::enqueue_many(calls).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(2)).await;
     for handle in &handles {
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), 6);
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), 6);
     }
-    let mut notes = b.probe.notes();
+    let mut notes = fixture.probe.notes();
     notes.sort();
     assert_eq!(notes, ["1: 1.0 1.1 1.2 1.3 1.4 1.5", "2: 2.0 2.1 2.2 2.3 2.4 2.5"]);
     worker.stop().await;
 }
 
 async fn a_stop_returns_the_tasks_that_wait_for_their_batch(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handles = batch_full::enqueue_many((0..3).map(|n| (3, n.to_string()))).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handles = batch_full::enqueue_many((0..3).map(|n| (3, n.to_string()))).on(&fixture.client).await.unwrap();
     for handle in &handles {
-        b.reaches(handle, Status::Running).await;
+        fixture.reaches(handle, Status::Running).await;
     }
     assert!(handles[1].cancel("not needed").await.is_ok());
     worker.stop().await;
@@ -43,7 +43,7 @@ async fn a_stop_returns_the_tasks_that_wait_for_their_batch(w: &World) {
         records.push((record.status, record.attempt));
     }
     assert_eq!(records, [(Status::Queued, 1), (Status::Cancelled, 1), (Status::Queued, 1)]);
-    assert_eq!(b.probe.notes().len(), 0);
+    assert_eq!(fixture.probe.notes().len(), 0);
 }
 
 /// Fails if any document is bad.
@@ -54,9 +54,9 @@ async fn batch_fragile(#[state] probe: &Probe, #[each] documents: Vec<u32>) -> R
 }
 
 async fn a_bad_task_soon_fails_alone(w: &World) {
-    let b = Bench::new(w);
-    let handles = batch_fragile::enqueue_many(0..64).on(&b.client).await.unwrap();
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let handles = batch_fragile::enqueue_many(0..64).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
     let time = RealTime::of(w);
     eventually("all end", || async {
         time.tick();
@@ -67,7 +67,7 @@ async fn a_bad_task_soon_fails_alone(w: &World) {
         let end = if n == 13 { Status::DeadLettered } else { Status::Succeeded };
         assert_eq!(w.status(handle.id()).await, end, "{n}");
     }
-    assert_eq!(["64", "8", "1"].map(|size| b.probe.count(size)), [1, 8, 8]);
+    assert_eq!(["64", "8", "1"].map(|size| fixture.probe.count(size)), [1, 8, 8]);
     worker.stop().await;
 }
 
@@ -79,15 +79,15 @@ fn batch_results(#[each] documents: Vec<String>) -> Vec<Result<usize, TaskError>
 }
 
 async fn each_task_can_have_its_own_end(w: &World) {
-    let b = Bench::new(w);
-    let handles = batch_results::enqueue_many(["a", "", "abc"].map(String::from)).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let handles = batch_results::enqueue_many(["a", "", "abc"].map(String::from)).on(&fixture.client).await.unwrap();
     // One that an earlier version enqueued with another type.
     let odd = dtq_tests::task("batch_results").payload(r#"{"documents":7}"#);
     let odd = w.enqueue(odd).await;
-    let worker = b.worker().await;
-    assert_eq!(handles[0].result(PATIENCE).await.unwrap(), 1);
-    assert!(handles[1].result(PATIENCE).await.unwrap_err().to_string().contains("it is empty"));
-    assert_eq!(handles[2].result(PATIENCE).await.unwrap(), 3);
+    let worker = fixture.worker().await;
+    assert_eq!(handles[0].result(TIMEOUT).await.unwrap(), 1);
+    assert!(handles[1].result(TIMEOUT).await.unwrap_err().to_string().contains("it is empty"));
+    assert_eq!(handles[2].result(TIMEOUT).await.unwrap(), 3);
     eventually("it fails", || async { (w.status(&odd).await == Status::DeadLettered).then_some(()) }).await;
     worker.stop().await;
 }
@@ -100,11 +100,11 @@ async fn batch_slow(#[each] numbers: Vec<u32>) {
 }
 
 async fn a_time_limit_applies_to_all(w: &World) {
-    let b = Bench::new(w);
-    let handles = batch_slow::enqueue_many([1, 2]).on(&b.client).await.unwrap();
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let handles = batch_slow::enqueue_many([1, 2]).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
     for handle in &handles {
-        let error = handle.result(PATIENCE).await.unwrap_err().to_string();
+        let error = handle.result(TIMEOUT).await.unwrap_err().to_string();
         assert!(error.contains("timeout of 10ms"), "{error}");
     }
     worker.stop().await;
@@ -139,53 +139,54 @@ async fn batch_gate(#[state] probe: &Probe) {
 }
 
 async fn batches_that_wait_do_not_block_a_worker(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(2)).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(2)).await;
     let one_each = (0..6).map(|n| (n, "one".to_owned()));
-    batch_pair::enqueue_many(one_each).on(&b.client).await.unwrap();
+    batch_pair::enqueue_many(one_each).on(&fixture.client).await.unwrap();
     // The worker collects four tasks, as many as its slots could run. The oldest batches start for the others.
-    eventually("two batches start", || async { (b.probe.notes().len() == 2).then_some(()) }).await;
-    assert_eq!(batch_other::enqueue().on(&b.client).await.unwrap().result(PATIENCE).await.unwrap(), 7);
-    let last = batch_pair::enqueue(5, "two".into()).on(&b.client).await.unwrap();
-    last.result(PATIENCE).await.unwrap();
-    assert_eq!((b.probe.count("5: 2"), b.probe.notes().len()), (1, 3));
+    eventually("two batches start", || async { (fixture.probe.notes().len() == 2).then_some(()) }).await;
+    assert_eq!(batch_other::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap(), 7);
+    let last = batch_pair::enqueue(5, "two".into()).on(&fixture.client).await.unwrap();
+    last.result(TIMEOUT).await.unwrap();
+    assert_eq!((fixture.probe.count("5: 2"), fixture.probe.notes().len()), (1, 3));
     worker.stop().await;
 }
 
 async fn a_cancelled_task_leaves_its_batch(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let call = |text: &str| batch_pair::enqueue(1, text.into()).on(&b.client);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let call = |text: &str| batch_pair::enqueue(1, text.into()).on(&fixture.client);
     let handle = call("one").await.unwrap();
-    b.reaches(&handle, Status::Running).await;
+    fixture.reaches(&handle, Status::Running).await;
     handle.cancel("not needed").await.unwrap();
-    b.reaches(&handle, Status::Cancelled).await;
+    fixture.reaches(&handle, Status::Cancelled).await;
     let others = [call("two").await.unwrap(), call("three").await.unwrap()];
-    others[0].result(PATIENCE).await.unwrap();
-    assert_eq!(b.probe.notes(), ["1: 2"]);
+    others[0].result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["1: 2"]);
     worker.stop().await;
 }
 
 async fn a_stop_returns_them_while_all_slots_are_in_use(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(1)).await;
-    let waits = batch_pair::enqueue(1, "one".into()).on(&b.client).await.unwrap();
-    b.reaches(&waits, Status::Running).await;
-    batch_gate::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("at the gate", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    let waits = batch_pair::enqueue(1, "one".into()).on(&fixture.client).await.unwrap();
+    fixture.reaches(&waits, Status::Running).await;
+    batch_gate::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("at the gate", 1).await;
     let stopping = tokio::spawn(worker.stop());
-    b.reaches(&waits, Status::Queued).await;
-    b.probe.open(1);
+    fixture.reaches(&waits, Status::Queued).await;
+    fixture.probe.open(1);
     stopping.await.unwrap();
 }
 
 async fn a_short_time_limit_of_one_call_does_not_end_the_others(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let brief = batch_pair::enqueue(1, "one".into()).timeout(Duration::from_millis(1)).on(&b.client).await.unwrap();
-    b.reaches(&brief, Status::Running).await;
-    let other = batch_pair::enqueue(1, "two".into()).on(&b.client).await.unwrap();
-    other.result(PATIENCE).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let brief =
+        batch_pair::enqueue(1, "one".into()).timeout(Duration::from_millis(1)).on(&fixture.client).await.unwrap();
+    fixture.reaches(&brief, Status::Running).await;
+    let other = batch_pair::enqueue(1, "two".into()).on(&fixture.client).await.unwrap();
+    other.result(TIMEOUT).await.unwrap();
     worker.stop().await;
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::types::Status;
-use dtq_tests::{Bench, Probe, World, on_both_stores};
+use dtq_tests::{Probe, WorkerFixture, World, on_both_stores};
 use tracing::field::Field;
 use tracing::{Dispatch, Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -35,22 +35,26 @@ async fn blocks_without_a_timeout() {
 }
 
 async fn a_warning_names_an_async_function_that_blocks_its_thread(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let scenario = async {
-        let worker = b.worker().await;
-        b.reaches(&blocks_past_its_timeout::enqueue().on(&b.client).await.unwrap(), Status::Succeeded).await;
-        b.reaches(&blocks_without_a_timeout::enqueue().on(&b.client).await.unwrap(), Status::Succeeded).await;
+        let worker = fixture.worker().await;
+        fixture
+            .reaches(&blocks_past_its_timeout::enqueue().on(&fixture.client).await.unwrap(), Status::Succeeded)
+            .await;
+        fixture
+            .reaches(&blocks_without_a_timeout::enqueue().on(&fixture.client).await.unwrap(), Status::Succeeded)
+            .await;
         worker.stop().await;
     };
 
     // With a single subscriber in the process, `tracing` lets other threads disable its events.
     let _second = Dispatch::new(tracing_subscriber::registry());
     // The subscriber applies only to this thread, so the worker must run here.
-    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(Warnings(b.probe.clone())));
+    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(Warnings(fixture.probe.clone())));
     tokio::task::block_in_place(|| {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(scenario);
     });
-    assert_eq!(b.probe.notes(), ["blocks_past_its_timeout", "blocks_without_a_timeout"]);
+    assert_eq!(fixture.probe.notes(), ["blocks_past_its_timeout", "blocks_without_a_timeout"]);
 }
 
 on_both_stores!(a_warning_names_an_async_function_that_blocks_its_thread);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::EnqueueError;
 use dtq::prelude::*;
-use dtq_tests::{Bench, PATIENCE, World, on_both_stores};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, on_both_stores};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -39,13 +39,13 @@ fn assert_about(left: u64, expected: Duration) {
 }
 
 async fn the_budget_ends_with_the_timeout_or_the_time_to_live(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let left = async |ttl: Option<Duration>, timeout: Option<Duration>| {
         let mut call = reports_its_budget::enqueue();
         call = if let Some(ttl) = ttl { call.ttl(ttl) } else { call };
         call = if let Some(timeout) = timeout { call.timeout(timeout) } else { call };
-        call.on(&b.client).await.unwrap().result(PATIENCE).await.unwrap()
+        call.on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap()
     };
     assert_eq!(left(None, None).await, None);
     assert_about(left(Some(MINUTE), None).await.unwrap(), MINUTE);
@@ -56,21 +56,21 @@ async fn the_budget_ends_with_the_timeout_or_the_time_to_live(w: &World) {
 }
 
 async fn the_time_that_passed_before_the_start_is_spent(w: &World) {
-    let b = Bench::new(w);
-    let handle = reports_its_budget::enqueue().ttl(MINUTE * 5).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let handle = reports_its_budget::enqueue().ttl(MINUTE * 5).on(&fixture.client).await.unwrap();
     w.advance(MINUTE * 4);
-    let worker = b.worker().await;
-    assert_about(handle.result(PATIENCE).await.unwrap().unwrap(), MINUTE);
+    let worker = fixture.worker().await;
+    assert_about(handle.result(TIMEOUT).await.unwrap().unwrap(), MINUTE);
     worker.stop().await;
 }
 
 async fn a_task_enqueued_within_it_lives_as_long(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let ttl = async |budget: Option<Duration>, own: Option<Duration>| {
         let call = hands_on::enqueue(own.map(|own| u64::try_from(own.as_millis()).unwrap()));
         let call = if let Some(budget) = budget { call.ttl(budget) } else { call };
-        let id = call.on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
+        let id = call.on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
         let ttl = w.record(&id.parse().unwrap()).await.policy.ttl;
         ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap())
     };
@@ -90,12 +90,12 @@ async fn hands_on_too_late(ctx: &Context) -> Result<(), TaskError> {
 }
 
 async fn nothing_is_sent_when_nothing_is_left(w: &World) {
-    let b = Bench::new(w);
-    let handle = hands_on_too_late::enqueue().ttl(MINUTE).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let handle = hands_on_too_late::enqueue().ttl(MINUTE).on(&fixture.client).await.unwrap();
     // Just enough is left to start.
     w.advance(MINUTE - w.slack() - Duration::from_millis(300));
-    let worker = b.worker().await;
-    let error = handle.result(PATIENCE).await.unwrap_err();
+    let worker = fixture.worker().await;
+    let error = handle.result(TIMEOUT).await.unwrap_err();
     assert!(error.to_string().contains("the attempt that enqueues it has no time left"), "{error}");
     let stats = w.stats().await;
     assert_eq!((stats.queued, stats.succeeded), (0, 0));

@@ -7,7 +7,7 @@ use dtq::store::CancelOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status};
 use dtq::{ResultError, WorkerConfig};
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores};
 
 /// Waits for its token, then ends in the given way.
 #[dtq::task(max_attempts = 3)]
@@ -42,64 +42,64 @@ fn ignores_plainly(#[state] probe: &Probe) -> u32 {
 
 /// The lease lasts a day, so the worker does not learn of a cancellation by renewing it.
 fn short_grace() -> WorkerConfig {
-    Bench::config().cancel_grace(Duration::from_millis(100))
+    WorkerFixture::config().cancel_grace(Duration::from_millis(100))
 }
 
 async fn a_queued_task_is_cancelled_at_once_and_never_runs(w: &World) {
-    let b = Bench::new(w);
-    let handle = listens::enqueue("finish".into()).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let handle = listens::enqueue("finish".into()).on(&fixture.client).await.unwrap();
     assert_eq!(handle.cancel("not needed").await.unwrap(), CancelOutcome::Cancelled);
-    let worker = b.worker().await;
-    let error = handle.result(PATIENCE).await.unwrap_err();
+    let worker = fixture.worker().await;
+    let error = handle.result(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ResultError::NotSucceeded { status: Status::Cancelled, .. }), "{error:?}");
     assert_eq!(handle.cancel("again").await.unwrap(), CancelOutcome::AlreadyFinished(Status::Cancelled));
     worker.stop().await;
-    assert!(b.probe.notes().is_empty());
+    assert!(fixture.probe.notes().is_empty());
 }
 
 /// Cancels a running task, and returns its final status.
-async fn call_off(b: &Bench<'_>, how: &str) -> Status {
-    let handle = listens::enqueue(how.into()).on(&b.client).await.unwrap();
-    b.probe.noted("runs", 1).await;
+async fn call_off(fixture: &WorkerFixture<'_>, how: &str) -> Status {
+    let handle = listens::enqueue(how.into()).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("runs", 1).await;
     assert_eq!(handle.cancel("not needed").await.unwrap(), CancelOutcome::Requested);
-    b.probe.noted("cancelled", 1).await;
-    let ended = handle.result(PATIENCE).await;
-    let record = b.w.record(handle.id()).await;
+    fixture.probe.wait_for("cancelled", 1).await;
+    let ended = handle.result(TIMEOUT).await;
+    let record = fixture.w.record(handle.id()).await;
     assert_eq!(ended.is_ok(), record.status == Status::Succeeded);
     assert_eq!(record.attempt, 1);
     record.status
 }
 
 async fn a_running_task_that_obeys_with_an_error_is_cancelled(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(short_grace()).await;
-    assert_eq!(call_off(&b, "fail").await, Status::Cancelled);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(short_grace()).await;
+    assert_eq!(call_off(&fixture, "fail").await, Status::Cancelled);
     assert!(w.dead_letters().await.is_empty());
     worker.stop().await;
 }
 
 async fn a_running_task_that_finishes_all_the_same_has_succeeded(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(short_grace()).await;
-    assert_eq!(call_off(&b, "finish").await, Status::Succeeded);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(short_grace()).await;
+    assert_eq!(call_off(&fixture, "finish").await, Status::Succeeded);
     worker.stop().await;
 }
 
 async fn a_running_task_that_does_not_obey_is_dropped_after_the_grace(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(short_grace()).await;
-    assert_eq!(call_off(&b, "ignore").await, Status::Cancelled);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(short_grace()).await;
+    assert_eq!(call_off(&fixture, "ignore").await, Status::Cancelled);
     assert!(worker.stop().await.drained);
 }
 
 async fn the_token_of_a_plain_function_fires_too(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(short_grace()).await;
-    let handle = listens_plainly::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("runs", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(short_grace()).await;
+    let handle = listens_plainly::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("runs", 1).await;
     handle.cancel("not needed").await.unwrap();
-    b.probe.noted("cancelled", 1).await;
-    handle.result(PATIENCE).await.expect("it returned without an error");
+    fixture.probe.wait_for("cancelled", 1).await;
+    handle.result(TIMEOUT).await.expect("it returned without an error");
     assert!(!w.events_of(handle.id()).await.contains(&EventKind::Cancelled));
     worker.stop().await;
 }
@@ -107,18 +107,18 @@ async fn the_token_of_a_plain_function_fires_too(w: &World) {
 /// The client of another process cancels it, so the worker's own store is not notified within its process.
 async fn a_running_task_on_another_node_is_cancelled_within_a_quarter_of_a_second(w: &World) {
     const ROUNDS: usize = 10;
-    let b = Bench::new(w);
-    let worker = b.worker_with(short_grace()).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(short_grace()).await;
     let elsewhere = Client::with_store(w.second_store().await);
     let mut waits = Vec::new();
     for round in 1..=ROUNDS {
         let handle = listens::enqueue("fail".into()).on(&elsewhere).await.unwrap();
-        b.probe.noted("runs", round).await;
+        fixture.probe.wait_for("runs", round).await;
         let asked = Instant::now();
         assert_eq!(handle.cancel("not needed").await.unwrap(), CancelOutcome::Requested);
-        b.probe.noted("cancelled", round).await;
+        fixture.probe.wait_for("cancelled", round).await;
         waits.push(asked.elapsed());
-        let error = handle.result(PATIENCE).await.unwrap_err();
+        let error = handle.result(TIMEOUT).await.unwrap_err();
         assert_eq!((error.status(), error.kind()), (Some(Status::Cancelled), Some(ErrorKind::Cancelled)));
         assert_eq!(error.failure().unwrap().message, "not needed");
     }
@@ -130,13 +130,13 @@ async fn a_running_task_on_another_node_is_cancelled_within_a_quarter_of_a_secon
 
 /// The store reports the task as running, but its worker may not have received it yet.
 async fn a_task_that_is_cancelled_during_its_delivery_stops(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(short_grace()).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(short_grace()).await;
     let elsewhere = w.second_store().await;
     for round in 1..=30 {
-        let handle = listens::enqueue("fail".into()).on(&b.client).await.unwrap();
-        let by = dtq::types::By::new("a test", "not needed");
-        let request = dtq::store::CancelRequest { id: handle.id().clone(), by };
+        let handle = listens::enqueue("fail".into()).on(&fixture.client).await.unwrap();
+        let actor = dtq::types::Actor::new("a test", "not needed");
+        let request = dtq::store::CancelRequest { id: handle.id().clone(), actor };
         let outcome = eventually("it runs", || async {
             let record = elsewhere.get(handle.id()).await.unwrap()?;
             if record.status != Status::Running {
@@ -145,44 +145,44 @@ async fn a_task_that_is_cancelled_during_its_delivery_stops(w: &World) {
             Some(elsewhere.cancel(request.clone()).await.unwrap())
         });
         assert_eq!(outcome.await, CancelOutcome::Requested, "round {round}");
-        b.reaches(&handle, Status::Cancelled).await;
+        fixture.reaches(&handle, Status::Cancelled).await;
     }
     worker.stop().await;
 }
 
 /// Tasks that start after an idle time are cancelled, too, and all that were cancelled at the same time.
 async fn all_tasks_that_are_cancelled_at_once_stop(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(short_grace().concurrency(50)).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(short_grace().concurrency(50)).await;
     for round in 1..=2 {
-        let handles = listens::enqueue_many((0..50).map(|_| "fail".into())).on(&b.client).await.unwrap();
-        b.probe.noted("runs", round * 50).await;
+        let handles = listens::enqueue_many((0..50).map(|_| "fail".into())).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("runs", round * 50).await;
         for handle in &handles {
             handle.cancel("not needed").await.unwrap();
         }
-        b.probe.noted("cancelled", round * 50).await;
+        fixture.probe.wait_for("cancelled", round * 50).await;
         for handle in handles {
-            assert_eq!(b.reaches(&handle, Status::Cancelled).await.attempt, 1);
+            assert_eq!(fixture.reaches(&handle, Status::Cancelled).await.attempt, 1);
         }
     }
     worker.stop().await;
 }
 
 async fn a_plain_function_that_does_not_obey_runs_on_and_its_result_is_discarded(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(short_grace().concurrency(2)).await;
-    let handle = ignores_plainly::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("runs", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(short_grace().concurrency(2)).await;
+    let handle = ignores_plainly::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("runs", 1).await;
     handle.cancel("not needed").await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap_err().status(), Some(Status::Cancelled));
+    assert_eq!(handle.result(TIMEOUT).await.unwrap_err().status(), Some(Status::Cancelled));
     // That task keeps its slot, and leaves the other one to other tasks.
-    let next = listens::enqueue("finish".into()).on(&b.client).await.unwrap();
-    b.probe.noted("runs", 2).await;
+    let next = listens::enqueue("finish".into()).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("runs", 2).await;
     let before = w.snapshot(handle.id()).await.record;
-    b.probe.open(1);
-    b.probe.noted("continues", 1).await;
+    fixture.probe.open(1);
+    fixture.probe.wait_for("continues", 1).await;
     next.cancel("enough").await.unwrap();
-    next.result(PATIENCE).await.unwrap();
+    next.result(TIMEOUT).await.unwrap();
     assert_eq!(w.snapshot(handle.id()).await.record, before, "what it returned is nowhere");
     worker.stop().await;
 }
@@ -210,23 +210,23 @@ mod redis_only {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn watching_for_cancellations_costs_an_idle_worker_nothing() {
         let w = World::redis().await;
-        let b = Bench::new(&w);
-        let worker = b.worker_with(short_grace()).await;
+        let fixture = WorkerFixture::new(&w);
+        let worker = fixture.worker_with(short_grace()).await;
         let mut monitor = Monitor::start(w.server());
         let mut reads = || monitor.seen(w.server()).iter().filter(|command| command.starts_with("\"XREAD\"")).count();
-        let idle = b.client.clone();
+        let idle = fixture.client.clone();
         eventually("the worker lives", || async { (!idle.workers().await.unwrap().is_empty()).then_some(()) }).await;
         lasting(Duration::from_secs(1)).await;
         assert_eq!(reads(), 0);
-        let handle = listens::enqueue("finish".into()).on(&b.client).await.unwrap();
-        b.probe.noted("runs", 1).await;
+        let handle = listens::enqueue("finish".into()).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("runs", 1).await;
         lasting(Duration::from_secs(1)).await;
         let clients: String = w.server().command(&["CLIENT", "LIST"]);
         let blocked = clients.lines().filter(|client| client.contains("cmd=xread")).count();
         assert_eq!(blocked, 1, "{clients}");
         assert_eq!(reads(), 1);
         handle.cancel("enough").await.unwrap();
-        handle.result(PATIENCE).await.unwrap();
+        handle.result(TIMEOUT).await.unwrap();
         worker.stop().await;
     }
 }

@@ -6,7 +6,9 @@ use dtq::TaskError;
 use dtq::store::Claim;
 use dtq::types::Status;
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
-use dtq_tests::{Bench, DEFAULT, Probe, RealTime, World, eventually, on_both_stores, task, want};
+use dtq_tests::{
+    DEFAULT, Probe, RealTime, WorkerFixture, World, claim_request, eventually, on_both_stores, task, with,
+};
 
 #[dtq::task(max_attempts = 2)]
 async fn tallied(#[state] probe: &Probe, fails: bool) -> Result<(), TaskError> {
@@ -14,46 +16,51 @@ async fn tallied(#[state] probe: &Probe, fails: bool) -> Result<(), TaskError> {
     if fails { Err(std::io::Error::other("down").into()) } else { Ok(()) }
 }
 
-async fn total(b: &Bench<'_>) -> AttemptCounts {
-    b.client.queue(DEFAULT).series(SeriesSpan::Day).await.unwrap().iter().map(|point| &point.counts).sum()
+async fn total(fixture: &WorkerFixture<'_>) -> AttemptCounts {
+    fixture.client.queue(DEFAULT).series(SeriesSpan::Day).await.unwrap().iter().map(|point| &point.counts).sum()
 }
 
 async fn attempts_are_in_the_series_when_the_worker_has_stopped(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    b.probe.open(4);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    fixture.probe.open(4);
     for fails in [false, false, true] {
-        b.runs_out(&b.client.scope(async { tallied::enqueue(fails).await }).await.unwrap()).await;
+        fixture.runs_out(&fixture.client.scope(async { tallied::enqueue(fails).await }).await.unwrap()).await;
     }
     worker.stop().await;
-    let AttemptCounts { succeeded, retried, failed, other, waits, durations } = total(&b).await;
+    let AttemptCounts { succeeded, retried, failed, other, waits, durations, .. } = total(&fixture).await;
     assert_eq!([succeeded, retried, failed, other, waits.count(), durations.count()], [2, 1, 1, 0, 4, 4]);
 }
 
 async fn a_lost_attempt_is_a_failure(w: &World) {
-    let (b, time) = (Bench::new(w), RealTime::of(w));
+    let fixture = WorkerFixture::new(w);
+    let time = RealTime::of(w);
     let id = w.enqueue(task("tallied").max_attempts(1)).await;
-    w.claim_with(Claim { lease: Duration::from_millis(100), ..want(1) }).await;
-    let worker = b.worker_with(Bench::config().heartbeat(Duration::from_millis(500))).await;
+    w.claim_with(Claim { lease: Duration::from_millis(100), ..claim_request(1) }).await;
+    let worker = fixture.worker_with(WorkerFixture::config().heartbeat(Duration::from_millis(500))).await;
     eventually("the task is reclaimed", || async {
         time.tick();
         (w.status(&id).await == Status::DeadLettered).then_some(())
     })
     .await;
     worker.stop().await;
-    assert_eq!(total(&b).await, AttemptCounts { failed: 1, ..AttemptCounts::default() });
+    assert_eq!(total(&fixture).await, with!(AttemptCounts::default(), failed = 1));
 }
 
 async fn a_heartbeat_has_the_version_and_the_running_tasks(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let id = w.enqueue(task("tallied").payload(r#"{"fails":false}"#)).await;
     let before = w.now();
-    let worker = b.worker_with(Bench::config().version("1.8.0")).await;
-    let busy = || async { b.client.workers().await.unwrap().pop().filter(|info| !info.longest.is_empty()) };
+    let worker = fixture.worker_with(WorkerFixture::config().version("1.8.0")).await;
+    let busy =
+        || async { fixture.client.workers().await.unwrap().pop().filter(|info| !info.longest_running.is_empty()) };
     let info = eventually("a heartbeat with a task", busy).await;
-    assert_eq!((&*info.version, &info.longest[0].id, &*info.longest[0].task), ("1.8.0", &id, "tallied"));
-    assert!((before..=w.now()).contains(&info.longest[0].since));
-    b.probe.open(1);
+    assert_eq!(
+        (&*info.version, &info.longest_running[0].id, &*info.longest_running[0].task),
+        ("1.8.0", &id, "tallied")
+    );
+    assert!((before..=w.now()).contains(&info.longest_running[0].since));
+    fixture.probe.open(1);
     worker.stop().await;
 }
 
@@ -73,14 +80,15 @@ mod redis_only {
     #[tokio::test]
     async fn counting_takes_no_command_for_each_task() {
         let w = World::redis().await;
-        let b = Bench::new(&w);
+        let fixture = WorkerFixture::new(&w);
         w.enqueue_new(vec![task("tallied").payload(r#"{"fails":false}"#).build(); 200]).await;
-        b.probe.open(200);
+        fixture.probe.open(200);
         let mut monitor = Monitor::start(w.server());
-        let worker = b.worker().await;
+        let worker = fixture.worker().await;
         eventually("all succeed", || async { (w.stats().await.succeeded == 200).then_some(()) }).await;
         worker.stop().await;
-        let (mut is_counting, mut calls) = (false, 0);
+        let mut is_counting = false;
+        let mut calls = 0;
         for (sender, command) in monitor.seen_by(w.server()) {
             if sender != "lua" {
                 is_counting = command.contains("_add_to_series");
@@ -90,13 +98,13 @@ mod redis_only {
         }
         // One call at the exit, and one for each 10 s that `eventually` may wait.
         assert!((1..10).contains(&calls), "{calls}");
-        assert_eq!(total(&b).await.succeeded, 200);
+        assert_eq!(total(&fixture).await.succeeded, 200);
     }
 
     #[tokio::test]
     async fn a_heartbeat_of_an_earlier_release_is_readable() {
         let w = World::redis().await;
-        w.beat(dtq_tests::info("old"), dtq_tests::LEASE).await;
+        w.heartbeat(dtq_tests::info("old"), dtq_tests::LEASE).await;
         let text = r#"1 600000 {"concurrency":7,"running":0,"hanging":0,"queues":[],"tasks":[]}"#;
         w.server().command::<()>(&["HSET", "dtq:{@fleet}:workers", "old", text]);
         let info = w.store().workers().await.unwrap().remove(0);

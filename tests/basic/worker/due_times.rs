@@ -6,7 +6,7 @@ use dtq::Recurrence;
 use dtq::types::schedule::MissedRunPolicy;
 use dtq::types::{Status, Timestamp};
 use dtq::{Client, NewSchedule};
-use dtq_tests::{Bench, World, eventually, on_both_stores, task};
+use dtq_tests::{WorkerFixture, World, eventually, on_both_stores, task};
 
 #[dtq::task]
 async fn runs_late() {}
@@ -25,25 +25,25 @@ async fn a_time_after_the_year_2286_is_kept(w: &World) {
 }
 
 async fn missed_runs_are_counted(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     for (missed, enqueued) in [(MissedRunPolicy::Skip, 0), (MissedRunPolicy::Once, 1), (MissedRunPolicy::All, 6)] {
         let recurrence = Recurrence::every(Duration::from_secs(600)).unwrap();
         let schedule =
             NewSchedule::from_task(missed.as_str(), recurrence, task("runs_late").payload("{}").build()).unwrap();
-        let id = b.client.schedules().add(schedule.missed(missed)).await.unwrap();
-        let schedule = async || b.client.schedules().get(&id).await.unwrap().unwrap().schedule;
-        let worker = b.worker().await;
-        let next = eventually("the next run is known", || async { schedule().await.next }).await;
+        let id = fixture.client.schedules().add(schedule.missed(missed)).await.unwrap();
+        let schedule = async || fixture.client.schedules().get(&id).await.unwrap().unwrap().schedule;
+        let worker = fixture.worker().await;
+        let next = eventually("the next run is known", || async { schedule().await.next_run_at }).await;
         worker.stop().await;
         // Six runs are missed.
         w.advance(next.since(w.now()) + Duration::from_secs(55 * 60));
-        let worker = b.worker().await;
-        let over = || async { schedule().await.next.filter(|next| *next > w.now()) };
+        let worker = fixture.worker().await;
+        let over = || async { schedule().await.next_run_at.filter(|next| *next > w.now()) };
         eventually("the missed runs are handled", over).await;
         worker.stop().await;
         let schedule = schedule().await;
         assert_eq!((schedule.enqueued, schedule.skipped), (enqueued, 6 - enqueued), "{missed:?}");
-        b.client.schedules().remove(&id).await.unwrap();
+        fixture.client.schedules().remove(&id).await.unwrap();
     }
 }
 

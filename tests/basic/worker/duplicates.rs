@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::event::EventKind;
 use dtq::{RunningWorker, Worker};
-use dtq_tests::{Bench, LEASE, Probe, RealTime, World, eventually, on_both_stores};
+use dtq_tests::{LEASE, Probe, RealTime, WorkerFixture, World, eventually, on_both_stores};
 
 const TASKS: u32 = 60;
 const HOUR: Duration = Duration::from_secs(3600);
@@ -17,18 +17,18 @@ async fn wanted_by_many(#[state] probe: &Probe, n: u32) {
 }
 
 /// Three workers, each with its own handle.
-async fn three_workers(w: &World, b: &Bench<'_>) -> Vec<RunningWorker> {
+async fn three_workers(w: &World, fixture: &WorkerFixture<'_>) -> Vec<RunningWorker> {
     let mut workers = Vec::new();
     for _ in 0..3 {
         let client = Client::with_store(w.second_store().await);
-        let worker = Worker::new(client, b.app(), Bench::config()).unwrap();
+        let worker = Worker::new(client, fixture.app(), WorkerFixture::config()).unwrap();
         workers.push(worker.start().await.unwrap());
     }
     workers
 }
 
 /// Waits until every handler has run, and asserts that none ran twice.
-async fn assert_each_ran_once(w: &World, b: &Bench<'_>, workers: Vec<RunningWorker>) {
+async fn assert_each_ran_once(w: &World, fixture: &WorkerFixture<'_>, workers: Vec<RunningWorker>) {
     let time = RealTime::of(w);
     eventually("all are done", || async {
         time.tick();
@@ -39,18 +39,18 @@ async fn assert_each_ran_once(w: &World, b: &Bench<'_>, workers: Vec<RunningWork
         worker.stop().await;
     }
     let mut runs: HashMap<String, usize> = HashMap::new();
-    b.probe.notes().into_iter().for_each(|n| *runs.entry(n).or_default() += 1);
+    fixture.probe.notes().into_iter().for_each(|n| *runs.entry(n).or_default() += 1);
     assert_eq!(runs.len(), usize::try_from(TASKS).unwrap());
     assert!(runs.values().all(|&times| times == 1), "{runs:?}");
 }
 
 async fn lost_tasks_that_several_workers_look_for_run_once(w: &World) {
-    let b = Bench::new(w);
-    let handles = wanted_by_many::enqueue_many(0..TASKS).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let handles = wanted_by_many::enqueue_many(0..TASKS).on(&fixture.client).await.unwrap();
     assert_eq!(w.claim(128).await.len(), handles.len());
     w.advance(2 * LEASE);
-    let workers = three_workers(w, &b).await;
-    assert_each_ran_once(w, &b, workers).await;
+    let workers = three_workers(w, &fixture).await;
+    assert_each_ran_once(w, &fixture, workers).await;
     for handle in &handles {
         let kinds = w.events_of(handle.id()).await;
         let expected = [EventKind::Queued, EventKind::Started, EventKind::Reclaimed, EventKind::Started];
@@ -59,11 +59,11 @@ async fn lost_tasks_that_several_workers_look_for_run_once(w: &World) {
 }
 
 async fn due_tasks_that_several_workers_move_run_once(w: &World) {
-    let b = Bench::new(w);
-    let handles = wanted_by_many::enqueue_many(0..TASKS).delay(HOUR).on(&b.client).await.unwrap();
-    let workers = three_workers(w, &b).await;
+    let fixture = WorkerFixture::new(w);
+    let handles = wanted_by_many::enqueue_many(0..TASKS).delay(HOUR).on(&fixture.client).await.unwrap();
+    let workers = three_workers(w, &fixture).await;
     w.advance(HOUR);
-    assert_each_ran_once(w, &b, workers).await;
+    assert_each_ran_once(w, &fixture, workers).await;
     for handle in &handles {
         let expected = [EventKind::Queued, EventKind::Queued, EventKind::Started, EventKind::Succeeded];
         assert_eq!(w.events_of(handle.id()).await, expected);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{ActionOutcome, CancelOutcome};
 use dtq::types::{MAX_KEY_LEN, Status};
 use dtq::{Call, EnqueueError, Idempotency, OnConflict, ResultError, Unique, Until};
-use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, on_both_stores, task, want};
+use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, claim_request, on_both_stores, task};
 
 #[dtq::task(idempotency_key = "order-{order}", retention = "1m")]
 async fn pays_once(#[state] probe: &Probe, order: u64, cents: u64) -> u64 {
@@ -31,97 +31,98 @@ async fn digests(#[state] probe: &Probe, user: u64) {
 }
 
 async fn a_key_of_the_arguments_makes_one_task(w: &World) {
-    let b = Bench::new(w);
-    let first = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let first = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
     assert!(!first.is_duplicate());
-    let error = pays_once::enqueue(17, 900).on(&b.client).await.unwrap_err();
+    let error = pays_once::enqueue(17, 900).on(&fixture.client).await.unwrap_err();
     let EnqueueError::InProgress { id, key, .. } = &error else { panic!("{error:?}") };
     assert_eq!((id, key.as_str()), (first.id(), "order-17"));
     assert!(error.to_string().contains("\"order-17\" is in use"), "{error}");
-    let other = pays_once::enqueue(18, 900).on(&b.client).await.unwrap();
-    let worker = b.worker().await;
-    assert_eq!(first.result(PATIENCE).await.unwrap(), 500);
-    assert_eq!(other.result(PATIENCE).await.unwrap(), 900);
-    let again = pays_once::enqueue(17, 900).on(&b.client).await.unwrap();
+    let other = pays_once::enqueue(18, 900).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
+    assert_eq!(first.result(TIMEOUT).await.unwrap(), 500);
+    assert_eq!(other.result(TIMEOUT).await.unwrap(), 900);
+    let again = pays_once::enqueue(17, 900).on(&fixture.client).await.unwrap();
     assert_eq!((again.is_duplicate(), again.id()), (true, first.id()));
-    assert_eq!(again.result(PATIENCE).await.unwrap(), 500, "the stored result");
-    assert_eq!(b.probe.count("17"), 1);
+    assert_eq!(again.result(TIMEOUT).await.unwrap(), 500, "the stored result");
+    assert_eq!(fixture.probe.count("17"), 1);
     worker.stop().await;
 }
 
 async fn a_task_with_a_key_is_kept_as_long_as_its_key(w: &World) {
-    let b = Bench::new(w);
-    let held = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let held = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
     let policy = held.record().await.unwrap().unwrap().policy;
     assert_eq!(policy.retention, Idempotency::DEFAULT_KEEP, "not the minute of the task's option");
-    let longer = pays_once::enqueue(18, 500).retention(Idempotency::DEFAULT_KEEP * 3).on(&b.client).await.unwrap();
+    let longer =
+        pays_once::enqueue(18, 500).retention(Idempotency::DEFAULT_KEEP * 3).on(&fixture.client).await.unwrap();
     assert_eq!(longer.record().await.unwrap().unwrap().policy.retention, Idempotency::DEFAULT_KEEP * 3);
-    let worker = b.worker().await;
-    held.result(PATIENCE).await.unwrap();
+    let worker = fixture.worker().await;
+    held.result(TIMEOUT).await.unwrap();
     w.advance(Idempotency::DEFAULT_KEEP - Duration::from_secs(60));
-    assert!(pays_once::enqueue(17, 500).on(&b.client).await.unwrap().is_duplicate());
+    assert!(pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap().is_duplicate());
     w.advance(Duration::from_secs(61));
-    assert!(!pays_once::enqueue(17, 500).on(&b.client).await.unwrap().is_duplicate());
+    assert!(!pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap().is_duplicate());
     worker.stop().await;
 }
 
 async fn a_failed_task_is_answered_as_failed(w: &World) {
-    let b = Bench::new(w);
-    let first = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let first = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
     assert_eq!(first.cancel("a mistake").await.unwrap(), CancelOutcome::Cancelled);
-    let again = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
+    let again = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
     assert!(again.is_duplicate());
-    let error = again.result(PATIENCE).await.unwrap_err();
+    let error = again.result(TIMEOUT).await.unwrap_err();
     assert!(matches!(&error, ResultError::NotSucceeded { status: Status::Cancelled, .. }), "{error:?}");
     assert_eq!(again.id(), first.id());
 }
 
 async fn tasks_are_found_and_cancelled_by_their_keys(w: &World) {
-    let b = Bench::new(w);
-    let held = pays_once::enqueue(17, 500).idempotency_key("my own").queue("other").on(&b.client).await.unwrap();
-    assert_eq!(b.client.queue("other").find_by_key("my own").await.unwrap(), [held.id().clone()]);
+    let fixture = WorkerFixture::new(w);
+    let held = pays_once::enqueue(17, 500).idempotency_key("my own").queue("other").on(&fixture.client).await.unwrap();
+    assert_eq!(fixture.client.queue("other").find_by_key("my own").await.unwrap(), [held.id().clone()]);
     for (name, key) in [("other", "order-17"), (DEFAULT, "my own"), ("never-seen", "my own")] {
-        assert_eq!(b.client.queue(name).find_by_key(key).await.unwrap(), []);
-        assert!(pays_once::by_key(key).queue(name).on(&b.client).await.unwrap().is_none());
+        assert_eq!(fixture.client.queue(name).find_by_key(key).await.unwrap(), []);
+        assert!(pays_once::by_key(key).queue(name).on(&fixture.client).await.unwrap().is_none());
     }
-    let found = pays_once::by_key("my own").queue("other").on(&b.client).await.unwrap().unwrap();
+    let found = pays_once::by_key("my own").queue("other").on(&fixture.client).await.unwrap().unwrap();
     found.cancel("a mistake").await.unwrap();
     let record = held.record().await.unwrap().unwrap();
     assert_eq!((record.status, record.idempotency_key.as_deref()), (Status::Cancelled, Some("my own")));
     assert_eq!(record.last_failure().unwrap().message, "a mistake");
-    let finished = pays_once::by_key("my own").queue("other").on(&b.client).await.unwrap().unwrap();
+    let finished = pays_once::by_key("my own").queue("other").on(&fixture.client).await.unwrap().unwrap();
     assert_eq!(finished.id(), held.id());
 }
 
 async fn two_tasks_with_the_same_key_text_both_run(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let payment = pays_once::enqueue(17, 500).on(&b.client).await.unwrap();
-    payment.result(PATIENCE).await.unwrap();
-    assert!(refunds_once::by_key("order-17").on(&b.client).await.unwrap().is_none());
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let payment = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
+    payment.result(TIMEOUT).await.unwrap();
+    assert!(refunds_once::by_key("order-17").on(&fixture.client).await.unwrap().is_none());
 
-    let refund = refunds_once::enqueue(17, "damaged".into()).on(&b.client).await.unwrap();
+    let refund = refunds_once::enqueue(17, "damaged".into()).on(&fixture.client).await.unwrap();
     assert!(!refund.is_duplicate());
-    let found = refunds_once::by_key("order-17").on(&b.client).await.unwrap().unwrap();
-    assert_eq!(found.result(PATIENCE).await.unwrap(), "refunded: damaged");
-    let both = b.client.queue(DEFAULT).find_by_key("order-17").await.unwrap();
+    let found = refunds_once::by_key("order-17").on(&fixture.client).await.unwrap().unwrap();
+    assert_eq!(found.result(TIMEOUT).await.unwrap(), "refunded: damaged");
+    let both = fixture.client.queue(DEFAULT).find_by_key("order-17").await.unwrap();
     assert_eq!(both, [payment.id().clone(), refund.id().clone()]);
     worker.stop().await;
 }
 
 async fn a_key_from_before_a_rename_is_found(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let old = w.enqueue(task("pays_back").key("order-17")).await;
-    assert_eq!(refunds_once::by_key("order-17").on(&b.client).await.unwrap().unwrap().id(), &old);
-    let error = refunds_once::enqueue(17, String::new()).on(&b.client).await.unwrap_err();
+    assert_eq!(refunds_once::by_key("order-17").on(&fixture.client).await.unwrap().unwrap().id(), &old);
+    let error = refunds_once::enqueue(17, String::new()).on(&fixture.client).await.unwrap_err();
     assert!(matches!(&error, EnqueueError::InProgress { id, .. } if *id == old), "{error:?}");
 }
 
 async fn a_requeue_cannot_change_the_arguments_of_a_key(w: &World) {
-    let b = Bench::new(w);
-    let payment = pays_once::enqueue(1, 500).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let payment = pays_once::enqueue(1, 500).on(&fixture.client).await.unwrap();
     payment.cancel("a mistake").await.unwrap();
-    let requeue = |json: &'static str| b.client.requeue([payment.id().clone()]).arguments(json).send("corrected");
+    let requeue = |json: &'static str| fixture.client.requeue([payment.id().clone()]).arguments(json).send("corrected");
 
     let error = requeue(r#"{"order": 2, "cents": 500}"#).await.unwrap_err().to_string();
     assert!(error.contains("`order`") && error.contains("enqueue a new task"), "{error}");
@@ -131,75 +132,77 @@ async fn a_requeue_cannot_change_the_arguments_of_a_key(w: &World) {
     // A repair that leaves the key as it is.
     let undecodable = w.enqueue(task("pays_once").key("order-3").payload(r#"{"order": "3", "cents": 1}"#)).await;
     w.cancel(&undecodable).await;
-    let repair = b.client.requeue([undecodable]).arguments(r#"{"order": 3, "cents": 1}"#);
+    let repair = fixture.client.requeue([undecodable]).arguments(r#"{"order": 3, "cents": 1}"#);
     assert_eq!(repair.send("corrected").await.unwrap(), [ActionOutcome::Done]);
 }
 
 async fn a_call_that_is_sent_again_names_its_first_task(w: &World) {
-    let b = Bench::new(w);
-    let mut call = pays_once::enqueue(17, 500).on(&b.client);
+    let fixture = WorkerFixture::new(w);
+    let mut call = pays_once::enqueue(17, 500).on(&fixture.client);
     let first = (&mut call).await.unwrap();
     let error = (&mut call).await.unwrap_err();
     assert!(matches!(&error, EnqueueError::InProgress { id, .. } if id == first.id()), "{error:?}");
-    let mut call = syncs::enqueue(1, 1).unique(Unique::new("x").on_conflict(OnConflict::Error)).on(&b.client);
+    let mut call = syncs::enqueue(1, 1).unique(Unique::new("x").on_conflict(OnConflict::Error)).on(&fixture.client);
     let first = (&mut call).await.unwrap();
     let error = (&mut call).await.unwrap_err();
     assert!(matches!(&error, EnqueueError::Unique { holder, .. } if holder == first.id()), "{error:?}");
 }
 
 async fn many_calls_are_answered_one_by_one(w: &World) {
-    let b = Bench::new(w);
-    let taken = pays_once::enqueue(2, 500).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let taken = pays_once::enqueue(2, 500).on(&fixture.client).await.unwrap();
     // Two equal tasks in one call are one task, without an error, even in different batches.
     let calls = || (0..300_u64).map(|n| (3 + n % 100, n));
-    let handles = pays_once::enqueue_many(calls()).on(&b.client).await.unwrap();
+    let handles = pays_once::enqueue_many(calls()).on(&fixture.client).await.unwrap();
     for (n, handle) in handles.iter().enumerate() {
         assert_eq!((handle.is_duplicate(), handle.id()), (n >= 100, handles[n % 100].id()), "{n}");
     }
-    let calls = || pays_once::enqueue_many([(1, 1), (2, 2), (1, 3)]).on(&b.client);
+    let calls = || pays_once::enqueue_many([(1, 1), (2, 2), (1, 3)]).on(&fixture.client);
     let answers = calls().enqueue_each().await.unwrap();
-    let created: Vec<_> = answers.iter().map(|it| it.as_ref().map(|handle| !handle.is_duplicate()).ok()).collect();
+    let created: Vec<_> =
+        answers.iter().map(|reply| reply.as_ref().map(|handle| !handle.is_duplicate()).ok()).collect();
     assert_eq!(created, [Some(true), None, Some(false)]);
     let EnqueueError::InProgress { id, .. } = answers[1].as_ref().unwrap_err() else { panic!("{:?}", answers[1]) };
     assert_eq!(id, taken.id());
-    let (first, error) = (answers[0].as_ref().unwrap(), calls().await.unwrap_err());
+    let first = answers[0].as_ref().unwrap();
+    let error = calls().await.unwrap_err();
     assert!(matches!(&error, EnqueueError::InProgress { id, .. } if id == first.id()), "{error:?}");
     assert_eq!(w.stats().await.queued, 102);
 }
 
 async fn the_newest_arguments_run(w: &World) {
-    let b = Bench::new(w);
-    let first = syncs::enqueue(1, 1).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let first = syncs::enqueue(1, 1).on(&fixture.client).await.unwrap();
     for version in 2..=5 {
-        let again = syncs::enqueue(1, version).on(&b.client).await.unwrap();
+        let again = syncs::enqueue(1, version).on(&fixture.client).await.unwrap();
         assert_eq!((again.id(), again.is_duplicate()), (first.id(), true));
     }
-    let worker = b.worker().await;
-    first.result(PATIENCE).await.unwrap();
-    assert_eq!(b.probe.notes(), ["1 at 5"]);
+    let worker = fixture.worker().await;
+    first.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["1 at 5"]);
     // The key is free after the task ended.
-    assert!(!syncs::enqueue(1, 6).on(&b.client).await.unwrap().is_duplicate());
+    assert!(!syncs::enqueue(1, 6).on(&fixture.client).await.unwrap().is_duplicate());
     worker.stop().await;
 }
 
 async fn until_started_the_next_one_waits_its_turn(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let first = digests::enqueue(7).on(&b.client).await.unwrap();
-    b.probe.noted("at 7", 1).await;
-    let second = digests::enqueue(7).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let first = digests::enqueue(7).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("at 7", 1).await;
+    let second = digests::enqueue(7).on(&fixture.client).await.unwrap();
     assert!(!second.is_duplicate());
-    b.probe.noted("at 7", 2).await;
-    b.probe.open(2);
-    first.result(PATIENCE).await.unwrap();
-    second.result(PATIENCE).await.unwrap();
+    fixture.probe.wait_for("at 7", 2).await;
+    fixture.probe.open(2);
+    first.result(TIMEOUT).await.unwrap();
+    second.result(TIMEOUT).await.unwrap();
     worker.stop().await;
 }
 
 async fn a_conflict_names_the_holder(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let unique = Unique::new("n").until(Until::Finished).on_conflict(OnConflict::Error);
-    let call = || digests::enqueue(7).unique(unique.clone()).on(&b.client);
+    let call = || digests::enqueue(7).unique(unique.clone()).on(&fixture.client);
     let first = call().await.unwrap();
     let error = call().await.unwrap_err();
     assert!(matches!(&error, EnqueueError::Unique { holder, .. } if holder == first.id()), "{error:?}");
@@ -207,8 +210,8 @@ async fn a_conflict_names_the_holder(w: &World) {
 }
 
 async fn keys_that_cannot_be_are_refused_before_they_are_sent(w: &World) {
-    let b = Bench::new(w);
-    let call = || digests::enqueue(7).on(&b.client);
+    let fixture = WorkerFixture::new(w);
+    let call = || digests::enqueue(7).on(&fixture.client);
     let long = "x".repeat(MAX_KEY_LEN + 1);
     let refused = [
         (call().unique(long.as_str()), "513 bytes, the limit is 512"),
@@ -224,7 +227,7 @@ async fn keys_that_cannot_be_are_refused_before_they_are_sent(w: &World) {
         assert!(error.to_string().contains(words), "{error}");
     }
     call().unique(&long[1..]).idempotency_key(&long[1..]).await.unwrap();
-    assert_eq!(w.drain(want(5)).await.len(), 1);
+    assert_eq!(w.drain(claim_request(5)).await.len(), 1);
 }
 
 on_both_stores! {

@@ -7,7 +7,7 @@ use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::{RunningWorker, WorkerConfig};
-use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, eventually, failure, on_both_stores, queue, task};
+use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, failure, on_both_stores, queue, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -51,115 +51,116 @@ fn function_in_its_own_queue(#[state] probe: &Probe) {
 }
 
 /// Starts a worker whose two threads are busy until the gate opens.
-async fn busy_worker(b: &Bench<'_>, config: WorkerConfig, name: &str) -> RunningWorker {
-    occupies_a_thread::enqueue_many([(), ()]).queue(name).on(&b.client).await.unwrap();
-    let worker = b.worker_with(config.queues([queue(name)]).concurrency(32).threads(2)).await;
-    b.probe.noted("occupied", 2).await;
+async fn busy_worker(fixture: &WorkerFixture<'_>, config: WorkerConfig, name: &str) -> RunningWorker {
+    occupies_a_thread::enqueue_many([(), ()]).queue(name).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(config.queues([queue(name)]).concurrency(32).threads(2)).await;
+    fixture.probe.wait_for("occupied", 2).await;
     worker
 }
 
 /// Runs an async task, which shows that the worker has claimed from the queue.
-async fn run_async_task(b: &Bench<'_>, name: &str) {
-    async_beside_a_rate::enqueue().queue(name).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
+async fn run_async_task(fixture: &WorkerFixture<'_>, name: &str) {
+    async_beside_a_rate::enqueue().queue(name).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
 }
 
 /// Lets four minutes pass while the threads are busy. Of 13 functions with a rate of one a minute, only one starts then.
-async fn assert_even_starts(b: &Bench<'_>, name: &str) {
+async fn assert_even_starts(fixture: &WorkerFixture<'_>, name: &str) {
     for _ in 0..4 {
-        run_async_task(b, name).await;
-        b.w.advance(MINUTE);
+        run_async_task(fixture, name).await;
+        fixture.w.advance(MINUTE);
     }
-    assert_eq!(b.w.stats_of(name).await.queued, 13, "no function is claimed without a thread");
-    b.probe.open(2);
+    assert_eq!(fixture.w.stats_of(name).await.queued, 13, "no function is claimed without a thread");
+    fixture.probe.open(2);
     for started in 1..=2 {
-        b.probe.noted("started", started).await;
-        assert_eq!(b.w.stats_of(name).await.queued, 13 - started as u64);
-        b.w.advance(MINUTE);
+        fixture.probe.wait_for("started", started).await;
+        assert_eq!(fixture.w.stats_of(name).await.queued, 13 - started as u64);
+        fixture.w.advance(MINUTE);
     }
 }
 
 async fn a_rate_holds_while_the_threads_are_busy(w: &World) {
-    let b = Bench::new(w);
-    let worker = busy_worker(&b, Bench::config(), "late-rate").await;
-    function_with_a_rate::enqueue_many([(); 13]).on(&b.client).await.unwrap();
-    assert_even_starts(&b, "late-rate").await;
+    let fixture = WorkerFixture::new(w);
+    let worker = busy_worker(&fixture, WorkerFixture::config(), "late-rate").await;
+    function_with_a_rate::enqueue_many([(); 13]).on(&fixture.client).await.unwrap();
+    assert_even_starts(&fixture, "late-rate").await;
     worker.stop().await;
 }
 
 async fn a_group_rate_holds_while_the_threads_are_busy(w: &World) {
-    let b = Bench::new(w);
-    let worker = busy_worker(&b, Bench::config(), "late-group").await;
-    function_with_a_group_rate::enqueue_many([7; 13]).on(&b.client).await.unwrap();
-    assert_even_starts(&b, "late-group").await;
+    let fixture = WorkerFixture::new(w);
+    let worker = busy_worker(&fixture, WorkerFixture::config(), "late-group").await;
+    function_with_a_group_rate::enqueue_many([7; 13]).on(&fixture.client).await.unwrap();
+    assert_even_starts(&fixture, "late-group").await;
     worker.stop().await;
 }
 
 /// No task declares this queue, so the worker does not expect plain functions in it.
 async fn a_queue_rate_holds_while_the_threads_are_busy(w: &World) {
-    let b = Bench::new(w);
-    let worker = busy_worker(&b, Bench::config(), "undeclared").await;
+    let fixture = WorkerFixture::new(w);
+    let worker = busy_worker(&fixture, WorkerFixture::config(), "undeclared").await;
     let rate = LimitChanges::new().rate(Rate::per_minute(1));
-    b.client.queue("undeclared").set_limits(rate, "to test it").await.unwrap();
-    function_without_a_rate::enqueue_many([(); 13]).queue("undeclared").on(&b.client).await.unwrap();
-    assert_even_starts(&b, "undeclared").await;
+    fixture.client.queue("undeclared").set_limits(rate, "to test it").await.unwrap();
+    function_without_a_rate::enqueue_many([(); 13]).queue("undeclared").on(&fixture.client).await.unwrap();
+    assert_even_starts(&fixture, "undeclared").await;
     worker.stop().await;
 }
 
 async fn functions_without_a_thread_can_be_purged_and_expire(w: &World) {
-    let b = Bench::new(w);
-    let worker = busy_worker(&b, Bench::config(), DEFAULT).await;
-    function_without_a_rate::enqueue().on(&b.client).await.unwrap();
-    function_with_a_batch::enqueue_many([1, 2]).on(&b.client).await.unwrap();
-    run_async_task(&b, DEFAULT).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = busy_worker(&fixture, WorkerFixture::config(), DEFAULT).await;
+    function_without_a_rate::enqueue().on(&fixture.client).await.unwrap();
+    function_with_a_batch::enqueue_many([1, 2]).on(&fixture.client).await.unwrap();
+    run_async_task(&fixture, DEFAULT).await;
     assert_eq!(w.purge().await, 3);
 
-    let expiring = function_without_a_rate::enqueue().ttl(MINUTE).on(&b.client).await.unwrap();
-    run_async_task(&b, DEFAULT).await;
+    let expiring = function_without_a_rate::enqueue().ttl(MINUTE).on(&fixture.client).await.unwrap();
+    run_async_task(&fixture, DEFAULT).await;
     w.advance(MINUTE);
-    b.probe.open(2);
-    b.reaches(&expiring, Status::Expired).await;
-    assert_eq!(b.probe.notes(), ["occupied"; 2]);
+    fixture.probe.open(2);
+    fixture.reaches(&expiring, Status::Expired).await;
+    assert_eq!(fixture.probe.notes(), ["occupied"; 2]);
     worker.stop().await;
 }
 
 async fn a_free_thread_wakes_the_worker(w: &World) {
-    let b = Bench::new(w);
-    let mut config = Bench::config();
+    let fixture = WorkerFixture::new(w);
+    let mut config = WorkerFixture::config();
     config.poll = 60 * MINUTE;
-    let worker = busy_worker(&b, config, DEFAULT).await;
-    function_without_a_rate::enqueue_many([(); 300]).on(&b.client).await.unwrap();
-    run_async_task(&b, DEFAULT).await;
+    let worker = busy_worker(&fixture, config, DEFAULT).await;
+    function_without_a_rate::enqueue_many([(); 300]).on(&fixture.client).await.unwrap();
+    run_async_task(&fixture, DEFAULT).await;
     assert_eq!(w.stats().await.queued, 300);
-    b.probe.open(1);
-    b.probe.noted("started", 300).await;
-    b.probe.open(1);
+    fixture.probe.open(1);
+    fixture.probe.wait_for("started", 300).await;
+    fixture.probe.open(1);
     worker.stop().await;
 }
 
 async fn functions_without_a_thread_go_to_another_worker(w: &World) {
-    let b = Bench::new(w);
-    let busy = busy_worker(&b, Bench::config(), DEFAULT).await;
-    function_without_a_rate::enqueue_many([(); 5]).on(&b.client).await.unwrap();
-    run_async_task(&b, DEFAULT).await;
-    let free = b.worker().await;
-    b.probe.noted("started", 5).await;
-    b.probe.open(2);
+    let fixture = WorkerFixture::new(w);
+    let busy = busy_worker(&fixture, WorkerFixture::config(), DEFAULT).await;
+    function_without_a_rate::enqueue_many([(); 5]).on(&fixture.client).await.unwrap();
+    run_async_task(&fixture, DEFAULT).await;
+    let free = fixture.worker().await;
+    fixture.probe.wait_for("started", 5).await;
+    fixture.probe.open(2);
     busy.stop().await;
     free.stop().await;
 }
 
 async fn a_queue_of_functions_does_not_starve_the_functions_of_another_queue(w: &World) {
-    let b = Bench::new(w);
-    function_in_its_own_queue::enqueue_many([(); 10]).on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().queues([queue(DEFAULT), queue("late-functions")]).threads(1)).await;
-    b.probe.noted("occupied", 1).await;
-    function_without_a_rate::enqueue().on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    function_in_its_own_queue::enqueue_many([(); 10]).on(&fixture.client).await.unwrap();
+    let worker =
+        fixture.worker_with(WorkerFixture::config().queues([queue(DEFAULT), queue("late-functions")]).threads(1)).await;
+    fixture.probe.wait_for("occupied", 1).await;
+    function_without_a_rate::enqueue().on(&fixture.client).await.unwrap();
     // The second one is claimed after the request for a thread.
-    run_async_task(&b, DEFAULT).await;
-    run_async_task(&b, DEFAULT).await;
-    b.probe.open(2);
-    b.probe.noted("started", 1).await;
-    b.probe.open(8);
+    run_async_task(&fixture, DEFAULT).await;
+    run_async_task(&fixture, DEFAULT).await;
+    fixture.probe.open(2);
+    fixture.probe.wait_for("started", 1).await;
+    fixture.probe.open(8);
     worker.stop().await;
 }
 
@@ -170,37 +171,37 @@ async fn collects_a_pair(#[state] probe: &Probe, #[each] numbers: Vec<u32>) {
 }
 
 /// Starts a worker, and lets it collect the first task of a pair.
-async fn collecting(b: &Bench<'_>, call: Call<collects_a_pair>) -> (RunningWorker, Handle<()>) {
-    let worker = b.worker().await;
-    let handle = call.on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::Running).await;
+async fn collecting(fixture: &WorkerFixture<'_>, call: Call<collects_a_pair>) -> (RunningWorker, Handle<()>) {
+    let worker = fixture.worker().await;
+    let handle = call.on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Running).await;
     (worker, handle)
 }
 
 async fn a_task_expires_while_its_batch_is_collected(w: &World) {
-    let b = Bench::new(w);
-    let (worker, first) = collecting(&b, collects_a_pair::enqueue(1).ttl(MINUTE)).await;
+    let fixture = WorkerFixture::new(w);
+    let (worker, first) = collecting(&fixture, collects_a_pair::enqueue(1).ttl(MINUTE)).await;
     w.advance(MINUTE);
-    collects_a_pair::enqueue(2).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
-    b.reaches(&first, Status::Expired).await;
-    assert_eq!(b.probe.notes(), ["[2]"]);
+    collects_a_pair::enqueue(2).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    fixture.reaches(&first, Status::Expired).await;
+    assert_eq!(fixture.probe.notes(), ["[2]"]);
     worker.stop().await;
 }
 
 async fn a_purge_reaches_a_batch_that_is_collected_and_no_running_task(w: &World) {
-    let b = Bench::new(w);
-    let (worker, first) = collecting(&b, collects_a_pair::enqueue(1)).await;
-    let running = occupies_a_thread::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("occupied", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let (worker, first) = collecting(&fixture, collects_a_pair::enqueue(1)).await;
+    let running = occupies_a_thread::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("occupied", 1).await;
     let is_defined = || async { w.store().definitions(Some("collects_a_pair")).await.unwrap().pop_first() };
     eventually("the worker has stored its definitions", is_defined).await;
 
     let report = w.tasks().backlog().cancel("not needed").await.unwrap();
     assert_eq!((report.done, report.requested), (0, 1));
-    b.reaches(&first, Status::Cancelled).await;
-    b.probe.open(1);
-    running.result(PATIENCE).await.unwrap();
-    assert_eq!(b.probe.notes(), ["occupied"]);
+    fixture.reaches(&first, Status::Cancelled).await;
+    fixture.probe.open(1);
+    running.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["occupied"]);
     worker.stop().await;
 }
 
@@ -215,20 +216,20 @@ fn pair_on_a_thread(#[state] probe: &Probe, #[each] numbers: Vec<u32>) {
 /// Lets a worker claim two batches for its only thread, and calls `stop` while the second one waits. That batch starts only
 /// after the queue is resumed, and uses no attempt.
 async fn assert_waiting_batch_is_released(w: &World, stop: impl AsyncFnOnce()) {
-    let b = Bench::new(w);
-    let handles = pair_on_a_thread::enqueue_many(0..4).on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().threads(1)).await;
-    b.probe.noted("started", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let handles = pair_on_a_thread::enqueue_many(0..4).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().threads(1)).await;
+    fixture.probe.wait_for("started", 1).await;
     assert_eq!(w.stats().await.running, 4);
     stop().await;
-    b.probe.open(2);
+    fixture.probe.open(2);
     let released = || async { Some(w.stats().await).filter(|stats| stats.running == 0) };
     assert_eq!(eventually("no task runs", released).await.succeeded, 2);
-    assert_eq!(b.probe.count("started"), 1);
+    assert_eq!(fixture.probe.count("started"), 1);
 
     w.resume(DEFAULT).await;
     for handle in &handles {
-        assert_eq!(b.reaches(handle, Status::Succeeded).await.attempt, 1);
+        assert_eq!(fixture.reaches(handle, Status::Succeeded).await.attempt, 1);
     }
     worker.stop().await;
 }

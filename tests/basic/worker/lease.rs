@@ -8,7 +8,9 @@ use dtq::store::{Claim, Store};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq::{Worker, WorkerConfig};
-use dtq_tests::{Bench, PATIENCE, Probe, RealTime, World, eventually, on_both_stores, want, worker as named};
+use dtq_tests::{
+    Probe, RealTime, TIMEOUT, WorkerFixture, World, claim_request, eventually, on_both_stores, worker as named,
+};
 use tokio::sync::oneshot;
 
 /// Long enough for a busy machine.
@@ -73,23 +75,23 @@ impl Apart {
 /// One handler runs for three leases (and three heartbeat timeouts) on a worker with one thread, while other workers
 /// check for lost tasks.
 async fn hog(w: &World, how: &str) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     // Its own store, because its connection uses the runtime that is blocked.
-    let config = Bench::config().lease(SHORT).heartbeat(SHORT / 4);
-    let apart = Apart::start(w.second_store().await, b.app(), config);
-    let handle = hogs::enqueue(how.into()).on(&b.client).await.unwrap();
+    let config = WorkerFixture::config().lease(SHORT).heartbeat(SHORT / 4);
+    let apart = Apart::start(w.second_store().await, fixture.app(), config);
+    let handle = hogs::enqueue(how.into()).on(&fixture.client).await.unwrap();
     let time = RealTime::of(w);
     eventually("the handler is done", || async {
         time.tick();
-        if b.probe.count("runs") > 0 {
-            let look = Claim { worker: named("other"), lease: SHORT, sweep: true, ..want(1) };
+        if fixture.probe.count("runs") > 0 {
+            let look = Claim { worker: named("other"), lease: SHORT, sweep: true, ..claim_request(1) };
             assert!(w.claim_with(look).await.deliveries.is_empty(), "a healthy worker's task was reclaimed");
         }
-        (b.probe.count("done") > 0).then_some(())
+        (fixture.probe.count("done") > 0).then_some(())
     })
     .await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
-    assert_eq!(b.probe.count("runs"), 1);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
+    assert_eq!(fixture.probe.count("runs"), 1);
     apart.stop().await;
 }
 
@@ -110,21 +112,21 @@ async fn a_handler_that_blocks_in_place_keeps_its_lease(w: &World) {
 }
 
 async fn the_old_worker_of_a_reclaimed_task_is_cancelled_and_its_result_rejected(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     // Without a second slot, this worker does not check for lost tasks itself.
-    let config = Bench::config().lease(SHORT).cancel_grace(Duration::from_millis(50)).concurrency(1);
-    let worker = b.worker_with(config).await;
-    let handle = outlives_its_lease::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("runs", 1).await;
+    let config = WorkerFixture::config().lease(SHORT).cancel_grace(Duration::from_millis(50)).concurrency(1);
+    let worker = fixture.worker_with(config).await;
+    let handle = outlives_its_lease::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("runs", 1).await;
     // As if the machine of the worker had been suspended: the lease ends before any renewal.
     let other = eventually("the task is reclaimed", || async {
         w.advance(2 * SHORT);
-        let look = Claim { worker: named("other"), sweep: true, ..want(1) };
+        let look = Claim { worker: named("other"), sweep: true, ..claim_request(1) };
         w.claim_with(Claim { lease: SHORT, ..look }).await.deliveries.pop()
     })
     .await;
     assert_eq!((&other.lease.task_id, other.lease.attempt, other.reclaimed), (handle.id(), 2, true));
-    b.probe.noted("cancelled", 1).await;
+    fixture.probe.wait_for("cancelled", 1).await;
     eventually("the first end is refused", || async {
         w.events_of(handle.id()).await.contains(&EventKind::DuplicateAbsorbed).then_some(())
     })
@@ -135,11 +137,11 @@ async fn the_old_worker_of_a_reclaimed_task_is_cancelled_and_its_result_rejected
 }
 
 async fn a_task_of_a_worker_that_vanished_is_run_by_another(w: &World) {
-    let b = Bench::new(w);
-    let handle = outlives_its_lease::enqueue().on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let handle = outlives_its_lease::enqueue().on(&fixture.client).await.unwrap();
     assert_eq!(w.claim_one().await.lease.attempt, 1);
     w.advance(2 * dtq_tests::LEASE);
-    let worker = b.worker().await;
+    let worker = fixture.worker().await;
     let time = RealTime::of(w);
     let result = eventually("it is reclaimed", || async {
         time.tick();

@@ -2,7 +2,7 @@
 
 use dtq::TaskError;
 use dtq::types::Status;
-use dtq_tests::{Bench, Probe, World, on_both_stores};
+use dtq_tests::{Probe, WorkerFixture, World, on_both_stores};
 use tracing::{Dispatch, Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
@@ -28,15 +28,15 @@ async fn ends_with_the_others(#[state] probe: &Probe, fails: bool) -> Result<(),
 async fn a_panic_while_settling_drops_no_waiting_settlement(w: &World) {
     // More than one batch.
     const TASKS: usize = 200;
-    let b = Bench::new(w);
-    let handles = ends_with_the_others::enqueue_many((0..TASKS).map(|n| n == 0)).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let handles = ends_with_the_others::enqueue_many((0..TASKS).map(|n| n == 0)).on(&fixture.client).await.unwrap();
     let scenario = async {
-        let worker = b.worker_with(Bench::config().concurrency(TASKS)).await;
-        b.probe.noted("started", TASKS).await;
-        b.probe.open(TASKS);
-        b.reaches(&handles[0], Status::DeadLettered).await;
+        let worker = fixture.worker_with(WorkerFixture::config().concurrency(TASKS)).await;
+        fixture.probe.wait_for("started", TASKS).await;
+        fixture.probe.open(TASKS);
+        fixture.reaches(&handles[0], Status::DeadLettered).await;
         for handle in &handles[1..] {
-            b.reaches(handle, Status::Succeeded).await;
+            fixture.reaches(handle, Status::Succeeded).await;
         }
         assert!(worker.stop().await.drained);
     };
@@ -44,11 +44,12 @@ async fn a_panic_while_settling_drops_no_waiting_settlement(w: &World) {
     // With a single subscriber in the process, `tracing` lets other threads disable its events.
     let _second = Dispatch::new(tracing_subscriber::registry());
     // The subscriber applies only to this thread, so the worker must run here.
-    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(PanickingLayer(b.probe.clone())));
+    let _guard =
+        tracing::subscriber::set_default(tracing_subscriber::registry().with(PanickingLayer(fixture.probe.clone())));
     tokio::task::block_in_place(|| {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(scenario);
     });
-    assert!(b.probe.count("panicked") > 0);
+    assert!(fixture.probe.count("panicked") > 0);
 }
 
 on_both_stores!(a_panic_while_settling_drops_no_waiting_settlement);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, failures, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, failures, on_both_stores};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -20,15 +20,15 @@ async fn pays_then_fails(ctx: &Context, #[state] probe: &Probe) -> Result<String
 }
 
 async fn a_retry_does_not_repeat_what_was_done(w: &World) {
-    let b = Bench::new(w);
-    let handle = pays_then_fails::enqueue().on(&b.client).await.unwrap();
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let handle = pays_then_fails::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
     let result = eventually("it succeeds", || async {
         w.advance(Duration::from_millis(20));
         handle.result(Duration::from_millis(20)).await.ok()
     });
     assert_eq!(result.await, "receipt of attempt 1");
-    assert_eq!(b.probe.count("pays"), 1);
+    assert_eq!(fixture.probe.count("pays"), 1);
     worker.stop().await;
 }
 
@@ -48,25 +48,25 @@ async fn fails_inside(ctx: &Context, #[state] probe: &Probe, how: String) -> Res
 }
 
 async fn what_failed_inside_is_done_again_by_the_next_attempt(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for how in ["error", "panic"] {
-        let handle = fails_inside::enqueue(how.into()).on(&b.client).await.unwrap();
+        let handle = fails_inside::enqueue(how.into()).on(&fixture.client).await.unwrap();
         let result = eventually("it succeeds", || async {
             w.advance(Duration::from_millis(20));
             handle.result(Duration::from_millis(20)).await.ok()
         });
         assert_eq!(result.await, 2, "{how}");
     }
-    assert_eq!(b.probe.count("works"), 4);
+    assert_eq!(fixture.probe.count("works"), 4);
     worker.stop().await;
 }
 
 async fn an_error_inside_keeps_what_it_asks_for(w: &World) {
-    let b = Bench::new(w);
-    let handle = fails_inside::enqueue("permanent".into()).on(&b.client).await.unwrap();
-    let worker = b.worker().await;
-    handle.result(PATIENCE).await.unwrap_err();
+    let fixture = WorkerFixture::new(w);
+    let handle = fails_inside::enqueue("permanent".into()).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
+    handle.result(TIMEOUT).await.unwrap_err();
     let record = w.record(handle.id()).await;
     assert_eq!(record.status, Status::DeadLettered);
     assert_eq!(failures(&record), [(1, ErrorKind::Permanent, "no such account")]);
@@ -86,15 +86,16 @@ async fn shares(ctx: &Context, #[state] probe: &Probe) -> Result<usize, TaskErro
 }
 
 async fn tasks_that_share_a_key_wait_for_the_first_and_get_its_result(w: &World) {
-    let b = Bench::new(w);
-    let (one, two) = (b.worker().await, b.worker().await);
-    let handles = shares::enqueue_many((0..6).map(|_| ())).on(&b.client).await.unwrap();
-    b.probe.noted("asks", 6).await;
-    b.probe.open(1);
+    let fixture = WorkerFixture::new(w);
+    let one = fixture.worker().await;
+    let two = fixture.worker().await;
+    let handles = shares::enqueue_many((0..6).map(|_| ())).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("asks", 6).await;
+    fixture.probe.open(1);
     for handle in handles {
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
     }
-    assert_eq!(b.probe.count("is at it"), 1);
+    assert_eq!(fixture.probe.count("is at it"), 1);
     one.stop().await;
     two.stop().await;
 }
@@ -115,11 +116,11 @@ async fn asks_twice(ctx: &Context, #[state] probe: &Probe) -> Result<(u32, u32, 
 }
 
 async fn one_attempt_may_ask_twice_and_drop_a_run(w: &World) {
-    let b = Bench::new(w);
-    let handle = asks_twice::enqueue().on(&b.client).await.unwrap();
-    let worker = b.worker().await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), (7, 7, 7));
-    assert_eq!(b.probe.count("twice"), 2, "once for each key");
+    let fixture = WorkerFixture::new(w);
+    let handle = asks_twice::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), (7, 7, 7));
+    assert_eq!(fixture.probe.count("twice"), 2, "once for each key");
     worker.stop().await;
 }
 
@@ -137,29 +138,29 @@ async fn is_cut_off(ctx: &Context, #[state] probe: &Probe, key: String) -> Resul
 }
 
 async fn what_a_timeout_cut_off_is_done_again(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     // The second attempt has the same timeout, and must finish within it on a busy machine.
     let call = is_cut_off::enqueue("timeout".into()).timeout(Duration::from_secs(3));
-    let handle = call.on(&b.client).await.unwrap();
-    let worker = b.worker().await;
+    let handle = call.on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
     let result = eventually("it succeeds", || async {
         w.advance(Duration::from_millis(20));
         handle.result(Duration::from_millis(20)).await.ok()
     });
     assert_eq!(result.await, 2);
-    assert_eq!(b.probe.count("begins"), 2);
+    assert_eq!(fixture.probe.count("begins"), 2);
     worker.stop().await;
 }
 
 async fn what_a_shutdown_cut_off_is_done_again_in_the_same_attempt(w: &World) {
-    let b = Bench::new(w);
-    let handle = is_cut_off::enqueue("shutdown".into()).on(&b.client).await.unwrap();
-    let leaves = b.worker_with(Bench::config().drain_timeout(Duration::ZERO)).await;
-    b.probe.noted("begins", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let handle = is_cut_off::enqueue("shutdown".into()).on(&fixture.client).await.unwrap();
+    let leaves = fixture.worker_with(WorkerFixture::config().drain_timeout(Duration::ZERO)).await;
+    fixture.probe.wait_for("begins", 1).await;
     leaves.stop().await;
-    let stays = b.worker().await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
-    assert_eq!(b.probe.count("begins"), 2);
+    let stays = fixture.worker().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
+    assert_eq!(fixture.probe.count("begins"), 2);
     stays.stop().await;
 }
 
@@ -180,15 +181,15 @@ async fn asks_wrongly(ctx: &Context, how: String) -> Result<(), TaskError> {
 }
 
 async fn what_can_never_work_is_permanent_and_says_why(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for (how, why) in [
         ("empty", "the key of ctx.once has 0 bytes; it must have 1 to 512"),
         ("long", "the key of ctx.once has 513 bytes; it must have 1 to 512"),
         ("type", "the stored result of \"typed\" has another type"),
     ] {
-        let handle = asks_wrongly::enqueue(how.into()).on(&b.client).await.unwrap();
-        handle.result(PATIENCE).await.unwrap_err();
+        let handle = asks_wrongly::enqueue(how.into()).on(&fixture.client).await.unwrap();
+        handle.result(TIMEOUT).await.unwrap_err();
         let record = w.record(handle.id()).await;
         let (_, kind, message) = failures(&record).remove(0);
         assert_eq!(kind, ErrorKind::Permanent);
@@ -238,17 +239,17 @@ mod redis_only {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn what_was_done_is_not_forgotten_while_a_password_is_changed() {
         let w = World::redis().await;
-        let b = Bench::new(&w);
-        let handle = shares::enqueue().on(&b.client).await.unwrap();
-        let worker = b.worker().await;
-        b.probe.noted("is at it", 1).await;
+        let fixture = WorkerFixture::new(&w);
+        let handle = shares::enqueue().on(&fixture.client).await.unwrap();
+        let worker = fixture.worker().await;
+        fixture.probe.wait_for("is at it", 1).await;
         // An existing connection stays authenticated.
         let mut inside = ::redis::Client::open(w.server().url()).unwrap().get_connection().unwrap();
         let mut send =
             |words: &[&str]| -> ::redis::Value { ::redis::cmd(words[0]).arg(&words[1..]).query(&mut inside).unwrap() };
         send(&["ACL", "SETUSER", "dtq", "resetpass", ">another"]);
         send(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-        b.probe.open(1);
+        fixture.probe.open(1);
         for _ in 0..5 {
             // Waits for one more rejected login.
             let before = rejected(&mut send);
@@ -257,8 +258,8 @@ mod redis_only {
         send(&["ACL", "SETUSER", "dtq", "resetpass", ">pw"]);
         // A call may still join a login that began before the password was restored.
         eventually("the client logs in", || async { handle.status().await.ok() }).await;
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
-        assert_eq!(b.probe.count("is at it"), 1);
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
+        assert_eq!(fixture.probe.count("is at it"), 1);
         worker.stop().await;
     }
 }

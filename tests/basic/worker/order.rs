@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::WorkerConfig;
 use dtq::types::Status;
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores, queue};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, queue};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -20,49 +20,49 @@ async fn says(#[state] probe: &Probe, text: String) {
 
 /// One slot, so that tasks run in the order of their claims.
 fn one_slot() -> WorkerConfig {
-    Bench::config().concurrency(1)
+    WorkerFixture::config().concurrency(1)
 }
 
-async fn all_said(b: &Bench<'_>, count: usize) -> Vec<String> {
-    eventually("all ran", || async { Some(b.probe.notes()).filter(|notes| notes.len() >= count) }).await
+async fn all_said(fixture: &WorkerFixture<'_>, count: usize) -> Vec<String> {
+    eventually("all ran", || async { Some(fixture.probe.notes()).filter(|notes| notes.len() >= count) }).await
 }
 
 async fn no_more_run_at_once_than_the_worker_may(w: &World) {
-    let b = Bench::new(w);
-    let handles = holds_a_slot::enqueue_many((0..30).map(|_| ())).on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().concurrency(4)).await;
-    let full = || async { (b.probe.now_inside() == 4).then_some(()) };
+    let fixture = WorkerFixture::new(w);
+    let handles = holds_a_slot::enqueue_many((0..30).map(|_| ())).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(4)).await;
+    let full = || async { (fixture.probe.now_inside() == 4).then_some(()) };
     eventually("four run", full).await;
     assert_eq!(w.stats().await.running, 4, "nothing is fetched that cannot run");
     for handle in &handles {
-        b.probe.open(1);
+        fixture.probe.open(1);
         let _ = handle.status().await.unwrap();
     }
     for handle in &handles {
-        handle.result(PATIENCE).await.unwrap();
+        handle.result(TIMEOUT).await.unwrap();
     }
-    assert_eq!(b.probe.most_inside(), 4);
+    assert_eq!(fixture.probe.most_inside(), 4);
     worker.stop().await;
 }
 
 async fn queues_are_read_in_strict_order(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     for name in ["low", "high", "middle"] {
-        says::enqueue_many((0..10).map(|_| name.to_owned())).queue(name).on(&b.client).await.unwrap();
+        says::enqueue_many((0..10).map(|_| name.to_owned())).queue(name).on(&fixture.client).await.unwrap();
     }
-    let worker = b.worker_with(one_slot().queues(["high", "middle", "low"].map(queue))).await;
+    let worker = fixture.worker_with(one_slot().queues(["high", "middle", "low"].map(queue))).await;
     let expected: Vec<_> = ["high", "middle", "low"].iter().flat_map(|name| vec![(*name).to_owned(); 10]).collect();
-    assert_eq!(all_said(&b, 30).await, expected);
+    assert_eq!(all_said(&fixture, 30).await, expected);
     worker.stop().await;
 }
 
 async fn weighted_queues_share_and_none_starves(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     for name in ["seldom", "often"] {
-        says::enqueue_many((0..120).map(|_| name.to_owned())).queue(name).on(&b.client).await.unwrap();
+        says::enqueue_many((0..120).map(|_| name.to_owned())).queue(name).on(&fixture.client).await.unwrap();
     }
-    let worker = b.worker_with(one_slot().weighted_queues([(queue("seldom"), 1), (queue("often"), 3)])).await;
-    let first: Vec<_> = all_said(&b, 100).await.into_iter().take(100).collect();
+    let worker = fixture.worker_with(one_slot().weighted_queues([(queue("seldom"), 1), (queue("often"), 3)])).await;
+    let first: Vec<_> = all_said(&fixture, 100).await.into_iter().take(100).collect();
     let often = first.iter().filter(|name| *name == "often").count();
     // 75 are expected. A tolerance of ten standard deviations would hide a bug, but five do not.
     assert!((53..=97).contains(&often), "{often} of 100 came from the queue with three quarters of the weight");
@@ -70,43 +70,43 @@ async fn weighted_queues_share_and_none_starves(w: &World) {
 }
 
 async fn the_higher_priority_comes_first_and_the_older_one_within_it(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     for (text, priority) in [("a", 5), ("b", 0), ("c", 9), ("d", 5), ("e", 9), ("f", 0)] {
-        says::enqueue(text.into()).priority(priority).on(&b.client).await.unwrap();
+        says::enqueue(text.into()).priority(priority).on(&fixture.client).await.unwrap();
     }
-    let worker = b.worker_with(one_slot()).await;
-    assert_eq!(all_said(&b, 6).await, ["c", "e", "a", "d", "b", "f"]);
+    let worker = fixture.worker_with(one_slot()).await;
+    assert_eq!(all_said(&fixture, 6).await, ["c", "e", "a", "d", "b", "f"]);
     worker.stop().await;
 }
 
 async fn a_delayed_task_runs_when_it_is_due(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let late = says::enqueue("late".into()).delay(10 * MINUTE).on(&b.client).await.unwrap();
-    let soon = says::enqueue("soon".into()).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let late = says::enqueue("late".into()).delay(10 * MINUTE).on(&fixture.client).await.unwrap();
+    let soon = says::enqueue("soon".into()).on(&fixture.client).await.unwrap();
     let enqueued_at = w.record(soon.id()).await.enqueued_at;
-    let at = says::enqueue("at".into()).at(enqueued_at.plus(5 * MINUTE)).on(&b.client).await.unwrap();
-    let past = says::enqueue("past".into()).at(enqueued_at).on(&b.client).await.unwrap();
-    soon.result(PATIENCE).await.unwrap();
-    past.result(PATIENCE).await.unwrap();
+    let at = says::enqueue("at".into()).at(enqueued_at.plus(5 * MINUTE)).on(&fixture.client).await.unwrap();
+    let past = says::enqueue("past".into()).at(enqueued_at).on(&fixture.client).await.unwrap();
+    soon.result(TIMEOUT).await.unwrap();
+    past.result(TIMEOUT).await.unwrap();
     assert_eq!(late.status().await.unwrap(), Some(Status::Delayed));
     w.advance(5 * MINUTE);
-    at.result(PATIENCE).await.unwrap();
+    at.result(TIMEOUT).await.unwrap();
     assert_eq!(late.status().await.unwrap(), Some(Status::Delayed));
     w.advance(5 * MINUTE);
-    late.result(PATIENCE).await.unwrap();
-    assert_eq!(b.probe.notes().last().unwrap(), "late");
+    late.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes().last().unwrap(), "late");
     worker.stop().await;
 }
 
 async fn an_idle_worker_wakes_for_a_new_task_without_polling(w: &World) {
-    let b = Bench::new(w);
-    let mut config = Bench::config();
+    let fixture = WorkerFixture::new(w);
+    let mut config = WorkerFixture::config();
     config.poll = MINUTE;
-    let worker = b.worker_with(config).await;
+    let worker = fixture.worker_with(config).await;
     for n in 0..5 {
-        let handle = says::enqueue(format!("{n}")).on(&b.client).await.unwrap();
-        handle.result(PATIENCE).await.unwrap();
+        let handle = says::enqueue(format!("{n}")).on(&fixture.client).await.unwrap();
+        handle.result(TIMEOUT).await.unwrap();
     }
     worker.stop().await;
 }

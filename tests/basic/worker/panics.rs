@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Record, Status};
-use dtq_tests::{Bench, PATIENCE, Probe, World, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, on_both_stores};
 use serde::{Deserialize, Serialize};
 
 /// An argument that can panic when it is decoded or dropped.
@@ -133,8 +133,8 @@ async fn innocent(n: u64) -> u64 {
 }
 
 /// The record of a task that ended in its first attempt.
-async fn dead<T>(b: &Bench<'_>, handle: &Handle<T>) -> Record {
-    b.reaches(handle, Status::DeadLettered).await
+async fn dead<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) -> Record {
+    fixture.reaches(handle, Status::DeadLettered).await
 }
 
 fn assert_panicked(record: &Record, message: &str) {
@@ -144,17 +144,17 @@ fn assert_panicked(record: &Record, message: &str) {
     assert!(failure.message.contains("panics.rs:"), "{failure:?} should name the place");
 }
 
-async fn assert_continues(b: &Bench<'_>) {
-    let handles = innocent::enqueue_many(0..20).on(&b.client).await.unwrap();
+async fn assert_continues(fixture: &WorkerFixture<'_>) {
+    let handles = innocent::enqueue_many(0..20).on(&fixture.client).await.unwrap();
     for (n, handle) in handles.iter().enumerate() {
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), n as u64);
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), n as u64);
     }
-    assert_eq!(b.w.stats().await.running, 0);
+    assert_eq!(fixture.w.stats().await.running, 0);
 }
 
 async fn a_panic_in_a_handler_is_a_failed_attempt_with_message_and_place(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(2)).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(2)).await;
     for (how, message) in [
         ("text", "went wrong"),
         ("format", "went 0 wrong"),
@@ -165,65 +165,65 @@ async fn a_panic_in_a_handler_is_a_failed_attempt_with_message_and_place(w: &Wor
         ("spawn_blocking", "the inner thread panicked"),
         ("display", "the error cannot be printed"),
     ] {
-        let handle = panics_as::enqueue(how.into()).on(&b.client).await.unwrap();
-        assert_panicked(&dead(&b, &handle).await, message);
+        let handle = panics_as::enqueue(how.into()).on(&fixture.client).await.unwrap();
+        assert_panicked(&dead(&fixture, &handle).await, message);
     }
-    assert_continues(&b).await;
+    assert_continues(&fixture).await;
     assert!(worker.stop().await.drained);
 }
 
 async fn a_panic_in_a_plain_function_is_a_failed_attempt(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = panics_plainly::enqueue(String::new()).on(&b.client).await.unwrap();
-    assert_panicked(&dead(&b, &handle).await, "a plain function went wrong");
-    assert_continues(&b).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = panics_plainly::enqueue(String::new()).on(&fixture.client).await.unwrap();
+    assert_panicked(&dead(&fixture, &handle).await, "a plain function went wrong");
+    assert_continues(&fixture).await;
     assert!(worker.stop().await.drained);
 }
 
 async fn a_panic_in_decoding_dropping_or_encoding_is_a_failed_attempt(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let decode = w.enqueue(dtq_tests::task("steps_on").payload(r#"{"mine":"decode"}"#).max_attempts(1)).await;
     let dropped = w.enqueue(dtq_tests::task("steps_on").payload(r#"{"mine":"drop"}"#).max_attempts(1)).await;
-    let encode = returns_unencodable::enqueue().on(&b.client).await.unwrap();
-    assert_panicked(&dead(&b, &b.client.handle::<()>(decode)).await, "the mine went off in decoding");
-    assert_panicked(&dead(&b, &b.client.handle::<()>(dropped)).await, "the mine went off in drop");
-    assert_panicked(&dead(&b, &encode).await, "the result cannot be encoded");
-    assert_continues(&b).await;
+    let encode = returns_unencodable::enqueue().on(&fixture.client).await.unwrap();
+    assert_panicked(&dead(&fixture, &fixture.client.handle::<()>(decode)).await, "the mine went off in decoding");
+    assert_panicked(&dead(&fixture, &fixture.client.handle::<()>(dropped)).await, "the mine went off in drop");
+    assert_panicked(&dead(&fixture, &encode).await, "the result cannot be encoded");
+    assert_continues(&fixture).await;
     assert!(worker.stop().await.drained);
 }
 
 async fn a_panic_in_the_drop_of_a_handler_that_ran_too_long_does_not_keep_its_task(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let id = dtq_tests::task("steps_on").payload(r#"{"mine":"drop at a timeout"}"#).max_attempts(1);
     let id = w.enqueue(id.timeout(Duration::from_millis(20))).await;
-    let record = dead(&b, &b.client.handle::<()>(id)).await;
+    let record = dead(&fixture, &fixture.client.handle::<()>(id)).await;
     let failure = record.last_failure().unwrap();
     assert!(matches!(failure.kind, ErrorKind::Panic | ErrorKind::Timeout), "{failure:?}");
-    assert_continues(&b).await;
+    assert_continues(&fixture).await;
     assert!(worker.stop().await.drained);
 }
 
 async fn a_panic_in_a_backoff_function_does_not_keep_its_task(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = backs_off_badly::enqueue().on(&b.client).await.unwrap();
-    let record = b.runs_out(&handle).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = backs_off_badly::enqueue().on(&fixture.client).await.unwrap();
+    let record = fixture.runs_out(&handle).await;
     assert_eq!((record.status, record.attempt), (Status::DeadLettered, 2));
-    assert_continues(&b).await;
+    assert_continues(&fixture).await;
     assert!(worker.stop().await.drained);
 }
 
 async fn ten_that_panic_take_nothing_from_ten_that_do_not(w: &World) {
-    let b = Bench::new(w);
-    let bad = panics_as::enqueue_many((0..10).map(|_| "text".to_owned())).on(&b.client).await.unwrap();
-    let good = innocent::enqueue_many(0..10).on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().concurrency(2)).await;
+    let fixture = WorkerFixture::new(w);
+    let bad = panics_as::enqueue_many((0..10).map(|_| "text".to_owned())).on(&fixture.client).await.unwrap();
+    let good = innocent::enqueue_many(0..10).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(2)).await;
     for (bad, good) in bad.iter().zip(&good) {
-        good.result(PATIENCE).await.unwrap();
-        dead(&b, bad).await;
+        good.result(TIMEOUT).await.unwrap();
+        dead(&fixture, bad).await;
     }
     let stats = w.stats().await;
     assert_eq!((stats.succeeded, stats.dead_lettered, stats.unfinished()), (10, 10, 0));

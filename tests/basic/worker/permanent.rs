@@ -4,7 +4,7 @@ use std::fmt;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{Bench, PATIENCE, World, failures, on_both_stores, task};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, on_both_stores, task};
 
 /// Why a payment failed.
 #[derive(Debug)]
@@ -48,33 +48,33 @@ async fn renamed_task(n: u8) -> u8 {
 }
 
 async fn an_error_of_which_the_rule_says_so_fails_at_once(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = charges_by_rule::enqueue(true).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = charges_by_rule::enqueue(true).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::DeadLettered).await;
     assert_eq!(failures(&record), [(1, ErrorKind::Permanent, "the card is stolen")]);
-    let handle = looks_up_by_rule::enqueue("row 7".to_owned()).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::DeadLettered).await;
+    let handle = looks_up_by_rule::enqueue("row 7".to_owned()).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::DeadLettered).await;
     assert_eq!(failures(&record), [(1, ErrorKind::Permanent, "row 7 not found")]);
     worker.stop().await;
 }
 
 async fn any_other_error_is_retried(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = charges_by_rule::enqueue(false).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::Retrying).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = charges_by_rule::enqueue(false).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::Retrying).await;
     assert_eq!(failures(&record), [(1, ErrorKind::Error, "the bank is busy")]);
     worker.stop().await;
 }
 
 async fn a_task_stored_under_an_old_name_is_run_by_the_new_one(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for (n, name) in [(1, "renamed.once"), (2, "renamed:twice"), (3, "renamed_task")] {
         let payload = format!(r#"{{"n":{n}}}"#);
-        let handle = b.client.handle::<u8>(w.enqueue(task(name).payload(payload)).await);
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), n, "{name}");
+        let handle = fixture.client.handle::<u8>(w.enqueue(task(name).payload(payload)).await);
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), n, "{name}");
     }
     worker.stop().await;
 }

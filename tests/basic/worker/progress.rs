@@ -5,7 +5,9 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::Claim;
 use dtq::types::{ErrorKind, Fraction, Status};
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, failures, on_both_stores, want, worker as named};
+use dtq_tests::{
+    Probe, TIMEOUT, WorkerFixture, World, claim_request, eventually, failures, on_both_stores, worker as named,
+};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -37,11 +39,11 @@ async fn result_of<T: serde::de::DeserializeOwned>(w: &World, handle: &Handle<T>
 }
 
 async fn the_last_word_before_the_end_is_never_lost(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for _ in 0..20 {
-        let handle = counts::enqueue("succeed".into()).on(&b.client).await.unwrap();
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), 10);
+        let handle = counts::enqueue("succeed".into()).on(&fixture.client).await.unwrap();
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), 10);
         let progress = handle.progress().await.unwrap().expect("progress");
         assert_eq!((progress.done, progress.message.as_str(), progress.attempt), (Fraction::new(0.1), "at 10", 1));
         let lines = handle.record().await.unwrap().unwrap().log;
@@ -52,14 +54,14 @@ async fn the_last_word_before_the_end_is_never_lost(w: &World) {
 }
 
 async fn the_next_attempt_begins_at_the_last_checkpoint(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for how in ["fail", "panic", "snooze"] {
-        let handle = counts::enqueue(how.into()).on(&b.client).await.unwrap();
+        let handle = counts::enqueue(how.into()).on(&fixture.client).await.unwrap();
         assert_eq!(result_of(w, &handle).await, 30, "{how}");
         assert_eq!(w.record(handle.id()).await.log.len(), 30, "{how}");
     }
-    assert_eq!(b.probe.count("begins at 20"), 3);
+    assert_eq!(fixture.probe.count("begins at 20"), 3);
     worker.stop().await;
 }
 
@@ -73,9 +75,9 @@ fn counts_plainly(ctx: &Context) -> Result<u32, TaskError> {
 }
 
 async fn a_plain_function_does_it_too(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = counts_plainly::enqueue().on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = counts_plainly::enqueue().on(&fixture.client).await.unwrap();
     assert_eq!(result_of(w, &handle).await, 1);
     worker.stop().await;
 }
@@ -102,25 +104,25 @@ async fn saves_and_is_lost(ctx: &Context, #[state] probe: &Probe) -> Result<Stri
 async fn a_lost_attempts_checkpoint_passes_to_the_new_worker_and_cannot_be_overwritten(w: &World) {
     const LOST: &str = "this attempt lost its lease, so the store keeps no more of its reports";
     const SHORT: Duration = Duration::from_millis(1800);
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     // Without a second slot, this worker does not check for lost tasks itself.
-    let worker = b.worker_with(Bench::config().lease(SHORT).concurrency(1)).await;
-    let handle = saves_and_is_lost::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("saved", 1).await;
+    let worker = fixture.worker_with(WorkerFixture::config().lease(SHORT).concurrency(1)).await;
+    let handle = saves_and_is_lost::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("saved", 1).await;
     // As if the machine of the worker had been suspended: the lease ends before any renewal.
     let taken = eventually("the task is reclaimed", || async {
         w.advance(2 * SHORT);
-        let look = Claim { worker: named("other"), sweep: true, lease: DAY, ..want(1) };
+        let look = Claim { worker: named("other"), sweep: true, lease: DAY, ..claim_request(1) };
         w.claim_with(look).await.deliveries.pop()
     })
     .await;
     assert!(taken.resumes);
-    b.probe.noted(LOST, 1).await;
+    fixture.probe.wait_for(LOST, 1).await;
     let record = w.record(handle.id()).await;
     assert_eq!((record.progress, record.checkpoint.as_deref()), (None, Some(&br#""saved by the first""#[..])));
     // The next attempt continues from there.
     w.release(&taken).await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), "saved by the first");
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "saved by the first");
     assert_eq!(w.record(handle.id()).await.attempt, 2);
     worker.stop().await;
 }
@@ -140,12 +142,12 @@ async fn changes_its_mind(ctx: &Context, lenient: bool) -> Result<u32, TaskError
 }
 
 async fn a_checkpoint_of_another_type_is_an_error_or_none_as_the_handler_wants(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let lenient = changes_its_mind::enqueue(true).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let lenient = changes_its_mind::enqueue(true).on(&fixture.client).await.unwrap();
     assert_eq!(result_of(w, &lenient).await, 0);
-    let strict = changes_its_mind::enqueue(false).on(&b.client).await.unwrap();
-    let record = b.runs_out(&strict).await;
+    let strict = changes_its_mind::enqueue(false).on(&fixture.client).await.unwrap();
+    let record = fixture.runs_out(&strict).await;
     let (attempt, kind, message) = failures(&record)[1];
     assert_eq!((record.status, attempt, kind), (Status::DeadLettered, 2, ErrorKind::Permanent));
     assert!(message.contains("the last checkpoint is not of the type asked for"), "{message}");
@@ -160,10 +162,10 @@ async fn saves_too_much(ctx: &Context) -> Result<(), TaskError> {
 }
 
 async fn what_is_too_large_is_cut_or_refused(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = saves_too_much::enqueue().on(&b.client).await.unwrap();
-    let error = handle.result(PATIENCE).await.unwrap_err();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saves_too_much::enqueue().on(&fixture.client).await.unwrap();
+    let error = handle.result(TIMEOUT).await.unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::Permanent));
     assert!(error.to_string().contains("the limit is 65536"), "{error}");
     let record = w.record(handle.id()).await;
@@ -208,10 +210,10 @@ mod redis_only {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn however_often_tasks_tell_a_worker_writes_a_few_times_a_second() {
         let w = World::redis().await;
-        let b = Bench::new(&w);
-        let worker = b.worker().await;
-        let handles = chatters::enqueue_many([(), (), ()]).on(&b.client).await.unwrap();
-        b.probe.noted("runs", 3).await;
+        let fixture = WorkerFixture::new(&w);
+        let worker = fixture.worker().await;
+        let handles = chatters::enqueue_many([(), (), ()]).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("runs", 3).await;
         let mut monitor = Monitor::start(w.server());
         lasting(Duration::from_secs(2)).await;
         let writes =
@@ -221,7 +223,7 @@ mod redis_only {
             handle.cancel("enough").await.unwrap();
         }
         for handle in &handles {
-            let rounds = handle.result(PATIENCE).await.unwrap();
+            let rounds = handle.result(TIMEOUT).await.unwrap();
             assert!(rounds > 1000, "{rounds}");
             let record = w.record(handle.id()).await;
             assert_eq!(record.progress.unwrap().message, rounds.to_string(), "the last value is there");
@@ -233,10 +235,16 @@ mod redis_only {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_task_without_reports_needs_no_command() {
         let w = World::redis().await;
-        let b = Bench::new(&w);
-        let worker = b.worker().await;
+        let fixture = WorkerFixture::new(&w);
+        let worker = fixture.worker().await;
         let mut monitor = Monitor::start(w.server());
-        crate::worker::waiting::answers_at_once::enqueue().on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
+        crate::worker::waiting::answers_at_once::enqueue()
+            .on(&fixture.client)
+            .await
+            .unwrap()
+            .result(TIMEOUT)
+            .await
+            .unwrap();
         let seen = monitor.seen(w.server());
         assert!(!seen.iter().any(|line| line.contains(":notes:") || line.contains(":log:")), "{seen:?}");
         worker.stop().await;
@@ -254,25 +262,25 @@ mod redis_only {
     }
 
     /// A worker behind a proxy, with one such task that waits for the test.
-    async fn behind_a_proxy(w: &World, drain: Duration) -> (Bench<'_>, Proxy, RunningWorker, Handle<u32>) {
+    async fn behind_a_proxy(w: &World, drain: Duration) -> (WorkerFixture<'_>, Proxy, RunningWorker, Handle<u32>) {
         let proxy = Proxy::to(w.server().port()).await.unwrap();
-        let b = Bench { client: Client::connect(&proxy.url()).unwrap(), ..Bench::new(w) };
-        let worker = b.worker_with(Bench::config().drain_timeout(drain)).await;
+        let fixture = WorkerFixture { client: Client::connect(&proxy.url()).unwrap(), ..WorkerFixture::new(w) };
+        let worker = fixture.worker_with(WorkerFixture::config().drain_timeout(drain)).await;
         let handle = reports_late::enqueue().on(&Client::with_store(w.store())).await.unwrap();
-        b.probe.noted("runs", 1).await;
-        (b, proxy, worker, handle)
+        fixture.probe.wait_for("runs", 1).await;
+        (fixture, proxy, worker, handle)
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn reports_during_an_outage_are_stored_after_it_and_before_the_end() {
         let w = World::redis().await;
-        let (b, proxy, worker, handle) = behind_a_proxy(&w, PATIENCE).await;
+        let (b, proxy, worker, handle) = behind_a_proxy(&w, TIMEOUT).await;
         proxy.set(Fault::Refuse);
         b.probe.open(1);
         lasting(Duration::from_millis(700)).await;
         assert_eq!(handle.status().await.unwrap(), Some(Status::Running));
         proxy.set(Fault::None);
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), 7);
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), 7);
         let record = w.record(handle.id()).await;
         assert_eq!((record.progress.unwrap().message.as_str(), record.log.len()), ("ends", 1));
         worker.stop().await;

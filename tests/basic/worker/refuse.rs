@@ -6,7 +6,7 @@ use dtq::__private::{AttemptOutcome, Fields, Payload, Read, Written};
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, QueueName, Status};
 use dtq::{ClientLimits, EnqueueError, TaskDef, Worker, WorkerConfig, WorkerError};
-use dtq_tests::{Bench, World, failures, on_both_stores, queue, task};
+use dtq_tests::{WorkerFixture, World, failures, on_both_stores, queue, task};
 
 #[dtq::task]
 async fn takes_a_number(n: u8) -> u8 {
@@ -35,8 +35,8 @@ impl Task for Twin {
 }
 
 async fn arguments_that_do_not_decode_are_a_permanent_failure(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for (payload, words) in [
         (r#"{"n":"seven"}"#, "expected u8"),
         (r#"{"n":300}"#, "expected u8"),
@@ -44,8 +44,8 @@ async fn arguments_that_do_not_decode_are_a_permanent_failure(w: &World) {
         ("not json", "expected ident"),
         ("", "EOF"),
     ] {
-        let handle = b.client.handle::<u8>(w.enqueue(task("takes_a_number").payload(payload)).await);
-        let record = b.reaches(&handle, Status::DeadLettered).await;
+        let handle = fixture.client.handle::<u8>(w.enqueue(task("takes_a_number").payload(payload)).await);
+        let record = fixture.reaches(&handle, Status::DeadLettered).await;
         let (attempt, kind, message) = failures(&record)[0];
         assert_eq!((attempt, kind), (1, ErrorKind::Undecodable));
         assert!(
@@ -57,10 +57,10 @@ async fn arguments_that_do_not_decode_are_a_permanent_failure(w: &World) {
 }
 
 async fn an_unregistered_task_is_a_permanent_failure(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().unknown_task_timeout(Duration::ZERO)).await;
-    let handle = b.client.handle::<u8>(w.enqueue(task("of.another.program")).await);
-    let record = b.reaches(&handle, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().unknown_task_timeout(Duration::ZERO)).await;
+    let handle = fixture.client.handle::<u8>(w.enqueue(task("of.another.program")).await);
+    let record = fixture.reaches(&handle, Status::DeadLettered).await;
     let (attempt, kind, message) = failures(&record)[0];
     assert_eq!((attempt, kind), (1, ErrorKind::UnknownTask));
     assert!(message.contains(r#"no task named "of.another.program" is registered"#), "{message}");
@@ -68,25 +68,25 @@ async fn an_unregistered_task_is_a_permanent_failure(w: &World) {
 }
 
 async fn a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name(w: &World) {
-    let b = Bench::new(w);
-    let start = |app| Worker::new(b.client.clone(), app, WorkerConfig::new());
+    let fixture = WorkerFixture::new(w);
+    let start = |app| Worker::new(fixture.client.clone(), app, WorkerConfig::new());
     let error = start(App::new()).unwrap_err();
     assert!(matches!(error, WorkerError::Registry(_)), "{error:?}");
     let text = error.to_string();
     assert!(text.contains("Probe") && text.contains("app.state(..)"), "{text}");
-    let mut app = b.app();
+    let mut app = fixture.app();
     app.register::<Twin>();
     let text = start(app).unwrap_err().to_string();
     assert!(text.contains(r#"two tasks are named "takes_a_number""#), "{text}");
     assert!(text.matches("refuse.rs:").count() == 2, "{text}");
-    let mut app = b.app();
+    let mut app = fixture.app();
     app.register::<takes_a_number>();
     assert!(start(app).is_ok(), "the same task twice is one");
 }
 
 async fn a_worker_does_not_start_with_settings_that_cannot_work(w: &World) {
-    let b = Bench::new(w);
-    let start = |config| Worker::new(b.client.clone(), b.app(), config);
+    let fixture = WorkerFixture::new(w);
+    let start = |config| Worker::new(fixture.client.clone(), fixture.app(), config);
     for (config, words) in [
         (WorkerConfig::new().concurrency(0), "concurrency is 0"),
         (WorkerConfig::new().lease(Duration::from_millis(99)), "between 100ms and 1day"),
@@ -100,8 +100,8 @@ async fn a_worker_does_not_start_with_settings_that_cannot_work(w: &World) {
 }
 
 async fn a_call_that_breaks_a_rule_is_not_sent(w: &World) {
-    let b = Bench::new(w);
-    let call = || takes_a_number::enqueue(1).on(&b.client);
+    let fixture = WorkerFixture::new(w);
+    let call = || takes_a_number::enqueue(1).on(&fixture.client);
     let refused = [
         (call().queue("a queue").await, "queue"),
         (call().queue("").await, "queue"),

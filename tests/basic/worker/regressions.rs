@@ -2,7 +2,7 @@
 
 use dtq::Worker;
 use dtq::prelude::*;
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores};
 
 #[dtq::task]
 async fn gives_seven() -> u32 {
@@ -33,22 +33,22 @@ async fn gives_a_bulky_text(bytes: usize) -> String {
 }
 
 async fn what_a_plain_function_enqueues_goes_to_its_workers_store(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let id = plain_parent::enqueue().on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
-    let child = b.client.handle::<u32>(id.parse().unwrap());
-    assert_eq!(child.result(PATIENCE).await.unwrap(), 7);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let id = plain_parent::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    let child = fixture.client.handle::<u32>(id.parse().unwrap());
+    assert_eq!(child.result(TIMEOUT).await.unwrap(), 7);
     worker.stop().await;
 }
 
 /// The thread that renews leases must not outlive the runtime of its tasks.
 async fn a_worker_whose_runtime_is_gone_is_gone(w: &World) {
-    let b = Bench::new(w);
-    stands_at_the_gate::enqueue().on(&b.client).await.unwrap();
-    let worker = Worker::new(b.client.clone(), b.app(), Bench::config()).unwrap();
+    let fixture = WorkerFixture::new(w);
+    stands_at_the_gate::enqueue().on(&fixture.client).await.unwrap();
+    let worker = Worker::new(fixture.client.clone(), fixture.app(), WorkerFixture::config()).unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let running = runtime.spawn(worker.start()).await.unwrap().unwrap();
-    b.probe.noted("at the gate", 1).await;
+    fixture.probe.wait_for("at the gate", 1).await;
     let listed = || async { (w.store().workers().await.unwrap().len() == 1).then_some(()) };
     eventually("it is listed", listed).await;
     runtime.shutdown_background();
@@ -57,14 +57,14 @@ async fn a_worker_whose_runtime_is_gone_is_gone(w: &World) {
 }
 
 async fn a_result_that_is_too_large_fails_its_task_and_no_other(w: &World) {
-    let b = Bench::new(w);
-    let mut config = Bench::config();
+    let fixture = WorkerFixture::new(w);
+    let mut config = WorkerFixture::config();
     config.max_result = 1000;
-    let worker = b.worker_with(config).await;
-    let large = gives_a_bulky_text::enqueue(2000).on(&b.client).await.unwrap();
-    let error = large.result(PATIENCE).await.unwrap_err().to_string();
+    let worker = fixture.worker_with(config).await;
+    let large = gives_a_bulky_text::enqueue(2000).on(&fixture.client).await.unwrap();
+    let error = large.result(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("2002 bytes") && error.contains("max_result"), "{error}");
-    gives_seven::enqueue().on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
+    gives_seven::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
     worker.stop().await;
 }
 
@@ -86,10 +86,10 @@ mod redis_only {
     #[tokio::test(flavor = "multi_thread")]
     async fn one_queue_that_cannot_be_read_holds_up_no_other() {
         let w = World::redis().await;
-        let b = Bench::new(&w);
+        let fixture = WorkerFixture::new(&w);
         let _: () = w.server().command(&["MSET", "dtq:{broken}:priorities", "5", "dtq:{broken}:p5", "not a stream"]);
-        let worker = b.worker_with(Bench::config().queues([queue("broken"), queue("default")])).await;
-        assert_eq!(gives_seven::enqueue().on(&b.client).await.unwrap().result(PATIENCE).await.unwrap(), 7);
+        let worker = fixture.worker_with(WorkerFixture::config().queues([queue("broken"), queue("default")])).await;
+        assert_eq!(gives_seven::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap(), 7);
         worker.stop().await;
     }
 
@@ -105,7 +105,8 @@ mod redis_only {
     #[test]
     fn one_client_serves_one_runtime_after_another() {
         let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let (first, second) = (runtime(), runtime());
+        let first = runtime();
+        let second = runtime();
         let w = first.block_on(World::redis());
         let client = Client::connect(&w.server().url()).unwrap();
         let stats = || async { client.queue("default").stats().await };
@@ -118,8 +119,8 @@ mod redis_only {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_server_that_does_not_reply_does_not_hold_a_waiter_past_its_timeout() {
         let w = World::redis().await;
-        let b = Bench::new(&w);
-        let handle = gives_seven::enqueue().on(&b.client).await.unwrap();
+        let fixture = WorkerFixture::new(&w);
+        let handle = gives_seven::enqueue().on(&fixture.client).await.unwrap();
         w.server().pause();
         // The store's own time limit is longer than that of `promptly`.
         let error = promptly("the wait", handle.result(Duration::from_millis(300))).await.unwrap_err();

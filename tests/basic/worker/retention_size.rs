@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::types::Status;
-use dtq_tests::{Bench, World, eventually, on_both_stores};
+use dtq_tests::{WorkerFixture, World, eventually, on_both_stores};
 
 #[dtq::task]
 async fn takes_text(text: String) -> usize {
@@ -11,19 +11,19 @@ async fn takes_text(text: String) -> usize {
 }
 
 async fn the_oldest_records_are_pruned(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().retention_size(35_000)).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().retention_size(35_000)).await;
     let mut handles = Vec::new();
     for _ in 0..10 {
-        let handle = takes_text::enqueue("x".repeat(10_000)).on(&b.client).await.unwrap();
-        b.reaches(&handle, Status::Succeeded).await;
+        let handle = takes_text::enqueue("x".repeat(10_000)).on(&fixture.client).await.unwrap();
+        fixture.reaches(&handle, Status::Succeeded).await;
         handles.push(handle);
     }
 
     // New records stay for a few seconds.
     w.advance(Duration::from_secs(10));
     let kept = || async { w.tasks().status(Status::Succeeded).list(10).await.unwrap() };
-    let kept = eventually("three records are left", || async { Some(kept().await).filter(|it| it.len() == 3) }).await;
+    let kept = eventually("three records are left", || async { Some(kept().await).filter(|ids| ids.len() == 3) }).await;
     assert!(kept.iter().any(|task| task.id == *handles[9].id()));
     worker.stop().await;
 }

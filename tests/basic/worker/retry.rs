@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{Bench, PATIENCE, Probe, World, failures, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, failures, on_both_stores};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -58,115 +58,115 @@ async fn ends_as(ctx: &Context, #[state] probe: &Probe, how: String) -> Outcome<
 }
 
 async fn an_error_is_retried_after_the_backoff_until_it_works(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = fails_until::enqueue(2).on(&b.client).await.unwrap();
-    let waiting = b.reaches(&handle, Status::Retrying).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = fails_until::enqueue(2).on(&fixture.client).await.unwrap();
+    let waiting = fixture.reaches(&handle, Status::Retrying).await;
     assert_eq!(failures(&waiting), [(1, ErrorKind::Error, "attempt 1 fails on purpose")]);
     let ended = waiting.attempts[0].ended_at;
     w.assert_passed(waiting.due_at.unwrap().since(ended), 10 * MINUTE);
     w.advance(10 * MINUTE);
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 2);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
     worker.stop().await;
 }
 
 async fn the_last_attempt_ends_among_the_dead_letters_with_the_errors_text(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = fails_until::enqueue(9).max_attempts(3).on(&b.client).await.unwrap();
-    let record = b.runs_out(&handle).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = fails_until::enqueue(9).max_attempts(3).on(&fixture.client).await.unwrap();
+    let record = fixture.runs_out(&handle).await;
     assert_eq!((record.status, record.attempt), (Status::DeadLettered, 3));
     let texts: Vec<_> = failures(&record).into_iter().map(|(number, _, text)| (number, text.to_owned())).collect();
     assert_eq!(texts, [1, 2, 3].map(|n| (n, format!("attempt {n} fails on purpose"))));
     let dead = w.dead_letters().await;
     assert_eq!((dead.len(), &dead[0].id, dead[0].attempt), (1, handle.id(), 3));
-    assert_eq!(dead[0].failure.as_ref().unwrap().message, "attempt 3 fails on purpose");
+    assert_eq!(dead[0].last_failure.as_ref().unwrap().message, "attempt 3 fails on purpose");
     assert_eq!(w.events_of(handle.id()).await.last(), Some(&EventKind::DeadLettered));
-    let error = handle.result(PATIENCE).await.unwrap_err().to_string();
+    let error = handle.result(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("dead_lettered: error: attempt 3 fails on purpose"), "{error}");
     worker.stop().await;
 }
 
 async fn a_task_that_wants_no_dead_letter_fails(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = fails_until::enqueue(9).max_attempts(1).dead_letter(false).on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::Failed).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = fails_until::enqueue(9).max_attempts(1).dead_letter(false).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Failed).await;
     assert!(w.dead_letters().await.is_empty());
     worker.stop().await;
 }
 
 async fn a_permanent_error_fails_at_once(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for (how, text) in [("permanent", "no way"), ("marked", "invalid digit found in string")] {
-        let handle = fails_as::enqueue(how.into()).on(&b.client).await.unwrap();
-        let record = b.reaches(&handle, Status::DeadLettered).await;
+        let handle = fails_as::enqueue(how.into()).on(&fixture.client).await.unwrap();
+        let record = fixture.reaches(&handle, Status::DeadLettered).await;
         assert_eq!(failures(&record), [(1, ErrorKind::Permanent, text)], "{how}");
     }
-    let handle = fails_with_anyhow::enqueue(true).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::DeadLettered).await;
+    let handle = fails_with_anyhow::enqueue(true).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::DeadLettered).await;
     assert_eq!(failures(&record), [(1, ErrorKind::Permanent, "row 7: invalid digit found in string")]);
     worker.stop().await;
 }
 
 async fn other_errors_are_retried_whatever_their_type(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let anyhow = fails_with_anyhow::enqueue(false).on(&b.client).await.unwrap();
-    let boxed = fails_plainly::enqueue().on(&b.client).await.unwrap();
-    let io = fails_as::enqueue("/there/is/no/such/file".into()).on(&b.client).await.unwrap();
-    let record = b.reaches(&anyhow, Status::Retrying).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let anyhow = fails_with_anyhow::enqueue(false).on(&fixture.client).await.unwrap();
+    let boxed = fails_plainly::enqueue().on(&fixture.client).await.unwrap();
+    let io = fails_as::enqueue("/there/is/no/such/file".into()).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&anyhow, Status::Retrying).await;
     assert_eq!(failures(&record), [(1, ErrorKind::Error, "row 8: invalid digit found in string")]);
-    assert_eq!(failures(&b.reaches(&boxed, Status::Retrying).await), [(1, ErrorKind::Error, "a boxed error")]);
-    assert!(failures(&b.reaches(&io, Status::Retrying).await)[0].2.contains("No such file"));
+    assert_eq!(failures(&fixture.reaches(&boxed, Status::Retrying).await), [(1, ErrorKind::Error, "a boxed error")]);
+    assert!(failures(&fixture.reaches(&io, Status::Retrying).await)[0].2.contains("No such file"));
     worker.stop().await;
 }
 
 async fn an_error_may_set_the_time_of_the_next_attempt(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     for how in ["retry after", "marked retry after"] {
-        let handle = fails_as::enqueue(how.into()).on(&b.client).await.unwrap();
-        let record = b.reaches(&handle, Status::Retrying).await;
+        let handle = fails_as::enqueue(how.into()).on(&fixture.client).await.unwrap();
+        let record = fixture.reaches(&handle, Status::Retrying).await;
         w.assert_passed(record.due_at.unwrap().since(record.attempts[0].ended_at), MINUTE);
     }
     worker.stop().await;
 }
 
 async fn an_outcome_may_ask_for_another_attempt(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = ends_as::enqueue("retry after".into()).max_attempts(2).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::Retrying).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = ends_as::enqueue("retry after".into()).max_attempts(2).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::Retrying).await;
     assert_eq!(failures(&record)[0].1, ErrorKind::Retry);
     w.advance(MINUTE);
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 2);
-    let handle = ends_as::enqueue("retry".into()).max_attempts(2).on(&b.client).await.unwrap();
-    assert_eq!(b.runs_out(&handle).await.status, Status::DeadLettered, "asking burns attempts");
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
+    let handle = ends_as::enqueue("retry".into()).max_attempts(2).on(&fixture.client).await.unwrap();
+    assert_eq!(fixture.runs_out(&handle).await.status, Status::DeadLettered, "asking burns attempts");
     worker.stop().await;
 }
 
 async fn a_snooze_burns_no_attempt(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = ends_as::enqueue("snooze".into()).on(&b.client).await.unwrap();
-    let record = b.runs_out(&handle).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = ends_as::enqueue("snooze".into()).on(&fixture.client).await.unwrap();
+    let record = fixture.runs_out(&handle).await;
     assert_eq!((record.status, record.attempt, record.attempts.len()), (Status::Succeeded, 1, 0));
-    assert_eq!(b.probe.count("snooze 1"), 4);
-    let handle = fails_as::enqueue("snooze".into()).max_attempts(1).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::Delayed).await;
+    assert_eq!(fixture.probe.count("snooze 1"), 4);
+    let handle = fails_as::enqueue("snooze".into()).max_attempts(1).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::Delayed).await;
     assert_eq!((record.attempt, record.attempts.len()), (1, 0), "an error may ask for it, too");
     worker.stop().await;
 }
 
 async fn a_dropped_task_is_cancelled(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = ends_as::enqueue("drop".into()).on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::Cancelled).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = ends_as::enqueue("drop".into()).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
     assert!(w.dead_letters().await.is_empty());
-    let error = handle.result(PATIENCE).await.unwrap_err().to_string();
+    let error = handle.result(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("cancelled"), "{error}");
     worker.stop().await;
 }

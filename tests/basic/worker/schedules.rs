@@ -6,7 +6,7 @@ use dtq::Recurrence;
 use dtq::types::Status;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy, Schedule, ScheduleId};
 use dtq::{NewSchedule, ScheduleError, ScheduleInfo};
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores};
 use futures_util::future::join_all;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -28,52 +28,55 @@ fn every_ten_minutes(what: &str) -> NewSchedule {
     NewSchedule::new("chimes", recurrence, &chimes::enqueue(what.to_owned())).unwrap()
 }
 
-async fn add_schedule(b: &Bench<'_>, schedule: NewSchedule) -> ScheduleId {
-    b.client.schedules().add(schedule).await.unwrap()
+async fn add_schedule(fixture: &WorkerFixture<'_>, schedule: NewSchedule) -> ScheduleId {
+    fixture.client.schedules().add(schedule).await.unwrap()
 }
 
-async fn schedule_info(b: &Bench<'_>, id: &ScheduleId) -> ScheduleInfo {
-    b.client.schedules().get(id).await.unwrap().unwrap()
+async fn schedule_info(fixture: &WorkerFixture<'_>, id: &ScheduleId) -> ScheduleInfo {
+    fixture.client.schedules().get(id).await.unwrap().unwrap()
 }
 
 /// Waits until a worker has computed the next run, and moves the clock past it.
-async fn comes_to(b: &Bench<'_>, id: &ScheduleId, after: Duration) {
-    let next = || async { schedule_info(b, id).await.schedule.next.filter(|next| *next > b.w.now()) };
+async fn comes_to(fixture: &WorkerFixture<'_>, id: &ScheduleId, after: Duration) {
+    let next =
+        || async { schedule_info(fixture, id).await.schedule.next_run_at.filter(|next| *next > fixture.w.now()) };
     let next = eventually("the next run is computed", next).await;
-    b.w.advance(next.since(b.w.now()) + after);
+    fixture.w.advance(next.since(fixture.w.now()) + after);
 }
 
 async fn each_run_creates_one_task_with_three_workers(w: &World) {
-    let b = Bench::new(w);
-    let workers = [b.worker().await, b.worker().await, b.worker().await];
-    let id = add_schedule(&b, every_ten_minutes("bim")).await;
+    let fixture = WorkerFixture::new(w);
+    let workers = [fixture.worker().await, fixture.worker().await, fixture.worker().await];
+    let id = add_schedule(&fixture, every_ten_minutes("bim")).await;
     for tick in 1..=8 {
-        comes_to(&b, &id, Duration::from_millis(5)).await;
-        b.probe.noted("bim", tick).await;
+        comes_to(&fixture, &id, Duration::from_millis(5)).await;
+        fixture.probe.wait_for("bim", tick).await;
     }
-    let info = schedule_info(&b, &id).await;
-    assert_eq!((info.schedule.enqueued, b.probe.count("bim")), (8, 8));
+    let info = schedule_info(&fixture, &id).await;
+    assert_eq!((info.schedule.enqueued, fixture.probe.count("bim")), (8, 8));
     assert_eq!(info.description, "every 10 minutes");
-    let last = w.get(&info.schedule.last_task.unwrap()).await.unwrap();
+    let last = w.get(&info.schedule.last_task_id.unwrap()).await.unwrap();
     assert_eq!(last.payload.as_ref(), br#"{"what":"bim"}"#);
     join_all(workers.map(dtq::RunningWorker::stop)).await;
 }
 
 /// Computes the first run, then lets it and five more pass without a worker.
 async fn missed_runs(w: &World, missed: MissedRunPolicy) -> usize {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let id = add_schedule(&b, every_ten_minutes("bim").missed(missed)).await;
-    let next = eventually("the next run is computed", || async { schedule_info(&b, &id).await.schedule.next }).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let id = add_schedule(&fixture, every_ten_minutes("bim").missed(missed)).await;
+    let next =
+        eventually("the next run is computed", || async { schedule_info(&fixture, &id).await.schedule.next_run_at })
+            .await;
     worker.stop().await;
     w.advance(next.since(w.now()) + MINUTE * 55);
-    let worker = b.worker().await;
-    let over = || async { schedule_info(&b, &id).await.schedule.next.filter(|next| *next > w.now()) };
+    let worker = fixture.worker().await;
+    let over = || async { schedule_info(&fixture, &id).await.schedule.next_run_at.filter(|next| *next > w.now()) };
     eventually("the missed runs are handled", over).await;
-    let enqueued = usize::try_from(schedule_info(&b, &id).await.schedule.enqueued).unwrap();
-    b.probe.noted("bim", enqueued).await;
+    let enqueued = usize::try_from(schedule_info(&fixture, &id).await.schedule.enqueued).unwrap();
+    fixture.probe.wait_for("bim", enqueued).await;
     worker.stop().await;
-    b.probe.count("bim")
+    fixture.probe.count("bim")
 }
 
 async fn with_missed_skip_missed_runs_create_no_task(w: &World) {
@@ -89,59 +92,59 @@ async fn with_missed_all_each_missed_run_creates_a_task(w: &World) {
 }
 
 async fn a_run_does_not_wait_for_a_busy_worker(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(1)).await;
-    let id = add_schedule(&b, every_ten_minutes("bim")).await;
-    eventually("the next run is computed", || async { schedule_info(&b, &id).await.schedule.next }).await;
-    chimes_long::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("begins", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    let id = add_schedule(&fixture, every_ten_minutes("bim")).await;
+    eventually("the next run is computed", || async { schedule_info(&fixture, &id).await.schedule.next_run_at }).await;
+    chimes_long::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("begins", 1).await;
     for tick in 1..=3 {
-        comes_to(&b, &id, Duration::from_millis(5)).await;
-        let enqueued = || async { (schedule_info(&b, &id).await.schedule.enqueued == tick).then_some(()) };
+        comes_to(&fixture, &id, Duration::from_millis(5)).await;
+        let enqueued = || async { (schedule_info(&fixture, &id).await.schedule.enqueued == tick).then_some(()) };
         eventually("the run starts", enqueued).await;
     }
-    assert_eq!(b.probe.count("bim"), 0, "no worker has a free slot yet");
-    b.probe.open(1);
-    b.probe.noted("bim", 3).await;
+    assert_eq!(fixture.probe.count("bim"), 0, "no worker has a free slot yet");
+    fixture.probe.open(1);
+    fixture.probe.wait_for("bim", 3).await;
     worker.stop().await;
 }
 
 async fn a_run_is_skipped_while_the_last_task_runs(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let recurrence = Recurrence::cron("*/10 * * * *", "Europe/Berlin").unwrap();
     let schedule = NewSchedule::new("long", recurrence, &chimes_long::enqueue()).unwrap().overlap(OverlapPolicy::Skip);
-    let id = add_schedule(&b, schedule).await;
-    comes_to(&b, &id, Duration::from_millis(5)).await;
-    b.probe.noted("begins", 1).await;
-    comes_to(&b, &id, Duration::from_millis(5)).await;
-    let passed = || async { (schedule_info(&b, &id).await.schedule.skipped == 1).then_some(()) };
+    let id = add_schedule(&fixture, schedule).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    fixture.probe.wait_for("begins", 1).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    let passed = || async { (schedule_info(&fixture, &id).await.schedule.skipped == 1).then_some(()) };
     eventually("a run is skipped", passed).await;
-    let first = b.client.handle::<()>(schedule_info(&b, &id).await.schedule.last_task.unwrap());
-    b.probe.open(1);
-    b.reaches(&first, Status::Succeeded).await;
-    comes_to(&b, &id, Duration::from_millis(5)).await;
-    b.probe.noted("begins", 2).await;
-    b.probe.open(1);
+    let first = fixture.client.handle::<()>(schedule_info(&fixture, &id).await.schedule.last_task_id.unwrap());
+    fixture.probe.open(1);
+    fixture.reaches(&first, Status::Succeeded).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    fixture.probe.wait_for("begins", 2).await;
+    fixture.probe.open(1);
     worker.stop().await;
 }
 
 async fn an_operator_steers_a_schedule(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let schedules = b.client.schedules();
-    let id = add_schedule(&b, every_ten_minutes("old")).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let schedules = fixture.client.schedules();
+    let id = add_schedule(&fixture, every_ten_minutes("old")).await;
     assert!(matches!(schedules.add(every_ten_minutes("other")).await, Err(ScheduleError::Exists(_))));
     schedules.pause(&id).await.unwrap();
-    let shown = schedule_info(&b, &id).await.to_string();
+    let shown = schedule_info(&fixture, &id).await.to_string();
     assert_eq!(shown, "default:chimes: chimes, every 10 minutes; paused");
-    schedules.run_now(&id).await.unwrap().result(PATIENCE).await.unwrap();
+    schedules.run_now(&id).await.unwrap().result(TIMEOUT).await.unwrap();
     w.advance(MINUTE * 30);
-    assert_eq!(b.probe.notes(), ["old"]);
+    assert_eq!(fixture.probe.notes(), ["old"]);
     schedules.change(every_ten_minutes("new")).await.unwrap();
     schedules.resume(&id).await.unwrap();
-    comes_to(&b, &id, Duration::from_millis(5)).await;
-    b.probe.noted("new", 1).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    fixture.probe.wait_for("new", 1).await;
     let listed = schedules.list().await.unwrap();
     assert_eq!(listed.len(), 1);
     assert!(listed[0].next.is_some() && listed[0].to_string().contains("; next 2"), "{}", listed[0]);
@@ -150,81 +153,84 @@ async fn an_operator_steers_a_schedule(w: &World) {
     assert!(matches!(schedules.run_now(&id).await, Err(ScheduleError::NotFound(_))));
     w.advance(MINUTE * 30);
     // This claim would return the due run.
-    chimes::enqueue("end".into()).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
-    assert_eq!(b.probe.notes(), ["old", "new", "end"]);
+    chimes::enqueue("end".into()).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["old", "new", "end"]);
     worker.stop().await;
 }
 
 async fn what_could_not_be_enqueued_is_no_schedule(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let recurrence = Recurrence::every(MINUTE).unwrap();
     let long = chimes::enqueue("x".repeat(2 * 1024 * 1024));
     let schedule = NewSchedule::new("long", recurrence.clone(), &long).unwrap();
-    assert!(matches!(b.client.schedules().add(schedule).await, Err(ScheduleError::Enqueue(_))));
+    assert!(matches!(fixture.client.schedules().add(schedule).await, Err(ScheduleError::Enqueue(_))));
     let delayed = chimes::enqueue("x".into()).delay(MINUTE);
     assert!(matches!(NewSchedule::new("late", recurrence.clone(), &delayed), Err(ScheduleError::Enqueue(_))));
     assert!(matches!(NewSchedule::new("@", recurrence, &chimes::enqueue("x".into())), Err(ScheduleError::Name(_))));
-    assert!(b.client.schedules().list().await.unwrap().is_empty());
+    assert!(fixture.client.schedules().list().await.unwrap().is_empty());
 }
 
 async fn a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     // The worker claims some tasks in advance.
     for _ in 0..4 {
-        chimes_long::enqueue().on(&b.client).await.unwrap();
+        chimes_long::enqueue().on(&fixture.client).await.unwrap();
     }
-    let worker = b.worker_with(Bench::config().concurrency(1)).await;
-    b.probe.noted("begins", 1).await;
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    fixture.probe.wait_for("begins", 1).await;
 
-    let id = add_schedule(&b, every_ten_minutes("bim")).await;
-    comes_to(&b, &id, Duration::from_millis(5)).await;
-    eventually("the run has a task", || async { schedule_info(&b, &id).await.schedule.last_task }).await;
+    let id = add_schedule(&fixture, every_ten_minutes("bim")).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    eventually("the run has a task", || async { schedule_info(&fixture, &id).await.schedule.last_task_id }).await;
 
-    b.probe.open(4);
-    b.probe.noted("bim", 1).await;
+    fixture.probe.open(4);
+    fixture.probe.wait_for("bim", 1).await;
     worker.stop().await;
 }
 
 async fn an_interval_continues_after_the_clock_was_ahead(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let recurrence = Recurrence::every(Duration::from_secs(1)).unwrap();
     let id =
-        add_schedule(&b, NewSchedule::new("chimes", recurrence, &chimes::enqueue("bim".to_owned())).unwrap()).await;
-    comes_to(&b, &id, 60 * MINUTE).await;
-    let is_ahead = |schedule: &Schedule| schedule.last.is_some_and(|last| w.now().since(last) < 30 * MINUTE);
-    let ran_ahead = || async { Some(schedule_info(&b, &id).await.schedule).filter(is_ahead) };
+        add_schedule(&fixture, NewSchedule::new("chimes", recurrence, &chimes::enqueue("bim".to_owned())).unwrap())
+            .await;
+    comes_to(&fixture, &id, 60 * MINUTE).await;
+    let is_ahead = |schedule: &Schedule| schedule.last_run_at.is_some_and(|last| w.now().since(last) < 30 * MINUTE);
+    let ran_ahead = || async { Some(schedule_info(&fixture, &id).await.schedule).filter(is_ahead) };
     eventually("a run starts while the clock is ahead", ran_ahead).await;
 
     w.set_back(60 * MINUTE);
-    let is_near = |schedule: &Schedule| schedule.next.is_some_and(|next| next.since(w.now()) <= Duration::from_secs(1));
-    let corrected = || async { Some(schedule_info(&b, &id).await.schedule).filter(is_near) };
+    let is_near =
+        |schedule: &Schedule| schedule.next_run_at.is_some_and(|next| next.since(w.now()) <= Duration::from_secs(1));
+    let corrected = || async { Some(schedule_info(&fixture, &id).await.schedule).filter(is_near) };
     let corrected = eventually("the next run follows the clock", corrected).await;
     w.advance(Duration::from_secs(1));
-    b.probe.noted("bim", usize::try_from(corrected.enqueued).unwrap() + 1).await;
+    fixture.probe.wait_for("bim", usize::try_from(corrected.enqueued).unwrap() + 1).await;
     worker.stop().await;
 }
 
 async fn a_cron_run_is_not_repeated_after_the_clock_was_set_back(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let recurrence = Recurrence::cron("30 2 29 2 *", "UTC").unwrap();
     let id =
-        add_schedule(&b, NewSchedule::new("chimes", recurrence, &chimes::enqueue("bim".to_owned())).unwrap()).await;
-    comes_to(&b, &id, MINUTE).await;
-    b.probe.noted("bim", 1).await;
+        add_schedule(&fixture, NewSchedule::new("chimes", recurrence, &chimes::enqueue("bim".to_owned())).unwrap())
+            .await;
+    comes_to(&fixture, &id, MINUTE).await;
+    fixture.probe.wait_for("bim", 1).await;
     worker.stop().await;
-    let before = schedule_info(&b, &id).await.schedule;
+    let before = schedule_info(&fixture, &id).await.schedule;
 
     w.set_back(60 * MINUTE);
-    let worker = b.worker().await;
+    let worker = fixture.worker().await;
     // The claim that delivers this task, or an earlier one, returns the schedule.
-    chimes::enqueue("bam".to_owned()).on(&b.client).await.unwrap();
-    b.probe.noted("bam", 1).await;
+    chimes::enqueue("bam".to_owned()).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("bam", 1).await;
     worker.stop().await;
-    let after = schedule_info(&b, &id).await.schedule;
+    let after = schedule_info(&fixture, &id).await.schedule;
     assert_ne!(after.revision, before.revision, "the store noticed the step");
-    assert_eq!((after.next, after.enqueued), (before.next, 1));
+    assert_eq!((after.next_run_at, after.enqueued), (before.next_run_at, 1));
 }
 
 on_both_stores! {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores, promptly};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, promptly};
 
 #[dtq::task]
 async fn ends_when_let(ctx: &Context, #[state] probe: &Probe) -> u32 {
@@ -27,22 +27,22 @@ fn blocks_until_the_shutdown(ctx: &Context, #[state] probe: &Probe) -> u32 {
 }
 
 async fn stopping_waits_for_what_runs_and_fetches_nothing_new(w: &World) {
-    let b = Bench::new(w);
-    let running = ends_when_let::enqueue().on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().drain_timeout(PATIENCE)).await;
-    b.probe.noted("runs", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let running = ends_when_let::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().drain_timeout(TIMEOUT)).await;
+    fixture.probe.wait_for("runs", 1).await;
     let stop = tokio::spawn(worker.stop());
     // `stop` sets the token first. A task that arrives now must stay in the queue.
     tokio::task::yield_now().await;
     eventually("the worker fetches no more", || async {
-        let probe = ends_when_let::enqueue().on(&b.client).await.unwrap();
+        let probe = ends_when_let::enqueue().on(&fixture.client).await.unwrap();
         let look = probe.result(Duration::from_millis(50)).await;
         assert!(look.is_err());
         (probe.status().await.unwrap() == Some(Status::Queued)).then_some(())
     })
     .await;
     assert!(!stop.is_finished());
-    b.probe.open(10);
+    fixture.probe.open(10);
     let stopped = promptly("the worker stops", stop).await.unwrap();
     assert!(stopped.drained);
     assert_eq!(running.result(Duration::ZERO).await.unwrap(), 1, "its end was settled before `stop` returned");
@@ -50,40 +50,40 @@ async fn stopping_waits_for_what_runs_and_fetches_nothing_new(w: &World) {
 }
 
 async fn what_does_not_end_in_time_is_released_and_run_by_another_with_the_same_attempt(w: &World) {
-    let b = Bench::new(w);
-    let handle = ends_when_let::enqueue().max_attempts(1).on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().drain_timeout(Duration::from_millis(100))).await;
-    b.probe.noted("runs", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let handle = ends_when_let::enqueue().max_attempts(1).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().drain_timeout(Duration::from_millis(100))).await;
+    fixture.probe.wait_for("runs", 1).await;
     assert!(!worker.stop().await.drained);
     let record = w.record(handle.id()).await;
     assert_eq!((record.status, record.attempt, record.attempts.len()), (Status::Queued, 1, 0));
     assert_eq!(w.events_of(handle.id()).await.last(), Some(&EventKind::Released));
-    b.probe.open(1);
-    let other = b.worker().await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
+    fixture.probe.open(1);
+    let other = fixture.worker().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
     other.stop().await;
 }
 
 async fn a_plain_function_that_does_not_end_in_time_is_cancelled_and_released(w: &World) {
-    let b = Bench::new(w);
-    let handle = blocks_until_the_shutdown::enqueue().on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().drain_timeout(Duration::from_millis(100))).await;
-    b.probe.noted("runs", 1).await;
+    let fixture = WorkerFixture::new(w);
+    let handle = blocks_until_the_shutdown::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().drain_timeout(Duration::from_millis(100))).await;
+    fixture.probe.wait_for("runs", 1).await;
     assert!(!worker.stop().await.drained);
     assert_eq!(w.status(handle.id()).await, Status::Queued);
-    b.probe.noted("cancelled", 1).await;
-    let other = b.worker().await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
+    fixture.probe.wait_for("cancelled", 1).await;
+    let other = fixture.worker().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
     other.stop().await;
 }
 
 async fn an_idle_worker_stops_at_once(w: &World) {
-    let b = Bench::new(w);
-    let mut config = Bench::config().drain_timeout(Duration::MAX);
+    let fixture = WorkerFixture::new(w);
+    let mut config = WorkerFixture::config().drain_timeout(Duration::MAX);
     config.poll = Duration::from_secs(60);
     config.heartbeat = config.poll;
-    let worker = b.worker_with(config).await;
-    eventually("it is listed", || async { (b.client.workers().await.unwrap().len() == 1).then_some(()) }).await;
+    let worker = fixture.worker_with(config).await;
+    eventually("it is listed", || async { (fixture.client.workers().await.unwrap().len() == 1).then_some(()) }).await;
     assert!(promptly("the stop", worker.stop()).await.drained);
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::Status;
 use dtq::{RunningWorker, Worker, WorkerConfig};
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, on_both_stores, promptly};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, promptly};
 use tokio::runtime::{Builder, Runtime};
 
 const SHORT: Duration = Duration::from_millis(50);
@@ -56,47 +56,47 @@ fn small_runtime() -> Runtime {
 }
 
 /// Starts a worker on another runtime with its own store.
-async fn worker_on(runtime: &Runtime, b: &Bench<'_>, config: WorkerConfig) -> RunningWorker {
-    let client = Client::with_store(b.w.second_store().await);
-    runtime.spawn(Worker::new(client, b.app(), config).unwrap().start()).await.unwrap().unwrap()
+async fn worker_on(runtime: &Runtime, fixture: &WorkerFixture<'_>, config: WorkerConfig) -> RunningWorker {
+    let client = Client::with_store(fixture.w.second_store().await);
+    runtime.spawn(Worker::new(client, fixture.app(), config).unwrap().start()).await.unwrap().unwrap()
 }
 
 /// Lets functions run longer than their timeout.
-async fn hang(b: &Bench<'_>, count: usize) {
-    let handles = hangs::enqueue_many((0..count).map(|_| ())).timeout(SHORT).on(&b.client).await.unwrap();
+async fn hang(fixture: &WorkerFixture<'_>, count: usize) {
+    let handles = hangs::enqueue_many((0..count).map(|_| ())).timeout(SHORT).on(&fixture.client).await.unwrap();
     for handle in &handles {
-        b.reaches(handle, Status::DeadLettered).await;
+        fixture.reaches(handle, Status::DeadLettered).await;
     }
 }
 
-async fn assert_answers(b: &Bench<'_>, handles: &[Handle<u32>]) {
+async fn assert_answers(fixture: &WorkerFixture<'_>, handles: &[Handle<u32>]) {
     for handle in handles {
-        assert!(handle.result(PATIENCE).await.is_ok(), "{:?}", b.w.get(handle.id()).await);
+        assert!(handle.result(TIMEOUT).await.is_ok(), "{:?}", fixture.w.get(handle.id()).await);
     }
 }
 
 async fn tasks_go_to_a_worker_that_can_run_them(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let runtime = small_runtime();
-    let stuck = worker_on(&runtime, &b, Bench::config().concurrency(2)).await;
-    hang(&b, 2).await;
-    let handles = answers::enqueue_many(0..4).on(&b.client).await.unwrap();
-    let free = b.worker().await;
-    assert_answers(&b, &handles).await;
+    let stuck = worker_on(&runtime, &fixture, WorkerFixture::config().concurrency(2)).await;
+    hang(&fixture, 2).await;
+    let handles = answers::enqueue_many(0..4).on(&fixture.client).await.unwrap();
+    let free = fixture.worker().await;
+    assert_answers(&fixture, &handles).await;
     free.stop().await;
     // Once the functions have returned, their worker runs tasks again.
-    b.probe.open(2);
-    let handles = answers::enqueue_many(0..4).on(&b.client).await.unwrap();
-    assert_answers(&b, &handles).await;
+    fixture.probe.open(2);
+    let handles = answers::enqueue_many(0..4).on(&fixture.client).await.unwrap();
+    assert_answers(&fixture, &handles).await;
     promptly("the worker stops", runtime.spawn(stuck.stop())).await.unwrap();
     runtime.shutdown_background();
 }
 
 async fn a_worker_without_a_usable_slot_is_not_ready_and_reports_why(w: &World) {
-    let b = Bench::new(w);
-    let worker = b
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture
         .worker_with(
-            Bench::config()
+            WorkerFixture::config()
                 .concurrency(1)
                 .ready_threshold(Duration::from_millis(200))
                 .stall_timeout(Duration::from_millis(200)),
@@ -107,25 +107,25 @@ async fn a_worker_without_a_usable_slot_is_not_ready_and_reports_why(w: &World) 
         eventually(&format!("ready: {ready}"), || async { (readiness.is_ready() == ready).then_some(()) }).await;
     };
     becomes(true).await;
-    hang(&b, 1).await;
+    hang(&fixture, 1).await;
     becomes(false).await;
     let liveness = worker.liveness();
     let is_stalled = || async { liveness.stalled().filter(|doing| doing.contains("hanging functions")) };
     eventually("it is stalled", is_stalled).await;
-    let seen = || async { b.client.workers().await.unwrap().pop().filter(|worker| worker.stalled.is_some()) };
+    let seen = || async { fixture.client.workers().await.unwrap().pop().filter(|worker| worker.stalled.is_some()) };
     let seen = eventually("its heartbeat reports it", seen).await;
     assert_eq!((seen.running, seen.hanging), (1, 1));
-    b.probe.open(1);
+    fixture.probe.open(1);
     becomes(true).await;
     eventually("it is alive", || async { liveness.is_alive().then_some(()) }).await;
     worker.stop().await;
 }
 
 async fn neither_the_stop_nor_the_end_of_the_program_waits(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let runtime = small_runtime();
-    let worker = worker_on(&runtime, &b, Bench::config()).await;
-    hang(&b, 1).await;
+    let worker = worker_on(&runtime, &fixture, WorkerFixture::config()).await;
+    hang(&fixture, 1).await;
     let stopped = promptly("the worker stops", runtime.spawn(worker.stop())).await.unwrap();
     assert!(stopped.drained);
     let (ended, when_ended) = mpsc::channel();
@@ -134,79 +134,80 @@ async fn neither_the_stop_nor_the_end_of_the_program_waits(w: &World) {
         ended.send(()).unwrap();
     });
     eventually("the runtime ends", || async { when_ended.try_recv().ok() }).await;
-    assert_eq!(b.probe.count("returned"), 0);
+    assert_eq!(fixture.probe.count("returned"), 0);
 }
 
 async fn functions_use_the_threads_of_a_worker_and_other_tasks_the_rest_of_its_slots(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().threads(2)).await;
-    let functions = computes::enqueue_many((0..5).map(|_| ())).on(&b.client).await.unwrap();
-    b.probe.noted("computes", 2).await;
-    assert_answers(&b, &answers_async::enqueue_many(0..4).on(&b.client).await.unwrap()).await;
-    b.probe.open(5);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().threads(2)).await;
+    let functions = computes::enqueue_many((0..5).map(|_| ())).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("computes", 2).await;
+    assert_answers(&fixture, &answers_async::enqueue_many(0..4).on(&fixture.client).await.unwrap()).await;
+    fixture.probe.open(5);
     for function in &functions {
-        b.reaches(function, Status::Succeeded).await;
+        fixture.reaches(function, Status::Succeeded).await;
     }
-    assert_eq!(b.probe.most_inside(), 2);
+    assert_eq!(fixture.probe.most_inside(), 2);
     worker.stop().await;
 }
 
 /// Each kind of queue has a claim loop, and both share the slots of the worker.
 async fn a_queue_of_functions_waits_for_a_free_slot_like_others(w: &World) {
-    let b = Bench::new(w);
-    let config = || Bench::config().queues([dtq_tests::queue("default"), dtq_tests::queue("functions")]);
-    let busy = b.worker_with(config().concurrency(1)).await;
-    let first = waits::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("waits", 1).await;
-    let function = computes_apart::enqueue().on(&b.client).await.unwrap();
-    let free = b.worker_with(config()).await;
+    let fixture = WorkerFixture::new(w);
+    let config = || WorkerFixture::config().queues([dtq_tests::queue("default"), dtq_tests::queue("functions")]);
+    let busy = fixture.worker_with(config().concurrency(1)).await;
+    let first = waits::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("waits", 1).await;
+    let function = computes_apart::enqueue().on(&fixture.client).await.unwrap();
+    let free = fixture.worker_with(config()).await;
     // If the first worker had claimed the function, it would wait for the task that runs there.
-    b.probe.noted("computes", 1).await;
-    b.probe.open(2);
+    fixture.probe.wait_for("computes", 1).await;
+    fixture.probe.open(2);
     for id in [first.id(), function.id()] {
-        b.client.handle::<()>(id.clone()).result(PATIENCE).await.unwrap();
+        fixture.client.handle::<()>(id.clone()).result(TIMEOUT).await.unwrap();
     }
     busy.stop().await;
     free.stop().await;
 }
 
 async fn neither_kind_of_queue_starves_the_other(w: &World) {
-    let b = Bench::new(w);
-    b.probe.open(50);
-    let functions = computes_apart::enqueue_many((0..50).map(|_| ())).on(&b.client).await.unwrap();
-    let others = answers_async::enqueue_many(0..500).on(&b.client).await.unwrap();
-    let config = Bench::config().queues([dtq_tests::queue("default"), dtq_tests::queue("functions")]);
-    let worker = b.worker_with(config.concurrency(2).threads(1)).await;
-    assert_answers(&b, &others).await;
+    let fixture = WorkerFixture::new(w);
+    fixture.probe.open(50);
+    let functions = computes_apart::enqueue_many((0..50).map(|_| ())).on(&fixture.client).await.unwrap();
+    let others = answers_async::enqueue_many(0..500).on(&fixture.client).await.unwrap();
+    let config = WorkerFixture::config().queues([dtq_tests::queue("default"), dtq_tests::queue("functions")]);
+    let worker = fixture.worker_with(config.concurrency(2).threads(1)).await;
+    assert_answers(&fixture, &others).await;
     for function in &functions {
-        b.reaches(function, Status::Succeeded).await;
+        fixture.reaches(function, Status::Succeeded).await;
     }
     worker.stop().await;
 }
 
 async fn a_hanging_function_does_not_block_its_queue(w: &World) {
-    let b = Bench::new(w);
-    let config = Bench::config().queues([dtq_tests::queue("functions")]).threads(1);
-    let worker = b.worker_with(config).await;
-    let hanging = hangs::enqueue().queue("functions").timeout(SHORT).on(&b.client).await.unwrap();
-    b.reaches(&hanging, Status::DeadLettered).await;
-    let other = computes_apart::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("computes", 1).await;
-    b.probe.open(2);
-    b.reaches(&other, Status::Succeeded).await;
+    let fixture = WorkerFixture::new(w);
+    let config = WorkerFixture::config().queues([dtq_tests::queue("functions")]).threads(1);
+    let worker = fixture.worker_with(config).await;
+    let hanging = hangs::enqueue().queue("functions").timeout(SHORT).on(&fixture.client).await.unwrap();
+    fixture.reaches(&hanging, Status::DeadLettered).await;
+    let other = computes_apart::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("computes", 1).await;
+    fixture.probe.open(2);
+    fixture.reaches(&other, Status::Succeeded).await;
     worker.stop().await;
 }
 
 async fn functions_that_one_worker_cannot_start_are_left_for_another(w: &World) {
-    let b = Bench::new(w);
-    let config = || Bench::config().queues([dtq_tests::queue("functions")]).threads(1);
-    let (one, other) = (b.worker_with(config()).await, b.worker_with(config()).await);
-    let functions = computes_apart::enqueue_many((0..2).map(|_| ())).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let config = || WorkerFixture::config().queues([dtq_tests::queue("functions")]).threads(1);
+    let one = fixture.worker_with(config()).await;
+    let other = fixture.worker_with(config()).await;
+    let functions = computes_apart::enqueue_many((0..2).map(|_| ())).on(&fixture.client).await.unwrap();
     // If one of them had claimed both, the second function would wait for the first one.
-    b.probe.noted("computes", 2).await;
-    b.probe.open(2);
+    fixture.probe.wait_for("computes", 2).await;
+    fixture.probe.open(2);
     for function in &functions {
-        b.reaches(function, Status::Succeeded).await;
+        fixture.reaches(function, Status::Succeeded).await;
     }
     one.stop().await;
     other.stop().await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{Bench, PATIENCE, Probe, World, failures, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, failures, on_both_stores};
 
 const SHORT: Duration = Duration::from_millis(50);
 
@@ -41,29 +41,29 @@ async fn next_in_line() -> u32 {
 }
 
 async fn an_async_function_is_dropped_at_its_timeout_and_tried_again(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(1)).await;
-    let handle = waits_at_the_gate::enqueue().timeout(SHORT).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::Retrying).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    let handle = waits_at_the_gate::enqueue().timeout(SHORT).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::Retrying).await;
     assert_eq!(failures(&record), [(1, ErrorKind::Timeout, "ran longer than its timeout of 50ms")]);
-    assert_eq!(b.probe.count("dropped"), 1);
-    let next = next_in_line::enqueue().on(&b.client).await.unwrap();
-    assert_eq!(next.result(PATIENCE).await.unwrap(), 7, "the slot is free");
+    assert_eq!(fixture.probe.count("dropped"), 1);
+    let next = next_in_line::enqueue().on(&fixture.client).await.unwrap();
+    assert_eq!(next.result(TIMEOUT).await.unwrap(), 7, "the slot is free");
     w.advance(Duration::from_secs(600));
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 2);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
     worker.stop().await;
 }
 
 async fn a_plain_function_fails_at_its_timeout_and_its_token_fires(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(1)).await;
-    let handle = blocks_until_cancelled::enqueue().timeout(SHORT).on(&b.client).await.unwrap();
-    let record = b.reaches(&handle, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    let handle = blocks_until_cancelled::enqueue().timeout(SHORT).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::DeadLettered).await;
     assert_eq!(failures(&record)[0].1, ErrorKind::Timeout);
     // A thread cannot be stopped from outside. Without the token it would run for ever and keep the slot.
-    b.probe.noted("cancelled", 1).await;
-    let next = next_in_line::enqueue().on(&b.client).await.unwrap();
-    assert_eq!(next.result(PATIENCE).await.unwrap(), 7, "the slot is free");
+    fixture.probe.wait_for("cancelled", 1).await;
+    let next = next_in_line::enqueue().on(&fixture.client).await.unwrap();
+    assert_eq!(next.result(TIMEOUT).await.unwrap(), 7, "the slot is free");
     worker.stop().await;
 }
 

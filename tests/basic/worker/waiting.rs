@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::ResultError;
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{Bench, DEFAULT, PATIENCE, Probe, World, on_both_stores, promptly, queue, unknown_id};
+use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, on_both_stores, promptly, queue, unknown_id};
 
 #[dtq::task]
 async fn answers_late(#[state] probe: &Probe, n: u64) -> u64 {
@@ -29,8 +29,8 @@ async fn ends_badly(how: String) -> Result<u32, TaskError> {
 }
 
 async fn errors_come_back_by_kind(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let ends = [
         ("error", ErrorKind::Error, "the other side hung up"),
         ("permanent", ErrorKind::Permanent, "no such account"),
@@ -39,7 +39,7 @@ async fn errors_come_back_by_kind(w: &World) {
     ];
     for (how, kind, words) in ends {
         let call = ends_badly::enqueue(how.into()).timeout(Duration::from_millis(50));
-        let error = call.on(&b.client).await.unwrap().result(PATIENCE).await.unwrap_err();
+        let error = call.on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap_err();
         assert_eq!((error.kind(), error.status()), (Some(kind), Some(Status::DeadLettered)));
         assert!(error.failure().unwrap().message.contains(words), "{error}");
     }
@@ -47,15 +47,15 @@ async fn errors_come_back_by_kind(w: &World) {
 }
 
 async fn a_result_that_is_not_kept_and_an_unknown_one_are_different_errors(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = answers_late::enqueue(7).retention(Duration::ZERO).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = answers_late::enqueue(7).retention(Duration::ZERO).on(&fixture.client).await.unwrap();
     let waiter = tokio::spawn({
         let handle = handle.clone();
-        async move { handle.result(PATIENCE).await }
+        async move { handle.result(TIMEOUT).await }
     });
     let _ = handle.result(Duration::from_millis(300)).await;
-    b.probe.open(1);
+    fixture.probe.open(1);
     let error = promptly("the waiter wakes", waiter).await.unwrap().unwrap_err();
     assert!(matches!(error, ResultError::ResultExpired { .. }), "{error}");
     assert_eq!(error.status(), Some(Status::Succeeded));
@@ -63,61 +63,61 @@ async fn a_result_that_is_not_kept_and_an_unknown_one_are_different_errors(w: &W
 }
 
 async fn a_result_that_does_not_come_in_time_is_an_error_and_the_task_continues(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = answers_late::enqueue(7).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = answers_late::enqueue(7).on(&fixture.client).await.unwrap();
     let error = handle.result(Duration::from_millis(30)).await.unwrap_err();
     assert!(matches!(error, ResultError::Timeout { .. }), "{error:?}");
     assert!(error.to_string().contains("did not finish within 30ms"), "{error}");
     assert!(matches!(handle.result(Duration::ZERO).await, Err(ResultError::Timeout { .. })));
-    b.probe.open(1);
+    fixture.probe.open(1);
     assert_eq!(promptly("the result", handle.result(Duration::MAX)).await.unwrap(), 7);
     worker.stop().await;
 }
 
 async fn a_result_of_another_type_and_of_an_unknown_task_are_errors(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = answers_late::enqueue(7).on(&b.client).await.unwrap();
-    b.probe.open(1);
-    handle.result(PATIENCE).await.unwrap();
-    let wrong = b.client.handle::<Vec<String>>(handle.id().clone());
-    let error = wrong.result(PATIENCE).await.unwrap_err();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = answers_late::enqueue(7).on(&fixture.client).await.unwrap();
+    fixture.probe.open(1);
+    handle.result(TIMEOUT).await.unwrap();
+    let wrong = fixture.client.handle::<Vec<String>>(handle.id().clone());
+    let error = wrong.result(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ResultError::Undecodable { .. }), "{error:?}");
-    let unknown = b.client.handle::<u64>(unknown_id(DEFAULT));
-    let error = unknown.result(PATIENCE).await.unwrap_err();
+    let unknown = fixture.client.handle::<u64>(unknown_id(DEFAULT));
+    let error = unknown.result(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ResultError::NotFound { .. }), "{error:?}");
     worker.stop().await;
 }
 
 async fn a_result_is_kept_for_its_retention(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = answers_late::enqueue(7).retention(Duration::from_secs(600)).on(&b.client).await.unwrap();
-    b.probe.open(1);
-    handle.result(PATIENCE).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = answers_late::enqueue(7).retention(Duration::from_secs(600)).on(&fixture.client).await.unwrap();
+    fixture.probe.open(1);
+    handle.result(TIMEOUT).await.unwrap();
     w.advance(Duration::from_secs(500));
-    handle.result(PATIENCE).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
     w.advance(Duration::from_secs(101));
     // A client that has seen the end by now gets the result, too.
     assert!(matches!(
-        handle.result(PATIENCE).await,
+        handle.result(TIMEOUT).await,
         Err(ResultError::NotFound { .. } | ResultError::ResultExpired { .. })
     ));
     worker.stop().await;
 }
 
 async fn waiting_clients_get_the_end_of_a_task_without_retention(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = answers_late::enqueue(7).retention(Duration::ZERO).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = answers_late::enqueue(7).retention(Duration::ZERO).on(&fixture.client).await.unwrap();
     let waiter = tokio::spawn({
-        let handle = b.client.handle::<()>(handle.id().clone());
-        async move { handle.result(PATIENCE).await }
+        let handle = fixture.client.handle::<()>(handle.id().clone());
+        async move { handle.result(TIMEOUT).await }
     });
     // The client has checked the status at least once, because another client's timeout has passed.
     let _ = handle.result(Duration::from_millis(300)).await;
-    b.probe.open(1);
+    fixture.probe.open(1);
     let answer = promptly("the waiter wakes", waiter).await.unwrap();
     // Its result is deleted, but the client knows how it ended. For a unit result, that is enough.
     answer.unwrap();
@@ -126,12 +126,12 @@ async fn waiting_clients_get_the_end_of_a_task_without_retention(w: &World) {
 }
 
 async fn a_hundred_waiting_clients_all_get_their_result(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker_with(Bench::config().concurrency(100)).await;
-    let handles = answers_late::enqueue_many(0..100).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(100)).await;
+    let handles = answers_late::enqueue_many(0..100).on(&fixture.client).await.unwrap();
     let waiters: Vec<_> =
-        handles.into_iter().map(|handle| tokio::spawn(async move { handle.result(PATIENCE).await })).collect();
-    b.probe.open(100);
+        handles.into_iter().map(|handle| tokio::spawn(async move { handle.result(TIMEOUT).await })).collect();
+    fixture.probe.open(100);
     for (n, waiter) in waiters.into_iter().enumerate() {
         assert_eq!(promptly("a waiter wakes", waiter).await.unwrap().unwrap(), n as u64);
     }
@@ -139,16 +139,16 @@ async fn a_hundred_waiting_clients_all_get_their_result(w: &World) {
 }
 
 async fn a_hundred_clients_that_wait_for_one_task_all_get_its_result(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let handle = answers_late::enqueue(7).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = answers_late::enqueue(7).on(&fixture.client).await.unwrap();
     let waiters: Vec<_> = (0..100)
         .map(|_| {
             let handle = handle.clone();
-            tokio::spawn(async move { handle.result(PATIENCE).await })
+            tokio::spawn(async move { handle.result(TIMEOUT).await })
         })
         .collect();
-    b.probe.open(1);
+    fixture.probe.open(1);
     for waiter in waiters {
         assert_eq!(promptly("a waiter wakes", waiter).await.unwrap().unwrap(), 7);
     }
@@ -156,13 +156,13 @@ async fn a_hundred_clients_that_wait_for_one_task_all_get_its_result(w: &World) 
 }
 
 async fn clients_that_wait_in_another_queue_get_their_result_too(w: &World) {
-    let b = Bench::new(w);
-    let first = answers_late::enqueue(1).on(&b.client).await.unwrap();
-    let waiter = tokio::spawn(async move { first.result(PATIENCE).await });
-    let second = answers_at_once::enqueue().queue("second").on(&b.client).await.unwrap();
-    let worker = b.worker_with(Bench::config().queues([queue(DEFAULT), queue("second")])).await;
-    second.result(PATIENCE).await.unwrap();
-    b.probe.open(1);
+    let fixture = WorkerFixture::new(w);
+    let first = answers_late::enqueue(1).on(&fixture.client).await.unwrap();
+    let waiter = tokio::spawn(async move { first.result(TIMEOUT).await });
+    let second = answers_at_once::enqueue().queue("second").on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().queues([queue(DEFAULT), queue("second")])).await;
+    second.result(TIMEOUT).await.unwrap();
+    fixture.probe.open(1);
     assert_eq!(promptly("the first one returns", waiter).await.unwrap().unwrap(), 1);
     assert_eq!(second.status().await.unwrap(), Some(Status::Succeeded));
     worker.stop().await;
@@ -174,12 +174,12 @@ async fn never_started(n: u64) -> u64 {
 }
 
 async fn a_timeout_says_that_the_task_waits_for_a_worker(w: &World) {
-    let b = Bench::new(w);
-    let queued = never_started::enqueue(1).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(w);
+    let queued = never_started::enqueue(1).on(&fixture.client).await.unwrap();
     let error = queued.result(Duration::ZERO).await.unwrap_err();
     assert!(matches!(error, ResultError::Timeout { status: Some(Status::Queued), .. }), "{error:?}");
     assert!(error.to_string().contains("it waits for a worker"), "{error}");
-    let delayed = never_started::enqueue(2).delay(Duration::from_secs(60)).on(&b.client).await.unwrap();
+    let delayed = never_started::enqueue(2).delay(Duration::from_secs(60)).on(&fixture.client).await.unwrap();
     let error = delayed.result(Duration::ZERO).await.unwrap_err();
     assert!(error.to_string().ends_with("it is not due yet"), "{error}");
 }
@@ -207,10 +207,10 @@ mod redis_only {
     async fn a_thousand_waiting_clients_share_one_connection_and_do_not_poll() {
         const MANY: u64 = 1000;
         let w = World::redis().await;
-        let b = Bench::new(&w);
-        let handles = answers_late::enqueue_many(0..MANY).on(&b.client).await.unwrap();
+        let fixture = WorkerFixture::new(&w);
+        let handles = answers_late::enqueue_many(0..MANY).on(&fixture.client).await.unwrap();
         let waiters: Vec<_> =
-            handles.into_iter().map(|handle| tokio::spawn(async move { handle.result(10 * PATIENCE).await })).collect();
+            handles.into_iter().map(|handle| tokio::spawn(async move { handle.result(10 * TIMEOUT).await })).collect();
         eventually("each client has read its task", || async { (commands_sent(&w, "fcall") >= MANY).then_some(()) })
             .await;
         lasting(Duration::from_secs(2)).await;
@@ -226,9 +226,10 @@ mod redis_only {
             "one for all calls, one that waits, and this question's: {clients}"
         );
         // The worker has its own client.
-        let apart = Bench { client: Client::with_store(w.second_store().await), probe: b.probe.clone(), w: &w };
-        let worker = apart.worker_with(Bench::config().concurrency(1000)).await;
-        b.probe.open(usize::try_from(MANY).unwrap());
+        let apart =
+            WorkerFixture { client: Client::with_store(w.second_store().await), probe: fixture.probe.clone(), w: &w };
+        let worker = apart.worker_with(WorkerFixture::config().concurrency(1000)).await;
+        fixture.probe.open(usize::try_from(MANY).unwrap());
         for (n, waiter) in waiters.into_iter().enumerate() {
             assert_eq!(promptly("a waiter wakes", waiter).await.unwrap().unwrap(), n as u64);
         }

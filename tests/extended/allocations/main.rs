@@ -97,7 +97,8 @@ fn assert_within(what: &str, found: [f64; 3], recorded: [f64; 3]) {
 /// One test for both stores, because allocations of a parallel test would be counted.
 #[tokio::test]
 async fn a_task_allocates_little() {
-    let (redis, sqlite) = (World::redis().await, World::sqlite().await);
+    let redis = World::redis().await;
+    let sqlite = World::sqlite().await;
     let [redis, sqlite] = [&redis, &sqlite].map(|world| Client::with_store(world.store()));
     assert_within("allocations on Redis", allocations(&redis).await, [29.5, 4.4, 21.0]);
     assert_within("allocations on SQLite", allocations(&sqlite).await, [29.5, 3.4, 23.2]);

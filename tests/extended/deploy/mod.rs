@@ -23,7 +23,7 @@ async fn assert_is_a_setting(variable: &str) {
 /// The worker program with these arguments, on a free port.
 fn command<'a>(arguments: impl Iterator<Item = &'a str>) -> Command {
     let mut command = Program::command(&[]);
-    command.args(arguments.map(|it| it.replace("0.0.0.0", "127.0.0.1").replace(":8420", ":0")));
+    command.args(arguments.map(|argument| argument.replace("0.0.0.0", "127.0.0.1").replace(":8420", ":0")));
     command
 }
 
@@ -68,7 +68,7 @@ async fn the_manifests_match_their_schemas_and_their_programs_reply_to_probes_an
         format!("--concurrency={}", text(&trigger["targetValue"])),
         format!("--queues={}", route.rsplit('/').nth(1).unwrap()),
     ] {
-        assert!(arguments("dtq-worker").any(|it| it == flag), "{flag}");
+        assert!(arguments("dtq-worker").any(|argument| argument == flag), "{flag}");
     }
 
     let key = run(&mut Program::command(&["key", "keda", "--role", "read"]));

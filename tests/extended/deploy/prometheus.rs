@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq::types::Status;
 use dtq::{Client, NewSchedule, Recurrence};
-use dtq_tests::{Desk, PATIENCE, World, http, on_both_stores, stdout_of, task, temp_dir};
+use dtq_tests::{ProgramFixture, TIMEOUT, World, http, on_both_stores, stdout_of, task, temp_dir};
 use serde_json::{Value, json};
 
 use crate::installed::tool;
@@ -40,17 +40,17 @@ async fn assert_accepted(address: &str, path: &str, sample: &str) {
 }
 
 async fn prometheus_accepts_the_metrics_of_a_worker(w: &World) {
-    let desk = Desk::new(w);
-    let worker = desk.worker(&["--listen", "127.0.0.1:0"]).await;
+    let fixture = ProgramFixture::new(w);
+    let worker = fixture.worker(&["--listen", "127.0.0.1:0"]).await;
     let address = worker.http_address().await;
     http::await_status(&address, "/readyz", 200).await;
-    desk.quick(1).await.result(PATIENCE).await.unwrap();
+    fixture.quick(1).await.result(TIMEOUT).await.unwrap();
     assert_accepted(&address, "/metrics", "dtq_attempts_total{").await;
 }
 
 async fn prometheus_accepts_the_metrics_of_a_store_with_many_queues(w: &World) {
     let client = Client::with_store(w.store());
-    w.bring(Status::DeadLettered, task("a")).await;
+    w.create_as(Status::DeadLettered, task("a")).await;
     w.enqueue_new((0..205).map(|n| task("a").queue(&format!("q{n:03}")).build()).collect()).await;
     let recurrence = Recurrence::cron("*/10 * * * *", "UTC").unwrap();
     client.schedules().add(NewSchedule::from_task("often", recurrence, task("a").build()).unwrap()).await.unwrap();

@@ -1,14 +1,14 @@
 //! Sends valid and invalid requests based on the OpenAPI document, and checks the replies against it.
 
 use dtq::types::Status;
-use dtq_tests::{Desk, Program, World, on_both_stores, stdout_of, task, workspace_dir};
+use dtq_tests::{Program, ProgramFixture, World, on_both_stores, stdout_of, task, workspace_dir};
 
 use crate::installed::python;
 
 async fn schemathesis_finds_no_fault(w: &World) {
-    let desk = Desk::new(w);
-    let dead = w.bring(Status::DeadLettered, task("x")).await.id;
-    let program = Program::start(Program::command(&["serve", "--listen", "127.0.0.1:0"]).env("DTQ_URL", &desk.url));
+    let fixture = ProgramFixture::new(w);
+    let dead = w.create_as(Status::DeadLettered, task("x")).await.id;
+    let program = Program::start(Program::command(&["serve", "--listen", "127.0.0.1:0"]).env("DTQ_URL", &fixture.url));
     let document = format!("http://{}/api/v1/openapi.json", program.http_address().await);
     let config = workspace_dir().join("tests/extended/schemathesis/config.toml");
 
@@ -16,8 +16,8 @@ async fn schemathesis_finds_no_fault(w: &World) {
     command.args(["-m", "schemathesis.cli", "--config-file"]).arg(config).args(["run", &document]);
     stdout_of(command.env("TASK_ID", dead.to_string()).env("PYTHONHASHSEED", "0"));
 
-    let actions = desk.client.queue("default").audit(None, 1).await.unwrap();
-    assert_eq!(actions[0].by.actor, "http", "requests have reached the store");
+    let actions = fixture.client.queue("default").audit(None, 1).await.unwrap();
+    assert_eq!(actions[0].actor.name, "http", "requests have reached the store");
 }
 
 on_both_stores!(schemathesis_finds_no_fault);

@@ -6,7 +6,8 @@ use dtq::Client;
 use dtq::store::Claim;
 use dtq::types::Status;
 use dtq_tests::{
-    Cluster, Desk, PATIENCE, Probe, ServerConfig, Topology, World, eventually, http, lasting, queue, task, want,
+    Cluster, Probe, ProgramFixture, ServerConfig, TIMEOUT, Topology, World, claim_request, eventually, http, lasting,
+    queue, task,
 };
 
 use super::{QUEUES, config, enqueue, fails_with, gated_anywhere, store, store_within, warnings, worker};
@@ -15,8 +16,10 @@ use crate::installed;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slot_that_moves_key_by_key_stops_only_its_queue_and_loses_nothing() {
     let cluster = Cluster::start(3).unwrap();
-    let (producer, idle) = (store(&cluster.url()), Client::with_store(store(&cluster.url())));
-    let (kept, cancelled) = (enqueue(&producer, "b").await.unwrap(), enqueue(&producer, "b").await.unwrap());
+    let producer = store(&cluster.url());
+    let idle = Client::with_store(store(&cluster.url()));
+    let kept = enqueue(&producer, "b").await.unwrap();
+    let cancelled = enqueue(&producer, "b").await.unwrap();
     idle.cancel(&cancelled, "").await.unwrap();
     let moving = cluster.begin_move("{b}", 1).unwrap();
     loop {
@@ -25,7 +28,7 @@ async fn a_slot_that_moves_key_by_key_stops_only_its_queue_and_loses_nothing() {
             error.to_string().contains("being moved") && error.is_transient() && !error.may_be_applied(),
             "{error}"
         );
-        producer.claim(Claim { queue: queue("b"), ..want(1) }).await.unwrap_err();
+        producer.claim(Claim { queue: queue("b"), ..claim_request(1) }).await.unwrap_err();
         enqueue(&producer, "c").await.unwrap();
         if moving.move_keys(1).unwrap() == 0 {
             break;
@@ -33,7 +36,7 @@ async fn a_slot_that_moves_key_by_key_stops_only_its_queue_and_loses_nothing() {
     }
     moving.finish().unwrap();
     let later = enqueue(&producer, "b").await.unwrap();
-    let claimed = producer.claim(Claim { queue: queue("b"), ..want(9) }).await.unwrap().deliveries;
+    let claimed = producer.claim(Claim { queue: queue("b"), ..claim_request(9) }).await.unwrap().deliveries;
     assert!(claimed.into_iter().map(|task| task.lease.task_id).eq([kept, later]));
     // This client still has the old slots, and its listing begins with commands that have no key.
     assert_eq!(idle.queue("b").tasks().status(Status::Cancelled).list(9).await.unwrap().len(), 1);
@@ -41,11 +44,12 @@ async fn a_slot_that_moves_key_by_key_stops_only_its_queue_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_worker_does_not_reclaim_running_tasks_after_the_outage_of_their_queue() {
-    let (cluster, probe) = (Cluster::start(2).unwrap(), Probe::default());
+    let cluster = Cluster::start(2).unwrap();
+    let probe = Probe::default();
     let client = Client::with_store(store(&cluster.url()));
     let owner = worker(store(&cluster.url()), &probe, config(&["b"])).await;
     let handle = gated_anywhere::enqueue("task".into()).queue("b").on(&client).await.unwrap();
-    probe.noted("task", 1).await;
+    probe.wait_for("task", 1).await;
     let mut workers = vec![owner];
     for _ in 0..5 {
         workers.push(worker(store(&cluster.url()), &probe, config(&["b"])).await);
@@ -55,42 +59,47 @@ async fn an_idle_worker_does_not_reclaim_running_tasks_after_the_outage_of_their
     lasting(Duration::from_secs(6)).await;
     moving.finish().unwrap();
     let later = gated_anywhere::enqueue("later".into()).queue("b").on(&client).await.unwrap();
-    probe.noted("later", 1).await;
+    probe.wait_for("later", 1).await;
     probe.open(9);
-    assert_eq!(handle.result(PATIENCE).await.unwrap() + &later.result(PATIENCE).await.unwrap(), "tasklater");
+    assert_eq!(handle.result(TIMEOUT).await.unwrap() + &later.result(TIMEOUT).await.unwrap(), "tasklater");
     assert_eq!(probe.count("task"), 1);
     futures_util::future::join_all(workers.into_iter().map(dtq::RunningWorker::stop)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tasks_of_a_dead_worker_are_reclaimed_on_a_node_whose_clock_is_ahead() {
-    let (w, probe) = (World::cluster().await, Probe::default());
+    let w = World::cluster().await;
+    let probe = Probe::default();
     let name = QUEUES.into_iter().find(|name| w.server_of(name).port() != w.server_of("@fleet").port()).unwrap();
     gated_anywhere::enqueue("task".into()).queue(name).on(&Client::with_store(w.store())).await.unwrap();
     w.claim_one_of(name).await;
     w.server_of(name).advance(Duration::from_secs(3600));
     probe.open(1);
     let worker = worker(w.store(), &probe, config(&[name])).await;
-    probe.noted("task", 1).await;
+    probe.wait_for("task", 1).await;
     worker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_does_not_reply_stops_only_its_queues() {
-    let (w, probe) = (World::cluster().await, Probe::default());
+    let w = World::cluster().await;
+    let probe = Probe::default();
     let [stopped, working] = [true, false].map(|same| {
         QUEUES.into_iter().find(|name| (w.server_of(name).port() == w.server_of("@fleet").port()) == same).unwrap()
     });
-    let (client, impatient) = (Client::with_store(w.store()), store_within(&w.place(), Duration::from_secs(2)));
+    let client = Client::with_store(w.store());
+    let impatient = store_within(&w.place(), Duration::from_secs(2));
     let worker = worker(impatient.clone(), &probe, config(&QUEUES)).await;
     let call = |name: &str| gated_anywhere::enqueue(name.into()).queue(name).on(&client);
-    let (held, first) = (call(stopped).await.unwrap(), call(working).await.unwrap());
-    probe.noted(stopped, 1).await;
-    probe.noted(working, 1).await;
-    let (node, name) = (w.server_of(stopped), queue(stopped));
+    let held = call(stopped).await.unwrap();
+    let first = call(working).await.unwrap();
+    probe.wait_for(stopped, 1).await;
+    probe.wait_for(working, 1).await;
+    let node = w.server_of(stopped);
+    let name = queue(stopped);
     node.pause();
     probe.open(100);
-    probe.noted(&format!("{stopped} passed"), 1).await;
+    probe.wait_for(&format!("{stopped} passed"), 1).await;
     // The worker cannot send the log line of that task, and the list of workers is on the same node.
     let error = fails_with("the node does not reply", || impatient.stats(&name)).await;
     assert!(error.to_string().contains(&format!("(node 127.0.0.1:{})", node.port())), "{error}");
@@ -101,7 +110,7 @@ async fn a_node_that_does_not_reply_stops_only_its_queues() {
         .await;
     }
     node.resume();
-    assert_eq!(held.result(PATIENCE).await.unwrap(), stopped);
+    assert_eq!(held.result(TIMEOUT).await.unwrap(), stopped);
     assert_eq!(probe.count(stopped), 1);
     worker.stop().await;
 }
@@ -113,7 +122,8 @@ async fn gated_without_reports(#[state] probe: &Probe) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attempts_that_cannot_be_settled_leave_their_capacity_to_other_queues() {
-    let (cluster, probe) = (Cluster::start(2).unwrap(), Probe::default());
+    let cluster = Cluster::start(2).unwrap();
+    let probe = Probe::default();
     let client = Client::with_store(store(&cluster.url()));
     // With one slot, a worker has capacity for two unsettled tasks.
     let worker = worker(store(&cluster.url()), &probe, config(&QUEUES).concurrency(1)).await;
@@ -128,7 +138,7 @@ async fn attempts_that_cannot_be_settled_leave_their_capacity_to_other_queues() 
         running(0).await;
     }
     probe.open(1);
-    gated_without_reports::enqueue().queue("a").on(&client).await.unwrap().result(PATIENCE).await.unwrap();
+    gated_without_reports::enqueue().queue("a").on(&client).await.unwrap().result(TIMEOUT).await.unwrap();
     moves.into_iter().for_each(|moving| moving.finish().unwrap());
     worker.stop().await;
 }
@@ -160,7 +170,8 @@ async fn a_client_leaves_a_former_primary_that_denies_its_calls() {
 async fn the_settings_of_each_node_are_checked() {
     let w = World::cluster().await;
     assert_eq!(warnings(&w.store()).await.matches("append-only").count(), 1);
-    let (node, host) = (w.server_of("c"), format!("127.0.0.1:{}", w.server_of("c").port()));
+    let node = w.server_of("c");
+    let host = format!("127.0.0.1:{}", w.server_of("c").port());
     node.command::<()>(&["CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru"]);
     let error = w.store().probe().await.unwrap_err().to_string();
     assert!(error.contains(&format!("(node {host})")) && error.contains("allkeys-lru"), "{error}");
@@ -175,7 +186,9 @@ async fn a_slot_that_moves_at_once_keeps_its_running_tasks() {
     let valkey = ServerConfig::for_tests().program(installed::path("valkey-9.1/bin/valkey-server"));
     let w = World::on(Topology::Cluster(Cluster::launch(&valkey, 3, 0).unwrap())).await;
     enqueue(&w.store(), "b").await.unwrap();
-    let (running, from, to) = (w.claim_one_of("b").await, w.server_of("b"), w.server_of("c"));
+    let running = w.claim_one_of("b").await;
+    let from = w.server_of("b");
+    let to = w.server_of("c");
     // With the endless timeout of these nodes, Valkey never connects them to each other.
     for node in [from, to] {
         node.command::<()>(&["CONFIG", "SET", "cluster-node-timeout", "60000"]);
@@ -218,7 +231,7 @@ async fn with_a_dead_node(has_fleet: bool) -> (World, [&'static str; 2]) {
     let names =
         [has_fleet, !has_fleet].map(|same| QUEUES.into_iter().find(|name| is_with_fleet(name) == same).unwrap());
     for name in names {
-        w.bring(Status::DeadLettered, task("charge").queue(name)).await;
+        w.create_as(Status::DeadLettered, task("charge").queue(name)).await;
         w.enqueue(task("charge").queue(name)).await;
     }
     w.server_of(names[0]).try_command::<()>(&["SHUTDOWN", "NOSAVE"]).unwrap_err();
@@ -229,9 +242,9 @@ async fn with_a_dead_node(has_fleet: bool) -> (World, [&'static str; 2]) {
 async fn listings_return_the_other_queues_and_name_the_missing_ones() {
     for has_fleet in [false, true] {
         let (w, [lost, working]) = with_a_dead_node(has_fleet).await;
-        let desk = Desk::new(&w);
+        let fixture = ProgramFixture::new(&w);
         for command in [&["list"][..], &["dlq", "list"], &["dlq", "group"], &["queue", "list"], &["status"]] {
-            let ended = desk.dtq(&[command, &["--json"]].concat());
+            let ended = fixture.dtq(&[command, &["--json"]].concat());
             assert!(ended.code == Some(1) && ended.out.contains(&format!(r#""{working}""#)), "{command:?}: {ended:?}");
             let missing = if has_fleet { "the list of queues".into() } else { format!("lacks queue {lost}") };
             assert!(ended.err.contains(&missing) || command == ["status"], "{command:?}: {ended:?}");
@@ -240,7 +253,8 @@ async fn listings_return_the_other_queues_and_name_the_missing_ones() {
         let address = http::serve(Client::with_store(w.store())).await;
         let missing = format!(r#""unavailable":["{}"]"#, if has_fleet { "@fleet" } else { lost });
         for path in ["/status", "/queues", "/audit", "/tasks", "/dead-letters"] {
-            let (mut pages, mut query) = (String::new(), Some(String::new()));
+            let mut pages = String::new();
+            let mut query = Some(String::new());
             while let Some(after) = query {
                 let page = http::get(&address, &format!("/api/v1{path}{after}"), &[]).await;
                 assert_eq!(page.status, 200, "{path}: {}", page.text);
@@ -262,7 +276,7 @@ async fn listings_return_the_other_queues_and_name_the_missing_ones() {
 #[tokio::test]
 async fn commands_on_a_healthy_queue_do_not_need_the_node_of_the_fleet() {
     let (w, [_, name]) = with_a_dead_node(true).await;
-    let desk = Desk::new(&w);
+    let fixture = ProgramFixture::new(&w);
     let id = enqueue(&store(&w.place()), name).await.unwrap().to_string();
     for command in [
         &["get", &id][..],
@@ -279,7 +293,7 @@ async fn commands_on_a_healthy_queue_do_not_need_the_node_of_the_fleet() {
         &["queue", "prune", name, "--yes"],
         &["queue", "purge", name, "--yes"],
     ] {
-        let ended = desk.dtq(command);
+        let ended = fixture.dtq(command);
         assert_eq!(ended.code, Some(0), "{command:?}: {ended:?}");
     }
 }

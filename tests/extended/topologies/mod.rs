@@ -12,14 +12,14 @@ use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{EnqueueOutcome, Store, StoreError};
 use dtq::types::TaskId;
 use dtq::{App, Client, RunningWorker, Worker, WorkerConfig};
-use dtq_tests::{Bench, PATIENCE, Probe, eventually, queue, task};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, eventually, queue, task};
 
 /// Queues that a new cluster of three nodes has on different nodes.
 const QUEUES: [&str; 3] = ["b", "c", "a"];
 
 /// Opens a store whose calls do not time out on a busy machine.
 fn store(url: &str) -> Arc<dyn Store> {
-    store_within(url, PATIENCE)
+    store_within(url, TIMEOUT)
 }
 
 fn store_within(url: &str, limit: Duration) -> Arc<dyn Store> {
@@ -44,7 +44,7 @@ async fn warnings(store: &Arc<dyn Store>) -> String {
 }
 
 fn config(queues: &[&str]) -> WorkerConfig {
-    Bench::config().queues(queues.iter().map(|name| queue(name)))
+    WorkerFixture::config().queues(queues.iter().map(|name| queue(name)))
 }
 
 async fn worker(store: Arc<dyn Store>, probe: &Probe, config: WorkerConfig) -> RunningWorker {

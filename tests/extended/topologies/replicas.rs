@@ -10,7 +10,8 @@ use super::{enqueue, store, store_within};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_loses_only_tasks_that_no_replica_confirmed() {
     let mut servers = Sentinels::start(1).unwrap();
-    let (plain, url) = (store(&servers.url()), format!("{}?replicas=1", servers.url()));
+    let plain = store(&servers.url());
+    let url = format!("{}?replicas=1", servers.url());
     let confirmed = enqueue(&store(&url), DEFAULT).await.unwrap();
     replication::cut(&servers.replicas()[0]).unwrap();
     let unconfirmed = enqueue(&plain, DEFAULT).await.unwrap();
@@ -30,7 +31,8 @@ async fn a_failover_loses_only_tasks_that_no_replica_confirmed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_enqueue_that_waits_delays_no_other_call_and_waits_again_on_a_new_connection() {
     let cluster = Cluster::with_replicas(1).unwrap();
-    let (primary, replica) = (&cluster.nodes()[0], &cluster.replicas()[0]);
+    let primary = &cluster.nodes()[0];
+    let replica = &cluster.replicas()[0];
     let store = store_within(&format!("{}?replicas=1", cluster.url()), Duration::from_secs(600));
     enqueue(&store, DEFAULT).await.unwrap();
     replication::cut(replica).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq_tests::{
-    DEFAULT, PATIENCE, PRIMARY_NAME, Probe, RedisServer, Sentinels, ServerConfig, World, eventually, promptly,
+    DEFAULT, PRIMARY_NAME, Probe, RedisServer, Sentinels, ServerConfig, TIMEOUT, World, eventually, promptly,
 };
 
 use super::{config, enqueue, fails_with, gated_anywhere, store, store_within, warnings, worker};
@@ -24,18 +24,19 @@ fn connections(server: &RedisServer) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_task_is_settled_on_the_new_primary_and_starts_once() {
-    let (mut servers, probe) = (Sentinels::start(1).unwrap(), Probe::default());
+    let mut servers = Sentinels::start(1).unwrap();
+    let probe = Probe::default();
     let client = Client::with_store(store_within(&servers.url(), Duration::from_secs(600)));
     let worker = worker(store(&servers.url()), &probe, config(&[DEFAULT])).await;
     let before = gated_anywhere::enqueue("before".into()).on(&client).await.unwrap();
-    probe.noted("before", 1).await;
+    probe.wait_for("before", 1).await;
     servers.await_replicas().unwrap();
     servers.kill_primary().unwrap();
     probe.open(2);
     let during = tokio::spawn(async move { gated_anywhere::enqueue("during".into()).on(&client).await });
     servers.fail_over().unwrap();
-    assert_eq!(during.await.unwrap().unwrap().result(PATIENCE).await.unwrap(), "during");
-    assert_eq!(before.result(PATIENCE).await.unwrap(), "before");
+    assert_eq!(during.await.unwrap().unwrap().result(TIMEOUT).await.unwrap(), "during");
+    assert_eq!(before.result(TIMEOUT).await.unwrap(), "before");
     assert_eq!(probe.count("before"), 1);
     worker.stop().await;
 }
@@ -44,7 +45,8 @@ async fn a_running_task_is_settled_on_the_new_primary_and_starts_once() {
 async fn no_connection_stays_on_a_replaced_primary_that_still_accepts_writes() {
     let mut servers = Sentinels::start(1).unwrap();
     let url = url_with_user(&servers);
-    let (producer, reader) = (store(&url), store(&url));
+    let producer = store(&url);
+    let reader = store(&url);
     let worker = worker(store(&url), &Probe::default(), config(&["idle"])).await;
     enqueue(&producer, DEFAULT).await.unwrap();
     reader.queues().await.unwrap();
@@ -79,7 +81,8 @@ async fn without_sentinels_a_connection_stays_until_its_server_is_demoted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sentinels_that_are_silent_or_name_a_replica_do_not_count() {
     let mut servers = Sentinels::start(1).unwrap();
-    let (url, replica) = (servers.url(), servers.replicas()[0].port());
+    let url = servers.url();
+    let replica = servers.replicas()[0].port();
     let outdated = &servers.sentinels()[0];
     outdated.query::<()>(&format!("SENTINEL REMOVE {PRIMARY_NAME}")).unwrap();
     outdated.query::<()>(&format!("SENTINEL MONITOR {PRIMARY_NAME} 127.0.0.1 {replica} 3")).unwrap();
@@ -98,9 +101,11 @@ async fn sentinels_that_are_silent_or_name_a_replica_do_not_count() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_connection_leaves_a_frozen_primary_when_the_sentinels_do() {
-    let (mut servers, frozen) = (Sentinels::start(1).unwrap(), ServerConfig::default().start().unwrap());
+    let mut servers = Sentinels::start(1).unwrap();
+    let frozen = ServerConfig::default().start().unwrap();
     frozen.query::<()>("CLIENT PAUSE 600000 ALL").unwrap();
-    let (primary, sentinel) = (servers.primary().port(), &servers.sentinels()[0]);
+    let primary = servers.primary().port();
+    let sentinel = &servers.sentinels()[0];
     sentinel.query::<()>(&format!("SENTINEL MONITOR other 127.0.0.1 {} 3", frozen.port())).unwrap();
     let store =
         store_within(&format!("redis+sentinel://127.0.0.1:{}/other", sentinel.port()), Duration::from_secs(600));
@@ -114,9 +119,11 @@ async fn a_new_connection_leaves_a_frozen_primary_when_the_sentinels_do() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_majority_of_the_sentinels_decides() {
-    let (mut servers, other) = (Sentinels::start(1).unwrap(), ServerConfig::default().start().unwrap());
+    let mut servers = Sentinels::start(1).unwrap();
+    let other = ServerConfig::default().start().unwrap();
     let monitor = format!("SENTINEL MONITOR {PRIMARY_NAME} 127.0.0.1 {} 3", other.port());
-    let (store, primary) = (store(&url_with_user(&servers)), ("primary", format!("127.0.0.1:{}", other.port())));
+    let store = store(&url_with_user(&servers));
+    let primary = ("primary", format!("127.0.0.1:{}", other.port()));
     other.query::<()>("ACL SETUSER dtq on >pw ~* +@all").unwrap();
     store.queues().await.unwrap();
     // The first sentinel misses this change.
@@ -124,14 +131,15 @@ async fn the_majority_of_the_sentinels_decides() {
         sentinel.query::<()>(&format!("SENTINEL REMOVE {PRIMARY_NAME}")).unwrap();
         sentinel.query::<()>(&monitor).unwrap();
     }
-    let has_changed = || async { store.describe().await.ok().filter(|it| it.settings.contains(&primary)) };
+    let has_changed = || async { store.describe().await.ok().filter(|store| store.settings.contains(&primary)) };
     eventually("the store uses the other primary", has_changed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_that_can_lose_tasks_is_reported() {
     let servers = Sentinels::start(1).unwrap();
-    let (plain, with) = (store(&servers.url()), |count| store(&format!("{}?replicas={count}", servers.url())));
+    let plain = store(&servers.url());
+    let with = |count| store(&format!("{}?replicas={count}", servers.url()));
     assert!(warnings(&plain).await.contains("min-replicas-to-write is 0"));
     assert!(!warnings(&with(1)).await.contains("replica"));
     assert!(warnings(&with(2)).await.contains("replicas=2 and the primary has 1"));
@@ -142,7 +150,8 @@ async fn a_primary_that_can_lose_tasks_is_reported() {
 #[tokio::test]
 async fn each_wrong_url_has_its_remedy_and_shows_no_password() {
     let w = World::sentinel().await;
-    let (url, port) = (w.place(), w.server().port());
+    let url = w.place();
+    let port = w.server().port();
     assert!(warnings(&store(&format!("{url}&server_name=localhost"))).await.contains("has no replica"));
     for (wrong, remedy) in [
         (url.replace("/main?", "/other?"), "knows no primary \"other\""),

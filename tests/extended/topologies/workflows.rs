@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::Status;
-use dtq_tests::{Bench, Cluster, PATIENCE, Probe, World, eventually, replication};
+use dtq_tests::{Cluster, Probe, TIMEOUT, WorkerFixture, World, eventually, replication};
 
 use super::{QUEUES, config, gated_anywhere, store, worker};
 
@@ -34,16 +34,18 @@ async fn has_one_ready(client: &Client, queue: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_steps_run_once_with_keys_and_a_requeue_and_leave_no_transfers() {
     let w = World::cluster().await;
-    let b = Bench::new(&w);
-    let workers =
-        [b.worker_with(config(&QUEUES)).await, worker(w.second_store().await, &b.probe, config(&QUEUES)).await];
-    counts_elsewhere::enqueue(7).on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
-    let handle = sums_elsewhere::enqueue(300).on(&b.client).await.unwrap();
-    b.reaches(&handle, Status::DeadLettered).await;
-    b.probe.note("repaired");
-    b.client.requeue([handle.id().clone()]).send("repaired").await.unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), (0..300).sum::<u32>());
-    assert_eq!(b.probe.count("counted"), 301);
+    let fixture = WorkerFixture::new(&w);
+    let workers = [
+        fixture.worker_with(config(&QUEUES)).await,
+        worker(w.second_store().await, &fixture.probe, config(&QUEUES)).await,
+    ];
+    counts_elsewhere::enqueue(7).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    let handle = sums_elsewhere::enqueue(300).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    fixture.probe.note("repaired");
+    fixture.client.requeue([handle.id().clone()]).send("repaired").await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), (0..300).sum::<u32>());
+    assert_eq!(fixture.probe.count("counted"), 301);
     let kept = |from, to| w.server_of(from).command::<u32>(&["XLEN", &format!("dtq:{{{from}}}:outbox:{to}")]);
     assert!(kept("b", "a") > 0);
     eventually("the outboxes are empty", || async {
@@ -58,12 +60,13 @@ async fn many_steps_run_once_with_keys_and_a_requeue_and_leave_no_transfers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_workflow_cancels_a_step_that_has_not_reached_its_queue() {
-    let (cluster, probe) = (Cluster::start(2).unwrap(), Probe::default());
+    let cluster = Cluster::start(2).unwrap();
+    let probe = Probe::default();
     let client = Client::with_store(store(&cluster.url()));
     let moving = cluster.begin_move("{a}", 0).unwrap();
     let first = worker(store(&cluster.url()), &probe, config(&["b"])).await;
     let handle = calls_another_node::enqueue(false).on(&client).await.unwrap();
-    let waits = || async { handle.record().await.unwrap().filter(|it| it.status == Status::Waiting) };
+    let waits = || async { handle.record().await.unwrap().filter(|record| record.status == Status::Waiting) };
     eventually("the workflow waits", waits).await;
     first.stop().await;
     moving.finish().unwrap();
@@ -71,7 +74,7 @@ async fn a_workflow_cancels_a_step_that_has_not_reached_its_queue() {
     assert_eq!(client.store().unfinished_steps(handle.id()).await.unwrap().len(), 1);
     client.cancel(handle.id(), "").await.unwrap();
     let second = worker(store(&cluster.url()), &probe, config(&["b"])).await;
-    handle.result(PATIENCE).await.unwrap_err();
+    handle.result(TIMEOUT).await.unwrap_err();
     let stats = client.queue("a").stats().await.unwrap();
     assert_eq!((stats.queued, stats.cancelled), (0, 1));
     second.stop().await;
@@ -79,8 +82,10 @@ async fn a_workflow_cancels_a_step_that_has_not_reached_its_queue() {
 
 /// Lets a failover of one node lose that a workflow called its step. Returns how often the step ran.
 async fn runs_after_losing_the_writes_of(queue: &str, with_key: bool) -> usize {
-    let (mut cluster, probe) = (Cluster::with_replicas(2).unwrap(), Probe::default());
-    let (client, node) = (Client::with_store(store(&cluster.url())), cluster.node_of(queue).unwrap());
+    let mut cluster = Cluster::with_replicas(2).unwrap();
+    let probe = Probe::default();
+    let client = Client::with_store(store(&cluster.url()));
+    let node = cluster.node_of(queue).unwrap();
     let handle = calls_another_node::enqueue(with_key).on(&client).await.unwrap();
     cluster.await_replicas().unwrap();
     replication::cut(&cluster.replicas()[node]).unwrap();
@@ -90,7 +95,7 @@ async fn runs_after_losing_the_writes_of(queue: &str, with_key: bool) -> usize {
     cluster.kill(node).unwrap();
     cluster.fail_over(node).unwrap();
     let second = worker(store(&cluster.url()), &probe, config(&QUEUES)).await;
-    probe.noted("step", 1).await;
+    probe.wait_for("step", 1).await;
     eventually("the workflow has its step", || async {
         client.store().unfinished_steps(handle.id()).await.ok()?.pop()
     })
@@ -123,15 +128,15 @@ fn fail_over_to_a_slow_clock(w: &World) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn steps_run_once_after_a_failover_to_a_slow_clock() {
     let w = World::cluster().await;
-    let b = Bench::new(&w);
-    let worker = b.worker_with(config(&QUEUES)).await;
-    b.probe.open(9);
-    let before = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
-    before.result(PATIENCE).await.unwrap();
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker_with(config(&QUEUES)).await;
+    fixture.probe.open(9);
+    let before = calls_another_node::enqueue(false).on(&fixture.client).await.unwrap();
+    before.result(TIMEOUT).await.unwrap();
 
     fail_over_to_a_slow_clock(&w);
-    let after = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
-    after.result(PATIENCE).await.unwrap();
+    let after = calls_another_node::enqueue(false).on(&fixture.client).await.unwrap();
+    after.result(TIMEOUT).await.unwrap();
     worker.stop().await;
     let stats = w.stats_of("a").await;
     assert_eq!((stats.succeeded, stats.unfinished()), (2, 0));
@@ -140,15 +145,15 @@ async fn steps_run_once_after_a_failover_to_a_slow_clock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_that_fails_ends_its_step_and_blocks_no_other() {
     let w = World::cluster().await;
-    let b = Bench::new(&w);
+    let fixture = WorkerFixture::new(&w);
     w.server_of("a").command::<()>(&["LPUSH", "dtq:{a}:idempotency:gated_anywhere/step", "of the wrong type"]);
-    let failing = calls_another_node::enqueue(true).on(&b.client).await.unwrap();
-    let other = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
-    let worker = b.worker_with(config(&QUEUES)).await;
-    b.probe.open(9);
+    let failing = calls_another_node::enqueue(true).on(&fixture.client).await.unwrap();
+    let other = calls_another_node::enqueue(false).on(&fixture.client).await.unwrap();
+    let worker = fixture.worker_with(config(&QUEUES)).await;
+    fixture.probe.open(9);
 
-    other.result(PATIENCE).await.unwrap();
-    let error = failing.result(PATIENCE).await.unwrap_err().to_string();
+    other.result(TIMEOUT).await.unwrap();
+    let error = failing.result(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("not enqueued") && error.contains("WRONGTYPE"), "{error}");
     worker.stop().await;
 }
@@ -156,19 +161,20 @@ async fn a_transfer_that_fails_ends_its_step_and_blocks_no_other() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_end_of_a_step_that_cannot_be_stored_is_repeated_after_a_repair() {
     let w = World::cluster().await;
-    let b = Bench::new(&w);
-    let worker = b.worker_with(config(&QUEUES)).await;
-    let handle = calls_another_node::enqueue(false).on(&b.client).await.unwrap();
-    b.probe.noted("step", 1).await;
-    b.reaches(&handle, Status::Waiting).await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker_with(config(&QUEUES)).await;
+    let handle = calls_another_node::enqueue(false).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("step", 1).await;
+    fixture.reaches(&handle, Status::Waiting).await;
 
-    let messages = handle.id().to_string().replace("b:", "dtq:{b}:messages:");
+    let messages = handle.id().to_string().replace("b:", "dtq:{fixture}:messages:");
     w.server_of("b").command::<()>(&["SET", &messages, "of the wrong type"]);
-    b.probe.open(1);
-    let is_set_aside = || async { w.server_of("b").command::<bool>(&["EXISTS", "dtq:{b}:failed:a"]).then_some(()) };
+    fixture.probe.open(1);
+    let is_set_aside =
+        || async { w.server_of("b").command::<bool>(&["EXISTS", "dtq:{fixture}:failed:a"]).then_some(()) };
     eventually("the transfer is set aside", is_set_aside).await;
 
     w.server_of("b").command::<()>(&["DEL", &messages]);
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), "step");
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "step");
     worker.stop().await;
 }

@@ -4,21 +4,21 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::{Desk, Ended, Program, build_binary, run};
+use super::{ProcessOutput, Program, ProgramFixture, build_binary, run};
 
 /// The `dtq` command, without the environment of the test.
 pub fn dtq_command(arguments: &[&str]) -> Command {
     Program::command_of(build_binary("dtq"), arguments)
 }
 
-impl Desk {
+impl ProgramFixture {
     /// Runs `dtq` on this desk's store.
-    pub fn dtq(&self, arguments: &[&str]) -> Ended {
+    pub fn dtq(&self, arguments: &[&str]) -> ProcessOutput {
         run(dtq_command(arguments).env("DTQ_URL", &self.url))
     }
 
     /// Runs `dtq`, which must succeed without printing to standard error.
-    pub fn answer(&self, arguments: &[&str]) -> String {
+    pub fn stdout(&self, arguments: &[&str]) -> String {
         let ended = self.dtq(arguments);
         assert_eq!((ended.code, ended.err.as_str()), (Some(0), ""), "{arguments:?}: {ended:?}");
         ended.out
@@ -26,7 +26,7 @@ impl Desk {
 
     /// The same with `--json`: an object for each line.
     pub fn json(&self, arguments: &[&str]) -> Vec<Value> {
-        json_lines(&self.answer(&[arguments, &["--json"]].concat()))
+        json_lines(&self.stdout(&[arguments, &["--json"]].concat()))
     }
 }
 

@@ -5,7 +5,7 @@ mod cargo;
 #[cfg(feature = "standard")]
 mod cli;
 #[cfg(feature = "standard")]
-mod desk;
+mod fixture;
 #[cfg(feature = "standard")]
 mod program;
 mod store_client;
@@ -18,8 +18,8 @@ pub use store_client::{Role, StoreClient};
 pub use {
     cargo::{build_binary, build_example, cargo},
     cli::{dtq_command, json_lines},
-    desk::Desk,
-    program::{Ended, Program, run, stdout_of},
+    fixture::ProgramFixture,
+    program::{ProcessOutput, Program, run, stdout_of},
 };
 
 /// Returns the path of a program in `tests/programs`. Cargo builds these before it runs any test of this package.

@@ -146,7 +146,7 @@ impl Drop for Program {
 
 /// The result of a program that has exited.
 #[derive(Debug)]
-pub struct Ended {
+pub struct ProcessOutput {
     /// The exit code, or `None` after a signal.
     pub code: Option<i32>,
     /// The standard output.
@@ -156,14 +156,14 @@ pub struct Ended {
 }
 
 /// Runs a program until it exits, in the folder of the command, otherwise in an empty one.
-pub fn run(command: &mut Command) -> Ended {
+pub fn run(command: &mut Command) -> ProcessOutput {
     let empty = temp_dir();
     if command.get_current_dir().is_none() {
         command.current_dir(empty.path());
     }
     let output = command.output().unwrap_or_else(|error| panic!("cannot run {command:?}: {error}"));
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    Ended { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
+    ProcessOutput { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
 }
 
 /// Runs a program that must succeed, and returns its standard output.

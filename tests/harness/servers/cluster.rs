@@ -90,7 +90,9 @@ impl Cluster {
 
     /// Begins to move the slot of `key` to another node, as `redis-cli --cluster reshard` does.
     pub fn begin_move(&self, key: &str, to: usize) -> anyhow::Result<SlotMove<'_>> {
-        let (slot, source, target) = (self.slot_of(key)?, &self.primaries[self.node_of(key)?], &self.primaries[to]);
+        let slot = self.slot_of(key)?;
+        let source = &self.primaries[self.node_of(key)?];
+        let target = &self.primaries[to];
         target.query::<()>(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", id(source)?))?;
         source.query::<()>(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", id(target)?))?;
         Ok(SlotMove { cluster: self, slot, source, target })

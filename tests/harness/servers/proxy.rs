@@ -160,7 +160,8 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
 
 /// Forwards one connection until either side closes it, or a fault ends it.
 async fn serve(mut client: TcpStream, state: Arc<State>) {
-    let (mut cuts, mut forgotten) = (state.cuts.subscribe(), state.forgotten.subscribe());
+    let mut cuts = state.cuts.subscribe();
+    let mut forgotten = state.forgotten.subscribe();
     let _ = client.set_nodelay(true);
     if *state.fault.borrow() == Fault::Refuse {
         return reset(&client);

@@ -147,7 +147,8 @@ impl Sentinels {
     }
 
     fn await_sentinels(&self) -> anyhow::Result<()> {
-        let (port, replicas) = (self.primary().port(), self.replicas().len());
+        let port = self.primary().port();
+        let replicas = self.replicas().len();
         let expected = View { port, failing_over: false, replicas, other_sentinels: self.sentinels.len() - 1 };
         retry(|| {
             for sentinel in &self.sentinels {

@@ -2,9 +2,9 @@
 
 use super::ServerVersion;
 
-const PAGE: &str = include_str!("../../../docs/redis.md");
+const PAGE: &str = include_str!("../../../docs/operations/redis.md");
 
-/// Returns the rights of a worker's user in docs/redis.md, for the server version of this run.
+/// Returns the rights of a worker's user in docs/operations/redis.md, for the server version of this run.
 pub fn worker_rights() -> Vec<String> {
     let mut rights = documented_rights(0);
     rights.retain(|right| ServerVersion::current().has_functions() || !needs_functions(right));
@@ -30,7 +30,7 @@ pub(super) fn arguments(has_functions: bool) -> Vec<String> {
 
 /// Returns the words that follow `ACL SETUSER dtq` in the page's example with this index.
 fn documented_rights(example: usize) -> Vec<String> {
-    let rights = PAGE.split("ACL SETUSER dtq ").nth(example + 1).expect("the examples in docs/redis.md");
+    let rights = PAGE.split("ACL SETUSER dtq ").nth(example + 1).expect("the examples in docs/operations/redis.md");
     let (rights, _) = rights.split_once("\n```").expect("the end of the example");
     let words = rights.split_whitespace().filter(|word| *word != "\\");
     words.map(|word| word.trim_matches('\'').replace("PASSWORD", "pw")).collect()

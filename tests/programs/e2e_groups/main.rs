@@ -12,7 +12,8 @@ async fn main() -> anyhow::Result<()> {
     let lease = Duration::from_millis(std::env::args().nth(1).unwrap_or_default().parse()?);
     let mut config = WorkerConfig::new().queues(["groups".parse()?]).concurrency(128).lease(lease);
     // With a long lease, no poll hides a missing notification.
-    (config.heartbeat, config.poll) = (lease / 4, lease);
+    config.heartbeat = lease / 4;
+    config.poll = lease;
     let client = Client::connect(&std::env::var("DTQ_URL")?)?;
     let _running = Worker::new(client, App::new(), config)?.start().await?;
     tracing::info!("worker runs");

@@ -6,13 +6,13 @@ use super::same_in_a_users_program;
 use super::*;
 
 async fn what_was_done_is_listed_newest_first(w: &World) {
-    let desk = Desk::new(w);
-    let ended = desk.dtq(&["audit"]);
+    let fixture = ProgramFixture::new(w);
+    let ended = fixture.dtq(&["audit"]);
     assert_eq!((ended.code, ended.out.as_str(), ended.err.as_str()), (Some(0), "", "the audit log is empty\n"));
     for (queue, actor) in [("high", "ada"), ("default", "grace"), ("high", "alan")] {
         let id = w.enqueue(task("a").queue(queue)).await.to_string();
         let ended = run(dtq_command(&["cancel", &id, "--yes", "--reason", "no need"])
-            .env("DTQ_URL", &desk.url)
+            .env("DTQ_URL", &fixture.url)
             .env("DTQ_ACTOR", actor));
         assert_eq!(ended.code, Some(0), "{ended:?}");
     }
@@ -24,9 +24,9 @@ async fn what_was_done_is_listed_newest_first(w: &World) {
         AT (SPAN ago) high cancel 1 ada high:ID no need
         ",
     );
-    assert_eq!(tidy(&desk.answer(&["audit"])), shown);
-    same_in_a_users_program(&desk, &["audit"]);
-    let listed = desk.json(&["audit", "--queue", "high", "--limit", "1"]);
+    assert_eq!(tidy(&fixture.stdout(&["audit"])), shown);
+    same_in_a_users_program(&fixture, &["audit"]);
+    let listed = fixture.json(&["audit", "--queue", "high", "--limit", "1"]);
     assert_eq!(listed.len(), 1);
     let entry = &listed[0];
     assert_eq!((&entry["queue"], &entry["action"], &entry["tasks"]), (&"high".into(), &"cancel".into(), &1.into()));
@@ -34,10 +34,10 @@ async fn what_was_done_is_listed_newest_first(w: &World) {
 }
 
 async fn the_actor_is_the_logged_in_user_by_default(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let id = w.enqueue(task("a")).await.to_string();
-    run(dtq_command(&["cancel", &id, "--yes"]).env("DTQ_URL", &desk.url).env("USER", "mary"));
-    assert_eq!(desk.json(&["audit"])[0]["actor"], "mary");
+    run(dtq_command(&["cancel", &id, "--yes"]).env("DTQ_URL", &fixture.url).env("USER", "mary"));
+    assert_eq!(fixture.json(&["audit"])[0]["actor"], "mary");
 }
 
 on_both_stores!(what_was_done_is_listed_newest_first, the_actor_is_the_logged_in_user_by_default);

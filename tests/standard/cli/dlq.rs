@@ -16,7 +16,7 @@ async fn dead(w: &World, name: &str, queue: &str, message: &str) -> TaskId {
 }
 
 async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for n in 0..3 {
         dead(w, "charge", "high", &format!("order {n} is gone")).await;
     }
@@ -30,8 +30,8 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
         low:ID report dead_lettered 1 of 5 SPAN ago ended SPAN ago error: no paper
         ",
     );
-    assert_eq!(tidy(&desk.answer(&["dlq", "list"])), shown);
-    same_in_a_users_program(&desk, &["dlq", "list"]);
+    assert_eq!(tidy(&fixture.stdout(&["dlq", "list"])), shown);
+    same_in_a_users_program(&fixture, &["dlq", "list"]);
     let shown = lines(
         "
         count queue task kind latest example pattern
@@ -39,48 +39,48 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
             1 low report error SPAN ago low:ID no paper
         ",
     );
-    assert_eq!(tidy(&desk.answer(&["dlq", "group"])), shown);
-    assert!(desk.answer(&["dlq", "show", &other]).contains("status:     dead_lettered"));
-    let group = desk.json(&["dlq", "group", "--queue", "high"]).remove(0);
+    assert_eq!(tidy(&fixture.stdout(&["dlq", "group"])), shown);
+    assert!(fixture.stdout(&["dlq", "show", &other]).contains("status:     dead_lettered"));
+    let group = fixture.json(&["dlq", "group", "--queue", "high"]).remove(0);
     assert_eq!((&group["count"], &group["error_pattern"]), (&3.into(), &"order # is gone".into()));
-    let count = |arguments: &[&str]| desk.json(&[&["dlq", "list"], arguments].concat()).len();
+    let count = |arguments: &[&str]| fixture.json(&[&["dlq", "list"], arguments].concat()).len();
     assert_eq!(count(&["--error-contains", "order 1"]), 1);
     assert_eq!(count(&["--task", "charge", "--error-kind", "error", "--finished-since", "1h"]), 3);
     assert_eq!(count(&["--error-kind", "panic"]), 0);
     assert_eq!(
-        desk.dtq(&["dlq", "list", "--limit", "2"]).err,
+        fixture.dtq(&["dlq", "list", "--limit", "2"]).err,
         "only the first 2 are shown: raise --limit to see more\n"
     );
 }
 
 async fn some_run_again_by_id(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let letter = dead(w, "quick", "default", "no way").await;
-    let done = w.bring(Status::Succeeded, task("quick").queue("done")).await.id;
+    let done = w.create_as(Status::Succeeded, task("quick").queue("done")).await.id;
     let ids = [letter.to_string(), done.to_string()];
-    let ended = desk.dtq(&["requeue", &ids[0], &ids[1], "--arguments", r#"{"n":17}"#]);
+    let ended = fixture.dtq(&["requeue", &ids[0], &ids[1], "--arguments", r#"{"n":17}"#]);
     assert_eq!((ended.code, ended.out), (Some(1), format!("{letter}: requeued\n")), "{}", ended.err);
     assert!(ended.err.contains(&format!("{done}: nothing changed: it is succeeded")), "{}", ended.err);
     assert!(ended.err.contains("dtq does not have the task \"quick\": its arguments are not checked"), "{}", ended.err);
     let record = w.record(&letter).await;
     assert_eq!((record.status, record.payload.as_ref()), (Status::Queued, &br#"{"n":17}"#[..]));
-    let answer = desk.json(&["requeue", &ids[1], "--include-succeeded"]).remove(0);
+    let answer = fixture.json(&["requeue", &ids[1], "--include-succeeded"]).remove(0);
     assert_eq!((&answer["id"], &answer["outcome"]), (&ids[1].as_str().into(), &"done".into()));
     assert_eq!(w.status(&done).await, Status::Queued);
 }
 
 async fn new_arguments_are_held_against_the_task(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let letter = dead(w, "quick", "default", "no way").await;
     let arguments = ["requeue", &letter.to_string(), "--arguments", r#"{"m":17}"#];
-    let ended = run(Program::command(&arguments).env("DTQ_URL", &desk.url));
+    let ended = run(Program::command(&arguments).env("DTQ_URL", &fixture.url));
     assert_eq!(ended.code, Some(2), "{ended:?}");
     assert!(ended.err.contains("task \"quick\"") && ended.err.contains("`m`"), "{ended:?}");
     assert_eq!(w.status(&letter).await, Status::DeadLettered);
 }
 
 async fn all_that_fit_are_requeued_discarded_and_removed(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for (verb, done, task, left) in
         [("requeue", "requeued", "a", 4), ("discard", "discarded", "b", 2), ("purge", "purged", "c", 0)]
     {
@@ -91,46 +91,46 @@ async fn all_that_fit_are_requeued_discarded_and_removed(w: &World) {
             }
         }
         let arguments = ["dlq", verb, "--queue", "high", "--task", task, "--reason", "tested"];
-        let ended = desk.dtq(&arguments);
+        let ended = fixture.dtq(&arguments);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{verb}: {ended:?}");
         let question = format!(
             "2 tasks will be {done} (queue:high status:dead_lettered task:{task}):\ndtq:        2  in high\n\
              dtq: The most common errors:\ndtq:        2  {task}  error: first #\n"
         );
         assert!(ended.err.contains(&question) && ended.err.contains("--yes"), "{verb}: {}", ended.err);
-        let ended = desk.dtq(&[&arguments[..], &["--yes"]].concat());
+        let ended = fixture.dtq(&[&arguments[..], &["--yes"]].concat());
         assert_eq!((ended.code, ended.out), (Some(0), format!("2 {done}\n")), "{}", ended.err);
-        assert_eq!(desk.json(&["dlq", "list"]).len(), left, "{verb}");
-        let entry = desk.json(&["audit", "--limit", "1"]).remove(0);
+        assert_eq!(fixture.json(&["dlq", "list"]).len(), left, "{verb}");
+        let entry = fixture.json(&["audit", "--limit", "1"]).remove(0);
         assert_eq!((&entry["tasks"], &entry["reason"]), (&2.into(), &"tested".into()), "{entry}");
     }
-    let ended = desk.dtq(&["dlq", "purge", "--queue", "high"]);
+    let ended = fixture.dtq(&["dlq", "purge", "--queue", "high"]);
     assert_eq!((ended.code, ended.err.as_str()), (Some(0), "no task matches\n"), "nothing to ask: {ended:?}");
 }
 
 async fn single_ones_are_dealt_with_by_id(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for (verb, done) in [("requeue", "requeued"), ("discard", "discarded"), ("purge", "purged")] {
         let id = dead(w, "a", verb, "no way").await.to_string();
         if verb != "requeue" {
-            let ended = desk.dtq(&["dlq", verb, &id]);
+            let ended = fixture.dtq(&["dlq", verb, &id]);
             assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{verb}: {ended:?}");
             assert!(ended.err.contains(&id) && ended.err.contains("--yes"), "{verb}: {ended:?}");
         }
-        assert_eq!(desk.answer(&["dlq", verb, &id, "--yes"]), format!("{id}: {done}\n"));
-        let again = desk.dtq(&["dlq", verb, &id, "--yes", "--json"]);
+        assert_eq!(fixture.stdout(&["dlq", verb, &id, "--yes"]), format!("{id}: {done}\n"));
+        let again = fixture.dtq(&["dlq", verb, &id, "--yes", "--json"]);
         assert_eq!(again.code, Some(1), "{verb}: {again:?}");
         assert_ne!(json_lines(&again.out)[0]["outcome"], "done", "{verb}");
     }
-    let ended = desk.dtq(&["dlq", "purge"]);
+    let ended = fixture.dtq(&["dlq", "purge"]);
     assert_eq!(ended.code, Some(2), "all of everything is never meant: {ended:?}");
 }
 
 async fn a_requeue_names_the_tasks_whose_key_is_held(w: &World) {
-    let desk = Desk::new(w);
-    let program = |arguments: &[&str]| run(Program::command(arguments).env("DTQ_URL", &desk.url));
-    let letter = w.bring(Status::DeadLettered, task("quick").unique("k")).await.id;
-    let other = w.bring(Status::DeadLettered, task("quick").unique("other")).await.id;
+    let fixture = ProgramFixture::new(w);
+    let program = |arguments: &[&str]| run(Program::command(arguments).env("DTQ_URL", &fixture.url));
+    let letter = w.create_as(Status::DeadLettered, task("quick").unique("k")).await.id;
+    let other = w.create_as(Status::DeadLettered, task("quick").unique("other")).await.id;
     let holder = w.enqueue(task("quick").unique("k")).await.to_string();
     let ended = program(&["requeue", &letter.to_string()]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
@@ -146,14 +146,14 @@ async fn a_requeue_names_the_tasks_whose_key_is_held(w: &World) {
 }
 
 async fn a_task_that_an_action_does_not_apply_to_gets_a_remedy(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for (command, status, remedy) in [
         ("run-now", Status::Waiting, "after its step, signal or timer"),
         ("run-now", Status::DeadLettered, "use requeue"),
         ("requeue", Status::Retrying, "use run-now"),
     ] {
-        let id = w.bring_to(status).await.id;
-        let ended = desk.dtq(&[command, &id.to_string()]);
+        let id = w.create_with_status(status).await.id;
+        let ended = fixture.dtq(&[command, &id.to_string()]);
         assert!(ended.code == Some(1) && ended.err.contains(remedy), "{ended:?}");
     }
     for (arguments, remedy) in [
@@ -161,14 +161,14 @@ async fn a_task_that_an_action_does_not_apply_to_gets_a_remedy(w: &World) {
         (&["requeue", "--queue", "at-retrying", "--arguments", "{}"], "give ids or --key"),
         (&["dlq", "list", "--status", "queued"], "leave out the status"),
     ] {
-        let ended = desk.dtq(arguments);
+        let ended = fixture.dtq(arguments);
         assert!(ended.code == Some(2) && ended.err.contains(remedy), "{ended:?}");
     }
 }
 
 async fn a_task_is_run_now_by_its_key(w: &World) {
-    let id = w.bring(Status::Retrying, task("charge").key("order-17")).await.id;
-    assert_eq!(Desk::new(w).answer(&["run-now", "--key", "order-17"]), format!("{id}: queued\n"));
+    let id = w.create_as(Status::Retrying, task("charge").key("order-17")).await.id;
+    assert_eq!(ProgramFixture::new(w).stdout(&["run-now", "--key", "order-17"]), format!("{id}: queued\n"));
     assert_eq!(w.status(&id).await, Status::Queued);
 }
 

@@ -1,8 +1,7 @@
 //! `doctor`: its findings and remedies.
 
 use dtq::types::Status;
-use dtq::types::worker::WorkerInfo;
-use dtq_tests::{info, queue, task};
+use dtq_tests::{info, queue, task, with};
 
 use super::same_in_a_users_program;
 use super::*;
@@ -13,24 +12,24 @@ async fn sound_redis() -> World {
 }
 
 async fn a_sound_store_is_fine(w: &World) {
-    let desk = Desk::new(w);
-    w.bring(Status::Queued, task("a")).await;
-    w.beat(info("w1"), std::time::Duration::from_secs(3600)).await;
-    let findings = desk.json(&["doctor"]);
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::Queued, task("a")).await;
+    w.heartbeat(info("w1"), std::time::Duration::from_secs(3600)).await;
+    let findings = fixture.json(&["doctor"]);
     let checks: Vec<_> = findings.iter().map(|look| look["check"].as_str().unwrap()).collect();
     assert_eq!(checks, ["store", "version", "clock", "settings", "workers", "queues"]);
     assert!(findings.iter().all(|look| look["level"] == "ok" && look["remedy"].is_null()), "{findings:?}");
-    assert_eq!(desk.answer(&["doctor", "--quiet"]), "");
-    same_in_a_users_program(&desk, &["doctor", "--quiet"]);
+    assert_eq!(fixture.stdout(&["doctor", "--quiet"]), "");
+    same_in_a_users_program(&fixture, &["doctor", "--quiet"]);
 }
 
 async fn a_queue_that_no_worker_reads_is_found(w: &World) {
-    let desk = Desk::new(w);
-    w.bring(Status::Queued, task("a")).await;
-    w.bring(Status::Delayed, task("a").queue("left-alone")).await;
-    w.bring(Status::Succeeded, task("a").queue("empty")).await;
-    w.beat(WorkerInfo { queues: vec![queue("default")], ..info("w1") }, std::time::Duration::from_secs(3600)).await;
-    let ended = desk.dtq(&["doctor", "--quiet"]);
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::Queued, task("a")).await;
+    w.create_as(Status::Delayed, task("a").queue("left-alone")).await;
+    w.create_as(Status::Succeeded, task("a").queue("empty")).await;
+    w.heartbeat(with!(info("w1"), queues = vec![queue("default")]), std::time::Duration::from_secs(3600)).await;
+    let ended = fixture.dtq(&["doctor", "--quiet"]);
     assert_eq!((ended.code, ended.err.as_str()), (Some(1), ""), "{ended:?}");
     let found = lines(
         "
@@ -42,11 +41,11 @@ async fn a_queue_that_no_worker_reads_is_found(w: &World) {
 }
 
 async fn tasks_that_no_live_worker_knows_are_found(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue_many(2, || task("chrage")).await;
     w.enqueue(task("charge")).await;
-    w.beat(WorkerInfo { tasks: vec!["charge".into()], ..info("w1") }, std::time::Duration::from_secs(3600)).await;
-    let ended = desk.dtq(&["doctor", "--quiet", "--json"]);
+    w.heartbeat(with!(info("w1"), tasks = vec!["charge".into()]), std::time::Duration::from_secs(3600)).await;
+    let ended = fixture.dtq(&["doctor", "--quiet", "--json"]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let look = json_lines(&ended.out).remove(0);
     assert_eq!(look["check"], "tasks", "{look}");
@@ -56,16 +55,16 @@ async fn tasks_that_no_live_worker_knows_are_found(w: &World) {
 }
 
 async fn functions_that_hang_are_found(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for (hanging, level, words) in [
         (2, "note", "2 of 3 slots of worker w1 are blocked by functions that still run after their attempt ended"),
         (3, "problem", "it runs nothing else"),
     ] {
-        let one = WorkerInfo { concurrency: 3, running: 3, hanging, ..info("w1") };
-        w.beat(one, std::time::Duration::from_secs(3600)).await;
-        assert_eq!(desk.json(&["workers"])[0]["hanging"], hanging);
-        assert!(desk.answer(&["status"]).contains(&format!("3 of 3, {hanging} hang")));
-        let findings = json_lines(&desk.dtq(&["doctor", "--json"]).out);
+        let one = with!(info("w1"), concurrency = 3, running = 3, hanging = hanging);
+        w.heartbeat(one, std::time::Duration::from_secs(3600)).await;
+        assert_eq!(fixture.json(&["workers"])[0]["hanging"], hanging);
+        assert!(fixture.stdout(&["status"]).contains(&format!("3 of 3, {hanging} hang")));
+        let findings = json_lines(&fixture.dtq(&["doctor", "--json"]).out);
         let look = findings.iter().find(|look| look["message"].as_str().unwrap().contains("slots")).unwrap();
         assert_eq!((&look["check"], &look["level"]), (&"workers".into(), &level.into()));
         assert!(look["message"].as_str().unwrap().contains(words), "{look}");
@@ -73,24 +72,24 @@ async fn functions_that_hang_are_found(w: &World) {
 }
 
 async fn a_stalled_worker_is_found(w: &World) {
-    let one = WorkerInfo { stalled: Some("run async tasks".into()), ..info("w1") };
-    w.beat(one, std::time::Duration::from_secs(3600)).await;
-    let ended = Desk::new(w).dtq(&["doctor"]);
+    let one = with!(info("w1"), stalled = Some("run async tasks".into()));
+    w.heartbeat(one, std::time::Duration::from_secs(3600)).await;
+    let ended = ProgramFixture::new(w).dtq(&["doctor"]);
     assert!(ended.out.contains("Worker w1 is stalled. It cannot run async tasks."), "{ended:?}");
     assert_ne!(ended.code, Some(0));
-    assert!(Desk::new(w).answer(&["workers"]).contains(", stalled"));
+    assert!(ProgramFixture::new(w).stdout(&["workers"]).contains(", stalled"));
 }
 
 async fn workflows_that_cannot_continue_are_found(w: &World) {
-    let desk = Desk::new(w);
-    w.beat(info("w1"), std::time::Duration::from_secs(3600)).await;
+    let fixture = ProgramFixture::new(w);
+    w.heartbeat(info("w1"), std::time::Duration::from_secs(3600)).await;
     w.enqueue(task("fulfill").max_attempts(u32::MAX)).await;
     for _ in 0..3 {
         let attempt = w.claim_one().await;
-        assert!(!desk.dtq(&["doctor", "--json"]).out.contains("cannot continue"));
+        assert!(!fixture.dtq(&["doctor", "--json"]).out.contains("cannot continue"));
         w.retry(&attempt, std::time::Duration::ZERO).await;
     }
-    let findings = json_lines(&desk.dtq(&["doctor", "--json"]).out);
+    let findings = json_lines(&fixture.dtq(&["doctor", "--json"]).out);
     let look = findings.iter().find(|look| look["check"] == "workflows").unwrap();
     let says = look["message"].as_str().unwrap();
     assert!(says.starts_with("1 workflow in default cannot continue, such as fulfill default:"), "{says}");
@@ -98,9 +97,9 @@ async fn workflows_that_cannot_continue_are_found(w: &World) {
 }
 
 async fn dead_letters_are_pointed_out(w: &World) {
-    let desk = Desk::new(w);
-    w.bring(Status::DeadLettered, task("a")).await;
-    let findings = desk.json(&["doctor"]);
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::DeadLettered, task("a")).await;
+    let findings = fixture.json(&["doctor"]);
     let look = findings.iter().find(|look| look["check"] == "dead letters").unwrap();
     let says = "1 in queue \"default\": `dtq dlq group --queue default` shows their errors";
     assert_eq!((&look["level"], &look["message"]), (&"note".into(), &says.into()));
@@ -183,7 +182,7 @@ mod redis {
             ),
         ] {
             let w = World::redis_with(arguments).await;
-            let ended = Desk::new(&w).dtq(&["doctor", "--json", "--quiet"]);
+            let ended = ProgramFixture::new(&w).dtq(&["doctor", "--json", "--quiet"]);
             assert_eq!(ended.code, Some(1), "{ended:?}");
             let look = json_lines(&ended.out).remove(0);
             assert_eq!(look["check"], "settings", "{look}");

@@ -10,9 +10,9 @@ use super::same_in_a_users_program;
 use super::*;
 
 async fn what_is_kept_is_printed_oldest_first(w: &World) {
-    let desk = Desk::new(w);
-    w.bring(Status::Succeeded, task("a")).await;
-    w.beat(info("w1"), std::time::Duration::from_secs(60)).await;
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::Succeeded, task("a")).await;
+    w.heartbeat(info("w1"), std::time::Duration::from_secs(60)).await;
     let shown = lines(
         "
         AT TASK_QUEUED default:ID
@@ -21,9 +21,9 @@ async fn what_is_kept_is_printed_oldest_first(w: &World) {
         AT WORKER_STARTED w1
         ",
     );
-    assert_eq!(tidy(&desk.answer(&["events"])), shown);
-    same_in_a_users_program(&desk, &["events"]);
-    let events = desk.json(&["events"]);
+    assert_eq!(tidy(&fixture.stdout(&["events"])), shown);
+    same_in_a_users_program(&fixture, &["events"]);
+    let events = fixture.json(&["events"]);
     assert_eq!(
         (&events[0]["kind"], &events[0]["queue"], &events[0]["attempt"]),
         (&"TASK_QUEUED".into(), &"default".into(), &1.into())
@@ -35,38 +35,38 @@ async fn what_is_kept_is_printed_oldest_first(w: &World) {
 }
 
 async fn events_are_filtered_by_queue_task_and_kind(w: &World) {
-    let desk = Desk::new(w);
-    let one = w.bring(Status::Succeeded, task("a").queue("high")).await.id.to_string();
-    w.bring(Status::DeadLettered, task("a").queue("high")).await;
-    w.bring(Status::Queued, task("a")).await;
-    w.beat(info("w1"), std::time::Duration::from_secs(60)).await;
-    let count = |arguments: &[&str]| desk.json(&[&["events"], arguments].concat()).len();
+    let fixture = ProgramFixture::new(w);
+    let one = w.create_as(Status::Succeeded, task("a").queue("high")).await.id.to_string();
+    w.create_as(Status::DeadLettered, task("a").queue("high")).await;
+    w.create_as(Status::Queued, task("a")).await;
+    w.heartbeat(info("w1"), std::time::Duration::from_secs(60)).await;
+    let count = |arguments: &[&str]| fixture.json(&[&["events"], arguments].concat()).len();
     assert_eq!(count(&["--queue", "default"]), 1, "and not the worker's");
     assert_eq!(count(&["--queue", "default", "--queue", "high"]), 7);
     assert_eq!(count(&["--task-id", &one]), 3);
     assert_eq!(count(&["--kind", "started"]), 2);
     assert_eq!(count(&["--kind", "TASK_DEAD_LETTERED", "--kind", "worker-started"]), 2);
-    let ended = desk.dtq(&["events", "--kind", "done"]);
+    let ended = fixture.dtq(&["events", "--kind", "done"]);
     assert_eq!(ended.code, Some(2), "{ended:?}");
     assert!(ended.err.contains("TASK_SUCCEEDED"), "{ended:?}");
 }
 
 /// Follows with these arguments until it prints events.
-async fn follow(desk: &Desk, arguments: &[&str]) -> Program {
+async fn follow(fixture: &ProgramFixture, arguments: &[&str]) -> Program {
     let mut command = dtq_command(&[&["events", "--follow", "--json"], arguments].concat());
-    Program::start_in(temp_dir(), command.env("DTQ_URL", &desk.url))
+    Program::start_in(temp_dir(), command.env("DTQ_URL", &fixture.url))
 }
 
 async fn live_events_come_until_ctrl_c_also_of_queues_that_are_new(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue(task("a")).await;
-    let program = follow(&desk, &["--from-start"]).await;
+    let program = follow(&fixture, &["--from-start"]).await;
     program.logs("TASK_QUEUED", 1).await;
     w.enqueue(task("a")).await;
     program.logs("TASK_QUEUED", 2).await;
     let new = w.enqueue(task("a").queue("made-later")).await.to_string();
     program.logs(&new, 1).await;
-    w.beat(info("w1"), std::time::Duration::from_secs(60)).await;
+    w.heartbeat(info("w1"), std::time::Duration::from_secs(60)).await;
     program.logs("WORKER_STARTED", 1).await;
     w.enqueue(task("a").queue("made-later")).await;
     program.logs("made-later:", 2).await;
@@ -77,9 +77,9 @@ async fn live_events_come_until_ctrl_c_also_of_queues_that_are_new(w: &World) {
 }
 
 async fn a_follower_begins_with_new_events_by_default(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let before = w.enqueue(task("a")).await.to_string();
-    let program = follow(&desk, &["--kind", "queued"]).await;
+    let program = follow(&fixture, &["--kind", "queued"]).await;
     // Events before it follows are missing, so enqueue until one is printed.
     let printed = || async {
         w.enqueue(task("a")).await;
@@ -93,11 +93,11 @@ async fn a_follower_begins_with_new_events_by_default(w: &World) {
 }
 
 async fn a_reader_that_has_seen_enough_ends_it(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue_many(2000, || task("a")).await;
     for arguments in [&["events"][..], &["events", "--json"], &["events", "--follow", "--from-start"]] {
         let mut child = dtq_command(arguments)
-            .env("DTQ_URL", &desk.url)
+            .env("DTQ_URL", &fixture.url)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()

@@ -7,8 +7,8 @@ use super::same_in_a_users_program;
 use super::*;
 
 async fn a_succeeded_task_is_shown_with_its_result(w: &World) {
-    let desk = Desk::new(w);
-    let id = w.bring(Status::Succeeded, task("charge").payload(r#"{"order":17}"#)).await.id.to_string();
+    let fixture = ProgramFixture::new(w);
+    let id = w.create_as(Status::Succeeded, task("charge").payload(r#"{"order":17}"#)).await.id.to_string();
     let shown = lines(
         "
         id: default:ID
@@ -22,53 +22,53 @@ async fn a_succeeded_task_is_shown_with_its_result(w: &World) {
         result: \"done\"
         ",
     );
-    assert_eq!(tidy(&desk.answer(&["get", &id])), shown);
-    same_in_a_users_program(&desk, &["get", &id]);
+    assert_eq!(tidy(&fixture.stdout(&["get", &id])), shown);
+    same_in_a_users_program(&fixture, &["get", &id]);
 }
 
 async fn a_task_is_shown_with_its_keys(w: &World) {
-    let desk = Desk::new(w);
-    let id = desk.dtq(&["enqueue", "charge", "--idempotency-key", "order-17", "--unique", "user-3"]).out;
-    let shown = tidy(&desk.answer(&["get", id.trim()]));
+    let fixture = ProgramFixture::new(w);
+    let id = fixture.dtq(&["enqueue", "charge", "--idempotency-key", "order-17", "--unique", "user-3"]).out;
+    let shown = tidy(&fixture.stdout(&["get", id.trim()]));
     assert!(shown.contains("idempotency key: order-17\nunique key: user-3\n"), "{shown}");
-    let record = desk.json(&["get", id.trim()]).remove(0);
+    let record = fixture.json(&["get", id.trim()]).remove(0);
     assert_eq!([&record["idempotency_key"], &record["unique_key"]], ["order-17", "user-3"]);
 }
 
 async fn a_failed_task_is_shown_with_its_attempts(w: &World) {
-    let desk = Desk::new(w);
-    let id = w.bring(Status::DeadLettered, task("charge")).await.id.to_string();
-    let shown = tidy(&desk.answer(&["get", &id]));
+    let fixture = ProgramFixture::new(w);
+    let id = w.create_as(Status::DeadLettered, task("charge")).await.id.to_string();
+    let shown = tidy(&fixture.stdout(&["get", &id]));
     assert!(shown.contains("status: dead_lettered\n"), "{shown}");
     assert!(shown.contains("failed: attempt 1 ended AT (SPAN ago) after SPAN\n  error: no way\n"), "{shown}");
 }
 
 async fn a_workflow_is_shown_with_what_it_waits_for(w: &World) {
-    let desk = Desk::new(w);
-    let payload = serde_json::json!({ "folder": desk.folder.path(), "steps": 1, "queue": "unread" }).to_string();
-    let errand = desk.send::<u32>(task("errand").payload(payload).max_attempts(u32::MAX).build()).await;
-    let _worker = desk.worker(&[]).await;
+    let fixture = ProgramFixture::new(w);
+    let payload = serde_json::json!({ "folder": fixture.folder.path(), "steps": 1, "queue": "unread" }).to_string();
+    let errand = fixture.send::<u32>(task("errand").payload(payload).max_attempts(u32::MAX).build()).await;
+    let _worker = fixture.worker(&[]).await;
     let waits = || async { errand.record().await.unwrap()?.waits_for };
     dtq_tests::eventually("it waits for its step", waits).await;
     let id = errand.id().to_string();
-    let shown = tidy(&desk.answer(&["get", &id]));
+    let shown = tidy(&fixture.stdout(&["get", &id]));
     assert!(shown.contains("status: waiting\nattempts: 0\n"), "{shown}");
     assert!(
         shown.contains("waits for: errand_step\n") && shown.contains("step: errand_step has not ended\n"),
         "{shown}"
     );
-    assert!(desk.answer(&["list"]).contains(" waits for errand_step"));
-    let record = desk.json(&["get", &id]).remove(0);
+    assert!(fixture.stdout(&["list"]).contains(" waits for errand_step"));
+    let record = fixture.json(&["get", &id]).remove(0);
     assert_eq!((&record["waits_for"], &record["max_attempts"]), (&"errand_step".into(), &Value::Null));
     assert_eq!((&record["steps"][0]["name"], &record["steps"][0]["ended"]), (&"errand_step".into(), &0.into()));
     w.claim_one_of("unread").await;
 }
 
 async fn programs_get_a_record_to_the_digit(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let payload = r#"{"n":340282366920938463463374607431768211455,"z":-0.0,"tiny":1e-320,"e":[],"u":"\u0000"}"#;
     let id = w.enqueue(task("charge").payload(format!("\n{payload}\n"))).await.to_string();
-    let line = desk.answer(&["get", &id, "--json"]);
+    let line = fixture.stdout(&["get", &id, "--json"]);
     assert!(line.contains(payload), "{line}");
     let record = json_lines(&line).remove(0);
     for (name, value) in [
@@ -94,27 +94,28 @@ async fn programs_get_a_record_to_the_digit(w: &World) {
 }
 
 async fn what_is_not_known_is_said_and_the_rest_is_shown(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let unknown = unknown_id("default").to_string();
     let known = w.enqueue(task("charge")).await.to_string();
-    let ended = desk.dtq(&["get", &unknown, &known, "--json"]);
+    let ended = fixture.dtq(&["get", &unknown, &known, "--json"]);
     assert_eq!((ended.code, json_lines(&ended.out).len()), (Some(1), 1), "{ended:?}");
     assert!(ended.err.contains(&format!("{unknown} is unknown")), "{ended:?}");
 }
 
 async fn a_task_may_be_waited_for(w: &World) {
-    let desk = Desk::new(w);
-    let (well, badly) = (desk.quick(17).await, desk.acts("fails").await);
-    let _worker = desk.worker(&[]).await;
+    let fixture = ProgramFixture::new(w);
+    let well = fixture.quick(17).await;
+    let badly = fixture.acts("fails").await;
+    let _worker = fixture.worker(&[]).await;
     let arguments = ["--wait", "20s", "--json"];
-    let ended = desk.dtq(&[&["get", &well.id().to_string()], &arguments[..]].concat());
+    let ended = fixture.dtq(&[&["get", &well.id().to_string()], &arguments[..]].concat());
     assert_eq!((ended.code, &json_lines(&ended.out)[0]["result"]), (Some(0), &17.into()), "{ended:?}");
-    let ended = desk.dtq(&[&["get", &badly.id().to_string()], &arguments[..]].concat());
+    let ended = fixture.dtq(&[&["get", &badly.id().to_string()], &arguments[..]].concat());
     assert_eq!((ended.code, &json_lines(&ended.out)[0]["status"]), (Some(1), &"dead_lettered".into()), "{ended:?}");
 }
 
 async fn what_a_running_task_reports_is_shown(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let delivery = w.running(task("charge")).await;
     let id = delivery.lease.task_id.to_string();
     w.store()
@@ -127,7 +128,7 @@ async fn what_a_running_task_reports_is_shown(w: &World) {
         }])
         .await
         .unwrap();
-    let shown = tidy(&desk.answer(&["get", &id]));
+    let shown = tidy(&fixture.stdout(&["get", &id]));
     for line in [
         "progress: 40.0 % row 4 (attempt 1, SPAN ago)",
         r#"checkpoint: {"row":4}"#,
@@ -136,7 +137,7 @@ async fn what_a_running_task_reports_is_shown(w: &World) {
     ] {
         assert!(shown.contains(&format!("\n{line}\n")), "{line:?} is not in {shown}");
     }
-    let record = desk.json(&["get", &id]).remove(0);
+    let record = fixture.json(&["get", &id]).remove(0);
     assert_eq!((&record["progress"]["done"], &record["progress"]["message"]), (&0.4.into(), &"row 4".into()));
     assert_eq!((&record["checkpoint"]["row"], &record["log"][1]["text"]), (&4.into(), &"half \u{1b}[2J".into()));
 }

@@ -7,9 +7,9 @@ use super::same_in_a_users_program;
 use super::*;
 
 async fn tasks_are_listed_with_where_they_are(w: &World) {
-    let desk = Desk::new(w);
-    w.bring(Status::Queued, task("charge")).await;
-    w.bring(Status::Retrying, task("report").queue("later")).await;
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::Queued, task("charge")).await;
+    w.create_as(Status::Retrying, task("report").queue("later")).await;
     let shown = lines(
         "
         id task status attempts enqueued next error
@@ -17,9 +17,9 @@ async fn tasks_are_listed_with_where_they_are(w: &World) {
         default:ID charge queued 0 of 5 SPAN ago
         ",
     );
-    assert_eq!(tidy(&desk.answer(&["list"])), shown);
-    same_in_a_users_program(&desk, &["list"]);
-    let listed = desk.json(&["list"]);
+    assert_eq!(tidy(&fixture.stdout(&["list"])), shown);
+    same_in_a_users_program(&fixture, &["list"]);
+    let listed = fixture.json(&["list"]);
     assert_eq!((&listed[0]["status"], &listed[0]["error"]["message"]), (&"retrying".into(), &"not yet".into()));
     assert_eq!(
         (&listed[1]["error"], &listed[1]["due_at"], &listed[1]["requeues"]),
@@ -28,12 +28,12 @@ async fn tasks_are_listed_with_where_they_are(w: &World) {
 }
 
 async fn they_are_narrowed_down(w: &World) {
-    let desk = Desk::new(w);
-    w.bring(Status::Queued, task("charge")).await;
-    w.bring(Status::Delayed, task("charge").queue("later")).await;
-    w.bring(Status::DeadLettered, task("report").queue("dead")).await;
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::Queued, task("charge")).await;
+    w.create_as(Status::Delayed, task("charge").queue("later")).await;
+    w.create_as(Status::DeadLettered, task("report").queue("dead")).await;
     let tasks = |arguments: &[&str]| {
-        let listed = desk.json(&[&["list"], arguments].concat());
+        let listed = fixture.json(&[&["list"], arguments].concat());
         listed.iter().map(|task| task["queue"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(tasks(&[]), ["default", "later", "dead"]);
@@ -48,23 +48,23 @@ async fn they_are_narrowed_down(w: &World) {
         (["--enqueued-since", "soon"], "2h"),
         (["--queue", "lader"], "did you mean \"later\"?"),
     ] {
-        let ended = desk.dtq(&[&["list"], &arguments[..]].concat());
+        let ended = fixture.dtq(&[&["list"], &arguments[..]].concat());
         assert_eq!(ended.code, Some(2), "{ended:?}");
         assert!(ended.err.contains(words), "{ended:?}");
     }
 }
 
 async fn a_long_list_is_cut_and_that_is_said(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let ids = w.enqueue_many(30, || task("charge")).await;
-    let ended = desk.dtq(&["list", "--limit", "10", "--json"]);
+    let ended = fixture.dtq(&["list", "--limit", "10", "--json"]);
     assert_eq!((ended.code, json_lines(&ended.out).len()), (Some(0), 10));
     assert_eq!(ended.err, "only the first 10 are shown: raise --limit to see more\n");
-    let listed = desk.json(&["list", "--limit", "30"]);
+    let listed = fixture.json(&["list", "--limit", "30"]);
     assert_eq!((listed.len(), &listed[0]["id"]), (30, &ids[0].to_string().into()));
-    let ended = desk.dtq(&["list", "--newest-first", "--limit", "1", "--json"]);
+    let ended = fixture.dtq(&["list", "--newest-first", "--limit", "1", "--json"]);
     assert_eq!(json_lines(&ended.out)[0]["id"], ids[29].to_string());
-    let ended = desk.dtq(&["list", "--task", "other"]);
+    let ended = fixture.dtq(&["list", "--task", "other"]);
     assert_eq!((ended.code, ended.out.as_str(), ended.err.as_str()), (Some(0), "", "no task matches\n"));
 }
 

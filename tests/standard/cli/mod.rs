@@ -17,13 +17,13 @@ mod signal;
 mod status;
 mod unchecked;
 
-use dtq_tests::{Desk, Ended, PATIENCE, Program, World, dtq_command, json_lines, on_both_stores, run};
+use dtq_tests::{ProcessOutput, Program, ProgramFixture, TIMEOUT, World, dtq_command, json_lines, on_both_stores, run};
 use serde_json::Value;
 
 /// Checks that a user's program prints the same as `dtq`.
-fn same_in_a_users_program(desk: &Desk, arguments: &[&str]) {
-    let program = run(Program::command(arguments).env("DTQ_URL", &desk.url));
-    let tool = desk.dtq(arguments);
+fn same_in_a_users_program(fixture: &ProgramFixture, arguments: &[&str]) {
+    let program = run(Program::command(arguments).env("DTQ_URL", &fixture.url));
+    let tool = fixture.dtq(arguments);
     assert_eq!((program.code, tidy(&program.out)), (tool.code, tidy(&tool.out)), "{arguments:?}: {}", program.err);
 }
 
@@ -59,10 +59,7 @@ fn tidy_words(words: &[&str]) -> Vec<String> {
         // A date and its time are one instant, and `5h 12m` is one duration.
         let continues =
             (tidied == "AT" || tidied.starts_with("SPAN")) && out.last().is_some_and(|last| tidied.starts_with(last));
-        match continues {
-            true => *out.last_mut().unwrap() = tidied,
-            false => out.push(tidied),
-        }
+        if continues { *out.last_mut().unwrap() = tidied } else { out.push(tidied) }
     }
     out
 }

@@ -1,44 +1,44 @@
 //! Numbers that looked like errors in the output of commands.
 
 use dtq::types::Status;
-use dtq_tests::{Desk, World, on_both_stores, task};
+use dtq_tests::{ProgramFixture, World, on_both_stores, task};
 
 use super::tidy;
 
 async fn dead_letters_are_counted_as_they_are_now(w: &World) {
-    let desk = Desk::new(w);
-    w.bring(Status::DeadLettered, task("a")).await;
-    let purged = w.bring(Status::DeadLettered, task("a")).await.id.to_string();
-    desk.answer(&["dlq", "purge", &purged, "--yes"]);
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::DeadLettered, task("a")).await;
+    let purged = w.create_as(Status::DeadLettered, task("a")).await.id.to_string();
+    fixture.stdout(&["dlq", "purge", &purged, "--yes"]);
     for arguments in [&["status"][..], &["queue", "list"]] {
-        let shown = desk.answer(arguments);
+        let shown = fixture.stdout(arguments);
         let row = shown.lines().find(|line| line.starts_with("default")).unwrap();
         assert!(row.ends_with(" 1"), "{arguments:?}: {shown}");
     }
-    assert!(tidy(&desk.answer(&["queue", "stats"])).contains("dead_lettered: 2 ever, 1 now"));
+    assert!(tidy(&fixture.stdout(&["queue", "stats"])).contains("dead_lettered: 2 ever, 1 now"));
 }
 
 async fn a_task_that_never_started_has_no_attempt(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let id = w.enqueue(task("a")).await.to_string();
     for _ in ["queued", "cancelled"] {
-        let shown = tidy(&desk.answer(&["get", &id]));
+        let shown = tidy(&fixture.stdout(&["get", &id]));
         assert!(shown.contains("\nattempts: 0 of 5\n"), "{shown}");
-        assert!(!desk.answer(&["list"]).contains("1 of 5"));
-        assert!(!desk.answer(&["events", "--task-id", &id]).contains("attempt"));
-        desk.answer(&["cancel", &id, "--yes"]);
+        assert!(!fixture.stdout(&["list"]).contains("1 of 5"));
+        assert!(!fixture.stdout(&["events", "--task-id", &id]).contains("attempt"));
+        fixture.stdout(&["cancel", &id, "--yes"]);
     }
-    let shown = tidy(&desk.answer(&["get", &id]));
+    let shown = tidy(&fixture.stdout(&["get", &id]));
     assert!(shown.contains("\nended: AT (SPAN ago), while it waited\n  error: cancelled\n"), "{shown}");
 }
 
 async fn a_success_shows_no_error_of_an_earlier_attempt(w: &World) {
-    let desk = Desk::new(w);
-    let handle = desk.enqueue_with::<u32>("fails_twice", 3).await;
-    desk.release();
-    let _worker = desk.worker(&[]).await;
-    assert_eq!(handle.result(dtq_tests::PATIENCE).await.unwrap(), 3);
-    let shown = desk.answer(&["list"]);
+    let fixture = ProgramFixture::new(w);
+    let handle = fixture.enqueue_with::<u32>("fails_twice", 3).await;
+    fixture.release();
+    let _worker = fixture.worker(&[]).await;
+    assert_eq!(handle.result(dtq_tests::TIMEOUT).await.unwrap(), 3);
+    let shown = fixture.stdout(&["list"]);
     assert!(shown.contains("3 of 3") && !shown.contains("error:"), "{shown}");
 }
 

@@ -9,48 +9,48 @@ use dtq_tests::{queue, task};
 use super::*;
 
 async fn queues_are_paused_and_continue(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue(task("a").queue("high")).await;
     let paused = "high: paused: running tasks finish, no more tasks start\n";
-    assert_eq!(desk.answer(&["queue", "pause", "high", "--reason", "the bank is down"]), paused);
-    let again = desk.json(&["queue", "pause", "high"]).remove(0);
+    assert_eq!(fixture.stdout(&["queue", "pause", "high", "--reason", "the bank is down"]), paused);
+    let again = fixture.json(&["queue", "pause", "high"]).remove(0);
     assert_eq!((&again["queue"], &again["paused"], &again["changed"]), (&"high".into(), &true.into(), &false.into()));
-    let found = desk.dtq(&["doctor", "--quiet"]);
+    let found = fixture.dtq(&["doctor", "--quiet"]);
     assert_eq!(found.code, Some(1), "{found:?}");
     assert!(found.out.contains("the bank is down") && found.out.contains("-> dtq queue resume high"), "{found:?}");
     assert!(!found.out.contains("nothing wrong"), "{found:?}");
     for look in [&["status"][..], &["queue", "list"]] {
-        let shown = tidy(&desk.answer(look));
+        let shown = tidy(&fixture.stdout(look));
         let shown_limits =
             shown.lines().find(|line| line.contains("paused")).unwrap_or_else(|| panic!("{look:?}: {shown}"));
         assert!(shown_limits.starts_with("\"high\" is paused since AT (SPAN ago) by "), "{shown_limits}");
         assert!(shown_limits.ends_with(": the bank is down"), "{shown_limits}");
     }
-    assert!(w.claim_with(dtq::store::Claim { queue: queue("high"), ..dtq_tests::want(1) }).await.paused);
-    assert_eq!(desk.answer(&["queue", "resume", "high"]), "high: resumed\n");
-    assert_eq!(desk.answer(&["queue", "resume", "high"]), "high: nothing to do: it is not paused\n");
+    assert!(w.claim_with(dtq::store::Claim { queue: queue("high"), ..dtq_tests::claim_request(1) }).await.paused);
+    assert_eq!(fixture.stdout(&["queue", "resume", "high"]), "high: resumed\n");
+    assert_eq!(fixture.stdout(&["queue", "resume", "high"]), "high: nothing to do: it is not paused\n");
     let actions: Vec<_> =
-        desk.json(&["audit"]).iter().map(|entry| entry["action"].as_str().unwrap().to_owned()).collect();
+        fixture.json(&["audit"]).iter().map(|entry| entry["action"].as_str().unwrap().to_owned()).collect();
     assert_eq!(actions, ["resume", "pause"]);
 }
 
 async fn a_queue_that_was_never_used_is_doubted(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue(task("a").queue("billing")).await;
-    let ended = desk.dtq(&["queue", "pause", "biling"]);
+    let ended = fixture.dtq(&["queue", "pause", "biling"]);
     let said = "no task was ever enqueued in the queue \"biling\"; did you mean \"billing\"?\n";
     assert_eq!((ended.code, ended.err.as_str()), (Some(0), said));
-    assert_eq!(desk.dtq(&["queue", "purge", "nothing", "--yes"]).code, Some(2), "what is not there is not purged");
+    assert_eq!(fixture.dtq(&["queue", "purge", "nothing", "--yes"]).code, Some(2), "what is not there is not purged");
 }
 
 async fn a_queue_is_purged_after_a_question(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue_many(3, || task("charge").queue("high")).await;
     let other = w.enqueue(task("report").queue("high")).await;
-    let running = w.bring(Status::Running, task("charge").queue("busy")).await.id;
+    let running = w.create_as(Status::Running, task("charge").queue("busy")).await.id;
     let arguments = ["queue", "purge", "high", "--task", "charge"];
-    assert_eq!(desk.answer(&[&arguments[..], &["--dry-run"]].concat()), "3 would be cancelled\n");
-    let ended = desk.dtq(&arguments);
+    assert_eq!(fixture.stdout(&[&arguments[..], &["--dry-run"]].concat()), "3 would be cancelled\n");
+    let ended = fixture.dtq(&arguments);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
     assert!(
         ended.err.starts_with(
@@ -58,18 +58,18 @@ async fn a_queue_is_purged_after_a_question(w: &World) {
         ),
         "{ended:?}"
     );
-    assert_eq!(desk.answer(&[&arguments[..], &["--yes"]].concat()), "3 cancelled\n");
+    assert_eq!(fixture.stdout(&[&arguments[..], &["--yes"]].concat()), "3 cancelled\n");
     assert_eq!(w.status(&other).await, Status::Queued);
-    let report = desk.json(&["queue", "purge", "busy", "--include-running", "--yes"]).remove(0);
+    let report = fixture.json(&["queue", "purge", "busy", "--include-running", "--yes"]).remove(0);
     assert_eq!((&report["done"], &report["requested"]), (&0.into(), &1.into()));
     assert!(w.record(&running).await.cancel_requested);
-    let ended = desk.dtq(&["queue", "purge", "busy"]);
+    let ended = fixture.dtq(&["queue", "purge", "busy"]);
     let none = "no task matches\n";
     assert_eq!((ended.code, ended.err.as_str()), (Some(0), none), "nothing to ask: {ended:?}");
 }
 
 async fn limits_are_shown_and_changed(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue(task("charge").queue("high")).await;
     let none = lines(
         "
@@ -79,7 +79,7 @@ async fn limits_are_shown_and_changed(w: &World) {
         running:  0, no limit
         ",
     );
-    assert_eq!(desk.answer(&["queue", "limits", "high"]), none);
+    assert_eq!(fixture.stdout(&["queue", "limits", "high"]), none);
     let changes = [
         "--max-depth",
         "100",
@@ -103,14 +103,14 @@ async fn limits_are_shown_and_changed(w: &World) {
         charge        0      2              2  100/m       0
         ",
     );
-    assert_eq!(desk.answer(&[&["queue", "limits", "high"], &changes[..]].concat()), shown);
-    let shown_limits = desk.json(&["queue", "limits", "high", "--concurrency", "none"]).remove(0);
+    assert_eq!(fixture.stdout(&[&["queue", "limits", "high"], &changes[..]].concat()), shown);
+    let shown_limits = fixture.json(&["queue", "limits", "high", "--concurrency", "none"]).remove(0);
     assert_eq!((&shown_limits["max_depth"], &shown_limits["concurrency"]), (&100.into(), &Value::Null));
     assert_eq!(
         (&shown_limits["tasks"][0]["concurrency"], &shown_limits["tasks"][0]["concurrency_override"]),
         (&2.into(), &2.into())
     );
-    let back = desk
+    let back = fixture
         .json(&[
             "queue",
             "limits",
@@ -122,33 +122,33 @@ async fn limits_are_shown_and_changed(w: &World) {
         .remove(0);
     assert_eq!((&back["max_depth"], &back["tasks"]), (&Value::Null, &Value::Array(Vec::new())));
     for wrong in ["--max-depth=many", "--task-concurrency=charge", "--concurrency=-1", "--rate=charge=fast"] {
-        assert_eq!(desk.dtq(&["queue", "limits", "high", wrong]).code, Some(2), "{wrong}");
+        assert_eq!(fixture.dtq(&["queue", "limits", "high", wrong]).code, Some(2), "{wrong}");
     }
 }
 
 async fn a_task_whose_calls_are_refused_is_shown(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let failure = Failure::new(ErrorKind::RateLimited, "429");
     let transition = Transition::RateLimited { delay: Duration::from_secs(3600), failure };
     w.settle_to(&w.running(task("charge")).await, transition, Status::Queued).await;
     for verb in [&["queue", "limits", "default"][..], &["queue", "list"], &["status"]] {
-        let shown = desk.answer(verb);
+        let shown = fixture.stdout(verb);
         assert!(shown.contains("no charge starts in \"default\" for "), "{shown}");
     }
-    desk.answer(&["queue", "resume", "default"]);
-    assert!(!desk.answer(&["queue", "list"]).contains("no charge starts"));
+    fixture.stdout(&["queue", "resume", "default"]);
+    assert!(!fixture.stdout(&["queue", "list"]).contains("no charge starts"));
 }
 
 async fn prune_deletes_the_records_of_succeeded_tasks_after_a_confirmation(w: &World) {
-    let desk = Desk::new(w);
-    let id = w.bring(Status::Succeeded, task("a")).await.id;
-    let unconfirmed = desk.dtq(&["queue", "prune"]);
+    let fixture = ProgramFixture::new(w);
+    let id = w.create_as(Status::Succeeded, task("a")).await.id;
+    let unconfirmed = fixture.dtq(&["queue", "prune"]);
     assert!(unconfirmed.code == Some(2) && unconfirmed.err.contains("succeeded tasks in default"), "{unconfirmed:?}");
-    assert!(desk.dtq(&["queue", "prune", "--keep", "much"]).err.contains("such as 100MiB"));
-    assert_eq!(desk.json(&["queue", "prune", "default", "--keep", "1MB", "--yes"])[0]["pruned"], 0);
-    assert!(desk.answer(&["queue", "prune", "--dry-run"]).ends_with(" B can be pruned\n"));
+    assert!(fixture.dtq(&["queue", "prune", "--keep", "much"]).err.contains("such as 100MiB"));
+    assert_eq!(fixture.json(&["queue", "prune", "default", "--keep", "1MB", "--yes"])[0]["pruned"], 0);
+    assert!(fixture.stdout(&["queue", "prune", "--dry-run"]).ends_with(" B can be pruned\n"));
 
-    let answer = desk.answer(&["queue", "prune", "--yes"]);
+    let answer = fixture.stdout(&["queue", "prune", "--yes"]);
     assert!(answer.starts_with("default: 1 record pruned, ") && answer.ends_with("0 B kept\n"), "{answer}");
     assert!(w.get(&id).await.is_none());
 }

@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use dtq::types::Status;
-use dtq::types::worker::WorkerInfo;
-use dtq_tests::{info, queue, task};
+use dtq_tests::{info, queue, task, with};
 
 use super::same_in_a_users_program;
 use super::*;
 
 async fn queues_are_listed_with_their_counts(w: &World) {
-    let desk = Desk::new(w);
-    assert_eq!(desk.dtq(&["queue", "list"]).out, "", "no heading over nothing");
-    w.bring(Status::Queued, task("a").queue("high")).await;
-    w.bring(Status::Delayed, task("a").queue("high")).await;
-    w.bring(Status::DeadLettered, task("a")).await;
+    let fixture = ProgramFixture::new(w);
+    assert_eq!(fixture.dtq(&["queue", "list"]).out, "", "no heading over nothing");
+    w.create_as(Status::Queued, task("a").queue("high")).await;
+    w.create_as(Status::Delayed, task("a").queue("high")).await;
+    w.create_as(Status::DeadLettered, task("a")).await;
     // The column widths do not depend on the run, so this is the exact output.
     let shown = lines(
         "
@@ -23,17 +22,17 @@ async fn queues_are_listed_with_their_counts(w: &World) {
         high          1        0        1         0        0          0       0             0
         ",
     );
-    assert_eq!(desk.answer(&["queue", "list"]), shown);
-    same_in_a_users_program(&desk, &["queue", "list"]);
-    let listed = desk.json(&["queue", "list"]);
+    assert_eq!(fixture.stdout(&["queue", "list"]), shown);
+    same_in_a_users_program(&fixture, &["queue", "list"]);
+    let listed = fixture.json(&["queue", "list"]);
     assert_eq!(listed[0]["queue"], "default");
     assert_eq!((&listed[1]["queued"], &listed[1]["delayed"], &listed[1]["retries"]), (&1.into(), &1.into(), &0.into()));
 }
 
 async fn one_queue_is_shown_in_full(w: &World) {
-    let desk = Desk::new(w);
-    w.bring(Status::Retrying, task("a").queue("high")).await;
-    w.bring(Status::Queued, task("a")).await;
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::Retrying, task("a").queue("high")).await;
+    w.create_as(Status::Queued, task("a")).await;
     let shown = lines(
         "
         queue:          high
@@ -50,18 +49,18 @@ async fn one_queue_is_shown_in_full(w: &World) {
         retries:        1 ever
         ",
     );
-    assert_eq!(desk.answer(&["queue", "stats", "high"]), shown);
-    assert_eq!(desk.json(&["queue", "stats", "high"]).len(), 1);
-    assert_eq!(desk.json(&["queue", "stats"]).len(), 2);
+    assert_eq!(fixture.stdout(&["queue", "stats", "high"]), shown);
+    assert_eq!(fixture.json(&["queue", "stats", "high"]).len(), 1);
+    assert_eq!(fixture.json(&["queue", "stats"]).len(), 2);
 }
 
 async fn a_queue_that_is_misspelt_is_refused(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue(task("a").queue("billing")).await;
     for arguments in
         [&["queue", "stats", "biling"][..], &["events", "--queue", "biling"], &["audit", "--queue", "biling"]]
     {
-        let ended = desk.dtq(arguments);
+        let ended = fixture.dtq(arguments);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{arguments:?}: {ended:?}");
         let words = "dtq: no queue is named \"biling\": did you mean \"billing\"? `dtq queue list` lists them\n";
         assert_eq!(ended.err, words, "{arguments:?}");
@@ -69,31 +68,31 @@ async fn a_queue_that_is_misspelt_is_refused(w: &World) {
 }
 
 async fn workers_are_listed_with_what_they_do(w: &World) {
-    let desk = Desk::new(w);
-    let ended = desk.dtq(&["workers"]);
+    let fixture = ProgramFixture::new(w);
+    let ended = fixture.dtq(&["workers"]);
     assert_eq!((ended.code, ended.out.as_str(), ended.err.as_str()), (Some(0), "", "no worker is alive\n"));
     let queues = vec![queue("high"), queue("default")];
-    let one = WorkerInfo { queues, tasks: vec!["charge".into()], concurrency: 8, running: 3, ..info("w1") };
-    w.beat(one, Duration::from_secs(3600)).await;
+    let one = with!(info("w1"), queues = queues, tasks = vec!["charge".into()], concurrency = 8, running = 3);
+    w.heartbeat(one, Duration::from_secs(3600)).await;
     let shown = lines(
         "
         worker running started seen queues tasks
         w1 3 of 8 AT (SPAN ago) SPAN ago high, default charge
         ",
     );
-    assert_eq!(tidy(&desk.answer(&["workers"])), shown);
-    let listed = desk.json(&["workers"]).remove(0);
+    assert_eq!(tidy(&fixture.stdout(&["workers"])), shown);
+    let listed = fixture.json(&["workers"]).remove(0);
     assert_eq!((&listed["id"], &listed["concurrency"], &listed["running"]), (&"w1".into(), &8.into(), &3.into()));
     assert_eq!(listed["queues"], serde_json::json!(["high", "default"]));
     assert_eq!(listed["tasks"], serde_json::json!(["charge"]));
 }
 
 async fn a_real_worker_reports_its_tasks(w: &World) {
-    let desk = Desk::new(w);
-    let _worker = desk.worker(&["--concurrency", "7"]).await;
-    let listed = || async { desk.client.workers().await.unwrap().pop() };
+    let fixture = ProgramFixture::new(w);
+    let _worker = fixture.worker(&["--concurrency", "7"]).await;
+    let listed = || async { fixture.client.workers().await.unwrap().pop() };
     dtq_tests::eventually("the worker is listed", listed).await;
-    let listed = desk.json(&["workers"]).remove(0);
+    let listed = fixture.json(&["workers"]).remove(0);
     assert_eq!(listed["concurrency"], 7);
     assert!(listed["tasks"].as_array().unwrap().contains(&"quick".into()), "{listed}");
 }

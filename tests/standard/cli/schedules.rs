@@ -8,26 +8,26 @@ use super::*;
 const ADD: [&str; 6] = ["schedule", "add", "nightly", "quick", r#"{"n":17}"#, "--queue=high"];
 
 /// Runs `dtq`, which reports on standard error that it does not have the task.
-fn adds(desk: &Desk, arguments: &[&str]) -> Ended {
-    desk.dtq(&[&ADD[..], arguments].concat())
+fn adds(fixture: &ProgramFixture, arguments: &[&str]) -> ProcessOutput {
+    fixture.dtq(&[&ADD[..], arguments].concat())
 }
 
 async fn schedules_are_added_listed_and_changed(w: &World) {
-    let desk = Desk::new(w);
-    let ended = desk.dtq(&["schedule", "list"]);
+    let fixture = ProgramFixture::new(w);
+    let ended = fixture.dtq(&["schedule", "list"]);
     assert_eq!((ended.code, ended.out.as_str(), ended.err.as_str()), (Some(0), "", "there is no schedule\n"));
-    let ended = adds(&desk, &["--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--overlap", "skip"]);
+    let ended = adds(&fixture, &["--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--overlap", "skip"]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     assert!(ended.out.starts_with("high:nightly: ") && ended.out.contains("Europe/Berlin; next 2"), "{ended:?}");
-    let shown = tidy(&desk.answer(&["schedule", "list"]));
+    let shown = tidy(&fixture.stdout(&["schedule", "list"]));
     assert!(
         shown.starts_with(
             "schedule task next last tasks skipped from runs\nhigh:nightly quick AT (in SPAN) 0 0 client "
         ),
         "{shown}"
     );
-    same_in_a_users_program(&desk, &["schedule", "list"]);
-    let listed = desk.json(&["schedule", "list", "--queue", "high"]).remove(0);
+    same_in_a_users_program(&fixture, &["schedule", "list"]);
+    let listed = fixture.json(&["schedule", "list", "--queue", "high"]).remove(0);
     for (name, value) in [
         ("id", Value::from("high:nightly")),
         ("cron", "30 2 * * *".into()),
@@ -42,32 +42,35 @@ async fn schedules_are_added_listed_and_changed(w: &World) {
         assert_eq!(listed[name], value, "{name}");
     }
     let change = ["schedule", "change", "nightly", "quick", r#"{"n":1}"#, "--queue=high", "--every", "15m", "--json"];
-    let changed = json_lines(&desk.dtq(&change).out).remove(0);
+    let changed = json_lines(&fixture.dtq(&change).out).remove(0);
     assert_eq!((&changed["id"], &changed["description"]), (&"high:nightly".into(), &"every 15 minutes".into()));
-    assert_eq!(desk.json(&["schedule", "list"])[0]["every_ms"], 900_000);
+    assert_eq!(fixture.json(&["schedule", "list"])[0]["every_ms"], 900_000);
 }
 
 async fn they_are_paused_resumed_run_and_removed(w: &World) {
-    let desk = Desk::new(w);
-    assert_eq!(adds(&desk, &["--every", "1h"]).code, Some(0));
-    assert_eq!(desk.answer(&["schedule", "pause", "high:nightly", "--reason", "vacation"]), "high:nightly: paused\n");
-    assert_eq!(desk.json(&["schedule", "list"])[0]["paused"], true);
-    assert_eq!(desk.answer(&["schedule", "resume", "high:nightly"]), "high:nightly: resumed\n");
-    let id: TaskId = desk.answer(&["schedule", "run", "high:nightly"]).trim().parse().unwrap();
+    let fixture = ProgramFixture::new(w);
+    assert_eq!(adds(&fixture, &["--every", "1h"]).code, Some(0));
+    assert_eq!(
+        fixture.stdout(&["schedule", "pause", "high:nightly", "--reason", "vacation"]),
+        "high:nightly: paused\n"
+    );
+    assert_eq!(fixture.json(&["schedule", "list"])[0]["paused"], true);
+    assert_eq!(fixture.stdout(&["schedule", "resume", "high:nightly"]), "high:nightly: resumed\n");
+    let id: TaskId = fixture.stdout(&["schedule", "run", "high:nightly"]).trim().parse().unwrap();
     assert_eq!((w.status(&id).await, w.record(&id).await.payload.as_ref()), (Status::Queued, &br#"{"n":17}"#[..]));
-    let ended = desk.dtq(&["schedule", "remove", "high:nightly"]);
+    let ended = fixture.dtq(&["schedule", "remove", "high:nightly"]);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
     assert!(ended.err.starts_with("dtq: This removes\ndtq:   high:nightly: quick, every hour; next "), "{ended:?}");
-    assert_eq!(desk.answer(&["schedule", "remove", "high:nightly", "--yes"]), "high:nightly: removed\n");
-    assert_eq!(desk.json(&["schedule", "list"]).len(), 0);
+    assert_eq!(fixture.stdout(&["schedule", "remove", "high:nightly", "--yes"]), "high:nightly: removed\n");
+    assert_eq!(fixture.json(&["schedule", "list"]).len(), 0);
     let actions: Vec<_> =
-        desk.json(&["audit"]).iter().map(|entry| entry["action"].as_str().unwrap().to_owned()).collect();
+        fixture.json(&["audit"]).iter().map(|entry| entry["action"].as_str().unwrap().to_owned()).collect();
     assert_eq!(actions, ["remove_schedule", "run_schedule", "resume_schedule", "pause_schedule", "add_schedule"]);
 }
 
 async fn what_is_wrong_is_refused_with_the_remedy(w: &World) {
-    let desk = Desk::new(w);
-    assert_eq!(adds(&desk, &["--every", "1h"]).code, Some(0));
+    let fixture = ProgramFixture::new(w);
+    assert_eq!(adds(&fixture, &["--every", "1h"]).code, Some(0));
     for (arguments, words) in [
         (&["--every", "2h"][..], "there is a schedule high:nightly already"),
         (&["--cron", "61 * * * *"], "61"),
@@ -75,17 +78,17 @@ async fn what_is_wrong_is_refused_with_the_remedy(w: &World) {
         (&[], "--cron"),
         (&["--cron", "* * * * *", "--every", "1h"], "--every"),
     ] {
-        let ended = adds(&desk, arguments);
+        let ended = adds(&fixture, arguments);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{arguments:?}: {ended:?}");
         assert!(ended.err.contains(words), "{arguments:?}: {ended:?}");
     }
     for verb in ["run", "pause", "resume", "remove"] {
-        let ended = desk.dtq(&["schedule", verb, "high:nigthly"]);
+        let ended = fixture.dtq(&["schedule", verb, "high:nigthly"]);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{verb}: {ended:?}");
         assert!(ended.err.contains("did you mean \"high:nightly\"?"), "{verb}: {ended:?}");
     }
     let typed = ["schedule", "add", "b", "quick", r#"{"m":17}"#, "--every", "1h"];
-    let ended = run(Program::command(&typed).env("DTQ_URL", &desk.url));
+    let ended = run(Program::command(&typed).env("DTQ_URL", &fixture.url));
     assert_eq!(ended.code, Some(2), "a program that has the task checks its arguments: {ended:?}");
     assert!(ended.err.contains("`m`"), "{ended:?}");
 }

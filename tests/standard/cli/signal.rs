@@ -8,22 +8,22 @@ use super::*;
 async fn a_signal_keeps_every_digit(w: &World) {
     let id = w.enqueue(task("approval")).await;
     let amount = u128::MAX.to_string();
-    Desk::new(w).answer(&["signal", &id.to_string(), "amount", &amount]);
+    ProgramFixture::new(w).stdout(&["signal", &id.to_string(), "amount", &amount]);
     let history = format!("{:?}", w.store().history(&id).await.unwrap());
     assert!(history.contains(&amount), "{history}");
 }
 
 async fn a_signal_needs_an_unfinished_workflow(w: &World) {
-    let desk = Desk::new(w);
-    let finished = w.bring(Status::Succeeded, task("approval")).await.id;
-    let _worker = desk.worker(&[]).await;
+    let fixture = ProgramFixture::new(w);
+    let finished = w.create_as(Status::Succeeded, task("approval")).await.id;
+    let _worker = fixture.worker(&[]).await;
     eventually("definitions", || async { w.store().definitions(Some("quick")).await.unwrap().pop_first() }).await;
     let no_workflow = w.enqueue(task("quick").queue("unread")).await;
 
     for (id, words) in
         [(finished, "is finished"), (no_workflow, "not a workflow"), (unknown_id("default"), "is unknown")]
     {
-        let ended = desk.dtq(&["signal", &id.to_string(), "amount"]);
+        let ended = fixture.dtq(&["signal", &id.to_string(), "amount"]);
         assert!(ended.code == Some(1) && ended.err.contains(words), "{ended:?}");
     }
 }

@@ -1,19 +1,18 @@
 //! `status`.
 
 use dtq::types::Status;
-use dtq::types::worker::WorkerInfo;
-use dtq_tests::{info, task, temp_dir};
+use dtq_tests::{info, task, temp_dir, with};
 
 use super::same_in_a_users_program;
 use super::*;
 
 async fn status_shows_a_summary(w: &World) {
-    let desk = Desk::new(w);
-    let empty = desk.answer(&["status"]);
+    let fixture = ProgramFixture::new(w);
+    let empty = fixture.stdout(&["status"]);
     assert!(empty.ends_with("\n\nno queue ever held a task\n\nno worker is alive\n"), "{empty}");
-    w.bring(Status::Queued, task("a")).await;
-    w.beat(WorkerInfo { concurrency: 8, running: 3, ..info("w1") }, std::time::Duration::from_secs(3600)).await;
-    let shown = desk.answer(&["status"]);
+    w.create_as(Status::Queued, task("a")).await;
+    w.heartbeat(with!(info("w1"), concurrency = 8, running = 3), std::time::Duration::from_secs(3600)).await;
+    let shown = fixture.stdout(&["status"]);
     let (first, rest) = shown.split_once('\n').unwrap();
     assert!(["SQLite 3.", "Redis ", "Valkey "].iter().any(|product| first.starts_with(product)), "{first}");
     let expected = lines(
@@ -27,17 +26,17 @@ async fn status_shows_a_summary(w: &World) {
         ",
     );
     assert_eq!(tidy(rest), format!("\n{expected}"));
-    same_in_a_users_program(&desk, &["status"]);
-    let status = desk.json(&["status"]).remove(0);
+    same_in_a_users_program(&fixture, &["status"]);
+    let status = fixture.json(&["status"]).remove(0);
     assert_eq!((&status["queues"][0]["queued"], &status["workers"][0]["id"]), (&1.into(), &"w1".into()));
     assert!(status["store"]["version"].is_string() && status["at"].is_string(), "{status}");
 }
 
 async fn it_may_be_shown_again_and_again(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let mut command = dtq_command(&["status", "--watch", "--interval", "100ms", "--json"]);
     w.enqueue(task("a")).await;
-    let program = Program::start_in(temp_dir(), command.env("DTQ_URL", &desk.url));
+    let program = Program::start_in(temp_dir(), command.env("DTQ_URL", &fixture.url));
     program.logs(r#""queued":1"#, 2).await;
     w.enqueue(task("a")).await;
     program.logs(r#""queued":2"#, 1).await;

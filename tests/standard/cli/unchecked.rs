@@ -1,35 +1,34 @@
 //! `dtq enqueue`: by name, without the user's program.
 
 use dtq::types::TaskId;
-use dtq::types::worker::WorkerInfo;
-use dtq_tests::info;
+use dtq_tests::{info, with};
 
 use super::*;
 
 async fn a_task_is_sent_by_name_and_that_is_said(w: &World) {
-    let desk = Desk::new(w);
-    let ended = desk.dtq(&["enqueue", "quick", r#"{"n": 17}"#]);
+    let fixture = ProgramFixture::new(w);
+    let ended = fixture.dtq(&["enqueue", "quick", r#"{"n": 17}"#]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     let said =
         "quick: sent by name, with default options: dtq does not have this task and cannot check its arguments.\n";
     assert_eq!(ended.err, said);
     let id: TaskId = ended.out.strip_suffix('\n').unwrap().parse().unwrap();
-    let _worker = desk.worker(&[]).await;
-    assert_eq!(desk.client.handle::<u64>(id).result(PATIENCE).await.unwrap(), 17);
+    let _worker = fixture.worker(&[]).await;
+    assert_eq!(fixture.client.handle::<u64>(id).result(TIMEOUT).await.unwrap(), 17);
 }
 
 async fn a_name_that_no_live_worker_knows_is_reported(w: &World) {
-    let desk = Desk::new(w);
-    let one = WorkerInfo { tasks: vec!["charge".into(), "refund".into()], ..info("w1") };
-    w.beat(one, std::time::Duration::from_secs(3600)).await;
-    let ended = desk.dtq(&["enqueue", "chrage"]);
+    let fixture = ProgramFixture::new(w);
+    let one = with!(info("w1"), tasks = vec!["charge".into(), "refund".into()]);
+    w.heartbeat(one, std::time::Duration::from_secs(3600)).await;
+    let ended = fixture.dtq(&["enqueue", "chrage"]);
     assert_eq!(ended.code, Some(0), "the worker that knows it may come later: {ended:?}");
     assert!(ended.err.ends_with(" No live worker has a task with this name. Did you mean \"charge\"?\n"), "{ended:?}");
-    assert!(!desk.dtq(&["enqueue", "charge"]).err.contains("No live worker"));
+    assert!(!fixture.dtq(&["enqueue", "charge"]).err.contains("No live worker"));
 }
 
 async fn what_cannot_be_a_task_is_refused(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for (arguments, words) in [
         (&["quick", "7"][..], "not a JSON object such as {\"order\": 17}"),
         (&["quick", r#"{"n":"#], "not a JSON object"),
@@ -38,23 +37,23 @@ async fn what_cannot_be_a_task_is_refused(w: &World) {
         (&["quick", "{}", "--priority", "10"], "priorities go from 0"),
         (&["quick", "{}", "--queue", "a b"], "\"a b\" is invalid"),
     ] {
-        let ended = desk.dtq(&[&["enqueue"], arguments].concat());
+        let ended = fixture.dtq(&[&["enqueue"], arguments].concat());
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{arguments:?}: {ended:?}");
         assert!(ended.err.contains(words), "{arguments:?}: {ended:?}");
     }
-    assert!(desk.client.queues().await.unwrap().is_empty(), "nothing was stored");
+    assert!(fixture.client.queues().await.unwrap().is_empty(), "nothing was stored");
 }
 
 async fn a_definition_that_a_worker_stored_is_used(w: &World) {
-    let desk = Desk::new(w);
-    let _worker = desk.worker(&[]).await;
+    let fixture = ProgramFixture::new(w);
+    let _worker = fixture.worker(&[]).await;
     dtq_tests::eventually("definitions", || async { w.store().definitions(None).await.unwrap().pop_first() }).await;
     for (arguments, code, words) in [
         (&["rapid", r#"{"m": 1}"#][..], 2, "did you mean `n`?"),
         (&["keyed", r#"{"n": 1}"#], 2, "idempotency_key = \"n-{n}\""),
         (&["keyed", r#"{"n": 1}"#, "--idempotency-key", "n-1"], 0, ""),
     ] {
-        let ended = desk.dtq(&[&["enqueue"], arguments].concat());
+        let ended = fixture.dtq(&[&["enqueue"], arguments].concat());
         assert!(ended.code == Some(code) && ended.err.contains(words), "{arguments:?}: {ended:?}");
     }
 }

@@ -60,9 +60,9 @@ pub(super) async fn expired_with_a_lost_reply(w: &World) {
 async fn frozen_in_a_reclaim(scene: &Scene<'_>, with: impl Fn(TaskBuilder) -> TaskBuilder) -> (Handle<u32>, Program) {
     let task = scene.enqueue_as("acts", "waits", with).await;
     let first = scene.worker().await;
-    scene.desk.reported("started 1").await;
+    scene.fixture.reported("started 1").await;
     first.kill();
-    scene.desk.release();
+    scene.fixture.release();
     scene.leases_run_out_unnoticed().await;
     (task, scene.worker_frozen_at("reclaim.applied").await)
 }

@@ -16,7 +16,7 @@ async fn killed_producer(w: &World, point: &str, frozen: View, answer: &str) {
     program.kill();
     scene.assert_sees(&scene.produced().await, frozen).await;
     let _again = scene.producer(None);
-    scene.desk.reported(answer).await;
+    scene.fixture.reported(answer).await;
     let reports = [answer, "started 1", "ended 1"];
     scene
         .assert_ends(

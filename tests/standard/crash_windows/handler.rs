@@ -11,10 +11,10 @@ pub(super) async fn during_the_handler(w: &World) {
     let scene = Scene::on(w);
     let task = scene.enqueue("waits").await;
     let program = scene.worker().await;
-    scene.desk.reported("started 1").await;
+    scene.fixture.reported("started 1").await;
     scene.assert_sees(task.id(), view(Status::Running, 1, HELD, &[Queued, Started], &["started 1"])).await;
     program.kill();
-    scene.desk.release();
+    scene.fixture.release();
     let _other = scene.worker().await;
     let events = [Queued, Started, Reclaimed, Started, Succeeded];
     let end = view(Status::Succeeded, 2, NOTHING, &events, &["started 1", "started 2", "ended 2"]);

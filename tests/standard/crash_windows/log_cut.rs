@@ -9,7 +9,7 @@ use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{AdminStore, EventQuery, SettleOutcome, Settlement, TaskQuery, TaskStore, TelemetryStore, Transition};
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{Attempt, QueueStats, Status, TaskId};
-use dtq_tests::{DEFAULT, RedisServer, Reply, failure, queue, task, want};
+use dtq_tests::{DEFAULT, RedisServer, Reply, claim_request, failure, queue, task};
 
 /// How a step begins in the file.
 const BEGIN: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
@@ -61,7 +61,7 @@ async fn cut_everywhere(transition: Transition, status: Status) {
     let mut server = RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
     let store = RedisStore::connect(&server.url(), RedisOptions::default()).unwrap();
     let id = store.enqueue(vec![task("a").build()]).await.unwrap()[0].id().clone();
-    let delivery = store.claim(want(1)).await.unwrap().deliveries.remove(0);
+    let delivery = store.claim(claim_request(1)).await.unwrap().deliveries.remove(0);
     let before = look(&server, &id).await;
     assert_eq!(before.status, Status::Running);
     let answer = store.settle(vec![Settlement { delivery, transition }]).await.unwrap();

@@ -17,7 +17,8 @@ async fn watch(w: &World) -> Monitor {
 
 /// How often an operation was called with this text among its arguments.
 fn calls(seen: &[String], operation: &str, text: &str) -> usize {
-    let (command, function) = ("\"FCALL\" ", format!("_{operation}\" "));
+    let command = "\"FCALL\" ";
+    let function = format!("_{operation}\" ");
     seen.iter().filter(|line| line.starts_with(command) && line.contains(&function) && line.contains(text)).count()
 }
 
@@ -25,7 +26,7 @@ pub(super) async fn the_reply_to_an_enqueue_is_lost_and_the_producer_lives_on(w:
     let scene = Scene::on(w);
     let mut monitor = watch(w).await;
     let program = scene.producer(Some("enqueue.applied=lose"));
-    scene.desk.reported("made").await;
+    scene.fixture.reported("made").await;
     reached(&program, "enqueue.applied").await;
     assert_eq!(calls(&monitor.seen(w.server()), "enqueue", KEY), 2, "it was sent twice");
     let id = scene.produced().await;

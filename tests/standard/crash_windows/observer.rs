@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dtq::store::{Claim, Settlement, Store, Transition};
 use dtq::types::{Delivery, NewTask};
-use dtq_tests::{World, failure, promptly, task, want, worker};
+use dtq_tests::{World, claim_request, failure, promptly, task, worker};
 use redis::{FromRedisValue, Value};
 use tokio::task::JoinSet;
 
@@ -29,11 +29,12 @@ fn transition(delivery: &Delivery) -> Transition {
 
 /// Enqueues, claims and settles in small steps.
 pub(super) async fn traffic(store: Arc<dyn Store>, name: String, tasks: Vec<NewTask>) {
-    let step = Claim { queue: tasks[0].queue.clone(), worker: worker(&name), ..want(2) };
+    let step = Claim { queue: tasks[0].queue.clone(), worker: worker(&name), ..claim_request(2) };
     for batch in tasks.chunks(2) {
         store.enqueue(batch.to_vec()).await.unwrap();
         let deliveries = store.claim(step.clone()).await.unwrap().deliveries;
-        let settlements = deliveries.into_iter().map(|it| Settlement { transition: transition(&it), delivery: it });
+        let settlements =
+            deliveries.into_iter().map(|delivery| Settlement { transition: transition(&delivery), delivery });
         store.settle(settlements.collect()).await.unwrap();
     }
 }
@@ -108,8 +109,9 @@ impl Place {
         let mut values = step.query::<Vec<Value>>(connection).unwrap().into_iter();
         let mut next = || values.next().unwrap();
         let id = |entry: String| format!("5-{entry}");
-        let entries = read::<Vec<(String, Value)>>(next()).into_iter().map(|it| id(it.0)).collect();
-        let pending = read::<Vec<Vec<Value>>>(next()).into_iter().map(|mut it| id(read(it.swap_remove(0)))).collect();
+        let entries = read::<Vec<(String, Value)>>(next()).into_iter().map(|entry| id(entry.0)).collect();
+        let pending =
+            read::<Vec<Vec<Value>>>(next()).into_iter().map(|mut entry| id(read(entry.swap_remove(0)))).collect();
         let records = [next(), next()].into_iter().flat_map(read::<HashMap<String, String>>);
         Snapshot {
             entries,
@@ -156,7 +158,8 @@ impl Snapshot {
         assert!(self.pending.iter().all(|id| self.entries.contains(id)), "what runs has its entry");
         assert_eq!(self.events_of("queued"), self.entries.len() + ended, "each accepted task has an event");
         assert_eq!(self.events_of("started"), self.pending.len() + ended, "what was started is held or ended");
-        let [succeeded, retrying, dead] = ["succeeded", "retrying", "dead_lettered"].map(|it| self.in_status(it));
+        let [succeeded, retrying, dead] =
+            ["succeeded", "retrying", "dead_lettered"].map(|status| self.in_status(status));
         assert_eq!(succeeded + retrying + dead, ended);
         assert_eq!((self.counted("succeeded"), self.events_of("succeeded")), (succeeded, succeeded));
         assert_eq!((self.counted("retrying"), self.events_of("retry_scheduled")), (retrying, retrying));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::Handle;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status, TaskId};
-use dtq_tests::{DEFAULT, Desk, PATIENCE, Program, TaskBuilder, World, eventually, task, unknown_id};
+use dtq_tests::{DEFAULT, Program, ProgramFixture, TIMEOUT, TaskBuilder, World, eventually, task, unknown_id};
 
 /// Short leases, so that the task of a killed worker is reclaimed soon. One slot, so that a stopped worker claims no
 /// other task.
@@ -64,12 +64,12 @@ impl View {
 /// A store with one task.
 pub(super) struct Scene<'w> {
     w: &'w World,
-    pub(super) desk: Desk,
+    pub(super) fixture: ProgramFixture,
 }
 
 impl<'w> Scene<'w> {
     pub(super) fn on(w: &'w World) -> Self {
-        Self { w, desk: Desk::new(w) }
+        Self { w, fixture: ProgramFixture::new(w) }
     }
 
     /// Enqueues the task `acts`, which ends in the given way.
@@ -84,15 +84,15 @@ impl<'w> Scene<'w> {
         how: &str,
         with: impl Fn(TaskBuilder) -> TaskBuilder,
     ) -> Handle<u32> {
-        let payload = serde_json::json!({ "folder": self.desk.folder.path(), "how": how }).to_string();
+        let payload = serde_json::json!({ "folder": self.fixture.folder.path(), "how": how }).to_string();
         let new = with(task(name).payload(payload)).build();
-        let id = self.desk.client.enqueue_raw(vec![new]).await.unwrap().remove(0).unwrap().id().clone();
-        self.desk.client.handle(id)
+        let id = self.fixture.client.enqueue_raw(vec![new]).await.unwrap().remove(0).unwrap().id().clone();
+        self.fixture.client.handle(id)
     }
 
     fn command(&self) -> Command {
         let mut command = Program::command(&WORKER);
-        command.env("DTQ_URL", &self.desk.url);
+        command.env("DTQ_URL", &self.fixture.url);
         command
     }
 
@@ -113,8 +113,8 @@ impl<'w> Scene<'w> {
     pub(super) async fn leases_run_out_unnoticed(&self) {
         let clock = Program::start(self.command().args(["--queues", "elsewhere"]));
         let late = task("quick").queue("elsewhere").payload(r#"{"n":7}"#).delay(PAST_THE_LEASE).build();
-        let handle = self.desk.client.enqueue_raw(vec![late]).await.unwrap().remove(0).unwrap();
-        handle.result(PATIENCE).await.unwrap();
+        let handle = self.fixture.client.enqueue_raw(vec![late]).await.unwrap().remove(0).unwrap();
+        handle.result(TIMEOUT).await.unwrap();
         clock.kill();
     }
 
@@ -126,7 +126,7 @@ impl<'w> Scene<'w> {
     /// A producer of the task with the key [`KEY`], which then runs as a worker, optionally with a fail point.
     pub(super) fn producer(&self, point: Option<&str>) -> Program {
         let mut command = self.command();
-        command.env("E2E_ENQUEUE", KEY).env("E2E_FOLDER", self.desk.folder.path());
+        command.env("E2E_ENQUEUE", KEY).env("E2E_FOLDER", self.fixture.folder.path());
         Program::start(command.envs(point.map(|point| ("DTQ_FAIL_POINT", point))))
     }
 
@@ -139,20 +139,24 @@ impl<'w> Scene<'w> {
 
     /// The task of that producer, or an unknown id if there is none yet.
     pub(super) async fn produced(&self) -> TaskId {
-        let found = self.desk.client.queue(DEFAULT).find_by_key(KEY).await.unwrap().pop();
+        let found = self.fixture.client.queue(DEFAULT).find_by_key(KEY).await.unwrap().pop();
         found.unwrap_or_else(|| unknown_id(DEFAULT))
     }
 
     /// Reads the state of the task.
     pub(super) async fn look(&self, id: &TaskId) -> View {
-        let record = self.desk.client.get(id).await.unwrap();
+        let record = self.fixture.client.get(id).await.unwrap();
         View {
             status: record.as_ref().map(|record| record.status),
             attempt: record.as_ref().map_or(0, |record| record.attempt),
-            failed: record.iter().flat_map(|it| &it.attempts).map(|it| (it.number, it.failure.kind)).collect(),
+            failed: record
+                .iter()
+                .flat_map(|record| &record.attempts)
+                .map(|attempt| (attempt.number, attempt.failure.kind))
+                .collect(),
             left: self.left(),
-            events: self.desk.events(id).await,
-            reports: self.desk.reports(),
+            events: self.fixture.events(id).await,
+            reports: self.fixture.reports(),
         }
     }
 
@@ -165,20 +169,21 @@ impl<'w> Scene<'w> {
     pub(super) async fn assert_ends(&self, id: &TaskId, expected: View) {
         let status = expected.status;
         eventually(&format!("it is {status:?}"), || async {
-            (self.desk.client.get(id).await.unwrap().map(|record| record.status) == status).then_some(())
+            (self.fixture.client.get(id).await.unwrap().map(|record| record.status) == status).then_some(())
         })
         .await;
-        self.desk.passes(PAST_THE_LEASE).await;
+        self.fixture.passes(PAST_THE_LEASE).await;
         self.assert_sees(id, expected).await;
     }
 
     fn left(&self) -> Left {
-        if self.desk.url.starts_with("redis:") { self.left_on_redis() } else { self.left_on_sqlite() }
+        if self.fixture.url.starts_with("redis:") { self.left_on_redis() } else { self.left_on_sqlite() }
     }
 
     fn left_on_redis(&self) -> Left {
         let server = self.w.server();
-        let (mut entries, mut held) = (0, 0);
+        let mut entries = 0;
+        let mut held = 0;
         // The stream of normal tasks, and that of reclaimed ones.
         for stream in ["dtq:{default}:p5", "dtq:{default}:p10"] {
             entries += server.command::<i64>(&["XLEN", stream]);

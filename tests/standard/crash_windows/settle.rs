@@ -81,7 +81,7 @@ pub(super) async fn cancelled_on_request_with_a_lost_reply(w: &World) {
     let scene = Scene::on(w);
     let task = scene.enqueue("waits and fails when cancelled").await;
     let program = scene.worker_with("DTQ_FAIL_POINT", "settle.applied");
-    scene.desk.reported("started 1").await;
+    scene.fixture.reported("started 1").await;
     task.cancel("withdrawn").await.unwrap();
     reached(&program, "settle.applied").await;
     let reports = ["started 1", "cancelled 1", "ended 1"];
@@ -97,13 +97,13 @@ pub(super) async fn released_at_shutdown_with_a_lost_reply(w: &World) {
     let scene = Scene::on(w);
     let task = scene.enqueue("waits").await;
     let program = scene.hasty_worker("settle.applied");
-    scene.desk.reported("started 1").await;
+    scene.fixture.reported("started 1").await;
     program.signal("TERM");
     reached(&program, "settle.applied").await;
     let frozen = view(Status::Queued, 1, READY, &[Queued, Started, Released], &["started 1"]);
     scene.assert_sees(task.id(), frozen).await;
     program.kill();
-    scene.desk.release();
+    scene.fixture.release();
     let _other = scene.worker().await;
     let events = [Queued, Started, Released, Started, Succeeded];
     let end = view(Status::Succeeded, 1, NOTHING, &events, &["started 1", "started 1", "ended 1"]);

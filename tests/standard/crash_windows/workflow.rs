@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dtq_tests::{PATIENCE, TaskBuilder, World};
+use dtq_tests::{TIMEOUT, TaskBuilder, World};
 
 use super::scene::Scene;
 
@@ -12,15 +12,15 @@ const STEPS: u32 = 3;
 async fn killed(w: &World, point: &str, queue: &str) {
     let scene = Scene::on(w);
     let arguments =
-        serde_json::json!({ "folder": scene.desk.folder.path(), "steps": STEPS, "queue": queue }).to_string();
+        serde_json::json!({ "folder": scene.fixture.folder.path(), "steps": STEPS, "queue": queue }).to_string();
     let with = |task: TaskBuilder| task.payload(arguments.clone()).max_attempts(u32::MAX);
     let errand = scene.enqueue_as("errand", "", with).await;
-    let _steps = scene.desk.worker(&["--queues", "elsewhere"]).await;
+    let _steps = scene.fixture.worker(&["--queues", "elsewhere"]).await;
     scene.worker_frozen_at(point).await.kill();
     let _other = scene.worker().await;
-    assert_eq!(errand.result(PATIENCE).await.unwrap(), (0..STEPS).sum::<u32>());
+    assert_eq!(errand.result(TIMEOUT).await.unwrap(), (0..STEPS).sum::<u32>());
     // The step of the killed worker may run again. Then it has the same id.
-    let created: BTreeSet<String> = scene.desk.reports().into_iter().collect();
+    let created: BTreeSet<String> = scene.fixture.reports().into_iter().collect();
     assert_eq!(created.len(), STEPS as usize, "{created:?}");
 }
 

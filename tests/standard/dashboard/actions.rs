@@ -7,7 +7,7 @@ use dtq_tests::{every, on_both_stores, task};
 use super::*;
 
 async fn a_queue_is_paused_limited_and_purged(w: &World) {
-    w.bring(Status::Running, task("a")).await;
+    w.create_as(Status::Running, task("a")).await;
     w.enqueue_many(1001, || task("a")).await;
     let queue = client(w).queue("default");
     let page = open(w, "/queue?name=default").await.press("Pause default", &[("reason", "down")]).await;
@@ -63,8 +63,9 @@ async fn a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons(w: &Wo
 }
 
 async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
-    let id = w.bring(Status::DeadLettered, task("a")).await.id;
-    let (page, payload) = (open(w, &format!("/task?id={id}")).await, r#"{"n":9007199254740993,"x":1e-320}"#);
+    let id = w.create_as(Status::DeadLettered, task("a")).await.id;
+    let page = open(w, &format!("/task?id={id}")).await;
+    let payload = r#"{"n":9007199254740993,"x":1e-320}"#;
     assert_eq!(page.press("Requeue with this payload", &[("payload", "{")]).await.status, 422);
     let ready = page.press("Requeue with this payload", &[("payload", payload), ("reason", "corrected")]).await;
     ready
@@ -78,8 +79,9 @@ async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
 }
 
 async fn a_task_that_disappears_between_two_clicks_gives_a_sentence(w: &World) {
-    let id = w.bring(Status::DeadLettered, task("charge")).await.id;
-    let (list, page) = (open(w, "/failures").await, open(w, &format!("/task?id={id}")).await);
+    let id = w.create_as(Status::DeadLettered, task("charge")).await.id;
+    let list = open(w, "/failures").await;
+    let page = open(w, &format!("/task?id={id}")).await;
     client(w).purge_dead_letter(&id, "").await.unwrap();
     for gone in [list.follow("charge").await, page.press("Requeue", &[]).await, page.press("Discard", &[]).await] {
         assert_eq!(gone.shows("the task never existed, or its retention is over").status, 404);
@@ -110,10 +112,11 @@ async fn neither_a_reader_nor_another_site_can_send_a_form(w: &World) {
 }
 
 async fn tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_them(w: &World) {
-    let dead = w.bring(Status::DeadLettered, task("a")).await.id;
+    let dead = w.create_as(Status::DeadLettered, task("a")).await.id;
     w.enqueue(task("a")).await;
     w.enqueue_many(3, || task("a").delay(HOUR)).await;
-    let (ready, waiting) = (open(w, "/tasks?filter=status:queued").await, open(w, "/queue?name=default").await);
+    let ready = open(w, "/tasks?filter=status:queued").await;
+    let waiting = open(w, "/queue?name=default").await;
     w.advance(2 * HOUR);
     w.requeue(&dead).await;
     w.claim(0).await;

@@ -10,8 +10,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use dtq::types::worker::WorkerInfo;
-use dtq_tests::{info, task};
+use dtq_tests::{info, task, with};
 use futures_util::future::join_all;
 
 use super::*;
@@ -36,7 +35,7 @@ const DEAD: usize = 4_000;
 async fn fill(w: &World, parts: usize) -> TaskId {
     let names: Vec<_> = (2..300).map(|number| format!("q{number}")).chain(["default".into(), "large".into()]).collect();
     let queues = names.iter().map(|name| queue(name)).collect();
-    w.beat(WorkerInfo { queues, tasks: vec!["charge".into()], ..info("w1") }, ALIVE).await;
+    w.heartbeat(with!(info("w1"), queues = queues, tasks = vec!["charge".into()]), ALIVE).await;
     for _ in 0..parts {
         fail_many(w, DEAD, || task("charge"), "timed out").await;
     }
@@ -57,7 +56,8 @@ async fn fill(w: &World, parts: usize) -> TaskId {
 
 /// Opens a page for 50 viewers at once. Returns how long that took.
 async fn view(w: &World, path: &str) -> Duration {
-    let (site, began) = (site(w, Role::Operate), Instant::now());
+    let site = site(w, Role::Operate);
+    let began = Instant::now();
     for page in join_all((0..50).map(|_| get(&site, path))).await {
         assert!(page.status == 200 && page.html.len() < 100_000, "{path}: {}, {} bytes", page.status, page.html.len());
     }
@@ -97,7 +97,8 @@ async fn on_redis(parts: usize) {
     };
     for path in PAGES {
         w.server().command::<()>(&["CONFIG", "RESETSTAT"]);
-        let (before, time) = (server_time(), view(w, path).await);
+        let before = server_time();
+        let time = view(w, path).await;
         let stats: String = w.server().command(&["INFO", "commandstats"]);
         let commands: u64 = between(&stats, ":calls=", ",").map(|calls| calls.parse::<u64>().unwrap()).sum();
         println!("Redis {path}: {time:.0?}, {:.0?} of the server, {commands} commands", server_time() - before);

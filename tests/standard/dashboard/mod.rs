@@ -15,7 +15,7 @@ use dtq::store::{Claim, Measurement, Settlement, Transition};
 use dtq::types::TaskId;
 use dtq::types::metrics::AttemptCounts;
 use dtq::web::{Access, Role, Site};
-use dtq_tests::{TaskBuilder, World, failure, http, queue, want};
+use dtq_tests::{TaskBuilder, World, claim_request, failure, http, queue, with};
 use tower::ServiceExt;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -104,7 +104,7 @@ impl Page {
         [" href=\"", " src=\""]
             .into_iter()
             .flat_map(|name| between(&self.html, name, "\""))
-            .map(|it| self.resolve(&unescape(it)))
+            .map(|html| self.resolve(&unescape(html)))
     }
 
     pub(crate) async fn follow(&self, label: &str) -> Self {
@@ -114,11 +114,12 @@ impl Page {
 
     /// Returns the target and the content of the form with this button, after a person has typed into it.
     fn form(&self, label: &str, typed: &[(&str, &str)]) -> (String, String) {
-        let button = |form| between(form, "<button", "</button>").find(|it| it.ends_with(&format!(">{label}")));
+        let button = |form| between(form, "<button", "</button>").find(|html| html.ends_with(&format!(">{label}")));
         let form = between(&self.html, "<form", "</form>").find(|form| button(form).is_some());
         let form = form.unwrap_or_else(|| panic!("no button {label:?} on {}: {}", self.path, text(&self.html)));
-        let inputs =
-            between(form, "<input", ">").chain(button(form)).map(|it| (attribute(it, "name"), attribute(it, "value")));
+        let inputs = between(form, "<input", ">")
+            .chain(button(form))
+            .map(|html| (attribute(html, "name"), attribute(html, "value")));
         let kept = inputs.filter(|(name, _)| typed.iter().all(|(other, _)| other != name));
         let fields = kept.chain(typed.iter().map(|(name, value)| (name.to_string(), value.to_string())));
         (
@@ -143,7 +144,7 @@ impl Page {
 /// Makes dead letters in a queue without ready tasks.
 async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, error: &str) -> Vec<TaskId> {
     let ids = w.enqueue_new(vec![like().build(); count]).await;
-    let running = w.drain(Claim { queue: ids[0].queue().clone(), ..want(128) }).await;
+    let running = w.drain(Claim { queue: ids[0].queue().clone(), ..claim_request(128) }).await;
     let failed = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure(error) } };
     w.store().settle(running.into_iter().map(failed).collect()).await.unwrap();
     ids
@@ -151,7 +152,7 @@ async fn fail_many(w: &World, count: usize, like: impl Fn() -> TaskBuilder, erro
 
 /// Counts attempts of the task `charge` that took a second each.
 async fn count_attempts(w: &World, in_queue: &str, succeeded: u64, failed: u64) {
-    let mut counts = AttemptCounts { succeeded, failed, ..AttemptCounts::default() };
+    let mut counts = with!(AttemptCounts::default(), succeeded = succeeded, failed = failed);
     (0..succeeded + failed).for_each(|_| counts.durations.record(Duration::from_secs(1)));
     w.store().add_to_series(&queue(in_queue), Measurement::Counts([("charge".into(), counts)].into())).await.unwrap();
 }

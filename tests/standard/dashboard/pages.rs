@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use dtq::types::Status;
-use dtq::types::worker::WorkerInfo;
 use dtq::{Flow, TaskError};
-use dtq_tests::{Bench, every, info, on_both_stores, task};
+use dtq_tests::{WorkerFixture, every, info, on_both_stores, task, with};
 
 use super::*;
 
@@ -16,18 +15,20 @@ const KEY: &str = "a/b%2F?c#d e+f";
 async fn fill(w: &World) {
     let hostile = || task("shop::a.b-c").payload(serde_json::json!({ "secret": ATTACK }).to_string());
     for status in Status::ALL.into_iter().rev() {
-        w.bring(status, hostile().queue(&format!("at.{status}-1")).unique(ATTACK)).await;
+        w.create_as(status, hostile().queue(&format!("at.{status}-1")).unique(ATTACK)).await;
     }
     count_attempts(w, "default", 1, 9).await;
     fail_many(w, 1, || hostile().key(KEY), ATTACK).await;
     w.add(every(60, "default:shop::a.b-c")).await;
-    w.beat(WorkerInfo { version: ATTACK.into(), ..info(ATTACK) }, ALIVE).await;
+    w.heartbeat(with!(info(ATTACK), version = ATTACK.into()), ALIVE).await;
     client(w).acting_as(ATTACK).queue("default").pause(ATTACK).await.unwrap();
 }
 
 /// Opens all pages that links lead to, and checks that they exist.
 async fn crawl(site: &Router, start: &str) -> Vec<Page> {
-    let (mut pages, mut seen, mut open) = (Vec::new(), BTreeSet::new(), vec![start.to_owned()]);
+    let mut pages = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut open = vec![start.to_owned()];
     while let Some(path) = open.pop() {
         let page = get(site, &path).await;
         assert_eq!(page.status, 200, "{path}: {}", text(&page.html));
@@ -66,7 +67,8 @@ async fn no_text_injects_html_and_no_site_can_frame_a_page(w: &World) {
 
 async fn readers_see_no_payload_no_address_and_no_button(w: &World) {
     fill(w).await;
-    let (reader, id) = (site(w, Role::Read), w.find_by_key(KEY).await.unwrap());
+    let reader = site(w, Role::Read);
+    let id = w.find_by_key(KEY).await.unwrap();
     for page in crawl(&reader, "/").await {
         for hidden in ["secret", "method=\"post\"", w.store().address()] {
             assert!(!page.html.contains(hidden), "{hidden} is on {}", page.path);
@@ -83,7 +85,7 @@ async fn readers_see_no_payload_no_address_and_no_button(w: &World) {
 async fn the_search_finds_ids_keys_queues_names_and_text(w: &World) {
     let id = w.enqueue(task("charge").queue("high").key(KEY).payload(r#"{"order":4817}"#)).await;
     w.enqueue(task("refund")).await;
-    w.beat(WorkerInfo { tasks: vec!["charge".into()], ..info("w1") }, ALIVE).await;
+    w.heartbeat(with!(info("w1"), tasks = vec!["charge".into()]), ALIVE).await;
     for (search, path) in [(&*id.to_string(), "/task?"), (KEY, "/task?"), ("charge", "/tasks?"), ("4817", "/tasks?")] {
         let page = open(w, &format!("/search?q={}", encode(search))).await;
         assert!(page.path.starts_with(path) && !page.shows("4817").html.contains("refund"), "{search}: {}", page.path);
@@ -97,7 +99,8 @@ async fn the_pages_of_a_list_have_each_task_once(w: &World) {
         ids.extend(w.enqueue_many(60, || task("a").queue(queue)).await);
     }
     ids.push(w.enqueue(task("a").delay(HOUR)).await);
-    let (mut page, mut listed) = (open(w, "/tasks").await, Vec::<TaskId>::new());
+    let mut page = open(w, "/tasks").await;
+    let mut listed = Vec::<TaskId>::new();
     loop {
         listed.extend(between(&page.html, "name=\"id\" value=\"", "\"").map(|id| id.parse::<TaskId>().unwrap()));
         if !page.html.contains("Next 50") {
@@ -130,10 +133,10 @@ async fn dashboard_fulfill(flow: &Flow) -> Result<(), TaskError> {
 }
 
 async fn a_workflow_shows_its_steps(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
-    let workflow = dashboard_fulfill::enqueue().on(&b.client).await.unwrap();
-    b.reaches(&workflow, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let workflow = dashboard_fulfill::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&workflow, Status::DeadLettered).await;
     worker.stop().await;
     let page = open(w, &format!("/task?id={}", workflow.id())).await;
     let steps: Vec<_> = between(&page.html, "<li ", "</li>").map(text).collect();

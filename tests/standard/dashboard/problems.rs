@@ -3,8 +3,8 @@
 use dtq::store::sampling::sample_queues;
 use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
-use dtq::types::worker::{RunningTask, WorkerInfo};
-use dtq_tests::{every, info, on_both_stores, task};
+use dtq::types::worker::RunningTask;
+use dtq_tests::{every, info, on_both_stores, task, with};
 
 use super::*;
 
@@ -24,13 +24,17 @@ async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64) {
 /// Returns the problems on the overview, after checking that `doctor` has the same in the same order. Leaves out that the
 /// servers of the tests have no append-only file.
 async fn problems(w: &World) -> Vec<String> {
-    let (page, doctor) = (open(w, "/overview?problems=all").await, open(w, "/api/v1/doctor").await);
-    let sections = between(&page.html, "<section class=\"problem ", "</b>").filter(|it| !it.starts_with('"'));
+    let page = open(w, "/overview?problems=all").await;
+    let doctor = open(w, "/api/v1/doctor").await;
+    let sections = between(&page.html, "<section class=\"problem ", "</b>").filter(|section| !section.starts_with('"'));
     let mut headlines: Vec<_> = sections.map(text).collect();
     let doctor: serde_json::Value = serde_json::from_str(&doctor.html).unwrap();
-    let wrong: Vec<_> = doctor["items"].as_array().unwrap().iter().filter(|it| it["level"] == "problem").collect();
-    let is_same =
-        wrong.iter().zip(&headlines).all(|(it, headline)| it["message"].as_str().unwrap().starts_with(headline));
+    let wrong: Vec<_> =
+        doctor["items"].as_array().unwrap().iter().filter(|finding| finding["level"] == "problem").collect();
+    let is_same = wrong
+        .iter()
+        .zip(&headlines)
+        .all(|(finding, headline)| finding["message"].as_str().unwrap().starts_with(headline));
     assert!(is_same && wrong.len() == headlines.len(), "{headlines:?} {wrong:?}");
     headlines.retain(|headline| !headline.starts_with("A setting"));
     headlines
@@ -39,7 +43,7 @@ async fn problems(w: &World) -> Vec<String> {
 async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     fail_many(w, 3, || task("charge"), "not of this incident").await;
     minutes(w, 5, 50, 1).await;
-    w.beat(WorkerInfo { version: "1.8.0".into(), ..info("w1") }, ALIVE).await;
+    w.heartbeat(with!(info("w1"), version = "1.8.0".into()), ALIVE).await;
     minutes(w, 3, 50, 1).await;
     assert_eq!(problems(w).await, [""; 0]);
 
@@ -66,7 +70,7 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
 }
 
 async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
-    w.beat(info("w1"), ALIVE).await;
+    w.heartbeat(info("w1"), ALIVE).await;
     for _ in 0..2 {
         let running = w.running(task("charge")).await;
         w.retry(&running, ALIVE).await;
@@ -81,7 +85,7 @@ async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
 }
 
 async fn a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not(w: &World) {
-    w.beat(WorkerInfo { running: 1, ..info("w1") }, ALIVE).await;
+    w.heartbeat(with!(info("w1"), running = 1), ALIVE).await;
     for _ in 0..7 {
         next_minute(w);
         w.enqueue_many(10, || task("charge")).await;
@@ -101,12 +105,12 @@ async fn a_growing_backlog_is_a_problem_and_a_shrinking_one_is_not(w: &World) {
 }
 
 async fn problems_come_in_the_order_of_their_urgency(w: &World) {
-    let id = w.bring(Status::Running, task("charge")).await.id;
-    let longest = vec![RunningTask { id, task: "charge".into(), since: w.now() }];
-    let worker = |name: &str| WorkerInfo { version: name.into(), tasks: vec!["charge".into()], ..info(name) };
+    let id = w.create_as(Status::Running, task("charge")).await.id;
+    let longest = vec![RunningTask::new(id, "charge", w.now())];
+    let worker = |name: &str| with!(info(name), version = name.into(), tasks = vec!["charge".into()]);
     count_attempts(w, "default", 20, 0).await;
-    w.beat(WorkerInfo { longest, ..worker("1") }, ALIVE).await;
-    w.beat(worker("2"), ALIVE).await;
+    w.heartbeat(with!(worker("1"), longest_running = longest), ALIVE).await;
+    w.heartbeat(worker("2"), ALIVE).await;
     w.planned(every(3600, "default:nightly"), MINUTE).await;
     w.enqueue(task("charge_v2")).await;
     w.enqueue(task("report").queue("reports")).await;
@@ -126,18 +130,17 @@ async fn problems_come_in_the_order_of_their_urgency(w: &World) {
 }
 
 async fn one_failing_task_is_found_in_a_busy_queue(w: &World) {
-    w.beat(info("w1"), ALIVE).await;
+    w.heartbeat(info("w1"), ALIVE).await;
     fail_many(w, 9, || task("resize"), "no such format").await;
     count_attempts(w, "default", 300, 0).await;
-    let failed =
-        Measurement::Counts([("resize".into(), AttemptCounts { failed: 9, ..AttemptCounts::default() })].into());
+    let failed = Measurement::Counts([("resize".into(), with!(AttemptCounts::default(), failed = 9))].into());
     w.store().add_to_series(&queue("default"), failed).await.unwrap();
     assert_eq!(problems(w).await, ["The task resize is failing in default."]);
     open(w, "/").await.follow("Open tasks").await.shows("no such format");
 }
 
 async fn expiring_tasks_are_a_problem(w: &World) {
-    w.beat(info("w1"), ALIVE).await;
+    w.heartbeat(info("w1"), ALIVE).await;
     w.enqueue_many(9, || task("alert").ttl(MINUTE)).await;
     sample_queues(&*w.store()).await.unwrap();
     w.advance(2 * MINUTE);
@@ -149,16 +152,16 @@ async fn expiring_tasks_are_a_problem(w: &World) {
 
 async fn tasks_that_wait_beside_idle_workers_are_a_problem(w: &World) {
     w.enqueue(task("a")).await;
-    w.beat(info("w1"), ALIVE).await;
+    w.heartbeat(info("w1"), ALIVE).await;
     assert_eq!(problems(w).await, [""; 0]);
 
     w.advance(2 * MINUTE);
     assert_eq!(problems(w).await, ["Tasks in default do not start."]);
     open(w, "/").await.shows("1 worker is idle, such as w1");
 
-    w.beat(WorkerInfo { running: 1, ..info("w1") }, ALIVE).await;
+    w.heartbeat(with!(info("w1"), running = 1), ALIVE).await;
     assert_eq!(problems(w).await, [""; 0], "the worker is busy with another queue");
-    w.beat(info("w1"), ALIVE).await;
+    w.heartbeat(info("w1"), ALIVE).await;
     w.set_limits(LimitChanges::new().task_rate("a", Rate::per_minute(1))).await;
     assert_eq!(problems(w).await, [""; 0], "a rate explains the wait");
 }
@@ -176,7 +179,7 @@ on_both_stores!(
 #[tokio::test]
 async fn a_store_without_problems_has_a_summary() {
     let w = &World::sqlite().await;
-    w.beat(info("w1"), ALIVE).await;
+    w.heartbeat(info("w1"), ALIVE).await;
     assert_eq!(open(w, "/").await.headline(), "No tasks yet. 1 worker is ready.");
     w.enqueue(task("charge")).await;
     minutes(w, 2, 600, 0).await;
@@ -211,7 +214,7 @@ async fn a_server_with_too_few_replicas_is_reported() {
 #[tokio::test]
 async fn a_user_that_may_only_read_causes_no_alarm() {
     let w = &World::redis_with(&["--appendonly", "yes"]).await;
-    w.bring(Status::Succeeded, task("charge")).await;
+    w.create_as(Status::Succeeded, task("charge")).await;
     w.server().command::<()>(&["ACL", "SETUSER", "dtq", "-@write"]);
     open(w, "/").await.shows("No problems.");
 }

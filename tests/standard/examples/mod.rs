@@ -9,7 +9,9 @@ use std::process::Command;
 use dtq::store::EventQuery;
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{QueueName, Status, TaskId};
-use dtq_tests::{Desk, Program, World, build_example, on_both_stores, run, stdout_of, temp_dir, workspace_dir};
+use dtq_tests::{
+    Program, ProgramFixture, World, build_example, on_both_stores, run, stdout_of, temp_dir, workspace_dir,
+};
 use tempfile::TempDir;
 
 /// A folder with files of several kinds.
@@ -40,10 +42,10 @@ fn sha256sums(folder: &Path) -> BTreeMap<PathBuf, String> {
 }
 
 /// The results of the quickstart's tasks in the store.
-async fn digests(desk: &Desk) -> BTreeMap<PathBuf, String> {
+async fn digests(fixture: &ProgramFixture) -> BTreeMap<PathBuf, String> {
     let mut digests = BTreeMap::new();
-    for id in succeeded(desk, "quickstart").await {
-        let record = desk.client.get(&id).await.unwrap().unwrap();
+    for id in succeeded(fixture, "quickstart").await {
+        let record = fixture.client.get(&id).await.unwrap().unwrap();
         if record.task == "digest" {
             let found: serde_json::Value = serde_json::from_slice(record.result.as_ref().unwrap()).unwrap();
             let text = |key: &str| found[key].as_str().unwrap().to_owned();
@@ -53,12 +55,12 @@ async fn digests(desk: &Desk) -> BTreeMap<PathBuf, String> {
     digests
 }
 
-async fn succeeded(desk: &Desk, queue: &str) -> Vec<TaskId> {
+async fn succeeded(fixture: &ProgramFixture, queue: &str) -> Vec<TaskId> {
     let mut ids = Vec::new();
     let mut after = EventCursor::start();
     loop {
         let queues = vec![QueueName::new(queue).unwrap()];
-        let page = desk.client.events(EventQuery::new(queues, after).limit(500));
+        let page = fixture.client.events(EventQuery::new(queues, after).limit(500));
         let page = page.await.unwrap();
         if page.events.is_empty() {
             return ids;
@@ -70,35 +72,35 @@ async fn succeeded(desk: &Desk, queue: &str) -> Vec<TaskId> {
 }
 
 async fn the_quickstart_digests_a_folder_as_sha256sum_does(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let files = files();
     let path = files.path().to_str().unwrap();
-    let ended = run(Program::command_of(build_example("quickstart"), &[path]).env("DTQ_URL", &desk.url));
+    let ended = run(Program::command_of(build_example("quickstart"), &[path]).env("DTQ_URL", &fixture.url));
     assert_eq!(ended.code, Some(0), "{ended:?}");
     assert!(ended.out.contains("\nok: 46 succeeded, 1 dead-lettered, 0 lost\n"), "{}", ended.out);
     assert!(ended.out.contains("the flaky task succeeded in attempt 3"), "{}", ended.out);
     let expected = sha256sums(files.path());
     assert_eq!(expected.len(), 44);
-    assert_eq!(digests(&desk).await, expected);
+    assert_eq!(digests(&fixture).await, expected);
 }
 
 async fn the_quickstart_runs_twice_on_one_store(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let files = files();
     for _ in 0..2 {
         let path = files.path().to_str().unwrap();
-        let ended = run(Program::command_of(build_example("quickstart"), &[path]).env("DTQ_URL", &desk.url));
+        let ended = run(Program::command_of(build_example("quickstart"), &[path]).env("DTQ_URL", &fixture.url));
         assert_eq!(ended.code, Some(0), "{ended:?}");
         assert!(ended.out.contains("\nok: 46 succeeded"), "{}", ended.out);
     }
 }
 
 async fn producer_and_worker_work_together(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let mut command = Program::command_of(build_example("worker"), &[]);
-    let worker = Program::start(command.env("DTQ_URL", &desk.url).env("SALUTATION", "Ahoy"));
+    let worker = Program::start(command.env("DTQ_URL", &fixture.url).env("SALUTATION", "Ahoy"));
     worker.logs("worker starts", 1).await;
-    let url = desk.url.clone();
+    let url = fixture.url.clone();
     let producer = tokio::task::spawn_blocking(move || {
         run(Program::command_of(build_example("producer"), &["25"]).env("DTQ_URL", url))
     });
@@ -106,21 +108,21 @@ async fn producer_and_worker_work_together(w: &World) {
     assert_eq!(ended.code, Some(0), "{ended:?}");
     assert!(ended.out.starts_with("25 greetings accepted\n"), "{}", ended.out);
     assert_eq!(ended.out.lines().filter(|line| line.contains("Ahoy, number ")).count(), 25, "{}", ended.out);
-    let ids = succeeded(&desk, "greetings").await;
+    let ids = succeeded(&fixture, "greetings").await;
     assert_eq!(ids.len(), 25);
-    let record = desk.client.get(&ids[0]).await.unwrap().unwrap();
+    let record = fixture.client.get(&ids[0]).await.unwrap().unwrap();
     assert_eq!((record.status, record.attempt), (Status::Succeeded, 1));
     worker.signal("TERM");
     assert_eq!(worker.exits().await.0, Some(0));
 }
 
 async fn hello_runs_its_task_and_one_from_the_command_line(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let hello = build_example("hello");
-    let worker = Program::start(Program::command_of(&hello, &[]).env("DTQ_URL", &desk.url));
+    let worker = Program::start(Program::command_of(&hello, &[]).env("DTQ_URL", &fixture.url));
     worker.logs("Hello, world!", 1).await;
 
-    stdout_of(Program::command_of(&hello, &["enqueue", "greet", r#"{"name": "Rust"}"#]).env("DTQ_URL", &desk.url));
+    stdout_of(Program::command_of(&hello, &["enqueue", "greet", r#"{"name": "Rust"}"#]).env("DTQ_URL", &fixture.url));
     worker.logs("Hello, Rust!", 1).await;
 }
 

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-use dtq_tests::{Desk, PATIENCE, Program, World, build_example, eventually, on_both_stores, task};
+use dtq_tests::{Program, ProgramFixture, TIMEOUT, World, build_example, eventually, on_both_stores, task};
 use serde_json::Value;
 
 /// Sends a request, and returns the head and the body of the response.
@@ -21,9 +21,9 @@ fn http(address: &str, request: &str, body: &[u8]) -> (String, Vec<u8>) {
 }
 
 async fn an_uploaded_photo_gets_thumbnails_and_a_mail(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let mut command = Program::command_of(build_example("web-service"), &[]);
-    let service = Program::start(command.env("DTQ_URL", &desk.url).env("ADDRESS", "127.0.0.1:0"));
+    let service = Program::start(command.env("DTQ_URL", &fixture.url).env("ADDRESS", "127.0.0.1:0"));
     service.logs("curl ", 1).await;
     let line = service.lines("curl ").remove(0);
     let address = line.split_once("http://").unwrap().1.split('/').next().unwrap();
@@ -35,8 +35,8 @@ async fn an_uploaded_photo_gets_thumbnails_and_a_mail(w: &World) {
     let photo = reply["photo"].as_str().unwrap();
 
     let key = photo.rsplit('/').next().unwrap();
-    let made = desk.client.queue("photos").find_by_key(key).await.unwrap().remove(0);
-    let thumbnails: Vec<String> = desk.client.handle(made).result(PATIENCE).await.unwrap();
+    let made = fixture.client.queue("photos").find_by_key(key).await.unwrap().remove(0);
+    let thumbnails: Vec<String> = fixture.client.handle(made).result(TIMEOUT).await.unwrap();
     let shown: Value = serde_json::from_slice(&http(address, &format!("GET {photo}"), b"").1).unwrap();
     assert_eq!((&shown["status"], &shown["thumbnails"]), (&"succeeded".into(), &thumbnails.clone().into()));
     for path in &thumbnails {
@@ -52,11 +52,11 @@ async fn an_uploaded_photo_gets_thumbnails_and_a_mail(w: &World) {
 }
 
 async fn a_worker_of_its_own_runs_the_same_tasks(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let worker =
-        Program::start(Program::command_of(build_example("web-service-worker"), &[]).env("DTQ_URL", &desk.url));
-    let clean_up = desk.send::<u32>(task("clean_up").queue("photos").payload("{}").build()).await;
-    assert_eq!(clean_up.result(PATIENCE).await.unwrap(), 0);
+        Program::start(Program::command_of(build_example("web-service-worker"), &[]).env("DTQ_URL", &fixture.url));
+    let clean_up = fixture.send::<u32>(task("clean_up").queue("photos").payload("{}").build()).await;
+    assert_eq!(clean_up.result(TIMEOUT).await.unwrap(), 0);
     worker.signal("TERM");
     assert_eq!(worker.exits().await.0, Some(0));
 }

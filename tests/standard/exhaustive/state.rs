@@ -136,7 +136,8 @@ impl State {
             task.entry = if speaks_of_one { task.entry } else { 0 };
             let named = speaks_of_one.then_some(task.entry);
             for (place, entry) in task.entries.iter_mut().enumerate() {
-                let known = |worker: &Worker| worker.lease().is_some_and(|it| (it.task, it.entry) == (number, place));
+                let known =
+                    |worker: &Worker| worker.lease().is_some_and(|lease| (lease.task, lease.entry) == (number, place));
                 if *entry == Entry::Removed && named != Some(place) && !self.workers.iter().any(known) {
                     *entry = Entry::None;
                 }

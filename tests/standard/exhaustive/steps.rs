@@ -60,9 +60,11 @@ fn enqueue(state: &mut State, number: usize, delayed: bool) -> Option<()> {
     let task = &mut state.tasks[number];
     task.attempt = 1;
     if delayed {
-        (task.status, task.due) = (Status::Delayed, Some(0));
+        task.status = Status::Delayed;
+        task.due = Some(0);
     } else {
-        (task.status, task.entry) = (Status::Queued, task.append()?);
+        task.status = Status::Queued;
+        task.entry = task.append()?;
     }
     Some(())
 }
@@ -172,9 +174,10 @@ impl Design {
             state.workers[worker] = Worker::Idle;
             return Some(());
         }
-        let (now, later) = match self.acknowledge_last {
-            true => (Write::Record(verdict), Write::Acknowledgement),
-            false => (Write::Acknowledgement, Write::Record(verdict)),
+        let (now, later) = if self.acknowledge_last {
+            (Write::Record(verdict), Write::Acknowledgement)
+        } else {
+            (Write::Acknowledgement, Write::Record(verdict))
         };
         write(&mut state.tasks[lease.task], lease.entry, now);
         state.workers[worker] = Worker::Settling(Lease { live: false, ..lease }, later);

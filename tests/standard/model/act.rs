@@ -5,31 +5,31 @@ use dtq::types::Status;
 use dtq::types::event::EventKind;
 
 use super::answers::Answer;
+use super::operations::{Action, Ticks};
 use super::pure::{Model, Task};
-use super::verbs::{Hand, Ticks};
 
 impl Model {
-    pub(super) fn act(&mut self, number: usize, hand: Hand) -> Answer {
+    pub(super) fn act(&mut self, number: usize, action: Action) -> Answer {
         let Some(task) = &self.tasks[number] else { return Answer::ActionOutcome(ActionOutcome::NotFound) };
-        if let Some(refusal) = refusal(task, hand) {
+        if let Some(refusal) = refusal(task, action) {
             return Answer::ActionOutcome(refusal);
         }
-        if matches!(hand, Hand::Requeue(_)) && self.has_steps(number) {
+        if matches!(action, Action::Requeue(_)) && self.has_steps(number) {
             return Answer::ActionOutcome(ActionOutcome::HasSteps);
         }
-        if let (Hand::Requeue(_), Some(holder)) = (hand, self.other_holder(number)) {
+        if let (Action::Requeue(_), Some(holder)) = (action, self.other_holder(number)) {
             return Answer::KeyConflict(holder);
         }
         let queue = task.new.queue;
         self.dead_letters[queue].retain(|&(dead, ..)| dead != number);
-        match hand {
-            Hand::Requeue(_) => self.requeue(number),
-            Hand::RunNow if !self.promote_task(number) => {
+        match action {
+            Action::Requeue(_) => self.requeue(number),
+            Action::RunNow if !self.promote_task(number) => {
                 return Answer::ActionOutcome(ActionOutcome::InvalidStatus(Status::Expired));
             }
-            Hand::RunNow => {}
-            Hand::Discard => self.task(number).discarded = true,
-            Hand::Purge => self.tasks[number] = None,
+            Action::RunNow => {}
+            Action::Discard => self.task(number).discarded = true,
+            Action::Purge => self.tasks[number] = None,
         }
         Answer::ActionOutcome(ActionOutcome::Done)
     }
@@ -43,8 +43,12 @@ impl Model {
         task.expires = task.new.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
         task.ttl_start = now;
         task.forgotten = Ticks::MAX;
-        (task.result, task.cancel_requested, task.discarded) = (false, false, false);
-        (task.place, task.settled_by, task.step) = (None, None, None);
+        task.result = false;
+        task.cancel_requested = false;
+        task.discarded = false;
+        task.place = None;
+        task.settled_by = None;
+        task.step = None;
         let queue = task.new.queue;
         self.stats[queue].queued += 1;
         self.hold_again(number);
@@ -57,16 +61,19 @@ impl Model {
 }
 
 /// Why an action skips a task.
-fn refusal(task: &Task, hand: Hand) -> Option<ActionOutcome> {
-    let fits = match hand {
-        Hand::RunNow => matches!(task.status, Status::Delayed | Status::Retrying),
-        Hand::Requeue(RequeueFrom::Finished) => task.status.is_terminal(),
-        Hand::Requeue(RequeueFrom::Unsuccessful) => task.status.is_terminal() && task.status != Status::Succeeded,
-        Hand::Requeue(RequeueFrom::DeadLetters) | Hand::Discard | Hand::Purge => task.status == Status::DeadLettered,
+fn refusal(task: &Task, action: Action) -> Option<ActionOutcome> {
+    let fits = match action {
+        Action::RunNow => matches!(task.status, Status::Delayed | Status::Retrying),
+        Action::Requeue(RequeueFrom::Finished) => task.status.is_terminal(),
+        Action::Requeue(RequeueFrom::Unsuccessful) => task.status.is_terminal() && task.status != Status::Succeeded,
+        Action::Requeue(RequeueFrom::DeadLetters) | Action::Discard | Action::Purge => {
+            task.status == Status::DeadLettered
+        }
     };
-    let undone_by_id = matches!(hand, Hand::Requeue(RequeueFrom::Finished | RequeueFrom::Unsuccessful));
-    match fits {
-        false => Some(ActionOutcome::InvalidStatus(task.status)),
-        true => (task.discarded && !undone_by_id).then_some(ActionOutcome::Discarded),
+    let undone_by_id = matches!(action, Action::Requeue(RequeueFrom::Finished | RequeueFrom::Unsuccessful));
+    if !fits {
+        Some(ActionOutcome::InvalidStatus(task.status))
+    } else {
+        (task.discarded && !undone_by_id).then_some(ActionOutcome::Discarded)
     }
 }

@@ -6,13 +6,13 @@ use dtq::store::ActionOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, QueueStats, Status};
 
-use super::verbs::{End, Hand, New, Ticks, Wish};
+use super::operations::{Action, ClaimRequest, End, New, Ticks};
 
 /// An operation whose tasks and leases are resolved.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Step {
     Enqueue(Vec<(usize, New)>),
-    Claim(Wish),
+    Claim(ClaimRequest),
     Settle(Vec<(usize, End)>),
     Call(usize, Vec<(usize, New)>),
     Signal(usize),
@@ -20,7 +20,7 @@ pub(super) enum Step {
     Cancel(usize),
     Pause { queue: usize, pause: bool },
     Purge(usize),
-    TaskAction(usize, Hand),
+    TaskAction(usize, Action),
     Advance(Ticks),
     Reopen,
 }
@@ -29,7 +29,7 @@ pub(super) enum Step {
 pub(super) enum Answer {
     Enqueued(Vec<Reply>),
     Claimed {
-        handed: Vec<Handed>,
+        delivered: Vec<Delivered>,
         more: bool,
         /// Whether a task is due later.
         later: bool,
@@ -63,7 +63,7 @@ pub(super) enum Reply {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Handed {
+pub(super) struct Delivered {
     pub(super) task: usize,
     pub(super) attempt: u32,
     pub(super) reclaimed: bool,

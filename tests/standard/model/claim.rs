@@ -5,40 +5,41 @@ use std::cmp::Reverse;
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 
-use super::answers::{Answer, Handed, LOST, WITHDRAWN};
+use super::answers::{Answer, Delivered, LOST, WITHDRAWN};
+use super::operations::{ClaimRequest, Ticks};
 use super::pure::{Grant, Model};
-use super::verbs::{Ticks, Wish};
 
 impl Model {
     /// Promotes, reclaims and delivers tasks, in the order of the store's reply if the contract allows it.
-    pub(super) fn claim(&mut self, wish: &Wish, actual: Option<&Answer>) -> Answer {
+    pub(super) fn claim(&mut self, request: &ClaimRequest, actual: Option<&Answer>) -> Answer {
         let actual = match actual {
-            Some(Answer::Claimed { handed, .. }) => handed.iter().map(|it| it.task).collect(),
+            Some(Answer::Claimed { delivered, .. }) => delivered.iter().map(|delivery| delivery.task).collect(),
             _ => vec![],
         };
-        if self.paused[wish.queue] {
-            return Answer::Claimed { handed: vec![], more: false, later: false, paused: true };
+        if self.paused[request.queue] {
+            return Answer::Claimed { delivered: vec![], more: false, later: false, paused: true };
         }
-        self.promote(wish.queue);
-        let mut lost = self.end_hopeless(wish.queue);
+        self.promote(request.queue);
+        let mut lost = self.fail_exhausted(request.queue);
         lost.retain(|&number| !self.set_aside_if_suspect(number));
-        let suspect = self.choose_suspect(wish, &actual).filter(|_| lost.is_empty());
-        let mut handed = Vec::from_iter(suspect.map(|task| self.grant(task, wish, true)));
-        let actual = actual.get(handed.len()..).unwrap_or_default();
+        let suspect = self.choose_suspect(request, &actual).filter(|_| lost.is_empty());
+        let mut delivered = Vec::from_iter(suspect.map(|task| self.grant(task, request, true)));
+        let actual = actual.get(delivered.len()..).unwrap_or_default();
 
         let taken = actual.get(..lost.len()).filter(|actual| same_set(actual, &lost)).map_or(lost, <[usize]>::to_vec);
-        let ready = self.ready(wish.queue);
-        let (room, rest) = (wish.max - handed.len() - taken.len(), actual.get(taken.len()..).unwrap_or_default());
+        let ready = self.ready(request.queue);
+        let room = request.max - delivered.len() - taken.len();
+        let rest = actual.get(taken.len()..).unwrap_or_default();
         let fits = rest.len() == room.min(ready.len()) && self.is_fair(rest, &ready);
         let chosen = if fits { rest.to_vec() } else { ready.iter().copied().take(room).collect() };
 
-        handed.extend(taken.into_iter().map(|task| self.take_over(task, wish)));
-        handed.extend(chosen.iter().map(|&task| self.grant(task, wish, false)));
+        delivered.extend(taken.into_iter().map(|task| self.take_over(task, request)));
+        delivered.extend(chosen.iter().map(|&task| self.grant(task, request, false)));
         let waiting = [Status::Delayed, Status::Retrying, Status::Waiting]
-            .map(|status| self.of_status(wish.queue, status))
+            .map(|status| self.of_status(request.queue, status))
             .concat();
         let later = waiting.into_iter().any(|number| self.task(number).due < Ticks::MAX);
-        Answer::Claimed { handed, more: ready.len() > chosen.len(), later, paused: false }
+        Answer::Claimed { delivered, more: ready.len() > chosen.len(), later, paused: false }
     }
 
     fn promote(&mut self, queue: usize) {
@@ -74,14 +75,15 @@ impl Model {
     }
 
     /// Ends the lost tasks without attempts left, and returns the others.
-    fn end_hopeless(&mut self, queue: usize) -> Vec<usize> {
+    fn fail_exhausted(&mut self, queue: usize) -> Vec<usize> {
         let mut lost = self.lapsed(queue);
         lost.retain(|&number| {
             // A workflow cancels its steps first.
             let may_go_on = self.has_called(number);
             let task = self.task(number);
-            let (asked, last, dead_letter) =
-                (task.cancel_requested && !may_go_on, task.attempt >= task.new.max_attempts, task.new.dead_letter);
+            let asked = task.cancel_requested && !may_go_on;
+            let last = task.attempt >= task.new.max_attempts;
+            let dead_letter = task.new.dead_letter;
             if asked {
                 self.finish(number, Status::Cancelled, Some(WITHDRAWN));
             } else if last {
@@ -106,9 +108,9 @@ impl Model {
     }
 
     /// Returns the suspect that a claim delivers. The order of suspects is not defined.
-    fn choose_suspect(&mut self, wish: &Wish, actual: &[usize]) -> Option<usize> {
-        let mut suspects = self.of_status(wish.queue, Status::Queued);
-        suspects.retain(|&number| wish.accepts_suspect() && self.task(number).suspect);
+    fn choose_suspect(&mut self, request: &ClaimRequest, actual: &[usize]) -> Option<usize> {
+        let mut suspects = self.of_status(request.queue, Status::Queued);
+        suspects.retain(|&number| request.accepts_suspect() && self.task(number).suspect);
         actual.first().filter(|first| suspects.contains(first)).or(suspects.first()).copied()
     }
 
@@ -157,25 +159,26 @@ impl Model {
         self.task(number).attempt += 1;
     }
 
-    fn take_over(&mut self, number: usize, wish: &Wish) -> Handed {
+    fn take_over(&mut self, number: usize, request: &ClaimRequest) -> Delivered {
         self.lose_attempt(number);
-        self.grant(number, wish, true)
+        self.grant(number, request, true)
     }
 
-    fn grant(&mut self, number: usize, wish: &Wish, reclaimed: bool) -> Handed {
+    fn grant(&mut self, number: usize, request: &ClaimRequest, reclaimed: bool) -> Delivered {
         let suspect = self.task(number).suspect;
         self.change(number, Status::Running);
         self.event(number, EventKind::Started);
         self.free_at_start(number);
-        let (grant, end) = (self.grants.len(), self.now + wish.lease);
+        let grant = self.grants.len();
+        let end = self.now + request.lease;
         let task = self.task(number);
         task.grant = Some(grant);
         task.lease_end = end;
         task.reclaimed = reclaimed;
         task.settled_by = None;
         let attempt = task.attempt;
-        self.grants.push(Grant { task: number, attempt, worker: wish.worker, suspect, settled: None });
-        Handed { task: number, attempt, reclaimed }
+        self.grants.push(Grant { task: number, attempt, worker: request.worker, suspect, settled: None });
+        Delivered { task: number, attempt, reclaimed }
     }
 }
 

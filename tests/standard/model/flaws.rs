@@ -1,10 +1,10 @@
 //! Tests of the comparison itself, without a store: it must detect changed copies of the model.
 
 use super::answers::{Answer, Seen, Step};
+use super::operations::{End, Hold, New, Operation, UniqueKey};
 use super::play::play;
 use super::pure::Model;
 use super::subject::Subject;
-use super::verbs::{End, Hold, New, UniqueKey, Verb};
 use super::{CASES, search};
 
 /// A model with a fault in each step.
@@ -23,8 +23,8 @@ impl Subject for Bent {
     }
 }
 
-fn try_copy(bend: fn(Step) -> Step) -> Result<(), (String, Vec<Verb>)> {
-    search(1, CASES, |verbs| play(verbs, &mut Bent { model: Model::default(), bend }).map(drop))
+fn try_copy(bend: fn(Step) -> Step) -> Result<(), (String, Vec<Operation>)> {
+    search(1, CASES, |operations| play(operations, &mut Bent { model: Model::default(), bend }).map(drop))
 }
 
 /// Renewals end leases at once.
@@ -76,9 +76,11 @@ fn the_model_agrees_with_itself() {
 
 #[test]
 fn void_renewals_are_found_and_shrunk() {
-    let (why, verbs) = try_copy(renewals_are_void).unwrap_err();
-    let [Verb::Enqueue(tasks), Verb::Claim(_), Verb::Renew { leases, .. }, Verb::Claim(_)] = &verbs[..] else {
-        panic!("not the shortest sequence: {verbs:?}");
+    let (why, operations) = try_copy(renewals_are_void).unwrap_err();
+    let [Operation::Enqueue(tasks), Operation::Claim(_), Operation::Renew { leases, .. }, Operation::Claim(_)] =
+        &operations[..]
+    else {
+        panic!("not the shortest sequence: {operations:?}");
     };
     assert_eq!((tasks.len(), leases.len()), (1, 1), "{why}");
     assert!(why.contains("renew as w") && why.contains("the model says"), "{why}");
@@ -86,9 +88,11 @@ fn void_renewals_are_found_and_shrunk() {
 
 #[test]
 fn early_retries_are_found_and_shrunk() {
-    let (why, verbs) = try_copy(retries_do_not_wait).unwrap_err();
-    let [Verb::Enqueue(tasks), Verb::Claim(_), Verb::Settle(ends), Verb::Claim(_)] = &verbs[..] else {
-        panic!("not the shortest sequence: {verbs:?}");
+    let (why, operations) = try_copy(retries_do_not_wait).unwrap_err();
+    let [Operation::Enqueue(tasks), Operation::Claim(_), Operation::Settle(ends), Operation::Claim(_)] =
+        &operations[..]
+    else {
+        panic!("not the shortest sequence: {operations:?}");
     };
     assert_eq!(tasks.len(), 1, "{why}");
     assert_eq!(ends[..], [(0, End::Retry(1))], "{why}");
@@ -97,15 +101,18 @@ fn early_retries_are_found_and_shrunk() {
 
 #[test]
 fn void_keys_are_found_and_shrunk() {
-    let (why, verbs) = try_copy(keys_are_void).unwrap_err();
-    let tasks: usize = verbs.iter().map(|verb| if let Verb::Enqueue(tasks) = verb { tasks.len() } else { 9 }).sum();
-    assert_eq!(tasks, 2, "not the shortest sequence: {verbs:?}");
+    let (why, operations) = try_copy(keys_are_void).unwrap_err();
+    let tasks: usize = operations
+        .iter()
+        .map(|operation| if let Operation::Enqueue(tasks) = operation { tasks.len() } else { 9 })
+        .sum();
+    assert_eq!(tasks, 2, "not the shortest sequence: {operations:?}");
     assert!(why.contains("idempotency key") && why.contains("InProgress"), "{why}");
 }
 
 #[test]
 fn keys_that_outlive_the_start_are_found_and_shrunk() {
-    let (why, verbs) = try_copy(keys_outlive_the_start).unwrap_err();
-    assert!(verbs.len() <= 3, "not the shortest sequence: {verbs:?}");
+    let (why, operations) = try_copy(keys_outlive_the_start).unwrap_err();
+    assert!(operations.len() <= 3, "not the shortest sequence: {operations:?}");
     assert!(why.contains("until Started"), "{why}");
 }

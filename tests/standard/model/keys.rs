@@ -4,8 +4,8 @@ use dtq::types::event::EventKind;
 use dtq::types::{OnConflict, Status};
 
 use super::answers::Reply;
+use super::operations::{Hold, New, Ticks, UniqueKey};
 use super::pure::Model;
-use super::verbs::{Hold, New, Ticks, UniqueKey};
 
 /// How long an idempotency key is kept: sometimes shorter and sometimes longer than the record.
 pub(super) const KEEP: Ticks = 5;
@@ -27,7 +27,8 @@ impl Model {
         if let Some(held) = new.key.and_then(|key| self.holder(false, new.queue, key)) {
             // A key whose task has no record is free.
             if let Some(status) = self.status_of(&held) {
-                let (task, other_arguments) = (held.task, self.payload_differs(held.task, number));
+                let task = held.task;
+                let other_arguments = self.payload_differs(held.task, number);
                 return Some(if status.is_terminal() {
                     Reply::Existing { task, other_arguments }
                 } else {
@@ -103,19 +104,19 @@ impl Model {
         let now = self.now;
         let held = |key, hold, ends| Held { queue: new.queue, key, task: number, hold, ends };
         if let Some(key) = new.key {
-            self.idempotency.retain(|it| (it.queue, it.key) != (new.queue, key));
+            self.idempotency.retain(|held| (held.queue, held.key) != (new.queue, key));
             self.idempotency.push(held(key, Hold::Finished, Ticks::MAX));
         }
         if let Some(UniqueKey { key, hold, .. }) = new.unique {
             let ends = if let Hold::Period(period) = hold { now + period } else { Ticks::MAX };
-            self.unique.retain(|it| (it.queue, it.key) != (new.queue, key));
+            self.unique.retain(|held| (held.queue, held.key) != (new.queue, key));
             self.unique.push(held(key, hold, ends));
         }
     }
 
     /// A task is delivered.
     pub(super) fn free_at_start(&mut self, number: usize) {
-        self.unique.retain(|it| !(it.task == number && it.hold == Hold::Started));
+        self.unique.retain(|held| !(held.task == number && held.hold == Hold::Started));
     }
 
     /// A task ends.
@@ -124,8 +125,8 @@ impl Model {
         for held in self.idempotency.iter_mut().filter(|held| held.task == number && held.hold == Hold::Finished) {
             held.ends = now + KEEP;
         }
-        let stays = |it: &Held| matches!(it.hold, Hold::Period(_)) && status == Status::Succeeded;
-        self.unique.retain(|it| it.task != number || stays(it));
+        let stays = |held: &Held| matches!(held.hold, Hold::Period(_)) && status == Status::Succeeded;
+        self.unique.retain(|held| held.task != number || stays(held));
     }
 
     /// The other task that holds the unique key of this one.
@@ -138,7 +139,7 @@ impl Model {
     /// A task is requeued: it takes its unique key again, and its idempotency key unless another task has it.
     pub(super) fn hold_again(&mut self, number: usize) {
         let new = self.task(number).new.clone();
-        let others = |held: Option<Held>| held.filter(|it| it.task != number);
+        let others = |held: Option<Held>| held.filter(|held| held.task != number);
         let key = new.key.filter(|&key| {
             others(self.holder(false, new.queue, key)).is_none_or(|held| self.status_of(&held).is_none())
         });
@@ -147,7 +148,7 @@ impl Model {
 
     fn holder(&self, unique: bool, queue: usize, key: usize) -> Option<Held> {
         let all = if unique { &self.unique } else { &self.idempotency };
-        all.iter().find(|it| (it.queue, it.key) == (queue, key) && it.ends > self.now).cloned()
+        all.iter().find(|held| (held.queue, held.key) == (queue, key) && held.ends > self.now).cloned()
     }
 
     /// The status of a key's task; `None` without a record.

@@ -13,21 +13,21 @@ mod answers;
 mod claim;
 mod flaws;
 mod keys;
+mod operations;
 mod play;
 mod pure;
 mod report;
 mod settle;
 mod subject;
-mod verbs;
 
 use std::cell::Cell;
 
 use dtq_tests::World;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
+use self::operations::Operation;
 use self::play::{Disagreement, play};
 use self::subject::Store;
-use self::verbs::Verb;
 
 /// The maximum length of a sequence; the average is half of that.
 const LENGTH: usize = 100;
@@ -43,16 +43,16 @@ fn setting(name: &str, default: u64) -> u64 {
 fn search(
     seed: u64,
     cases: u32,
-    test: impl Fn(&[Verb]) -> Result<(), Disagreement>,
-) -> Result<(), (Disagreement, Vec<Verb>)> {
+    test: impl Fn(&[Operation]) -> Result<(), Disagreement>,
+) -> Result<(), (Disagreement, Vec<Operation>)> {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 4000, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &bytes));
-    let result = runner.run(&verbs::sequence(LENGTH), |verbs| test(&verbs).map_err(TestCaseError::fail));
+    let result = runner.run(&operations::sequence(LENGTH), |operations| test(&operations).map_err(TestCaseError::fail));
     match result {
         Ok(()) => Ok(()),
-        Err(TestError::Fail(why, verbs)) => Err(prune(why.message().to_owned(), verbs, test)),
+        Err(TestError::Fail(why, operations)) => Err(prune(why.message().to_owned(), operations, test)),
         Err(TestError::Abort(why)) => panic!("{why}"),
     }
 }
@@ -61,19 +61,19 @@ fn search(
 /// again after it has simplified the operations.
 fn prune(
     why: Disagreement,
-    verbs: Vec<Verb>,
-    test: impl Fn(&[Verb]) -> Result<(), Disagreement>,
-) -> (Disagreement, Vec<Verb>) {
+    operations: Vec<Operation>,
+    test: impl Fn(&[Operation]) -> Result<(), Disagreement>,
+) -> (Disagreement, Vec<Operation>) {
     let lesser = |at: usize| {
-        let with = |verb| [&verbs[..at], &[verb], &verbs[at + 1..]].concat();
-        verbs[at].lesser().into_iter().map(with).collect::<Vec<_>>()
+        let with = |operation| [&operations[..at], &[operation], &operations[at + 1..]].concat();
+        operations[at].lesser().into_iter().map(with).collect::<Vec<_>>()
     };
-    let shorter = verbs::without_each(&verbs)
-        .chain((0..verbs.len()).flat_map(lesser))
-        .find_map(|verbs| Some((test(&verbs).err()?, verbs)));
+    let shorter = operations::without_each(&operations)
+        .chain((0..operations.len()).flat_map(lesser))
+        .find_map(|operations| Some((test(&operations).err()?, operations)));
     match shorter {
-        Some((why, verbs)) => prune(why, verbs, test),
-        None => (why, verbs),
+        Some((why, operations)) => prune(why, operations, test),
+        None => (why, operations),
     }
 }
 
@@ -82,11 +82,12 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
     // One server runs many sequences, but not all, because its clock only moves forward, by months, and the store's
     // times end in the year 5138.
     let world = Cell::new(None::<World>);
-    let (sequences, played) = (Cell::new(0_u32), Cell::new(0));
+    let sequences = Cell::new(0_u32);
+    let played = Cell::new(0);
     let seed = setting("DTQ_TEST_SEED", 1);
     let cases = u32::try_from(setting("DTQ_TEST_CASES", CASES.into())).expect("a number of cases");
     assert!(cases > 0, "DTQ_TEST_CASES must be 1 or more");
-    let result = search(seed, cases, |verbs| {
+    let result = search(seed, cases, |operations| {
         let empty = runtime.block_on(async {
             match world.take() {
                 Some(used) if !sequences.get().is_multiple_of(200) => used.emptied().await,
@@ -95,15 +96,17 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
         });
         sequences.set(sequences.get() + 1);
         let mut store = Store::new(&runtime, empty);
-        let result = play(verbs, &mut store);
+        let result = play(operations, &mut store);
         world.set(Some(store.into_world()));
         result.map(|count| played.set(played.get() + count))
     });
-    if let Err((why, verbs)) = result {
-        let count = verbs.len();
-        panic!("DTQ_TEST_SEED={seed}: the shortest sequence found that differs from the model, {count} verbs:\n{why}");
+    if let Err((why, operations)) = result {
+        let count = operations.len();
+        panic!(
+            "DTQ_TEST_SEED={seed}: the shortest sequence found that differs from the model, {count} operations:\n{why}"
+        );
     }
-    assert!(cases < CASES || played.get() >= 10_000, "only {} verbs were played", played.get());
+    assert!(cases < CASES || played.get() >= 10_000, "only {} operations were played", played.get());
 }
 
 #[test]

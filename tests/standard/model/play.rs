@@ -6,10 +6,10 @@ use std::fmt::Debug;
 use dtq::types::Status::Queued;
 
 use super::answers::{Answer, Seen, Step};
+use super::operations::{ALL, End, Operation, QUEUES};
 use super::pure::Model;
 use super::report;
 use super::subject::Subject;
-use super::verbs::{ALL, End, QUEUES, Verb};
 
 /// The difference, with the steps before it.
 pub(super) type Disagreement = String;
@@ -24,11 +24,11 @@ struct Play {
 }
 
 /// Runs operations until the end or the first difference. Returns the number of those that had an effect.
-pub(super) fn play(verbs: &[Verb], subject: &mut impl Subject) -> Result<usize, Disagreement> {
+pub(super) fn play(operations: &[Operation], subject: &mut impl Subject) -> Result<usize, Disagreement> {
     let mut play = Play::default();
     let mut played = 0;
-    for verb in verbs {
-        if let Some(step) = play.resolve(verb) {
+    for operation in operations {
+        if let Some(step) = play.resolve(operation) {
             play.compare(&step, subject).map_err(|what| play.report(&what))?;
             played += 1;
         }
@@ -38,43 +38,44 @@ pub(super) fn play(verbs: &[Verb], subject: &mut impl Subject) -> Result<usize, 
 
 impl Play {
     /// Resolves the tasks and leases of an operation; `None` when there are none.
-    fn resolve(&mut self, verb: &Verb) -> Option<Step> {
-        Some(match verb {
-            Verb::Enqueue(tasks) => {
+    fn resolve(&mut self, operation: &Operation) -> Option<Step> {
+        Some(match operation {
+            Operation::Enqueue(tasks) => {
                 let first = self.tasks;
                 self.tasks += tasks.len();
                 Step::Enqueue((first..).zip(tasks.iter().cloned()).collect())
             }
-            Verb::Claim(wish) => {
-                let mut wish = wish.clone();
+            Operation::Claim(request) => {
+                let mut request = request.clone();
                 // If not all lost and overdue tasks fit into the claim, the store may choose which ones it checks.
-                let (lost, waiting) = (self.model.lapsed(wish.queue), self.model.of_status(wish.queue, Queued));
+                let lost = self.model.lapsed(request.queue);
+                let waiting = self.model.of_status(request.queue, Queued);
                 if !lost.is_empty() || waiting.iter().any(|&number| self.model.is_overdue(number)) {
-                    wish.max = ALL;
+                    request.max = ALL;
                 }
-                Step::Claim(wish)
+                Step::Claim(request)
             }
-            Verb::Settle(ends) => Step::Settle(
+            Operation::Settle(ends) => Step::Settle(
                 ends.iter().map(|&(back, end)| self.end(self.grant(back)?, end)).collect::<Option<Vec<_>>>()?,
             ),
-            Verb::Call(back, steps) => {
+            Operation::Call(back, steps) => {
                 let lease = self.grant(*back)?;
                 let first = self.tasks;
                 self.tasks += steps.len();
                 Step::Call(lease, (first..).zip(steps.iter().cloned()).collect())
             }
-            Verb::Signal(back) => Step::Signal(latest(self.tasks, *back)?),
-            Verb::Renew { worker, leases, lease } => {
+            Operation::Signal(back) => Step::Signal(latest(self.tasks, *back)?),
+            Operation::Renew { worker, leases, lease } => {
                 let leases = leases.iter().map(|&back| self.grant(back)).collect::<Option<Vec<_>>>()?;
                 let worker = worker.unwrap_or(self.model.grants[leases[0]].worker);
                 Step::Renew { worker, leases, lease: *lease }
             }
-            Verb::Cancel(back) => Step::Cancel(latest(self.tasks, *back)?),
-            Verb::Pause(queue, pause) => Step::Pause { queue: *queue, pause: *pause },
-            Verb::Purge(queue) => Step::Purge(*queue),
-            Verb::TaskAction(back, hand) => Step::TaskAction(latest(self.tasks, *back)?, *hand),
-            Verb::Advance(ticks) => Step::Advance(*ticks),
-            Verb::Reopen => Step::Reopen,
+            Operation::Cancel(back) => Step::Cancel(latest(self.tasks, *back)?),
+            Operation::Pause(queue, pause) => Step::Pause { queue: *queue, pause: *pause },
+            Operation::Purge(queue) => Step::Purge(*queue),
+            Operation::TaskAction(back, action) => Step::TaskAction(latest(self.tasks, *back)?, *action),
+            Operation::Advance(ticks) => Step::Advance(*ticks),
+            Operation::Reopen => Step::Reopen,
         })
     }
 
@@ -101,7 +102,8 @@ impl Play {
             let expected = report::answer(&expected, leases);
             return Err(format!("the model says\n    -> {expected}"));
         }
-        let (seen, expected) = (subject.look(&watched)?, self.model.seen(&watched));
+        let seen = subject.look(&watched)?;
+        let expected = self.model.seen(&watched);
         if seen == expected { Ok(()) } else { Err(difference(&seen, &expected)) }
     }
 
@@ -152,7 +154,7 @@ fn difference(seen: &Seen, expected: &Seen) -> String {
 }
 
 fn pair<T: Debug + PartialEq>(what: &str, seen: Option<&T>, expected: Option<&T>) -> Option<String> {
-    let show = |it: Option<&T>| it.map_or("nothing".to_owned(), |it| format!("{it:?}"));
+    let show = |value: Option<&T>| value.map_or("nothing".to_owned(), |value| format!("{value:?}"));
     let report = || format!("{what}:\n    is             {}\n    the model says {}", show(seen), show(expected));
     (seen != expected).then(report)
 }

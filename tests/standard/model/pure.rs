@@ -8,7 +8,7 @@ use dtq::types::{Attempt, ErrorKind, QueueStats, Status};
 
 use super::answers::{Answer, Cancelled, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN, Why};
 use super::keys::Held;
-use super::verbs::{Delay, End, New, QUEUES, Ticks};
+use super::operations::{Delay, End, New, QUEUES, Ticks};
 
 /// How long dead letters are kept: 30 days.
 const DEAD_LETTER_RETENTION: Ticks = 30 * 24 * 3600 / 50;
@@ -98,7 +98,7 @@ impl Model {
             Step::Enqueue(tasks) => {
                 Answer::Enqueued(tasks.iter().map(|(task, new)| self.enqueue(*task, new, false)).collect())
             }
-            Step::Claim(wish) => self.claim(wish, actual),
+            Step::Claim(request) => self.claim(request, actual),
             Step::Settle(ends) => self.settle_all(ends, actual),
             Step::Call(grant, steps) => Answer::Called(self.call_steps(*grant, steps)),
             Step::Signal(number) => Answer::Signalled(self.signal(*number)),
@@ -111,7 +111,7 @@ impl Model {
                 Answer::Paused(before != *pause)
             }
             Step::Purge(queue) => Answer::Purged(self.purge(*queue)),
-            Step::TaskAction(task, hand) => self.act(*task, *hand),
+            Step::TaskAction(task, action) => self.act(*task, *action),
             Step::Advance(ticks) => {
                 self.now += ticks;
                 self.forget();
@@ -208,7 +208,8 @@ impl Model {
             match performed {
                 Some(task) => {
                     let task = self.task(task);
-                    (task.step, task.is_step) = (Some((workflow, call)), true);
+                    task.step = Some((workflow, call));
+                    task.is_step = true;
                 }
                 None => self.end_step(workflow, call),
             }
@@ -284,13 +285,15 @@ impl Model {
     }
 
     fn cancel(&mut self, number: usize) -> Cancelled {
-        let (has_called, now) = (self.has_called(number), self.now);
+        let has_called = self.has_called(number);
+        let now = self.now;
         let Some(task) = &mut self.tasks[number] else { return Cancelled::NotFound };
         match task.status {
             status if status.is_terminal() => Cancelled::Finished(status),
             status if status == Status::Running || has_called => {
                 if !task.cancel_requested && matches!(status, Status::Delayed | Status::Retrying | Status::Waiting) {
-                    (task.suspended, task.due) = (false, now);
+                    task.suspended = false;
+                    task.due = now;
                 }
                 task.cancel_requested = true;
                 Cancelled::Asked
@@ -341,7 +344,8 @@ impl Model {
     pub(super) fn change(&mut self, number: usize, to: Status) {
         let is_kept = self.has_called(number) && !to.is_terminal();
         let task = self.task(number);
-        let (from, queue) = (task.status, task.new.queue);
+        let from = task.status;
+        let queue = task.new.queue;
         assert!(dtq_tests::TRANSITIONS.contains(&(from, to)), "the model moves a task from {from} to {to}");
         task.status = to;
         task.suspect = false;
@@ -370,7 +374,8 @@ impl Model {
         let kept = if is_kept { DEAD_LETTER_RETENTION } else { task.new.retention };
         task.forgotten = now + kept;
         if let (Status::DeadLettered, Some((kind, _))) = (status, failure) {
-            let (queue, letter) = (task.new.queue, (number, task.attempt, kind, task.forgotten));
+            let queue = task.new.queue;
+            let letter = (number, task.attempt, kind, task.forgotten);
             self.dead_letters[queue].push(letter);
         }
         if let Some((workflow, call)) = self.task(number).step.take() {
@@ -417,7 +422,7 @@ impl Model {
         let mut stats = self.stats.to_vec();
         stats.iter_mut().zip(&dead_letters).for_each(|(stats, listed)| stats.dead_letters = listed.len() as u64);
         Seen {
-            tasks: tasks.iter().map(|&it| (it, self.tasks[it].as_ref().map(SeenTask::of))).collect(),
+            tasks: tasks.iter().map(|&number| (number, self.tasks[number].as_ref().map(SeenTask::of))).collect(),
             stats,
             dead_letters,
             events: self.events.clone(),
@@ -467,5 +472,6 @@ fn count(stats: &mut QueueStats, status: Status) -> &mut u64 {
         Status::DeadLettered => &mut stats.dead_lettered,
         Status::Cancelled => &mut stats.cancelled,
         Status::Expired => &mut stats.expired,
+        other => panic!("the model does not count {other}"),
     }
 }

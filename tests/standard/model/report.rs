@@ -3,10 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::answers::{Answer, Handed, Step};
+use super::answers::{Answer, Delivered, Step};
+use super::operations::{ClaimRequest, Delay, End, New, QUEUES, Ticks, UniqueKey, WORKERS};
 use super::pure::Model;
 use super::subject::time;
-use super::verbs::{Delay, End, New, QUEUES, Ticks, UniqueKey, WORKERS, Wish};
 
 /// A description of a step, printed before the model runs it.
 pub(super) fn step(step: &Step, model: &Model) -> String {
@@ -16,7 +16,7 @@ pub(super) fn step(step: &Step, model: &Model) -> String {
     };
     match step {
         Step::Enqueue(tasks) => list(tasks.iter().map(|(number, new)| format!("enqueue task {number}{new}"))),
-        Step::Claim(wish) => wish.to_string(),
+        Step::Claim(request) => request.to_string(),
         Step::Settle(ends) => list(ends.iter().map(|(grant, end)| format!("settle {}: {end}", lease(grant)))),
         Step::Call(grant, steps) => {
             let steps = list(steps.iter().map(|(number, new)| format!("task {number}{new}")));
@@ -31,7 +31,7 @@ pub(super) fn step(step: &Step, model: &Model) -> String {
         Step::Pause { queue, pause: true } => format!("pause {}", QUEUES[*queue]),
         Step::Pause { queue, pause: false } => format!("resume {}", QUEUES[*queue]),
         Step::Purge(queue) => format!("purge {}", QUEUES[*queue]),
-        Step::TaskAction(number, hand) => format!("{hand:?} task {number} by hand"),
+        Step::TaskAction(number, action) => format!("{action:?} task {number} by hand"),
         Step::Advance(ticks) => format!("{} pass", span(*ticks)),
         Step::Reopen => "open the store again".to_owned(),
     }
@@ -39,12 +39,12 @@ pub(super) fn step(step: &Step, model: &Model) -> String {
 
 /// A reply; `leases` is the number of its first lease.
 pub(super) fn answer(answer: &Answer, leases: usize) -> String {
-    let Answer::Claimed { handed, more, later, paused } = answer else { return format!("{answer:?}") };
-    let handed = handed.iter().enumerate().map(|(at, Handed { task, attempt, reclaimed })| {
+    let Answer::Claimed { delivered, more, later, paused } = answer else { return format!("{answer:?}") };
+    let delivered = delivered.iter().enumerate().map(|(at, Delivered { task, attempt, reclaimed })| {
         let how = if *reclaimed { " reclaimed" } else { "" };
         format!("lease {}: task {task}, attempt {attempt}{how}", leases + at)
     });
-    format!("[{}], more: {more}, something due later: {later}, paused: {paused}", list(handed))
+    format!("[{}], more: {more}, something due later: {later}, paused: {paused}", list(delivered))
 }
 
 fn list(items: impl Iterator<Item = String>) -> String {
@@ -89,9 +89,11 @@ impl fmt::Display for New {
     }
 }
 
-impl fmt::Display for Wish {
+impl fmt::Display for ClaimRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (queue, worker, lease) = (QUEUES[self.queue], WORKERS[self.worker], span(self.lease));
+        let queue = QUEUES[self.queue];
+        let worker = WORKERS[self.worker];
+        let lease = span(self.lease);
         let sweep = if self.sweep { ", sweep" } else { "" };
         write!(f, "claim up to {} of {queue} as {worker}, lease {lease}{sweep}", self.max)
     }

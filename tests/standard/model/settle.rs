@@ -4,8 +4,8 @@ use dtq::types::Status;
 use dtq::types::event::EventKind;
 
 use super::answers::{AGAIN, Answer, MOOT, NO, WITHDRAWN, Why};
+use super::operations::{End, Ticks};
 use super::pure::Model;
-use super::verbs::{End, Ticks};
 
 /// The contract for a settlement whose lease is not the current one.
 enum Repeat {
@@ -89,9 +89,9 @@ impl Model {
             End::Drop => self.ended(number, Status::Cancelled, Some(MOOT)),
             End::Retry(delay) => {
                 self.note(number, AGAIN);
-                self.put_off(number, Status::Retrying, delay)
+                self.delay_task(number, Status::Retrying, delay)
             }
-            End::Snooze(delay) => self.put_off(number, Status::Delayed, delay),
+            End::Snooze(delay) => self.delay_task(number, Status::Delayed, delay),
             End::Suspend { until, misses_a_message } => self.suspend(number, until, misses_a_message, wakes),
             End::Release => {
                 self.change(number, Status::Queued);
@@ -106,10 +106,12 @@ impl Model {
     fn suspend(&mut self, number: usize, until: Option<Ticks>, misses_a_message: bool, wakes: usize) -> Status {
         let is_awake = misses_a_message || self.wakes(number) != wakes;
         let task = self.task(number);
-        (task.expires, task.new.ttl, task.attempt) = (Ticks::MAX, None, 1);
+        task.expires = Ticks::MAX;
+        task.new.ttl = None;
+        task.attempt = 1;
         task.suspended = !is_awake && !task.cancel_requested;
         let delay = if task.suspended { until } else { Some(0) };
-        self.put_off(number, Status::Waiting, delay.unwrap_or(Ticks::MAX))
+        self.delay_task(number, Status::Waiting, delay.unwrap_or(Ticks::MAX))
     }
 
     fn ended(&mut self, number: usize, status: Status, failure: Option<Why>) -> Status {
@@ -117,7 +119,7 @@ impl Model {
         status
     }
 
-    fn put_off(&mut self, number: usize, status: Status, delay: Ticks) -> Status {
+    fn delay_task(&mut self, number: usize, status: Status, delay: Ticks) -> Status {
         let due = self.now.saturating_add(delay);
         self.change(number, status);
         let task = self.task(number);

@@ -11,17 +11,17 @@ use dtq::store::{
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
-    By, Delay, Delivery, Idempotency, NewTask, QueueName, Record, TaskId, Timestamp, Unique, Until, WorkflowStep,
+    Actor, Delay, Delivery, Idempotency, NewTask, QueueName, Record, TaskId, Timestamp, Unique, Until, WorkflowStep,
 };
-use dtq_tests::{SILENCE, World, failure, queue, task, unknown_id, worker};
+use dtq_tests::{HEARTBEAT_TIMEOUT, World, failure, queue, task, unknown_id, worker};
 use futures_util::future::{try_join_all, try_join3};
 use tokio::runtime::Runtime;
 
 use super::answers::{
-    AGAIN, Answer, Cancelled, Handed, LOST, MOOT, NO, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN,
+    AGAIN, Answer, Cancelled, Delivered, LOST, MOOT, NO, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN,
 };
 use super::keys::KEEP;
-use super::verbs::{self, End, Hand, Hold, New, QUEUES, Ticks, WORKERS, Wish};
+use super::operations::{self, Action, ClaimRequest, End, Hold, New, QUEUES, Ticks, WORKERS};
 
 /// A store, or another model.
 pub(super) trait Subject {
@@ -95,7 +95,7 @@ impl<'r> Store<'r> {
                 self.ids.extend(tasks.iter().zip(&replies).map(id));
                 Answer::Enqueued(replies.iter().map(|reply| self.reply(reply)).collect())
             }
-            Step::Claim(wish) => self.claim(wish).await?,
+            Step::Claim(request) => self.claim(request).await?,
             Step::Settle(ends) => {
                 let mut settlements = Vec::new();
                 for &(grant, end) in ends {
@@ -103,7 +103,8 @@ impl<'r> Store<'r> {
                     let verdict = match end {
                         End::Suspend { until, misses_a_message } => {
                             let history = store.history(&delivery.lease.task_id).await?;
-                            let (wakes, known) = (history.wakes, history.entries.len());
+                            let wakes = history.wakes;
+                            let known = history.entries.len();
                             let seen = if misses_a_message { u64::MAX } else { wakes };
                             let until = until.map(|until| self.world().now().plus(time(until)));
                             Transition::Suspend(Suspension { until, seen, known, waits_for: "a".into() })
@@ -117,25 +118,26 @@ impl<'r> Store<'r> {
                 Answer::Settled(
                     answers
                         .into_iter()
-                        .map(|it| if let SettleOutcome::Applied(to) = it { Some(to) } else { None })
+                        .map(|outcome| if let SettleOutcome::Applied(to) = outcome { Some(to) } else { None })
                         .collect(),
                 )
             }
             Step::Call(grant, steps) => self.call_steps(*grant, steps).await?,
             Step::Signal(number) => {
-                let (workflow, id) = (self.ids[*number].clone(), self.signals.to_string());
+                let workflow = self.ids[*number].clone();
+                let id = self.signals.to_string();
                 self.signals += 1;
                 self.workflows.insert(workflow.clone());
                 let message = r#"{"signal":["a",1]}"#.into();
                 Answer::Signalled(store.signal(Signal { workflow, id, message }).await?)
             }
-            Step::Renew { worker: by, leases, lease } => {
+            Step::Renew { worker: number, leases, lease } => {
                 let leases = leases.iter().map(|&grant| self.deliveries[grant].1.lease.clone()).collect();
-                let renewal = Renewal { worker: worker(WORKERS[*by]), leases, lease: time(*lease) };
-                Answer::Renewed(self.handle_of(*by).renew(renewal).await?.iter().map(renewed).collect())
+                let renewal = Renewal { worker: worker(WORKERS[*number]), leases, lease: time(*lease) };
+                Answer::Renewed(self.handle_of(*number).renew(renewal).await?.iter().map(renewed).collect())
             }
             Step::Cancel(number) => {
-                let request = CancelRequest { id: self.ids[*number].clone(), by: By::new("tests", WITHDRAWN.1) };
+                let request = CancelRequest { id: self.ids[*number].clone(), actor: Actor::new("tests", WITHDRAWN.1) };
                 Answer::Cancelled(match store.cancel(request).await? {
                     CancelOutcome::Cancelled => Cancelled::Now,
                     CancelOutcome::Requested => Cancelled::Asked,
@@ -144,24 +146,26 @@ impl<'r> Store<'r> {
                 })
             }
             &Step::Pause { queue: number, pause } => {
-                let by = By::new("tests", "for a while");
-                Answer::Paused(store.pause(PauseRequest { queue: queue(QUEUES[number]), pause, by }).await?)
+                let actor = Actor::new("tests", "for a while");
+                Answer::Paused(store.pause(PauseRequest { queue: queue(QUEUES[number]), pause, actor }).await?)
             }
             Step::Purge(number) => {
                 let waiting = dtq::Client::with_store(store).queue(QUEUES[*number]).tasks().backlog();
                 Answer::Purged(waiting.cancel(WITHDRAWN.1).await.unwrap().done)
             }
-            Step::TaskAction(number, hand) => {
+            Step::TaskAction(number, action) => {
                 let id = self.ids[*number].clone();
-                let (queue, words) = (id.queue().clone(), id.to_string());
-                let (targets, by) = (vec![id.into()], By::new("tests", "by hand"));
-                let action = match *hand {
-                    Hand::Requeue(from) => TaskAction::Requeue { from, payload: None },
-                    Hand::RunNow => TaskAction::RunNow,
-                    Hand::Discard => TaskAction::Discard,
-                    Hand::Purge => TaskAction::Purge,
+                let queue = id.queue().clone();
+                let words = id.to_string();
+                let targets = vec![id.into()];
+                let actor = Actor::new("tests", "by hand");
+                let action = match *action {
+                    Action::Requeue(from) => TaskAction::Requeue { from, payload: None },
+                    Action::RunNow => TaskAction::RunNow,
+                    Action::Discard => TaskAction::Discard,
+                    Action::Purge => TaskAction::Purge,
                 };
-                match store.act(ActionRequest { queue, targets, action, description: words, by }).await?.remove(0) {
+                match store.act(ActionRequest { queue, targets, action, description: words, actor }).await?.remove(0) {
                     ActionOutcome::KeyConflict(holder) => Answer::KeyConflict(self.number(&holder)),
                     outcome => Answer::ActionOutcome(outcome),
                 }
@@ -183,7 +187,8 @@ impl<'r> Store<'r> {
     /// Calls tasks as one step. The store does not return their ids, so each has its number as its timeout.
     async fn call_steps(&mut self, grant: usize, steps: &[(usize, New)]) -> Result<Answer, StoreError> {
         let (worker, delivery) = &self.deliveries[grant];
-        let (store, lease) = (self.handle_of(*worker), delivery.lease.clone());
+        let store = self.handle_of(*worker);
+        let lease = delivery.lease.clone();
         let workflow = lease.task_id.clone();
         self.workflows.insert(workflow.clone());
         let known = store.history(&workflow).await?.entries.len();
@@ -231,22 +236,22 @@ impl<'r> Store<'r> {
     }
 
     fn new_task(&self, number: usize, new: &New) -> NewTask {
-        let mut it = task("a").queue(QUEUES[new.queue]).payload(number.to_string()).build();
-        it.priority = dtq::types::Priority::new(new.priority).expect("a priority");
-        it.delay = match new.delay {
-            verbs::Delay::Now => Delay::None,
-            verbs::Delay::After(delay) => Delay::After(time(delay)),
-            verbs::Delay::At(distance) => {
+        let mut outcome = task("a").queue(QUEUES[new.queue]).payload(number.to_string()).build();
+        outcome.priority = dtq::types::Priority::new(new.priority).expect("a priority");
+        outcome.delay = match new.delay {
+            operations::Delay::Now => Delay::None,
+            operations::Delay::After(delay) => Delay::After(time(delay)),
+            operations::Delay::At(distance) => {
                 let millis = i64::try_from(TICK.as_millis()).expect("a short time") * distance;
                 Delay::At(Timestamp::from_millis(self.world().now().as_millis() + millis))
             }
         };
-        it.policy.max_attempts = new.max_attempts;
-        it.policy.dead_letter = new.dead_letter;
-        it.policy.retention = time(new.retention);
-        it.policy.ttl = new.ttl.map(time);
-        it.idempotency = new.key.map(|key| Idempotency::new(key.to_string()).keep(time(KEEP)));
-        it.unique = new.unique.map(|verbs::UniqueKey { key, hold, on_conflict }| {
+        outcome.policy.max_attempts = new.max_attempts;
+        outcome.policy.dead_letter = new.dead_letter;
+        outcome.policy.retention = time(new.retention);
+        outcome.policy.ttl = new.ttl.map(time);
+        outcome.idempotency = new.key.map(|key| Idempotency::new(key.to_string()).keep(time(KEEP)));
+        outcome.unique = new.unique.map(|operations::UniqueKey { key, hold, on_conflict }| {
             let until = match hold {
                 Hold::Started => Until::Started,
                 Hold::Finished => Until::Finished,
@@ -254,32 +259,32 @@ impl<'r> Store<'r> {
             };
             Unique::new(key.to_string()).until(until).on_conflict(on_conflict)
         });
-        it
+        outcome
     }
 
-    async fn claim(&mut self, wish: &Wish) -> Result<Answer, StoreError> {
+    async fn claim(&mut self, request: &ClaimRequest) -> Result<Answer, StoreError> {
         let claim = Claim {
-            queue: queue(QUEUES[wish.queue]),
-            worker: worker(WORKERS[wish.worker]),
-            max: wish.max,
-            lease: time(wish.lease),
-            heartbeat_timeout: SILENCE,
+            queue: queue(QUEUES[request.queue]),
+            worker: worker(WORKERS[request.worker]),
+            max: request.max,
+            lease: time(request.lease),
+            heartbeat_timeout: HEARTBEAT_TIMEOUT,
             reclaim_until: Some(Timestamp::MAX),
-            sweep: wish.sweep,
+            sweep: request.sweep,
             holding: None,
             unknown: Vec::new(),
-            accepts_suspect: wish.accepts_suspect(),
+            accepts_suspect: request.accepts_suspect(),
             functions: None,
         };
-        let claimed = self.handle_of(wish.worker).claim(claim).await?;
-        let handed = claimed.deliveries.iter().map(|it| Handed {
-            task: self.number(&it.lease.task_id),
-            attempt: it.lease.attempt,
-            reclaimed: it.reclaimed,
+        let claimed = self.handle_of(request.worker).claim(claim).await?;
+        let delivered = claimed.deliveries.iter().map(|delivery| Delivered {
+            task: self.number(&delivery.lease.task_id),
+            attempt: delivery.lease.attempt,
+            reclaimed: delivery.reclaimed,
         });
-        let handed = handed.collect();
-        self.deliveries.extend(claimed.deliveries.into_iter().map(|delivery| (wish.worker, delivery)));
-        Ok(Answer::Claimed { handed, more: claimed.more, later: claimed.next_due.is_some(), paused: claimed.paused })
+        let delivered = delivered.collect();
+        self.deliveries.extend(claimed.deliveries.into_iter().map(|delivery| (request.worker, delivery)));
+        Ok(Answer::Claimed { delivered, more: claimed.more, later: claimed.next_due.is_some(), paused: claimed.paused })
     }
 
     fn number(&self, id: &TaskId) -> usize {
@@ -306,7 +311,7 @@ impl<'r> Store<'r> {
             let mut letters: Vec<_> = letters
                 .tasks
                 .into_iter()
-                .map(|it| (self.number(&it.id), it.attempt, it.failure.unwrap().kind))
+                .map(|task| (self.number(&task.id), task.attempt, task.last_failure.unwrap().kind))
                 .collect();
             letters.sort_by_key(|&(task, attempt, _)| (task, attempt));
             letters
@@ -334,7 +339,8 @@ impl<'r> Store<'r> {
         let mut events = BTreeMap::<_, Vec<_>>::new();
         // More than any one operation can write.
         let limit = 10_000;
-        let (queues, after) = (QUEUES.map(queue).to_vec(), self.cursor.clone());
+        let queues = QUEUES.map(queue).to_vec();
+        let after = self.cursor.clone();
         let query = EventQuery::new(queues, after).limit(limit);
         let page = self.world().store().events(query).await?;
         for event in page.events {
@@ -360,9 +366,9 @@ impl Subject for Store<'_> {
 
 fn seen_task(record: Record) -> SeenTask {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let attempts = record.attempts.iter().map(|it| {
-        let words = if it.failure.kind == LOST.0 { LOST.1 } else { &it.failure.message };
-        (it.number, it.failure.kind, words.to_owned())
+    let attempts = record.attempts.iter().map(|attempt| {
+        let words = if attempt.failure.kind == LOST.0 { LOST.1 } else { &attempt.failure.message };
+        (attempt.number, attempt.failure.kind, words.to_owned())
     });
     SeenTask {
         status: record.status,
@@ -374,7 +380,7 @@ fn seen_task(record: Record) -> SeenTask {
         cancel_requested: record.cancel_requested,
         priority: record.priority.level(),
         payload: text(&record.payload),
-        lives: record.requeued.map_or((0, 0), |it| (it.times, it.attempts)),
+        lives: record.requeued.map_or((0, 0), |requeued| (requeued.times, requeued.attempts)),
         discarded: record.discarded_at.is_some(),
         waits: record.waits_for.is_some(),
         history: (0, 0),

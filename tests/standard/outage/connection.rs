@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_tests::{Fault, PATIENCE, eventually, lasting};
+use dtq_tests::{Fault, TIMEOUT, eventually, lasting};
 
 use super::{Site, Use, assert_works, outages, troubles};
 
@@ -12,7 +12,7 @@ async fn a_reset_connection_is_opened_again() {
     let program = site.worker(&[]).await;
     let watch = Use::of(&program);
     site.proxy.cut();
-    assert_works(&site.desk, &program).await;
+    assert_works(&site.fixture, &program).await;
     // Its other loops notice this within a heartbeat.
     lasting(Duration::from_millis(2500)).await;
     watch.assert_calm(2);
@@ -23,21 +23,21 @@ async fn a_reset_connection_is_opened_again() {
 async fn five_resets_in_a_row_cost_two_lines_and_no_task() {
     let site = Site::new().await;
     let workers = [site.worker(&["--concurrency", "2"]).await, site.worker(&["--concurrency", "2"]).await];
-    let naps = site.desk.naps(0, 20, 400).await;
+    let naps = site.fixture.naps(0, 20, 400).await;
     let uses = workers.each_ref().map(Use::of);
     for _ in 0..5 {
         lasting(Duration::from_millis(400)).await;
         site.proxy.cut();
     }
-    let more = site.desk.naps(20, 20, 1).await;
+    let more = site.fixture.naps(20, 20, 1).await;
     for handle in naps.iter().chain(&more) {
-        handle.result(PATIENCE).await.unwrap();
+        handle.result(TIMEOUT).await.unwrap();
     }
     for n in 0..40 {
-        assert_eq!(site.desk.count(&format!("ran {n}")), 1, "task {n}");
+        assert_eq!(site.fixture.count(&format!("ran {n}")), 1, "task {n}");
     }
     uses.iter().for_each(|watch| watch.assert_calm(2));
-    assert_works(&site.desk, &workers[0]).await;
+    assert_works(&site.fixture, &workers[0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,19 +53,19 @@ async fn an_unstable_connection_is_not_logged_each_time() {
     }
     watch.assert_calm(2);
     assert_eq!(outages(&program), 1, "{}", program.log());
-    assert_works(&site.desk, &program).await;
+    assert_works(&site.fixture, &program).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_runs_through_a_reset_is_settled_once() {
     let site = Site::new().await;
     let program = site.worker(&[]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     site.proxy.cut();
-    site.desk.release();
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
-    assert_eq!(site.desk.reports(), ["started 1"]);
+    site.fixture.release();
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
+    assert_eq!(site.fixture.reports(), ["started 1"]);
     assert!(program.lines("lease lost").is_empty(), "{}", program.log());
 }
 
@@ -76,12 +76,12 @@ async fn half_a_reply_is_no_reply_and_its_task_runs_all_the_same() {
     let mut naps = Vec::new();
     for round in 0..8 {
         site.proxy.tear_next_reply();
-        naps.extend(site.desk.naps(round * 10, 10, 5).await);
+        naps.extend(site.fixture.naps(round * 10, 10, 5).await);
         eventually("the reply is torn", || async { (!site.proxy.is_trap_set()).then_some(()) }).await;
     }
     for (n, handle) in (0..).zip(&naps) {
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), n);
-        assert_eq!(site.desk.count(&format!("ran {n}")), 1, "task {n}");
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), n);
+        assert_eq!(site.fixture.count(&format!("ran {n}")), 1, "task {n}");
     }
     assert!(!program.ended());
     assert!(outages(&program) <= 2, "{}", program.log());
@@ -92,8 +92,8 @@ async fn latency_is_no_trouble() {
     let site = Site::new().await;
     let program = site.worker(&[]).await;
     site.proxy.set(Fault::Delay(Duration::from_millis(100)));
-    for handle in site.desk.naps(0, 200, 1).await {
-        handle.result(PATIENCE).await.unwrap();
+    for handle in site.fixture.naps(0, 200, 1).await {
+        handle.result(TIMEOUT).await.unwrap();
     }
     assert_eq!(troubles(&program), [""; 0]);
 }
@@ -103,20 +103,20 @@ async fn latency_is_no_trouble() {
 async fn ten_seconds_without_a_reply_are_logged_once_and_cost_no_task() {
     let site = Site::new().await;
     let program = site.worker(&[]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     let watch = Use::of(&program);
     site.proxy.set(Fault::BlackHole);
-    site.desk.release();
-    let queued = site.desk.naps(0, 5, 1).await;
+    site.fixture.release();
+    let queued = site.fixture.naps(0, 5, 1).await;
     lasting(Duration::from_secs(10)).await;
     // The outage, and that the worker is not ready any more.
     watch.assert_calm(2);
     site.proxy.set(Fault::None);
-    assert_works(&site.desk, &program).await;
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
+    assert_works(&site.fixture, &program).await;
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
     for handle in queued {
-        handle.result(PATIENCE).await.unwrap();
+        handle.result(TIMEOUT).await.unwrap();
     }
     program.logs("the store works again", 1).await;
     assert_eq!(outages(&program), 1, "{}", program.log());

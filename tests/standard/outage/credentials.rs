@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use dtq::{Client, Credentials, CredentialsProvider, RedisOptions};
-use dtq_tests::{Desk, PATIENCE, Program, RedisServer, eventually, run, task, temp_dir};
+use dtq_tests::{Program, ProgramFixture, RedisServer, TIMEOUT, eventually, run, task, temp_dir};
 
 use super::{Site, time_of_a_task};
 
@@ -21,27 +21,29 @@ fn refusal(url: &str, options: RedisOptions) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_reads_its_password_file_again_for_each_connection() {
-    let (mut site, dir) = (Site::new().await, temp_dir());
+    let mut site = Site::new().await;
+    let dir = temp_dir();
     let file = dir.path().join("password");
     std::fs::write(&file, "hunter2\n").unwrap();
     rotate(&site.server, "hunter2");
-    site.desk.url = format!("{}?password_file={}", site.proxy.url().replace("//", "//w@"), file.display());
+    site.fixture.url = format!("{}?password_file={}", site.proxy.url().replace("//", "//w@"), file.display());
     let program = site.worker(&[]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
 
     rotate(&site.server, "hunter3");
     program.logs("password_file", 1).await;
     std::fs::write(&file, "hunter3\n").unwrap();
-    site.desk.release();
-    time_of_a_task(&site.desk).await;
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
+    site.fixture.release();
+    time_of_a_task(&site.fixture).await;
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
     assert!(!program.log().contains("hunter"), "{}", program.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_callback_supplies_the_login_and_its_failure_is_an_outage() {
-    let (server, token) = (RedisServer::start(), Arc::new(Mutex::new(Some("first"))));
+    let server = RedisServer::start();
+    let token = Arc::new(Mutex::new(Some("first")));
     let current = token.clone();
     let credentials = CredentialsProvider::new(move || {
         let token = *current.lock().unwrap();
@@ -63,7 +65,8 @@ async fn a_callback_supplies_the_login_and_its_failure_is_an_outage() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_panic_in_the_callback_fails_only_that_connection() {
-    let (server, is_broken) = (RedisServer::start(), Arc::new(AtomicBool::new(true)));
+    let server = RedisServer::start();
+    let is_broken = Arc::new(AtomicBool::new(true));
     let panics = is_broken.clone();
     let credentials = CredentialsProvider::new(move || {
         assert!(!panics.load(Ordering::SeqCst), "no token");
@@ -115,9 +118,9 @@ fn a_password_has_only_one_source_and_its_file_must_be_usable() {
 async fn the_url_sets_the_key_prefix() {
     let server = RedisServer::start();
     let url = format!("{}?prefix=shop", server.url());
-    let desk = Desk::at(url.clone());
-    let _program = desk.worker(&[]).await;
-    desk.send::<u64>(task("quick").build()).await.result(PATIENCE).await.unwrap();
+    let fixture = ProgramFixture::at(url.clone());
+    let _program = fixture.worker(&[]).await;
+    fixture.send::<u64>(task("quick").build()).await.result(TIMEOUT).await.unwrap();
     assert!(server.keys().iter().all(|key| key.starts_with("shop:")), "{:?}", server.keys());
 
     assert!(refusal(&url, RedisOptions::default().prefix("other")).contains("set only one"));

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use dtq::{Client, NewSchedule, Recurrence};
-use dtq_tests::{Desk, Ended, Fault, PATIENCE, Program, Proxy, RedisServer, World, eventually, run, task, temp_dir};
+use dtq_tests::{
+    Fault, ProcessOutput, Program, ProgramFixture, Proxy, RedisServer, TIMEOUT, World, eventually, run, task, temp_dir,
+};
 use rusqlite::Connection;
 
 /// Asserts that `doctor` fails with this message.
 fn assert_found(url: &str, words: &[&str]) {
-    let ended: Ended = run(Program::command(&["doctor", "--quiet"]).env("DTQ_URL", url));
+    let ended: ProcessOutput = run(Program::command(&["doctor", "--quiet"]).env("DTQ_URL", url));
     assert_eq!(ended.code, Some(1), "{ended:?}");
     for word in words {
         assert!(ended.out.contains(word), "{word:?} is not in:\n{}", ended.out);
@@ -53,23 +55,23 @@ async fn doctor_finds_a_locked_file() {
     let w = World::sqlite().await;
     let other = Connection::open(w.file()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
-    assert_found(&Desk::new(&w).url, &["PROBLEM  writes", "database is locked", "shorten its transactions"]);
+    assert_found(&ProgramFixture::new(&w).url, &["PROBLEM  writes", "database is locked", "shorten its transactions"]);
 }
 
 /// Checks a store with a waiting task, a late schedule and no heartbeat, before and after it begins to reject writes.
 async fn blames_only_the_rejected_writes(w: &World, reject_writes: impl FnOnce()) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     w.enqueue(task("x")).await;
     let late = NewSchedule::from_task("late", Recurrence::every(Duration::from_secs(60)).unwrap(), task("x").build());
     w.set_back(Duration::from_secs(3600));
     Client::with_store(w.store()).schedules().add(late.unwrap()).await.unwrap();
     w.advance(Duration::from_secs(3600));
     let blames = ["no worker is alive", "No worker reads", "The schedule late is", "start a worker"];
-    let before = desk.dtq(&["doctor"]).out;
+    let before = fixture.dtq(&["doctor"]).out;
     assert!(blames.iter().all(|words| before.contains(words)), "{before}");
 
     reject_writes();
-    let after = desk.dtq(&["doctor"]).out;
+    let after = fixture.dtq(&["doctor"]).out;
     assert!(after.contains("The store rejects writes") && !blames.iter().any(|words| after.contains(words)), "{after}");
 }
 
@@ -89,47 +91,53 @@ async fn doctor_does_not_blame_workers_while_the_file_is_locked() {
 }
 
 /// A worker in an outage whose cause changes.
-async fn logs_the_reasons(desk: &Desk, program: &Program, first: &str, change: impl FnOnce(), second: &str) {
+async fn logs_the_reasons(
+    fixture: &ProgramFixture,
+    program: &Program,
+    first: &str,
+    change: impl FnOnce(),
+    second: &str,
+) {
     program.logs("the store failed", 1).await;
     assert!(program.lines("the store failed")[0].contains(first), "{}", program.log());
     change();
     program.logs("the store still fails, for another reason", 1).await;
     assert!(program.lines("for another reason")[0].contains(second), "{}", program.log());
-    assert_eq!(desk.reports(), [""; 0]);
+    assert_eq!(fixture.reports(), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_names_the_new_reason_of_an_outage_on_redis() {
     let server = RedisServer::start();
     let proxy = Proxy::to(server.port()).await.unwrap();
-    let mut desk = Desk::at(server.url());
-    desk.url = proxy.url();
-    let program = desk.worker(&[]).await;
+    let mut fixture = ProgramFixture::at(server.url());
+    fixture.url = proxy.url();
+    let program = fixture.worker(&[]).await;
     program.logs(" ready: ", 1).await;
     proxy.set(Fault::Refuse);
     let change = || {
         let _: () = server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
         proxy.set(Fault::None);
     };
-    logs_the_reasons(&desk, &program, "cannot be reached", change, "NOREPLICAS").await;
+    logs_the_reasons(&fixture, &program, "cannot be reached", change, "NOREPLICAS").await;
     let _: () = server.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
-    assert_eq!(desk.quick(1).await.result(PATIENCE).await.unwrap(), 1);
+    assert_eq!(fixture.quick(1).await.result(TIMEOUT).await.unwrap(), 1);
     program.logs("the store works again", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_names_the_new_reason_of_an_outage_on_sqlite() {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
-    let program = desk.worker(&[]).await;
+    let fixture = ProgramFixture::new(&w);
+    let program = fixture.worker(&[]).await;
     program.logs(" ready: ", 1).await;
     let other = Connection::open(w.file()).unwrap();
     eventually("the lock is free", || async { other.execute_batch("BEGIN IMMEDIATE").ok() }).await;
     let aside = w.file().with_file_name("aside.db");
     let change = || std::fs::rename(w.file(), &aside).unwrap();
-    logs_the_reasons(&desk, &program, "database is locked", change, "deleted, moved or replaced").await;
+    logs_the_reasons(&fixture, &program, "database is locked", change, "deleted, moved or replaced").await;
     std::fs::rename(&aside, w.file()).unwrap();
     other.execute_batch("ROLLBACK").unwrap();
-    assert_eq!(desk.quick(1).await.result(PATIENCE).await.unwrap(), 1);
+    assert_eq!(fixture.quick(1).await.result(TIMEOUT).await.unwrap(), 1);
     program.logs("the store works again", 1).await;
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq::Handle;
 use dtq::store::{RenewOutcome, Renewal};
 use dtq_tests::{
-    Desk, Fault, LEASE, PATIENCE, Program, Proxy, RedisServer, ServerClock, World, eventually, lasting, task,
+    Fault, LEASE, Program, ProgramFixture, Proxy, RedisServer, ServerClock, TIMEOUT, World, eventually, lasting, task,
     worker as named,
 };
 use rusqlite::Connection;
@@ -21,19 +21,21 @@ const HALF: usize = 10;
 struct Fleet {
     workers: Vec<Program>,
     /// Tasks with one attempt that end during the outage.
-    during: Desk,
+    during: ProgramFixture,
     /// The same, but they end after it.
-    after: Desk,
+    after: ProgramFixture,
     handles: Vec<Handle<u32>>,
     doomed: Option<Program>,
     /// The reports of the task of the dead worker.
-    lost: Desk,
+    lost: ProgramFixture,
 }
 
 impl Fleet {
     async fn start(url: &str, workers: Vec<Command>, mut doomed: Command) -> Self {
-        let desk = || Desk::at(url.to_owned());
-        let (lost, during, after) = (desk(), desk(), desk());
+        let fixture = || ProgramFixture::at(url.to_owned());
+        let lost = fixture();
+        let during = fixture();
+        let after = fixture();
         lost.enqueue::<u32>("slow").await;
         let doomed = Some(Program::start(doomed.args(["--concurrency", "1"])));
         lost.reported("started 1").await;
@@ -42,12 +44,12 @@ impl Fleet {
             worker.logs(" ready: ", 1).await;
         }
         let mut handles = Vec::new();
-        for desk in [&during, &after] {
-            let payload = serde_json::json!({ "folder": desk.folder.path(), "how": "waits" }).to_string();
+        for fixture in [&during, &after] {
+            let payload = serde_json::json!({ "folder": fixture.folder.path(), "how": "waits" }).to_string();
             for _ in 0..HALF {
-                handles.push(desk.send(task("acts").payload(payload.clone()).max_attempts(1).build()).await);
+                handles.push(fixture.send(task("acts").payload(payload.clone()).max_attempts(1).build()).await);
             }
-            half_noted(desk, "started 1").await;
+            half_noted(fixture, "started 1").await;
         }
         Self { workers, during, after, handles, doomed, lost }
     }
@@ -64,18 +66,23 @@ impl Fleet {
         self.lost.reported("started 2").await;
         self.after.release();
         for handle in &self.handles {
-            assert_eq!(handle.result(PATIENCE).await.unwrap(), 1);
+            assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
         }
-        for desk in [&self.during, &self.after] {
-            assert_eq!((desk.count("started 1"), desk.reports().len()), (HALF, 2 * HALF), "{:?}", desk.reports());
+        for fixture in [&self.during, &self.after] {
+            assert_eq!(
+                (fixture.count("started 1"), fixture.reports().len()),
+                (HALF, 2 * HALF),
+                "{:?}",
+                fixture.reports()
+            );
         }
         assert!(self.workers.iter().all(|worker| !worker.ended()));
     }
 }
 
 /// Waits until half of the tasks have reported this line.
-async fn half_noted(desk: &Desk, line: &str) {
-    eventually(line, || async { (desk.count(line) == HALF).then_some(()) }).await;
+async fn half_noted(fixture: &ProgramFixture, line: &str) {
+    eventually(line, || async { (fixture.count(line) == HALF).then_some(()) }).await;
 }
 
 /// The worker program on this store.
@@ -164,7 +171,7 @@ async fn one_worker_cut_off_alone() {
         command.env("DTQ_LEASE", "2s");
         command
     };
-    let full = Desk::at(server.url());
+    let full = ProgramFixture::at(server.url());
     full.enqueue::<u32>("slow").await;
     let _full = Program::start(short(&full.url).args(["--concurrency", "1"]));
     full.reported("started 1").await;

@@ -21,7 +21,7 @@ mod waiters;
 
 use std::time::{Duration, Instant};
 
-use dtq_tests::{Desk, PATIENCE, Program, Proxy, RedisServer, eventually};
+use dtq_tests::{Program, ProgramFixture, Proxy, RedisServer, TIMEOUT, eventually};
 
 /// Workers continue within this time of a store's return.
 const RETURN: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ const LASTING: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 struct Site {
     server: RedisServer,
     proxy: Proxy,
-    desk: Desk,
+    fixture: ProgramFixture,
 }
 
 impl Site {
@@ -45,39 +45,39 @@ impl Site {
     async fn with(arguments: &[&str]) -> Self {
         let server = RedisServer::start_with(arguments);
         let proxy = Proxy::to(server.port()).await.unwrap();
-        let mut desk = Desk::at(server.url());
-        desk.url = proxy.url();
-        Self { server, proxy, desk }
+        let mut fixture = ProgramFixture::at(server.url());
+        fixture.url = proxy.url();
+        Self { server, proxy, fixture }
     }
 
     /// Starts a worker, and waits until it runs tasks.
     async fn worker(&self, arguments: &[&str]) -> Program {
-        let program = worker(&self.desk, arguments).await;
-        self.desk.quick(0).await.result(PATIENCE).await.unwrap();
-        eventually("it is listed", || async { self.desk.client.workers().await.unwrap().pop() }).await;
+        let program = worker(&self.fixture, arguments).await;
+        self.fixture.quick(0).await.result(TIMEOUT).await.unwrap();
+        eventually("it is listed", || async { self.fixture.client.workers().await.unwrap().pop() }).await;
         program
     }
 }
 
 /// Starts a worker, and waits for its usual log lines.
-async fn worker(desk: &Desk, arguments: &[&str]) -> Program {
-    let program = desk.worker(arguments).await;
+async fn worker(fixture: &ProgramFixture, arguments: &[&str]) -> Program {
+    let program = fixture.worker(arguments).await;
     program.logs(" ready: ", 1).await;
     program
 }
 
 /// The time until a new task has finished.
-async fn time_of_a_task(desk: &Desk) -> Duration {
+async fn time_of_a_task(fixture: &ProgramFixture) -> Duration {
     let began = Instant::now();
     // The client may have to connect again, too.
-    let handle = eventually("a task is accepted", || desk.try_quick(1)).await;
-    eventually("a result comes", || async { handle.result(PATIENCE).await.ok() }).await;
+    let handle = eventually("a task is accepted", || fixture.try_quick(1)).await;
+    eventually("a result comes", || async { handle.result(TIMEOUT).await.ok() }).await;
     began.elapsed()
 }
 
 /// Asserts that tasks run again in time.
-async fn assert_works(desk: &Desk, program: &Program) {
-    let took = time_of_a_task(desk).await;
+async fn assert_works(fixture: &ProgramFixture, program: &Program) {
+    let took = time_of_a_task(fixture).await;
     assert!(took < RETURN, "{took:?}\n{}", program.log());
 }
 
@@ -115,7 +115,8 @@ impl<'p> Use<'p> {
         let Self { program, cpu, lines, began } = self;
         assert!(!program.ended(), "it ended:\n{}", program.log());
         // A tenth of one processor, plus the start: this is an unoptimized build.
-        let (used, passed) = (program.cpu() - *cpu, began.elapsed());
+        let used = program.cpu() - *cpu;
+        let passed = began.elapsed();
         assert!(used < passed / 10 + Duration::from_millis(150), "{used:?} of {passed:?}\n{}", program.log());
         let lines = program.log().lines().count() - lines;
         assert!(lines <= most_lines, "{lines} lines:\n{}", program.log());

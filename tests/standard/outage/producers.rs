@@ -78,7 +78,8 @@ async fn a_second_torn_reply_is_an_error_and_the_retry_finds_the_task() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_gone_is_an_error_at_once() {
     let producer = Producer::new().await;
-    let (refuse, allow) = (|| producer.proxy.set(Fault::Refuse), || producer.proxy.set(Fault::None));
+    let refuse = || producer.proxy.set(Fault::Refuse);
+    let allow = || producer.proxy.set(Fault::None);
     let (took, error) = producer.sends_twice(refuse, allow).await;
     producer.assert_names_the_store(&error);
     assert!(took < ClientLimits::default().enqueue_timeout && !error.contains("no answer"), "{took:?}: {error}");
@@ -88,7 +89,8 @@ async fn a_server_that_is_gone_is_an_error_at_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_does_not_reply_is_an_error_after_five_seconds() {
     let producer = Producer::new().await;
-    let (hole, over) = (|| producer.proxy.set(Fault::BlackHole), || producer.proxy.set(Fault::None));
+    let hole = || producer.proxy.set(Fault::BlackHole);
+    let over = || producer.proxy.set(Fault::None);
     let (took, error) = producer.sends_twice(hole, over).await;
     producer.assert_names_the_store(&error);
     assert!((5..10).contains(&took.as_secs()), "{took:?}");

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dtq_tests::{
-    Bench, Fault, PATIENCE, Probe, Program, World, eventually, lasting, on_both_stores, promptly, run, temp_dir,
+    Fault, Probe, Program, TIMEOUT, WorkerFixture, World, eventually, lasting, on_both_stores, promptly, run, temp_dir,
 };
 use rusqlite::Connection;
 use tempfile::TempDir;
@@ -18,33 +18,33 @@ async fn takes_the_only_slot(#[state] probe: &Probe) {
 }
 
 async fn a_worker_is_ready_from_its_first_fetch_to_its_stop(w: &World) {
-    let b = Bench::new(w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
     let mut readiness = worker.readiness();
     assert_eq!(promptly("it becomes ready", readiness.changed()).await, Some(true));
     assert!(readiness.is_ready() && worker.readiness().is_ready());
-    takes_the_only_slot::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("inside", 1).await;
+    takes_the_only_slot::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("inside", 1).await;
     let stop = tokio::spawn(worker.stop());
     assert_eq!(promptly("it stops", readiness.changed()).await, Some(false));
     assert!(!readiness.is_ready() && !stop.is_finished(), "not ready while it drains");
-    b.probe.open(1);
+    fixture.probe.open(1);
     stop.await.unwrap();
     assert_eq!(readiness.changed().await, None);
 }
 
 /// A worker that does not claim because it has no free slot stays ready.
 async fn a_worker_whose_slots_are_taken_stays_ready(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let threshold = Duration::from_millis(200);
-    let worker = b.worker_with(Bench::config().concurrency(1).ready_threshold(threshold)).await;
-    takes_the_only_slot::enqueue().on(&b.client).await.unwrap();
-    b.probe.noted("inside", 1).await;
+    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1).ready_threshold(threshold)).await;
+    takes_the_only_slot::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("inside", 1).await;
     let mut readiness = worker.readiness();
     assert_eq!(promptly("it becomes ready", readiness.changed()).await, Some(true));
     let changed = tokio::time::timeout(threshold * 4, readiness.changed()).await;
     assert!(changed.is_err(), "{changed:?}");
-    b.probe.open(1);
+    fixture.probe.open(1);
     worker.stop().await;
 }
 
@@ -56,8 +56,8 @@ on_both_stores! {
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlite_a_file_that_stays_locked_ends_readiness() {
     let w = World::sqlite().await;
-    let b = Bench::new(&w);
-    let worker = b.worker_with(Bench::config().ready_threshold(Duration::from_millis(200))).await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker_with(WorkerFixture::config().ready_threshold(Duration::from_millis(200))).await;
     let mut readiness = worker.readiness();
     assert_eq!(promptly("it becomes ready", readiness.changed()).await, Some(true));
     let other = Connection::open(w.file()).unwrap();
@@ -97,7 +97,7 @@ async fn the_file_exists_exactly_while_the_worker_is_ready() {
     let site = Site::new().await;
     let file = File::stale();
     site.proxy.set(Fault::Refuse);
-    let program = site.desk.worker(&file.arguments()).await;
+    let program = site.fixture.worker(&file.arguments()).await;
     assert!(!file.path.exists(), "a stale file is removed before anything else");
     site.proxy.set(Fault::None);
     file.exists(true).await;
@@ -109,15 +109,15 @@ async fn the_file_exists_exactly_while_the_worker_is_ready() {
     }
     assert_eq!(program.lines("not ready:").len(), 2, "{}", program.log());
     program.logs(" ready: ", 3).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     program.signal("TERM");
     file.exists(false).await;
     assert!(!program.ended(), "it drains still");
-    site.desk.release();
+    site.fixture.release();
     assert_eq!(program.exits().await.0, Some(0));
     assert!(!file.path.exists());
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

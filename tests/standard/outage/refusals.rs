@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dtq::types::TaskId;
-use dtq_tests::{Desk, PATIENCE, RedisServer, eventually, http, lasting, task, temp_dir};
+use dtq_tests::{ProgramFixture, RedisServer, TIMEOUT, eventually, http, lasting, task, temp_dir};
 
 use super::{LASTING, Site, Use, assert_works, outages};
 
@@ -19,37 +19,37 @@ impl Refusal<'_> {
     /// Two tasks end while the server rejects writes, which it continues to do for a while.
     async fn outlive(&self, site: &Site) {
         let program = site.worker(&[]).await;
-        let slow = site.desk.enqueue::<u32>("slow").await;
-        let fails = site.desk.enqueue_with::<u32>("fails_twice", 3).await;
-        site.desk.reported("started 1").await;
-        site.desk.reported("attempt 1").await;
+        let slow = site.fixture.enqueue::<u32>("slow").await;
+        let fails = site.fixture.enqueue_with::<u32>("fails_twice", 3).await;
+        site.fixture.reported("started 1").await;
+        site.fixture.reported("attempt 1").await;
         let watch = Use::of(&program);
         let _: redis::Value = site.server.command(self.begins);
-        assert_reports(&site.desk, self.says).await;
-        assert_readable(&site.desk, slow.id()).await;
-        site.desk.release();
+        assert_reports(&site.fixture, self.says).await;
+        assert_readable(&site.fixture, slow.id()).await;
+        site.fixture.release();
         lasting(Duration::from_millis(1500)).await;
         // The outage, possibly another cause, and two failed attempts.
         watch.assert_calm(4);
         assert!(outages(&program) <= 1, "{}", program.log());
         let _: redis::Value = site.server.command(self.ends);
-        assert_works(&site.desk, &program).await;
-        assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
-        assert_eq!(fails.result(PATIENCE).await.unwrap(), 3);
-        let mut reports = site.desk.reports();
+        assert_works(&site.fixture, &program).await;
+        assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
+        assert_eq!(fails.result(TIMEOUT).await.unwrap(), 3);
+        let mut reports = site.fixture.reports();
         reports.sort();
         assert_eq!(reports, ["attempt 1", "attempt 2", "attempt 3", "started 1"]);
     }
 }
 
 /// Asserts that commands and pages which only read still work.
-async fn assert_readable(desk: &Desk, running: &TaskId) {
+async fn assert_readable(fixture: &ProgramFixture, running: &TaskId) {
     let id = running.to_string();
     for command in [&["status"][..], &["list"], &["list", "--status", "succeeded"], &["get", &id], &["queue", "list"]] {
-        let ended = desk.dtq(command);
+        let ended = fixture.dtq(command);
         assert_eq!(ended.code, Some(0), "{command:?}: {ended:?}");
     }
-    let address = http::serve(desk.client.clone()).await;
+    let address = http::serve(fixture.client.clone()).await;
     for path in ["/overview", "/tasks", "/failures", "/schedules", "/workers", "/activity", &format!("/task?id={id}")] {
         let page = http::get(&address, path, &[]).await;
         assert_eq!(page.status, 200, "{path}: {}", http::without_tags(&page.text));
@@ -57,8 +57,8 @@ async fn assert_readable(desk: &Desk, running: &TaskId) {
 }
 
 /// The error of a new enqueue: the store, the server's error, and a remedy.
-async fn assert_reports(desk: &Desk, [word, remedy]: [&str; 2]) {
-    let error = desk.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
+async fn assert_reports(fixture: &ProgramFixture, [word, remedy]: [&str; 2]) {
+    let error = fixture.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
     for wanted in [word, remedy, "enqueue: the store at redis://127.0.0.1:"] {
         assert!(error.contains(wanted), "{wanted:?} is not in: {error}");
     }
@@ -68,30 +68,32 @@ async fn assert_reports(desk: &Desk, [word, remedy]: [&str; 2]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn out_of_memory() {
     let says = ["OOM", "raise maxmemory"];
-    let (begins, ends) = (&["CONFIG", "SET", "maxmemory", "1"], &["CONFIG", "SET", "maxmemory", "0"]);
+    let begins = &["CONFIG", "SET", "maxmemory", "1"];
+    let ends = &["CONFIG", "SET", "maxmemory", "0"];
     Refusal { begins, ends, says }.outlive(&Site::new().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn read_only() {
     let says = ["READONLY", "point the URL at the primary"];
-    let (begins, ends) = (&["REPLICAOF", "127.0.0.1", "1"], &["REPLICAOF", "NO", "ONE"]);
+    let begins = &["REPLICAOF", "127.0.0.1", "1"];
+    let ends = &["REPLICAOF", "NO", "ONE"];
     Refusal { begins, ends, says }.outlive(&Site::new().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_without_the_library_can_be_read_and_a_new_worker_waits_for_its_promotion() {
     let site = Site::new().await;
-    let task = site.desk.quick(7).await;
+    let task = site.fixture.quick(7).await;
     // Redis 6.2 has no functions.
     let _ = site.server.try_command::<()>(&["FUNCTION", "FLUSH"]);
     let _: () = site.server.command(&["REPLICAOF", "127.0.0.1", "1"]);
-    assert_readable(&site.desk, task.id()).await;
+    assert_readable(&site.fixture, task.id()).await;
 
-    let program = site.desk.worker(&[]).await;
+    let program = site.fixture.worker(&[]).await;
     program.logs("point the URL at the primary", 1).await;
     let _: () = site.server.command(&["REPLICAOF", "NO", "ONE"]);
-    assert_eq!(task.result(PATIENCE).await.unwrap(), 7);
+    assert_eq!(task.result(TIMEOUT).await.unwrap(), 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,9 +101,9 @@ async fn draining_a_full_server_makes_room_for_new_tasks() {
     let site = Site::with(&["--maxmemory", "20mb"]).await;
     let large = || task("quick").payload(format!(r#"{{"n":1,"unused":"{}"}}"#, "x".repeat(5000)));
     let pair = |_| [large().build(), large().key(uuid::Uuid::new_v4().to_string()).build()];
-    let enqueue = |count| site.desk.client.enqueue_raw((0..count / 2).flat_map(pair).collect());
+    let enqueue = |count| site.fixture.client.enqueue_raw((0..count / 2).flat_map(pair).collect());
     let keyed = large().key("k").build();
-    let first = site.desk.send::<u64>(keyed.clone()).await;
+    let first = site.fixture.send::<u64>(keyed.clone()).await;
     let refusal = loop {
         if let Err(error) = enqueue(50).await {
             break error.to_string();
@@ -109,21 +111,22 @@ async fn draining_a_full_server_makes_room_for_new_tasks() {
     };
     assert!(refusal.contains("OOM"), "{refusal}");
 
-    let _program = site.desk.worker(&[]).await;
-    let queue = site.desk.client.queue("default");
+    let _program = site.fixture.worker(&[]).await;
+    let queue = site.fixture.client.queue("default");
     eventually("the queue is drained", || async { (queue.stats().await.unwrap().unfinished() == 0).then_some(()) })
         .await;
     let used = || site.server.info("used_memory").unwrap().parse::<u64>().unwrap();
     eventually("over half of the memory is free", || async { (used() < 10 << 20).then_some(()) }).await;
     enqueue(50).await.unwrap();
-    assert_eq!(site.desk.send::<u64>(keyed).await.id(), first.id());
+    assert_eq!(site.fixture.send::<u64>(keyed).await.id(), first.id());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_few_replicas() {
     let says = ["NOREPLICAS", "min-replicas-to-write"];
     let setting = ["CONFIG", "SET", "min-replicas-to-write"];
-    let (begins, ends) = ([&setting[..], &["1"]].concat(), [&setting[..], &["0"]].concat());
+    let begins = [&setting[..], &["1"]].concat();
+    let ends = [&setting[..], &["0"]].concat();
     Refusal { begins: &begins, ends: &ends, says }.outlive(&Site::new().await).await;
 }
 
@@ -132,7 +135,8 @@ async fn a_disk_that_cannot_be_written() {
     let data = temp_dir();
     let site = Site::with(&["--save", "3600 1", "--dir", &data.path().to_string_lossy()]).await;
     let setting = ["CONFIG", "SET", "stop-writes-on-bgsave-error"];
-    let (begins, ends) = ([&setting[..], &["yes"]].concat(), [&setting[..], &["no"]].concat());
+    let begins = [&setting[..], &["yes"]].concat();
+    let ends = [&setting[..], &["no"]].concat();
     let _: () = site.server.command(&ends);
     std::fs::remove_dir_all(data.path()).unwrap();
     let _: redis::Value = site.server.command(&["BGSAVE"]);
@@ -157,19 +161,19 @@ async fn busy(server: &RedisServer, seconds: u64) -> tokio::task::JoinHandle<()>
 async fn a_busy_script() {
     let site = Site::new().await;
     let program = site.worker(&[]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     let watch = Use::of(&program);
     let script = busy(&site.server, 2).await;
     eventually("the server is busy", || async { site.server.try_command::<String>(&["PING"]).err() }).await;
-    assert_reports(&site.desk, ["BUSY", "SCRIPT KILL"]).await;
-    site.desk.release();
+    assert_reports(&site.fixture, ["BUSY", "SCRIPT KILL"]).await;
+    site.fixture.release();
     script.await.unwrap();
-    assert_works(&site.desk, &program).await;
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
+    assert_works(&site.fixture, &program).await;
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
     program.logs("the store works again", 1).await;
     watch.assert_calm(2);
-    assert_eq!(site.desk.reports(), ["started 1"]);
+    assert_eq!(site.fixture.reports(), ["started 1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,8 +182,8 @@ async fn loading() {
     let debug = ["--enable-debug-command", "local"];
     let mut site = Site::with(&[&LASTING[..], &slowly, &debug].concat()).await;
     let program = site.worker(&[]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     let _: () = site.server.command(&["DEBUG", "POPULATE", "2500"]);
     let _: redis::Value = site.server.command(&["BGREWRITEAOF"]);
     eventually("the file is written again", || async {
@@ -188,21 +192,21 @@ async fn loading() {
     .await;
     let watch = Use::of(&program);
     site.server.kill().unwrap();
-    site.desk.release();
+    site.fixture.release();
     site.server.start_without_waiting().unwrap();
     eventually("it reports that it is loading", || async {
         let error = site.server.try_command::<String>(&["PING"]).err()?;
         (error.code() == Some("LOADING") || error.to_string().contains("LOADING")).then_some(())
     })
     .await;
-    assert_reports(&site.desk, ["LOADING", "ends by itself"]).await;
+    assert_reports(&site.fixture, ["LOADING", "ends by itself"]).await;
     eventually("it has loaded", || async { site.server.try_command::<String>(&["PING"]).ok() }).await;
-    assert_works(&site.desk, &program).await;
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
+    assert_works(&site.fixture, &program).await;
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
     program.logs("the store works again", 1).await;
     // The outage, that the server is loading its data, and the end.
     watch.assert_calm(3);
-    assert_eq!((site.desk.reports(), outages(&program)), (vec!["started 1".to_owned()], 1), "{}", program.log());
+    assert_eq!((site.fixture.reports(), outages(&program)), (vec!["started 1".to_owned()], 1), "{}", program.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,7 +221,7 @@ async fn no_more_connections() {
     };
     limit(1);
     site.proxy.cut();
-    let producer = Desk::at(site.server.url());
+    let producer = ProgramFixture::at(site.server.url());
     eventually("the limit is reached", || async { producer.client.queues().await.err() }).await;
     let error = producer.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
     assert!(error.contains("maxclients"), "{error}");
@@ -225,7 +229,7 @@ async fn no_more_connections() {
     // The lost connection, and why a new one is not possible.
     watch.assert_calm(2);
     limit(100);
-    assert_works(&site.desk, &program).await;
+    assert_works(&site.fixture, &program).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -233,11 +237,11 @@ async fn a_user_with_few_rights_works_without_trouble() {
     let mut site = Site::new().await;
     let rights = ["ACL", "SETUSER", "small", "on", ">pw", "~dtq:*", "&dtq:*", "+@all", "-@dangerous", "-@admin"];
     let _: () = site.server.command(&rights);
-    site.desk.url = site.proxy.url().replace("redis://", "redis://small:pw@");
+    site.fixture.url = site.proxy.url().replace("redis://", "redis://small:pw@");
     let program = site.worker(&[]).await;
-    let fails = site.desk.enqueue_with::<u32>("fails_twice", 3).await;
-    site.desk.release();
-    assert_eq!(fails.result(PATIENCE).await.unwrap(), 3);
+    let fails = site.fixture.enqueue_with::<u32>("fails_twice", 3).await;
+    site.fixture.release();
+    assert_eq!(fails.result(TIMEOUT).await.unwrap(), 3);
     assert_eq!(outages(&program), 0, "{}", program.log());
 }
 
@@ -245,21 +249,21 @@ async fn a_user_with_few_rights_works_without_trouble() {
 async fn a_password_that_was_changed_and_changed_back() {
     let mut site = Site::new().await;
     let _: () = site.server.command(&["ACL", "SETUSER", "w", "on", ">before", "~*", "&*", "+@all"]);
-    site.desk.url = site.proxy.url().replace("redis://", "redis://w:before@");
+    site.fixture.url = site.proxy.url().replace("redis://", "redis://w:before@");
     let program = site.worker(&[]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     let watch = Use::of(&program);
     let _: () = site.server.command(&["ACL", "SETUSER", "w", "resetpass", ">after"]);
     site.proxy.cut();
-    site.desk.release();
+    site.fixture.release();
     program.logs("check the user and the password in the URL", 1).await;
     lasting(Duration::from_millis(1500)).await;
     // The lost connection, and why a new one is not possible.
     watch.assert_calm(2);
     let _: () = site.server.command(&["ACL", "SETUSER", "w", "resetpass", ">before"]);
-    assert_works(&site.desk, &program).await;
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
-    assert_eq!(site.desk.reports(), ["started 1"]);
+    assert_works(&site.fixture, &program).await;
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
+    assert_eq!(site.fixture.reports(), ["started 1"]);
     assert!(!program.log().contains("before"), "{}", program.log());
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dtq::Client;
-use dtq_tests::{Desk, PATIENCE, Program, World, assert_sound, eventually, lasting, task, temp_dir};
+use dtq_tests::{Program, ProgramFixture, TIMEOUT, World, assert_sound, eventually, lasting, task, temp_dir};
 use rusqlite::Connection;
 
 use super::{Use, assert_works, outages, troubles, worker};
@@ -20,45 +20,45 @@ async fn lock(conn: &Connection) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_lock_is_logged_once_and_costs_no_task() {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
-    let program = worker(&desk, &[]).await;
-    let slow = desk.enqueue::<u32>("slow").await;
-    desk.reported("started 1").await;
+    let fixture = ProgramFixture::new(&w);
+    let program = worker(&fixture, &[]).await;
+    let slow = fixture.enqueue::<u32>("slow").await;
+    fixture.reported("started 1").await;
     let watch = Use::of(&program);
     let other = Connection::open(w.file()).unwrap();
     lock(&other).await;
-    desk.release();
+    fixture.release();
     lasting(Duration::from_millis(5500)).await;
     watch.assert_calm(1);
-    let error = desk.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
+    let error = fixture.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
     assert!(error.contains("shorten its transactions") && error.contains("dtq.db"), "{error}");
     other.execute_batch("ROLLBACK").unwrap();
-    assert_works(&desk, &program).await;
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
+    assert_works(&fixture, &program).await;
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
     program.logs("the store works again", 1).await;
-    assert_eq!((desk.reports().len(), outages(&program)), (1, 1), "{}", program.log());
+    assert_eq!((fixture.reports().len(), outages(&program)), (1, 1), "{}", program.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn short_locks_a_long_reader_and_vacuum_are_no_trouble() {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
-    let program = worker(&desk, &[]).await;
+    let fixture = ProgramFixture::new(&w);
+    let program = worker(&fixture, &[]).await;
     let reader = Connection::open(w.file()).unwrap();
     reader.execute_batch("BEGIN; SELECT count(*) FROM tasks").unwrap();
     let other = Connection::open(w.file()).unwrap();
     other.busy_timeout(Duration::from_secs(5)).unwrap();
     for round in 0..5 {
-        let naps = desk.naps(round * 100, 100, 1).await;
+        let naps = fixture.naps(round * 100, 100, 1).await;
         lock(&other).await;
         lasting(Duration::from_millis(100)).await;
         other.execute_batch("COMMIT; VACUUM").unwrap();
         for handle in naps {
-            handle.result(PATIENCE).await.unwrap();
+            handle.result(TIMEOUT).await.unwrap();
         }
     }
     for n in 0..500 {
-        assert_eq!(desk.count(&format!("ran {n}")), 1, "task {n}");
+        assert_eq!(fixture.count(&format!("ran {n}")), 1, "task {n}");
     }
     assert_eq!(troubles(&program), [""; 0]);
     // The log file shrinks after the reader has ended.
@@ -70,24 +70,24 @@ async fn short_locks_a_long_reader_and_vacuum_are_no_trouble() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_moved_file_is_logged_once_and_used_again_when_it_is_back() {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
-    let program = worker(&desk, &[]).await;
-    let slow = desk.enqueue::<u32>("slow").await;
-    desk.reported("started 1").await;
+    let fixture = ProgramFixture::new(&w);
+    let program = worker(&fixture, &[]).await;
+    let slow = fixture.enqueue::<u32>("slow").await;
+    fixture.reported("started 1").await;
     let watch = Use::of(&program);
     let aside = w.file().with_file_name("aside.db");
     std::fs::rename(w.file(), &aside).unwrap();
     program.logs("deleted, moved or replaced while it was open", 1).await;
-    let error = desk.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
+    let error = fixture.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
     assert!(error.contains("put it back, or restart this process"), "{error}");
-    desk.release();
+    fixture.release();
     lasting(Duration::from_millis(1500)).await;
     watch.assert_calm(1);
     assert!(!w.file().exists(), "no new, empty file takes its place");
     std::fs::rename(&aside, w.file()).unwrap();
-    assert_works(&desk, &program).await;
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1);
-    assert_eq!(desk.reports().len(), 1);
+    assert_works(&fixture, &program).await;
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
+    assert_eq!(fixture.reports().len(), 1);
 }
 
 /// Starts a worker that must refuse to open this file, and report it.
@@ -162,13 +162,13 @@ async fn an_overwritten_page_is_logged_once_and_the_worker_does_not_spin() {
     let first_pages = std::fs::metadata(whole_file(other.path(), 1).await).unwrap().len();
     bytes[usize::try_from(first_pages).unwrap()..].fill(0xa5);
     std::fs::write(&path, bytes).unwrap();
-    let desk = Desk::at(format!("sqlite:{}", path.display()));
-    let program = desk.worker(&[]).await;
+    let fixture = ProgramFixture::at(format!("sqlite:{}", path.display()));
+    let program = fixture.worker(&[]).await;
     program.logs("malformed", 1).await;
     let watch = Use::of(&program);
     lasting(Duration::from_millis(1500)).await;
     watch.assert_calm(1);
-    let error = desk.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
+    let error = fixture.client.enqueue_raw(vec![task("quick").build()]).await.unwrap_err().to_string();
     assert!(error.contains("malformed") && error.contains("whole.db"), "{error}");
 }
 
@@ -176,12 +176,12 @@ async fn an_overwritten_page_is_logged_once_and_the_worker_does_not_spin() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_whose_file_cannot_grow_loses_nothing_and_continues_when_it_can() {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
-    let naps = desk.naps(0, 200, 1).await;
+    let fixture = ProgramFixture::new(&w);
+    let naps = fixture.naps(0, 200, 1).await;
     let log = std::fs::metadata(w.file().with_file_name("dtq.db-wal")).unwrap().len();
     let bound = format!("trap '' XFSZ; ulimit -f {}; exec \"$0\" --lease 1s", (log + 64 * 1024) / 512);
     let program = env!("CARGO_BIN_EXE_e2e_worker");
-    let bounded = Program::start(Program::command_of("/bin/sh", &["-c", &bound, program]).env("DTQ_URL", &desk.url));
+    let bounded = Program::start(Program::command_of("/bin/sh", &["-c", &bound, program]).env("DTQ_URL", &fixture.url));
     bounded.logs("the store failed", 1).await;
     let watch = Use::of(&bounded);
     lasting(Duration::from_secs(2)).await;
@@ -190,10 +190,10 @@ async fn a_worker_whose_file_cannot_grow_loses_nothing_and_continues_when_it_can
     let error = bounded.lines("the store failed").remove(0);
     assert!(error.contains("dtq.db") && error.contains("disk"), "{error}");
     bounded.kill();
-    let _other = desk.worker(&["--lease", "1s"]).await;
+    let _other = fixture.worker(&["--lease", "1s"]).await;
     // Tasks that the first worker could not settle were leased to it.
     for handle in naps {
-        handle.result(PATIENCE).await.unwrap();
+        handle.result(TIMEOUT).await.unwrap();
     }
     assert_sound(&w.file());
 }

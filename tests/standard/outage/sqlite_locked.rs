@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dtq_tests::{Desk, Ended, PATIENCE, Program, World, eventually, lasting, run, task, temp_dir};
+use dtq_tests::{ProcessOutput, Program, ProgramFixture, TIMEOUT, World, eventually, lasting, run, task, temp_dir};
 use rusqlite::Connection;
 
 /// Holds the write lock of a file until it is dropped. Creates an empty file when there is none.
@@ -13,18 +13,18 @@ async fn lock(file: &Path) -> Connection {
     conn
 }
 
-fn command(url: &str, arguments: &[&str]) -> Ended {
+fn command(url: &str, arguments: &[&str]) -> ProcessOutput {
     run(Program::command(arguments).env("DTQ_URL", url))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_that_read_need_no_write_lock() {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
-    let id = desk.send::<u64>(task("quick").build()).await.id().to_string();
+    let fixture = ProgramFixture::new(&w);
+    let id = fixture.send::<u64>(task("quick").build()).await.id().to_string();
     let _lock = lock(&w.file()).await;
     for arguments in [&["queue", "list"][..], &["status"], &["list"], &["get", &id], &["workers"]] {
-        let ended = command(&desk.url, arguments);
+        let ended = command(&fixture.url, arguments);
         assert_eq!(ended.code, Some(0), "{arguments:?}: {ended:?}");
     }
 }
@@ -33,11 +33,11 @@ async fn commands_that_read_need_no_write_lock() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_waits_for_the_lock_and_says_so_once() {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
-    let waiting = desk.quick(1).await;
+    let fixture = ProgramFixture::new(&w);
+    let waiting = fixture.quick(1).await;
     let lock = lock(&w.file()).await;
-    assert_waits(&desk, lock).await;
-    assert_eq!(waiting.result(PATIENCE).await.unwrap(), 1);
+    assert_waits(&fixture, lock).await;
+    assert_eq!(waiting.result(TIMEOUT).await.unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -45,16 +45,16 @@ async fn a_worker_waits_for_a_file_that_has_no_tables_yet() {
     let dir = temp_dir();
     let file = dir.path().join("new.db");
     let lock = lock(&file).await;
-    assert_waits(&Desk::at(format!("sqlite:{}", file.display())), lock).await;
+    assert_waits(&ProgramFixture::at(format!("sqlite:{}", file.display())), lock).await;
 }
 
 /// Starts a worker while the file is locked, releases the lock once the worker has logged the outage, and runs a task.
-async fn assert_waits(desk: &Desk, lock: Connection) {
-    let program = Program::start(Program::command(&[]).env("DTQ_URL", &desk.url));
+async fn assert_waits(fixture: &ProgramFixture, lock: Connection) {
+    let program = Program::start(Program::command(&[]).env("DTQ_URL", &fixture.url));
     program.logs("the store failed", 1).await;
     drop(lock);
     program.logs("the store works again", 1).await;
-    assert_eq!(desk.quick(2).await.result(PATIENCE).await.unwrap(), 2);
+    assert_eq!(fixture.quick(2).await.result(TIMEOUT).await.unwrap(), 2);
     assert_eq!(program.lines(" WARN ").len(), 1, "{}", program.log());
 }
 

@@ -3,23 +3,23 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use dtq_tests::{Desk, PATIENCE, Role, StoreClient, World, assert_sound, eventually, lasting};
+use dtq_tests::{ProgramFixture, Role, StoreClient, TIMEOUT, World, assert_sound, eventually, lasting};
 
 use super::troubles;
 
 /// Several worker processes, a producer that enqueues all the time, and a reader.
 async fn share(processes: usize) {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
+    let fixture = ProgramFixture::new(&w);
     let mut workers = Vec::new();
     for _ in 0..processes {
-        workers.push(desk.worker(&["--concurrency", "8"]).await);
+        workers.push(fixture.worker(&["--concurrency", "8"]).await);
     }
     let done = tokio::sync::Notify::new();
     let looks = async {
         let mut looks = 0;
         while tokio::time::timeout(Duration::from_millis(20), done.notified()).await.is_err() {
-            desk.client.queue("default").stats().await.unwrap();
+            fixture.client.queue("default").stats().await.unwrap();
             looks += 1;
         }
         looks
@@ -27,22 +27,22 @@ async fn share(processes: usize) {
     let produce = async {
         let mut handles = Vec::new();
         for step in 0..200 {
-            handles.extend(desk.naps(step * 10, 10, 0).await);
+            handles.extend(fixture.naps(step * 10, 10, 0).await);
         }
         for handle in &handles {
-            handle.result(PATIENCE).await.unwrap();
+            handle.result(TIMEOUT).await.unwrap();
         }
         done.notify_one();
     };
     // Each call has its own time limit. The total time depends on how busy the machine is.
     let (looks, ()) = tokio::join!(looks, produce);
     assert!(looks > 10);
-    let reports = desk.reports();
+    let reports = fixture.reports();
     assert_eq!((reports.len(), reports.iter().collect::<HashSet<_>>().len()), (2000, 2000), "each once");
     for program in &workers {
         assert_eq!(troubles(program), [""; 0]);
     }
-    assert_eq!(desk.client.queue("default").stats().await.unwrap().unfinished(), 0);
+    assert_eq!(fixture.client.queue("default").stats().await.unwrap().unfinished(), 0);
     assert!(std::fs::metadata(w.file().with_file_name("dtq.db-wal")).unwrap().len() < 32 << 20, "the log is bounded");
     assert_sound(&w.file());
 }
@@ -61,12 +61,12 @@ async fn eight_processes_run_two_thousand_tasks_once_each() {
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_killed_in_the_midst_of_writes_leave_a_sound_file_with_every_accepted_task() {
     let w = World::sqlite().await;
-    let desk = Desk::new(&w);
+    let fixture = ProgramFixture::new(&w);
     let mut accepted = Vec::new();
     let mut random = 1_u64;
     for _ in 0..12 {
-        let worker = desk.worker(&["--lease", "500ms"]).await;
-        let naps = desk.naps(0, 30, 1).await;
+        let worker = fixture.worker(&["--lease", "500ms"]).await;
+        let naps = fixture.naps(0, 30, 1).await;
         let mut producer = StoreClient::start(&w, Role::Produce);
         accepted.extend((0..5).map(|_| producer.next_report().expect("another task")));
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -77,11 +77,11 @@ async fn processes_killed_in_the_midst_of_writes_leave_a_sound_file_with_every_a
         assert_sound(&w.file());
     }
     for id in &accepted {
-        assert!(desk.client.get(&id.parse().unwrap()).await.unwrap().is_some(), "{id} was accepted");
+        assert!(fixture.client.get(&id.parse().unwrap()).await.unwrap().is_some(), "{id} was accepted");
     }
-    let _last = desk.worker(&["--lease", "500ms"]).await;
+    let _last = fixture.worker(&["--lease", "500ms"]).await;
     eventually("nothing is left", || async {
-        (desk.client.queue("default").stats().await.unwrap().unfinished() == 0).then_some(())
+        (fixture.client.queue("default").stats().await.unwrap().unfinished() == 0).then_some(())
     })
     .await;
     assert_sound(&w.file());

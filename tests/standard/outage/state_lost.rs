@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use dtq::ResultError;
 use dtq::types::QueueStats;
-use dtq_tests::{PATIENCE, eventually, lasting};
+use dtq_tests::{TIMEOUT, eventually, lasting};
 
 use super::{RETURN, Site, Use, assert_works, troubles};
 
@@ -17,14 +17,14 @@ async fn forget(command: &[&str], most_lines: usize) -> Site {
     let uses = workers.each_ref().map(Use::of);
     let _: redis::Value = site.server.command(command);
     let began = Instant::now();
-    for (n, handle) in (0..).zip(site.desk.naps(0, 5, 1).await) {
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), n);
-        assert_eq!(site.desk.count(&format!("ran {n}")), 1);
+    for (n, handle) in (0..).zip(site.fixture.naps(0, 5, 1).await) {
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), n);
+        assert_eq!(site.fixture.count(&format!("ran {n}")), 1);
     }
     assert!(began.elapsed() < RETURN, "{:?}", began.elapsed());
-    assert_works(&site.desk, &workers[0]).await;
+    assert_works(&site.fixture, &workers[0]).await;
     // Their heartbeats notice this, too.
-    let listed = || async { (site.desk.client.workers().await.unwrap().len() == 2).then_some(()) };
+    let listed = || async { (site.fixture.client.workers().await.unwrap().len() == 2).then_some(()) };
     eventually("both workers are listed", listed).await;
     uses.iter().for_each(|watch| watch.assert_calm(most_lines));
     site
@@ -49,21 +49,21 @@ async fn raw_keys_a_destroyed_group_is_made_again() {
 async fn raw_keys_everything_may_be_flushed() {
     let site = forget(&["FLUSHALL"], 0).await;
     let _: () = site.server.command(&["FLUSHALL"]);
-    assert_eq!(site.desk.client.queue("default").stats().await.unwrap(), QueueStats::default());
+    assert_eq!(site.fixture.client.queue("default").stats().await.unwrap(), QueueStats::default());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn raw_keys_the_end_of_a_flushed_task_is_logged_and_harmless() {
     let site = Site::new().await;
     let program = site.worker(&[]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     let _: () = site.server.command(&["FLUSHALL"]);
-    site.desk.release();
+    site.fixture.release();
     program.logs("lease lost", 1).await;
-    let error = slow.result(PATIENCE).await.unwrap_err();
+    let error = slow.result(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ResultError::NotFound { .. }), "{error}");
-    assert_works(&site.desk, &program).await;
+    assert_works(&site.fixture, &program).await;
 }
 
 /// The store does not know who had the task. It is delivered once more, and ends.
@@ -71,14 +71,14 @@ async fn raw_keys_the_end_of_a_flushed_task_is_logged_and_harmless() {
 async fn raw_keys_a_task_that_runs_while_its_group_is_destroyed_ends() {
     let site = Site::new().await;
     let program = site.worker(&["--lease", "1s"]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     let _: i64 = site.server.command(&["XGROUP", "DESTROY", STREAM, "workers"]);
-    site.desk.release();
-    slow.result(PATIENCE).await.unwrap();
-    assert!(site.desk.reports().len() <= 2, "{:?}", site.desk.reports());
+    site.fixture.release();
+    slow.result(TIMEOUT).await.unwrap();
+    assert!(site.fixture.reports().len() <= 2, "{:?}", site.fixture.reports());
     assert!(program.lines("could not be settled").is_empty(), "{}", program.log());
-    assert_works(&site.desk, &program).await;
+    assert_works(&site.fixture, &program).await;
 }
 
 /// The server loses its functions repeatedly while a task runs. This task and all others are settled once.
@@ -94,9 +94,9 @@ async fn raw_keys_functions_that_are_forgotten_again_and_again_are_no_trouble() 
     };
     let tasks = async {
         for round in 0..20 {
-            for (n, handle) in (round * 10..).zip(site.desk.naps(round * 10, 10, 50).await) {
-                assert_eq!(handle.result(PATIENCE).await.unwrap(), n);
-                assert_eq!(site.desk.count(&format!("ran {n}")), 1);
+            for (n, handle) in (round * 10..).zip(site.fixture.naps(round * 10, 10, 50).await) {
+                assert_eq!(handle.result(TIMEOUT).await.unwrap(), n);
+                assert_eq!(site.fixture.count(&format!("ran {n}")), 1);
             }
         }
     };
@@ -118,5 +118,5 @@ async fn raw_keys_idle_workers_do_not_spin_when_everything_is_forgotten_again_an
         lasting(Duration::from_millis(50)).await;
     }
     watch.assert_calm(0);
-    assert_works(&site.desk, &program).await;
+    assert_works(&site.fixture, &program).await;
 }

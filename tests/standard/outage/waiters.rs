@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use dtq::store::CancelOutcome;
 use dtq::types::Status;
 use dtq::{Client, Handle, ResultError};
-use dtq_tests::{Desk, Fault, PATIENCE, RedisServer, World, eventually, lasting, on_both_stores, task};
+use dtq_tests::{Fault, ProgramFixture, RedisServer, TIMEOUT, World, eventually, lasting, on_both_stores, task};
 
 use super::{LASTING, RETURN, Site};
 
 /// A client behind the proxy that waits for a running task.
 async fn waiter(site: &Site, patience: Duration) -> tokio::task::JoinHandle<(Result<u32, ResultError>, Instant)> {
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     let handle: Handle<u32> = Client::connect(&site.proxy.url()).unwrap().handle(slow.id().clone());
     let waits = tokio::spawn(async move { (handle.result(patience).await, Instant::now()) });
     eventually("it waits", || async { (site.proxy.accepted() > 0).then_some(()) }).await;
@@ -22,7 +22,7 @@ async fn waiter(site: &Site, patience: Duration) -> tokio::task::JoinHandle<(Res
 /// A server whose worker does not use the proxy.
 async fn site(arguments: &[&str]) -> Site {
     let mut site = Site::with(arguments).await;
-    site.desk.url = site.server.url();
+    site.fixture.url = site.server.url();
     site
 }
 
@@ -30,14 +30,14 @@ async fn site(arguments: &[&str]) -> Site {
 async fn a_waiter_outlives_resets_and_refusals() {
     let site = site(&[]).await;
     let _program = site.worker(&[]).await;
-    let waits = waiter(&site, PATIENCE).await;
+    let waits = waiter(&site, TIMEOUT).await;
     for _ in 0..3 {
         site.proxy.cut();
         lasting(Duration::from_millis(100)).await;
     }
     let _: i64 = site.server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
     site.proxy.set(Fault::Refuse);
-    site.desk.release();
+    site.fixture.release();
     lasting(Duration::from_millis(1500)).await;
     let back = Instant::now();
     site.proxy.set(Fault::None);
@@ -50,12 +50,12 @@ async fn a_waiter_outlives_resets_and_refusals() {
 async fn a_waiter_outlives_a_restart() {
     let mut site = site(&LASTING).await;
     let _program = site.worker(&[]).await;
-    let waits = waiter(&site, PATIENCE).await;
+    let waits = waiter(&site, TIMEOUT).await;
     site.server.kill().unwrap();
     lasting(Duration::from_secs(2)).await;
     site.server.start_again().unwrap();
     let released = Instant::now();
-    site.desk.release();
+    site.fixture.release();
     let (result, at) = waits.await.unwrap();
     assert_eq!(result.unwrap(), 1);
     assert!(at - released < RETURN, "{:?}", at - released);
@@ -77,26 +77,26 @@ async fn a_waiter_hangs_no_longer_than_its_time_in_any_outage() {
 
 /// A cancellation is stored, so it also applies to workers that were not running.
 async fn a_task_cancelled_while_no_worker_was_running_never_runs(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let nap = |n: u64| {
-        let payload = serde_json::json!({ "folder": desk.folder.path(), "n": n, "millis": 1 }).to_string();
+        let payload = serde_json::json!({ "folder": fixture.folder.path(), "n": n, "millis": 1 }).to_string();
         task("nap").payload(payload)
     };
-    let retrying = desk.enqueue_with::<()>("fails_slowly", 2).await;
-    let program = desk.worker(&[]).await;
+    let retrying = fixture.enqueue_with::<()>("fails_slowly", 2).await;
+    let program = fixture.worker(&[]).await;
     let retries = || async { (retrying.status().await.unwrap() == Some(Status::Retrying)).then_some(()) };
     eventually("it waits for its next attempt", retries).await;
     program.kill();
-    let queued = desk.send::<u64>(nap(1).build()).await;
-    let delayed = desk.send::<u64>(nap(2).delay(Duration::from_millis(300)).build()).await;
+    let queued = fixture.send::<u64>(nap(1).build()).await;
+    let delayed = fixture.send::<u64>(nap(2).delay(Duration::from_millis(300)).build()).await;
     for id in [queued.id(), delayed.id(), retrying.id()] {
-        assert_eq!(desk.client.cancel(id, "not needed").await.unwrap(), CancelOutcome::Cancelled);
+        assert_eq!(fixture.client.cancel(id, "not needed").await.unwrap(), CancelOutcome::Cancelled);
     }
-    let program = desk.worker(&[]).await;
+    let program = fixture.worker(&[]).await;
     // A later task shows that these were skipped.
-    let last = desk.send::<u64>(nap(3).delay(Duration::from_millis(1100)).build()).await;
-    last.result(PATIENCE).await.unwrap();
-    assert_eq!(desk.reports(), ["attempt 1", "ran 3"], "{}", program.log());
+    let last = fixture.send::<u64>(nap(3).delay(Duration::from_millis(1100)).build()).await;
+    last.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.reports(), ["attempt 1", "ran 3"], "{}", program.log());
     assert_eq!(queued.status().await.unwrap(), Some(Status::Cancelled));
     // A second or late cancellation returns a result, not an error.
     for handle in [&queued, &last] {
@@ -107,16 +107,16 @@ async fn a_task_cancelled_while_no_worker_was_running_never_runs(w: &World) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancellation_outlives_a_restart_of_the_server() {
     let mut server = RedisServer::start_with(&LASTING);
-    let desk = Desk::at(server.url());
-    let naps = desk.naps(0, 5, 1).await;
+    let fixture = ProgramFixture::at(server.url());
+    let naps = fixture.naps(0, 5, 1).await;
     for handle in &naps {
         handle.cancel("not needed").await.unwrap();
     }
     server.kill().unwrap();
     server.start_again().unwrap();
-    let _program = desk.worker(&[]).await;
-    eventually("tasks run again", || desk.try_quick(1)).await.result(PATIENCE).await.unwrap();
-    assert_eq!(desk.reports(), [""; 0]);
+    let _program = fixture.worker(&[]).await;
+    eventually("tasks run again", || fixture.try_quick(1)).await.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.reports(), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,14 +124,14 @@ async fn a_running_task_that_was_cancelled_in_an_outage_stops_afterwards() {
     let site = Site::new().await;
     // The lease is not renewed for ten seconds, so the worker gets the cancellation through its notification.
     let program = site.worker(&[]).await;
-    let slow = site.desk.enqueue::<u32>("slow").await;
-    site.desk.reported("started 1").await;
+    let slow = site.fixture.enqueue::<u32>("slow").await;
+    site.fixture.reported("started 1").await;
     site.proxy.set(Fault::Refuse);
     program.logs("the store failed", 1).await;
     assert_eq!(slow.cancel("not needed").await.unwrap(), CancelOutcome::Requested);
     let back = Instant::now();
     site.proxy.set(Fault::None);
-    site.desk.reported("cancelled 1").await;
+    site.fixture.reported("cancelled 1").await;
     assert!(back.elapsed() < RETURN, "{:?}", back.elapsed());
     eventually("it is cancelled", || async { (slow.status().await.unwrap() == Some(Status::Cancelled)).then_some(()) })
         .await;

@@ -32,9 +32,10 @@ async fn play(w: &World, is_previous: impl Fn(usize) -> bool) -> Vec<Read> {
         let mut lines = recorded_steps.next().unwrap();
         assert_eq!(lines.next(), Some(*name), "the scenario differs from the recording");
         w.server().stop_clock(time_of(index));
-        read.push(match is_previous(index) {
-            true => Read::Previous(lines.map(|line| (line.to_owned(), send(&mut connection, line))).collect()),
-            false => Read::Current(step(w).await),
+        read.push(if is_previous(index) {
+            Read::Previous(lines.map(|line| (line.to_owned(), send(&mut connection, line))).collect())
+        } else {
+            Read::Current(step(w).await)
         });
     }
     read
@@ -82,7 +83,8 @@ fn check(found: &Read, alone: &Read) -> Result<(), String> {
 async fn differences(library: &str) -> Vec<String> {
     let mut w = world().await;
     w.server().command::<()>(&["FUNCTION", "LOAD", library]);
-    let (previous, current) = (play(&w, |_| true).await, play(&w, |_| false).await);
+    let previous = play(&w, |_| true).await;
+    let current = play(&w, |_| false).await;
     let mut differences = Vec::new();
     // One bit of a step's number chooses its version. So any two steps run on different versions, in both orders.
     for (bit, value) in (0..=STEPS.len().ilog2()).flat_map(|bit| [(bit, 0), (bit, 1)]) {
@@ -109,7 +111,7 @@ async fn a_renamed_key_would_be_found_in_both_directions() {
     let library = fs::read_to_string(recorded("library.lua")).unwrap().replace("'log:'", "'lines:'");
     let differences = differences(&library).await;
     for version in ["previous", "current"] {
-        assert!(differences.iter().any(|it| it.starts_with(version)), "{differences:?}");
+        assert!(differences.iter().any(|text| text.starts_with(version)), "{differences:?}");
     }
 }
 
@@ -121,13 +123,15 @@ async fn record() {
     w.stats().await;
     let [mut library]: [HashMap<String, redis::Value>; 1] = w.server().command(&["FUNCTION", "LIST", "WITHCODE"]);
     let mut field = |name| redis::from_redis_value::<String>(library.remove(name).unwrap()).unwrap();
-    let (name, code) = (field("library_name"), field("library_code"));
+    let name = field("library_name");
+    let code = field("library_code");
     let mut monitor = Monitor::start(w.server());
     let mut steps = Vec::new();
     for (index, (name, step)) in STEPS.iter().enumerate() {
         w.server().stop_clock(time_of(index));
         step(&w).await;
-        let is_greeting = |line: &str| ["\"AUTH\"", "\"HELLO\"", "\"CLIENT\""].iter().any(|it| line.starts_with(it));
+        let is_greeting =
+            |line: &str| ["\"AUTH\"", "\"HELLO\"", "\"CLIENT\""].iter().any(|text| line.starts_with(text));
         let sent = monitor.seen_by(w.server()).into_iter().filter(|(by, line)| by != "lua" && !is_greeting(line));
         steps.push(sent.fold(format!("{name}\n"), |text, (_, line)| text + &line + "\n"));
     }

@@ -10,7 +10,7 @@ use dtq::store::{
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
 use dtq::types::{Delivery, Fraction, NewTask, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
-use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, info, queue, task, want, worker};
+use dtq_tests::{DEFAULT, NIGHTLY, World, claim_request, due_run, every, info, queue, task, with, worker};
 use futures_util::future::LocalBoxFuture;
 
 /// The name of a step, and a function that returns what it has read.
@@ -40,11 +40,12 @@ pub(super) fn time_of(step: usize) -> Timestamp {
 }
 
 /// Claims all tasks that can start, which must have these names, with a lease of two steps.
-async fn claim<const N: usize>(w: &World, from: &str, by: &str, names: [&str; N]) -> [Delivery; N] {
-    let claim = Claim { queue: queue(from), worker: worker(by), lease: 2 * MINUTE, sweep: true, ..want(20) };
+async fn claim<const N: usize>(w: &World, from: &str, claimant: &str, names: [&str; N]) -> [Delivery; N] {
+    let claim =
+        Claim { queue: queue(from), worker: worker(claimant), lease: 2 * MINUTE, sweep: true, ..claim_request(20) };
     let mut deliveries = w.drain(claim).await;
-    deliveries.sort_by_key(|it| names.iter().position(|name| it.task == *name));
-    assert_eq!(deliveries.iter().map(|it| it.task.to_string()).collect::<Vec<_>>(), names);
+    deliveries.sort_by_key(|delivery| names.iter().position(|name| delivery.task == *name));
+    assert_eq!(deliveries.iter().map(|delivery| delivery.task.to_string()).collect::<Vec<_>>(), names);
     deliveries.try_into().unwrap()
 }
 
@@ -62,9 +63,9 @@ async fn begin_once(w: &World, held: &Delivery) -> OnceState {
 }
 
 async fn declare(w: &World) -> String {
-    w.beat(info("w1"), HOUR).await;
+    w.heartbeat(info("w1"), HOUR).await;
     w.store().store_definitions([("plain".into(), "{}".into())].into()).await.unwrap();
-    let groups = Some(GroupLimits { concurrency: Some(1), rate: Some(Rate::per_second(5)) });
+    let groups = Some(GroupLimits::new(Some(1), Some(Rate::per_second(5))));
     let tasks = vec![("call".into(), DeclaredLimits { concurrency: Some(3), groups, ..DeclaredLimits::default() })];
     w.store().declare_limits(LimitsDeclaration { queue: queue(GROUPS), tasks }).await.unwrap();
     w.planned(every(300, NIGHTLY), 5 * MINUTE).await.to_string()
@@ -93,11 +94,13 @@ async fn enqueue(w: &World) -> String {
 async fn first_attempts(w: &World) -> String {
     let all = claim(w, DEFAULT, "w1", ["plain", "retried", "dead", "failed", "released", "lost", "cancelled"]).await;
     let [plain, retried, dead, failed, released, ..] = &all;
-    let (lease, checkpoint) = (retried.lease.clone(), Some("7".into()));
+    let lease = retried.lease.clone();
+    let checkpoint = Some("7".into());
     begin_once(w, retried).await;
     let end = EndOnceRequest { lease: lease.clone(), key: "mail".into(), run: 1, done: Some(("1".into(), HOUR)) };
     w.store().end_once(end).await.unwrap();
-    let (progress, lines) = (Some((Fraction::new(0.5), "half".into())), vec!["a line".into()]);
+    let progress = Some((Fraction::new(0.5), "half".into()));
+    let lines = vec!["a line".into()];
     w.store().report(vec![Report { lease, progress, lines, first_line: 0, checkpoint }]).await.unwrap();
     w.renew(&[&all[6].lease]).await;
     w.succeed(plain).await;
@@ -105,7 +108,7 @@ async fn first_attempts(w: &World) -> String {
     w.fail(dead).await;
     w.fail(failed).await;
     w.release(released).await;
-    let counts = [("plain".into(), AttemptCounts { succeeded: 1, failed: 2, ..AttemptCounts::default() })];
+    let counts = [("plain".into(), with!(AttemptCounts::default(), succeeded = 1, failed = 2))];
     w.store().add_to_series(&queue(DEFAULT), Measurement::Counts(counts.into())).await.unwrap();
     format!("{all:#?}")
 }
@@ -147,7 +150,8 @@ async fn later_attempts(w: &World) -> String {
     }
     let [step] = claim(w, FLOWS, "w2", ["step"]).await;
     w.succeed(&step).await;
-    let (workflow, message) = (id_of(w, FLOWS, "workflow").await, r#"{"signal":["go",1]}"#.into());
+    let workflow = id_of(w, FLOWS, "workflow").await;
+    let message = r#"{"signal":["go",1]}"#.into();
     assert!(w.store().signal(Signal { workflow, id: "s1".into(), message }).await.unwrap());
     format!("{all:#?} {step:#?}")
 }
@@ -164,11 +168,12 @@ async fn end_groups(w: &World) -> String {
     for held in &reclaimed {
         w.succeed(held).await;
     }
-    format!("{reclaimed:#?} {:#?}", w.drain(Claim { queue: queue(GROUPS), ..want(20) }).await)
+    format!("{reclaimed:#?} {:#?}", w.drain(Claim { queue: queue(GROUPS), ..claim_request(20) }).await)
 }
 
 async fn read(w: &World) -> String {
-    let (store, default) = (w.store(), queue(DEFAULT));
+    let store = w.store();
+    let default = queue(DEFAULT);
     let mut text = String::new();
     for name in [DEFAULT, FLOWS, GROUPS] {
         for summary in list(w, name).await {

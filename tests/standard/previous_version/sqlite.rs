@@ -47,14 +47,16 @@ async fn this_version_continues_with_the_file_of_the_previous_one() {
     let dir = temp_dir();
     let previous = fs::read_to_string(recorded("file.sql")).unwrap();
     Connection::open(dir.path().join("dtq.db")).unwrap().execute_batch(&previous).unwrap();
-    let (upgraded, own) = (World::sqlite_in(dir).await, after_first_half().await.reopened().await);
+    let upgraded = World::sqlite_in(dir).await;
+    let own = after_first_half().await.reopened().await;
     compare(&play(&upgraded, HALF..STEPS.len()).await, &play(&own, HALF..STEPS.len()).await).unwrap();
 }
 
 /// The previous version opens every file that has its version number.
 #[tokio::test]
 async fn the_file_differs_only_if_its_version_does() {
-    let (current, previous) = (dump(&after_first_half().await), fs::read_to_string(recorded("file.sql")).unwrap());
+    let current = dump(&after_first_half().await);
+    let previous = fs::read_to_string(recorded("file.sql")).unwrap();
     if current.lines().next() == previous.lines().next() {
         compare(&current, &previous).expect("another format needs another VERSION in sqlite/schema.rs");
     }

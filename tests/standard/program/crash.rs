@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use dtq::types::ErrorKind;
-use dtq_tests::{Desk, PATIENCE, World, eventually, on_both_stores};
+use dtq_tests::{ProgramFixture, TIMEOUT, World, eventually, on_both_stores};
 
 use super::SHORT;
 
 async fn the_task_of_a_killed_worker_is_run_by_another_after_its_lease(w: &World) {
-    let desk = Desk::new(w);
-    let slow = desk.enqueue::<u32>("slow").await;
-    let program = desk.worker(&SHORT).await;
-    desk.reported("started 1").await;
+    let fixture = ProgramFixture::new(w);
+    let slow = fixture.enqueue::<u32>("slow").await;
+    let program = fixture.worker(&SHORT).await;
+    fixture.reported("started 1").await;
     program.kill();
-    let _other = desk.worker(&SHORT).await;
-    desk.reported("started 2").await;
-    desk.release();
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 2);
+    let _other = fixture.worker(&SHORT).await;
+    fixture.reported("started 2").await;
+    fixture.release();
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 2);
     let lost = &slow.record().await.unwrap().unwrap().attempts[0];
     assert_eq!((lost.number, lost.failure.kind), (1, ErrorKind::WorkerLost));
 }
@@ -24,26 +24,29 @@ async fn the_task_of_a_killed_worker_is_run_by_another_after_its_lease(w: &World
 async fn workflows_create_each_step_once_although_their_workers_are_killed(w: &World) {
     const ERRANDS: u32 = 6;
     const STEPS: u32 = 12;
-    let desk = Desk::new(w);
-    let payload = serde_json::json!({ "folder": desk.folder.path(), "steps": STEPS, "queue": "default" }).to_string();
+    let fixture = ProgramFixture::new(w);
+    let payload =
+        serde_json::json!({ "folder": fixture.folder.path(), "steps": STEPS, "queue": "default" }).to_string();
     let mut errands = Vec::new();
     for _ in 0..ERRANDS {
         errands.push(
-            desk.send::<u32>(dtq_tests::task("errand").payload(payload.clone()).max_attempts(u32::MAX).build()).await,
+            fixture
+                .send::<u32>(dtq_tests::task("errand").payload(payload.clone()).max_attempts(u32::MAX).build())
+                .await,
         );
     }
-    let mut workers = vec![desk.worker(&SHORT).await, desk.worker(&SHORT).await];
+    let mut workers = vec![fixture.worker(&SHORT).await, fixture.worker(&SHORT).await];
     for round in 1..=8 {
         // Each round ends in the middle of some steps.
-        eventually("some steps have run", || async { (desk.reports().len() >= 8 * round).then_some(()) }).await;
+        eventually("some steps have run", || async { (fixture.reports().len() >= 8 * round).then_some(()) }).await;
         workers.remove(0).kill();
-        workers.push(desk.worker(&SHORT).await);
+        workers.push(fixture.worker(&SHORT).await);
     }
     for errand in errands {
-        assert_eq!(errand.result(PATIENCE).await.unwrap(), (0..STEPS).sum::<u32>());
+        assert_eq!(errand.result(TIMEOUT).await.unwrap(), (0..STEPS).sum::<u32>());
     }
     // A step whose worker was killed runs again, with the same id.
-    let created: BTreeSet<String> = desk.reports().into_iter().collect();
+    let created: BTreeSet<String> = fixture.reports().into_iter().collect();
     assert_eq!(created.len(), (ERRANDS * STEPS) as usize, "{created:#?}");
 }
 

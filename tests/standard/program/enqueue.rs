@@ -3,51 +3,51 @@
 use std::time::Duration;
 
 use dtq::types::{Status, TaskId, Timestamp};
-use dtq_tests::{Desk, Ended, PATIENCE, Program, World, on_both_stores, run};
+use dtq_tests::{ProcessOutput, Program, ProgramFixture, TIMEOUT, World, on_both_stores, run};
 use serde_json::Value;
 
 /// Runs the program's `enqueue` on this desk's store.
-fn enqueue(desk: &Desk, arguments: &[&str]) -> Ended {
-    run(Program::command(&[&["enqueue"], arguments].concat()).env("DTQ_URL", &desk.url))
+fn enqueue(fixture: &ProgramFixture, arguments: &[&str]) -> ProcessOutput {
+    run(Program::command(&[&["enqueue"], arguments].concat()).env("DTQ_URL", &fixture.url))
 }
 
-async fn total(desk: &Desk, queue: &str) -> u64 {
-    let stats = desk.client.queue(queue).stats().await.unwrap();
+async fn total(fixture: &ProgramFixture, queue: &str) -> u64 {
+    let stats = fixture.client.queue(queue).stats().await.unwrap();
     stats.delayed + stats.queued + stats.running
 }
 
 async fn what_is_enqueued_by_hand_runs(w: &World) {
-    let desk = Desk::new(w);
-    let ended = enqueue(&desk, &["quick", r#"{"n": 17}"#]);
+    let fixture = ProgramFixture::new(w);
+    let ended = enqueue(&fixture, &["quick", r#"{"n": 17}"#]);
     assert_eq!((ended.code, ended.err.as_str()), (Some(0), ""), "{ended:?}");
     // Nothing but the id, for scripts.
     let id: TaskId = ended.out.strip_suffix('\n').unwrap().parse().unwrap();
-    let _worker = desk.worker(&[]).await;
-    assert_eq!(desk.client.handle::<u64>(id).result(PATIENCE).await.unwrap(), 17);
+    let _worker = fixture.worker(&[]).await;
+    assert_eq!(fixture.client.handle::<u64>(id).result(TIMEOUT).await.unwrap(), 17);
 }
 
 async fn options_given_by_hand_are_the_tasks(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let options = ["--queue", "by-hand", "--priority", "9", "--delay", "1h", "--max-attempts", "2", "--json"];
-    let ended = enqueue(&desk, &[&["quick", r#"{"n":1}"#], options.as_slice()].concat());
+    let ended = enqueue(&fixture, &[&["quick", r#"{"n":1}"#], options.as_slice()].concat());
     let answer: Value = serde_json::from_str(&ended.out).unwrap();
     assert_eq!(
         (&answer["task"], &answer["queue"], &answer["created"]),
         (&"quick".into(), &"by-hand".into(), &true.into())
     );
     let id: TaskId = answer["id"].as_str().unwrap().parse().unwrap();
-    let record = desk.client.get(&id).await.unwrap().unwrap();
+    let record = fixture.client.get(&id).await.unwrap().unwrap();
     assert_eq!((record.status, record.priority.level(), record.policy.max_attempts), (Status::Delayed, 9, 2));
     assert_eq!(record.payload, r#"{"n":1}"#);
     w.assert_same_step(record.due_at.unwrap(), record.enqueued_at.plus(Duration::from_secs(3600)));
 }
 
 async fn a_time_and_a_time_to_live_can_be_given_by_hand(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let record = async |options: &[&str]| {
-        let ended = enqueue(&desk, &[&["quick", r#"{"n":1}"#], options].concat());
+        let ended = enqueue(&fixture, &[&["quick", r#"{"n":1}"#], options].concat());
         let id: TaskId = ended.out.trim().parse().unwrap_or_else(|_| panic!("{ended:?}"));
-        desk.client.get(&id).await.unwrap().unwrap()
+        fixture.client.get(&id).await.unwrap().unwrap()
     };
     // Within the longest delay, whenever this runs.
     let soon = Timestamp::from(std::time::SystemTime::now() + Duration::from_secs(86_400));
@@ -59,32 +59,33 @@ async fn a_time_and_a_time_to_live_can_be_given_by_hand(w: &World) {
 }
 
 async fn the_same_key_enqueued_twice_by_hand_is_one_task(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let arguments = ["quick", r#"{"n":1}"#, "--json", "--idempotency-key", "k"];
-    let first = enqueue(&desk, &arguments);
+    let first = enqueue(&fixture, &arguments);
     let id: Value = serde_json::from_str::<Value>(&first.out).unwrap()["id"].take();
-    let again = enqueue(&desk, &arguments);
+    let again = enqueue(&fixture, &arguments);
     assert!(again.code == Some(1) && again.err.contains(id.as_str().unwrap()), "{again:?}");
-    assert_eq!(total(&desk, "default").await, 1);
+    assert_eq!(total(&fixture, "default").await, 1);
 }
 
 async fn a_tasks_own_keys_hold_by_hand_too(w: &World) {
-    let desk = Desk::new(w);
-    let (first, other) = (enqueue(&desk, &["keyed", r#"{"n":1}"#]), enqueue(&desk, &["keyed", r#"{"n":2}"#]));
+    let fixture = ProgramFixture::new(w);
+    let first = enqueue(&fixture, &["keyed", r#"{"n":1}"#]);
+    let other = enqueue(&fixture, &["keyed", r#"{"n":2}"#]);
     assert_eq!((first.code, other.code), (Some(0), Some(0)), "{first:?} {other:?}");
-    let again = enqueue(&desk, &["keyed", r#"{"n":1}"#]);
+    let again = enqueue(&fixture, &["keyed", r#"{"n":1}"#]);
     assert_eq!((again.code, again.out.as_str()), (Some(1), ""), "{again:?}");
     assert!(again.err.contains("\"n-1\" is in use: its task") && again.err.contains(first.out.trim()), "{again:?}");
     let id: TaskId = first.out.trim().parse().unwrap();
-    let _worker = desk.worker(&[]).await;
-    assert_eq!(desk.client.handle::<u64>(id).result(PATIENCE).await.unwrap(), 1);
-    let finished = enqueue(&desk, &["keyed", r#"{"n":1}"#, "--json"]);
+    let _worker = fixture.worker(&[]).await;
+    assert_eq!(fixture.client.handle::<u64>(id).result(TIMEOUT).await.unwrap(), 1);
+    let finished = enqueue(&fixture, &["keyed", r#"{"n":1}"#, "--json"]);
     let answer: Value = serde_json::from_str(&finished.out).unwrap();
     assert_eq!((&answer["id"], &answer["created"]), (&first.out.trim().into(), &false.into()));
 }
 
 async fn what_does_not_fit_is_refused_and_not_stored(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for (arguments, words) in [
         (vec!["quik", "{}"], vec!["no task is named \"quik\"", "did you mean \"quick\"?", "`tasks`"]),
         (vec!["nothing-like-it"], vec!["no task is named \"nothing-like-it\""]),
@@ -97,31 +98,32 @@ async fn what_does_not_fit_is_refused_and_not_stored(w: &World) {
         (vec!["quick", r#"{"n":1}"#, "--max-attempts", "0"], vec!["max_attempts", "at least 1"]),
         (vec!["quick", r#"{"n":1}"#, "--delay", "soon"], vec!["--delay", "soon"]),
         (vec!["quick", r#"{"n":1}"#, "--delay", "10000d"], vec!["a delay of", "longer than the limit"]),
-        (vec!["quick", r#"{"n":1}"#, "--at", "noon"], vec!["--at", "noon", "write a time in UTC"]),
+        (vec!["quick", r#"{"n":1}"#, "--at", "noon"], vec!["--at", "noon", "write a time such as"]),
         (vec!["quick", r#"{"n":1}"#, "--at", "2026-05-01T08:00:00Z", "--delay", "1h"], vec!["--at", "--delay"]),
         (vec!["quick", r#"{"n":1}"#, "--queue", "no queue"], vec!["\"no queue\" is invalid"]),
     ] {
-        let ended = enqueue(&desk, &arguments);
+        let ended = enqueue(&fixture, &arguments);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{arguments:?}: {ended:?}");
         for word in words {
             assert!(ended.err.contains(word), "{arguments:?}: {word:?} is not in {}", ended.err);
         }
     }
-    assert!(desk.client.queues().await.unwrap().is_empty(), "nothing was stored");
+    assert!(fixture.client.queues().await.unwrap().is_empty(), "nothing was stored");
 }
 
 async fn large_arguments_come_from_a_file_or_from_standard_input(w: &World) {
-    let desk = Desk::new(w);
-    let (path, words) = (desk.folder.path().join("payload"), "x".repeat(300_000));
-    let payload = serde_json::json!({ "folder": desk.folder.path(), "how": words }).to_string();
+    let fixture = ProgramFixture::new(w);
+    let path = fixture.folder.path().join("payload");
+    let words = "x".repeat(300_000);
+    let payload = serde_json::json!({ "folder": fixture.folder.path(), "how": words }).to_string();
     std::fs::write(&path, &payload).unwrap();
     let file = path.to_str().unwrap();
     for arguments in [&["enqueue", "acts", "-"][..], &["enqueue", "acts", "--payload-file", file]] {
         let mut command = Program::command(arguments);
-        let ended = run(command.env("DTQ_URL", &desk.url).stdin(std::fs::File::open(&path).unwrap()));
+        let ended = run(command.env("DTQ_URL", &fixture.url).stdin(std::fs::File::open(&path).unwrap()));
         assert_eq!(ended.code, Some(0), "{arguments:?}: {ended:?}");
         let id: TaskId = ended.out.trim().parse().unwrap();
-        let handle: dtq::Handle<u32> = desk.client.handle(id);
+        let handle: dtq::Handle<u32> = fixture.client.handle(id);
         assert_eq!(handle.record().await.unwrap().unwrap().payload, payload);
     }
     for (arguments, words) in [
@@ -129,11 +131,12 @@ async fn large_arguments_come_from_a_file_or_from_standard_input(w: &World) {
         (["--payload-file", file], "acts"), // not an argument of `quick`
         (["{}", "--payload-file=x"], "--payload-file"),
     ] {
-        let ended = run(Program::command(&[&["enqueue", "quick"], &arguments[..]].concat()).env("DTQ_URL", &desk.url));
+        let ended =
+            run(Program::command(&[&["enqueue", "quick"], &arguments[..]].concat()).env("DTQ_URL", &fixture.url));
         assert_eq!(ended.code, Some(2), "{arguments:?}: {ended:?}");
         assert!(ended.err.contains(words) || words == "acts", "{arguments:?}: {ended:?}");
     }
-    assert_eq!(desk.client.queue("default").stats().await.unwrap().queued, 2);
+    assert_eq!(fixture.client.queue("default").stats().await.unwrap().queued, 2);
 }
 
 on_both_stores! {

@@ -9,7 +9,9 @@ use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::metrics::AttemptCounts;
 use dtq::{Client, NewSchedule, Recurrence};
-use dtq_tests::{DEFAULT, Desk, PATIENCE, Program, RedisServer, World, eventually, http, on_both_stores, queue, task};
+use dtq_tests::{
+    DEFAULT, Program, ProgramFixture, RedisServer, TIMEOUT, World, eventually, http, on_both_stores, queue, task, with,
+};
 use serde_json::{Value, json};
 
 const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yml");
@@ -50,18 +52,18 @@ async fn every_ten_minutes(client: &Client, name: &str) {
 }
 
 async fn a_sum_over_processes_counts_nothing_twice(w: &World) {
-    let desk = Desk::new(w);
-    let workers = [desk.worker(&LISTEN).await, desk.worker(&LISTEN).await];
-    for handle in desk.naps(0, 150, 1).await {
-        handle.result(PATIENCE).await.unwrap();
+    let fixture = ProgramFixture::new(w);
+    let workers = [fixture.worker(&LISTEN).await, fixture.worker(&LISTEN).await];
+    for handle in fixture.naps(0, 150, 1).await {
+        handle.result(TIMEOUT).await.unwrap();
     }
-    let both = || async { Some(desk.client.workers().await.unwrap()).filter(|workers| workers.len() == 2) };
+    let both = || async { Some(fixture.client.workers().await.unwrap()).filter(|workers| workers.len() == 2) };
     assert_eq!(eventually("both are listed", both).await[0].version, env!("CARGO_PKG_VERSION"));
     let mut processes = String::new();
     for worker in &workers {
         let address = worker.http_address().await;
         let started =
-            || async { Some(scrape(&address, "/metrics").await).filter(|it| it.contains("dtq_worker_slots")) };
+            || async { Some(scrape(&address, "/metrics").await).filter(|page| page.contains("dtq_worker_slots")) };
         let metrics = eventually("the worker has started", started).await;
         processes += &metrics;
     }
@@ -77,12 +79,12 @@ async fn a_sum_over_processes_counts_nothing_twice(w: &World) {
         assert_eq!(&names(file) - &names(&all), BTreeSet::new(), "these metrics do not exist");
     }
     let declared: BTreeSet<_> = all.lines().filter(|line| line.starts_with("# TYPE")).flat_map(names).collect();
-    assert_eq!(names(include_str!("../../../docs/metrics.md")), declared);
+    assert_eq!(names(include_str!("../../../docs/operations/metrics.md")), declared);
 }
 
 async fn the_metrics_of_the_store_name_200_queues(w: &World) {
     let client = Client::with_store(w.store());
-    w.bring(Status::DeadLettered, task("a")).await;
+    w.create_as(Status::DeadLettered, task("a")).await;
     w.enqueue_new((0..205).map(|n| task("a").queue(&format!("q{n:03}")).build()).collect()).await;
     every_ten_minutes(&client, DEFAULT).await;
     every_ten_minutes(&client, "q000").await;
@@ -135,7 +137,7 @@ async fn only_new_tasks_count_as_enqueued() {
 
 /// Reports one attempt that took so many seconds.
 async fn report(w: &World, seconds: u64) {
-    let mut counts = AttemptCounts { succeeded: 1, ..AttemptCounts::default() };
+    let mut counts = with!(AttemptCounts::default(), succeeded = 1);
     counts.durations.record(Duration::from_secs(seconds));
     w.store().add_to_series(&queue(DEFAULT), Measurement::Counts([("a".into(), counts)].into())).await.unwrap();
 }

@@ -6,33 +6,35 @@ use dtq::prelude::*;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
-use dtq_tests::{DEFAULT, Desk, Ended, PATIENCE, Program, World, eventually, on_both_stores, queue, run, task};
+use dtq_tests::{
+    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, eventually, on_both_stores, queue, run, task,
+};
 use serde_json::{Value, json};
 
 const OLD: &str = env!("CARGO_BIN_EXE_e2e_version_1");
 const NEW: &str = env!("CARGO_BIN_EXE_e2e_version_2");
 
 /// Starts a worker of a version, and waits until it is among the live ones.
-async fn start_version(desk: &Desk, program: &str, arguments: &[&str]) -> Program {
-    let before = desk.client.workers().await.unwrap().len();
-    let program = Program::start(Program::command_of(program, arguments).env("DTQ_URL", &desk.url));
-    let lives = || async { (desk.client.workers().await.unwrap().len() > before).then_some(()) };
+async fn start_version(fixture: &ProgramFixture, program: &str, arguments: &[&str]) -> Program {
+    let before = fixture.client.workers().await.unwrap().len();
+    let program = Program::start(Program::command_of(program, arguments).env("DTQ_URL", &fixture.url));
+    let lives = || async { (fixture.client.workers().await.unwrap().len() > before).then_some(()) };
     eventually("the worker lives", lives).await;
     program
 }
 
 /// Runs a command of a version.
-fn run_command(desk: &Desk, program: &str, arguments: &[&str]) -> Ended {
-    run(Program::command_of(program, arguments).env("DTQ_URL", &desk.url))
+fn run_command(fixture: &ProgramFixture, program: &str, arguments: &[&str]) -> ProcessOutput {
+    run(Program::command_of(program, arguments).env("DTQ_URL", &fixture.url))
 }
 
-async fn enqueue<T>(desk: &Desk, name: &str, arguments: Value) -> Handle<T> {
-    desk.send(called(name, &arguments)).await
+async fn enqueue<T>(fixture: &ProgramFixture, name: &str, arguments: Value) -> Handle<T> {
+    fixture.send(called(name, &arguments)).await
 }
 
 /// Waits until old workers have seen all earlier tasks. They claim tasks in order.
-async fn old_workers_have_looked(desk: &Desk) {
-    enqueue::<String>(desk, "greet", json!({ "name": "you" })).await.result(PATIENCE).await.unwrap();
+async fn old_workers_have_looked(fixture: &ProgramFixture) {
+    enqueue::<String>(fixture, "greet", json!({ "name": "you" })).await.result(TIMEOUT).await.unwrap();
 }
 
 fn called(name: &str, arguments: &Value) -> NewTask {
@@ -40,61 +42,61 @@ fn called(name: &str, arguments: &Value) -> NewTask {
 }
 
 async fn new_tasks_wait_for_the_first_new_worker(w: &World) {
-    let desk = Desk::new(w);
-    let _old = start_version(&desk, OLD, &[]).await;
+    let fixture = ProgramFixture::new(w);
+    let _old = start_version(&fixture, OLD, &[]).await;
     let tasks = (0..20).map(|n| called("added", &json!({ "n": n }))).collect();
-    let handles = desk.client.enqueue_raw(tasks).await.unwrap();
-    old_workers_have_looked(&desk).await;
-    let _new = start_version(&desk, NEW, &[]).await;
+    let handles = fixture.client.enqueue_raw(tasks).await.unwrap();
+    old_workers_have_looked(&fixture).await;
+    let _new = start_version(&fixture, NEW, &[]).await;
     for (n, handle) in handles.iter().enumerate() {
-        let result = desk.client.handle::<usize>(handle.as_ref().unwrap().id().clone()).result(PATIENCE).await;
+        let result = fixture.client.handle::<usize>(handle.as_ref().unwrap().id().clone()).result(TIMEOUT).await;
         assert_eq!(result.unwrap(), n);
     }
 }
 
 async fn retries_and_runs_of_new_schedules_wait_for_new_workers(w: &World) {
-    let desk = Desk::new(w);
-    let _old = (start_version(&desk, OLD, &[]).await, start_version(&desk, OLD, &[]).await);
-    let _new = start_version(&desk, NEW, &[]).await;
+    let fixture = ProgramFixture::new(w);
+    let _old = (start_version(&fixture, OLD, &[]).await, start_version(&fixture, OLD, &[]).await);
+    let _new = start_version(&fixture, NEW, &[]).await;
     let mut retried = Vec::new();
     for _ in 0..10 {
-        retried.push(enqueue::<u32>(&desk, "fails_once", json!({})).await);
+        retried.push(enqueue::<u32>(&fixture, "fails_once", json!({})).await);
     }
     for handle in retried {
-        assert_eq!(handle.result(PATIENCE).await.unwrap(), 2);
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
     }
     let default = queue(DEFAULT);
-    let ran = desk.client.queue(&default).tasks().status(Status::Succeeded).task("new_schedule");
+    let ran = fixture.client.queue(&default).tasks().status(Status::Succeeded).task("new_schedule");
     eventually("the schedule ran", || async { (ran.list(10).await.unwrap().len() >= 4).then_some(()) }).await;
-    assert_eq!(desk.client.queue(&default).dead_letters().list(10).await.unwrap(), []);
+    assert_eq!(fixture.client.queue(&default).dead_letters().list(10).await.unwrap(), []);
 }
 
 async fn an_old_worker_reclaims_a_new_task_without_using_its_last_attempt(w: &World) {
-    let desk = Desk::new(w);
-    let new = start_version(&desk, NEW, &[]).await;
-    let file = desk.folder.path().join("release");
-    let handle = enqueue::<u32>(&desk, "waits_for", json!({ "file": file })).await;
+    let fixture = ProgramFixture::new(w);
+    let new = start_version(&fixture, NEW, &[]).await;
+    let file = fixture.folder.path().join("release");
+    let handle = enqueue::<u32>(&fixture, "waits_for", json!({ "file": file })).await;
     let runs = |attempt: u32| {
         let began = file.with_extension(format!("attempt-{attempt}"));
         async move { eventually("an attempt runs", || async { began.exists().then_some(()) }).await }
     };
     runs(1).await;
-    let _old = start_version(&desk, OLD, &[]).await;
+    let _old = start_version(&fixture, OLD, &[]).await;
     new.kill();
-    let returned = || async { desk.events(handle.id()).await.contains(&EventKind::Released).then_some(()) };
+    let returned = || async { fixture.events(handle.id()).await.contains(&EventKind::Released).then_some(()) };
     eventually("the old worker returns the task", returned).await;
-    let _new = start_version(&desk, NEW, &[]).await;
+    let _new = start_version(&fixture, NEW, &[]).await;
     runs(2).await;
     std::fs::write(&file, "").unwrap();
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 2);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
 }
 
 async fn after_a_timeout_an_unknown_task_becomes_a_dead_letter(w: &World) {
-    let desk = Desk::new(w);
-    let _old = start_version(&desk, OLD, &["--unknown-task-timeout", "1s"]).await;
-    let handle = enqueue::<u64>(&desk, "added", json!({ "n": 1 })).await;
-    handle.result(PATIENCE).await.unwrap_err();
-    let record = desk.client.get(handle.id()).await.unwrap().unwrap();
+    let fixture = ProgramFixture::new(w);
+    let _old = start_version(&fixture, OLD, &["--unknown-task-timeout", "1s"]).await;
+    let handle = enqueue::<u64>(&fixture, "added", json!({ "n": 1 })).await;
+    handle.result(TIMEOUT).await.unwrap_err();
+    let record = fixture.client.get(handle.id()).await.unwrap().unwrap();
     assert_eq!((record.status, record.attempt), (Status::DeadLettered, 1));
     let failure = record.last_failure().unwrap();
     assert_eq!(failure.kind, ErrorKind::UnknownTask);
@@ -102,11 +104,11 @@ async fn after_a_timeout_an_unknown_task_becomes_a_dead_letter(w: &World) {
 }
 
 async fn tasks_that_no_live_worker_knows_are_shown_with_their_age(w: &World) {
-    let desk = Desk::new(w);
-    let _old = start_version(&desk, OLD, &[]).await;
-    let handle = enqueue::<u64>(&desk, "added", json!({ "n": 1 })).await;
-    old_workers_have_looked(&desk).await;
-    let shown = |command: &str| run_command(&desk, OLD, &[command]).out;
+    let fixture = ProgramFixture::new(w);
+    let _old = start_version(&fixture, OLD, &[]).await;
+    let handle = enqueue::<u64>(&fixture, "added", json!({ "n": 1 })).await;
+    old_workers_have_looked(&fixture).await;
+    let shown = |command: &str| run_command(&fixture, OLD, &[command]).out;
     for command in ["doctor", "status"] {
         let shown = shown(command);
         assert!(shown.contains("no live worker") && shown.contains("added (1, oldest "), "{shown}");
@@ -114,84 +116,89 @@ async fn tasks_that_no_live_worker_knows_are_shown_with_their_age(w: &World) {
     let listed = shown("list");
     let line = listed.lines().find(|line| line.contains(" added ")).unwrap();
     assert!(line.contains(" ago ") && line.contains("no live worker has it"), "{listed}");
-    let _new = start_version(&desk, NEW, &[]).await;
-    handle.result(PATIENCE).await.unwrap();
+    let _new = start_version(&fixture, NEW, &[]).await;
+    handle.result(TIMEOUT).await.unwrap();
     for command in ["doctor", "status", "list"] {
         assert!(!shown(command).contains("no live worker"), "{}", shown(command));
     }
 }
 
 async fn a_new_program_lists_stored_tasks_that_it_could_not_run(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for (name, arguments) in [
         ("greet", json!({ "name": "you" })),
         ("old_name", json!({ "n": 1 })),
         ("shrink", json!({ "photo": 1, "quality": 7 })),
     ] {
-        enqueue::<Value>(&desk, name, arguments).await;
+        enqueue::<Value>(&fixture, name, arguments).await;
     }
-    let fine = run_command(&desk, NEW, &["tasks", "--check"]);
+    let fine = run_command(&fixture, NEW, &["tasks", "--check"]);
     assert_eq!((fine.code, fine.out.as_str()), (Some(0), ""), "{fine:?}");
     // Nor does it report success when it skipped a queue.
-    desk.send::<()>(task("removed").queue("images").build()).await;
-    let partly = run_command(&desk, NEW, &["tasks", "--check"]);
+    fixture.send::<()>(task("removed").queue("images").build()).await;
+    let partly = run_command(&fixture, NEW, &["tasks", "--check"]);
     assert!(partly.err.contains("not checked: queue \"images\" (unfinished tasks: 1)"), "{partly:?}");
-    assert_eq!(run_command(&desk, NEW, &["tasks", "--check", "--queue", "images"]).code, Some(1));
-    let (weigh, removed) = ("weigh", "removed");
+    assert_eq!(run_command(&fixture, NEW, &["tasks", "--check", "--queue", "images"]).code, Some(1));
+    let weigh = "weigh";
+    let removed = "removed";
     let stored =
         [called(weigh, &json!({ "grams": 1 })), called(weigh, &json!({ "grams": 2 })), called(removed, &json!({}))];
-    desk.client.enqueue_raw(stored.to_vec()).await.unwrap();
-    let found = run_command(&desk, NEW, &["tasks", "--check", "--json"]);
+    fixture.client.enqueue_raw(stored.to_vec()).await.unwrap();
+    let found = run_command(&fixture, NEW, &["tasks", "--check", "--json"]);
     assert_eq!(found.code, Some(1), "{found:?}");
     let found: Vec<Value> = found.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let names: Vec<_> = found.iter().map(|it| (&it["task"], &it["count"])).collect();
+    let names: Vec<_> = found.iter().map(|row| (&row["task"], &row["count"])).collect();
     assert_eq!(names, [(&removed.into(), &1.into()), (&weigh.into(), &2.into())]);
-    for (it, words) in found.iter().zip([["no task of this name", "`aliases`"], ["`scale`", "`#[arg(default)]`"]]) {
-        assert!(words.iter().all(|word| it["reason"].as_str().unwrap().contains(word)), "{it}");
+    for (row, words) in found.iter().zip([["no task of this name", "`aliases`"], ["`scale`", "`#[arg(default)]`"]]) {
+        assert!(words.iter().all(|word| row["reason"].as_str().unwrap().contains(word)), "{row}");
     }
 }
 
-/// The steps in docs/deployment.md.
+/// The steps in docs/operations/deployment.md.
 async fn each_change_of_the_recipe_works_while_both_versions_run(w: &World) {
-    let desk = Desk::new(w);
-    let _both = (start_version(&desk, OLD, &[]).await, start_version(&desk, NEW, &[]).await);
+    let fixture = ProgramFixture::new(w);
+    let _both = (start_version(&fixture, OLD, &[]).await, start_version(&fixture, NEW, &[]).await);
     for n in 0..10 {
         // A new argument: the old version ignores it, and the new version runs tasks without it.
         for arguments in [json!({ "name": "you" }), json!({ "name": "you", "politely": false })] {
-            let greeting = enqueue::<String>(&desk, "greet", arguments).await.result(PATIENCE).await.unwrap();
+            let greeting = enqueue::<String>(&fixture, "greet", arguments).await.result(TIMEOUT).await.unwrap();
             assert!(["1: hello you", "2: hello you"].contains(&greeting.as_str()), "{greeting}");
         }
         // A removed argument.
         for arguments in [json!({ "photo": n }), json!({ "photo": n, "quality": 7 })] {
-            enqueue::<String>(&desk, "shrink", arguments).await.result(PATIENCE).await.unwrap();
+            enqueue::<String>(&fixture, "shrink", arguments).await.result(TIMEOUT).await.unwrap();
         }
         // A renamed task, under its old and its new name.
-        let old = enqueue::<u64>(&desk, "old_name", json!({ "n": n })).await.result(PATIENCE).await.unwrap();
+        let old = enqueue::<u64>(&fixture, "old_name", json!({ "n": n })).await.result(TIMEOUT).await.unwrap();
         assert!([n, n + 100].contains(&old), "{old}");
-        assert_eq!(enqueue::<u64>(&desk, "new_name", json!({ "n": n })).await.result(PATIENCE).await.unwrap(), n + 100);
+        assert_eq!(
+            enqueue::<u64>(&fixture, "new_name", json!({ "n": n })).await.result(TIMEOUT).await.unwrap(),
+            n + 100
+        );
     }
 }
 
 async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
     const COUNT: u64 = 10;
-    let desk = Desk::new(w);
-    let _old = start_version(&desk, OLD, &[]).await;
+    let fixture = ProgramFixture::new(w);
+    let _old = start_version(&fixture, OLD, &[]).await;
     let mut journeys = Vec::new();
     for photo in 0..COUNT {
-        journeys.push(enqueue::<u64>(&desk, "journey", json!({ "photo": photo })).await);
+        journeys.push(enqueue::<u64>(&fixture, "journey", json!({ "photo": photo })).await);
     }
     for journey in &journeys {
         let waits = || async { (journey.record().await.unwrap()?.waits_for? == "signal go").then_some(()) };
         eventually("it waits for the signal", waits).await;
     }
-    let _new = start_version(&desk, NEW, &[]).await;
+    let _new = start_version(&fixture, NEW, &[]).await;
     for journey in &journeys {
-        assert!(desk.client.signal(journey.id(), "go", &()).await.unwrap());
+        assert!(fixture.client.signal(journey.id(), "go", &()).await.unwrap());
     }
     for (photo, journey) in (0..).zip(&journeys) {
-        let result = journey.result(PATIENCE).await.unwrap();
+        let result = journey.result(TIMEOUT).await.unwrap();
         assert!([photo, photo + 100].contains(&result), "{result}");
-        let names: Vec<_> = desk.client.steps(journey.id()).await.unwrap().into_iter().map(|step| step.name).collect();
+        let names: Vec<_> =
+            fixture.client.steps(journey.id()).await.unwrap().into_iter().map(|step| step.name).collect();
         let count = |wanted: [&str; 2]| names.iter().filter(|name| wanted.contains(&name.as_str())).count();
         let counts = [["shrink", ""], ["greet", ""], ["old_name", "new_name"]].map(count);
         assert_eq!(counts, [1, 1, 1], "{names:?}");
@@ -199,10 +206,10 @@ async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
 }
 
 async fn arguments_that_do_not_decode_name_the_remedy(w: &World) {
-    let desk = Desk::new(w);
-    let _new = start_version(&desk, NEW, &[]).await;
-    let handle = enqueue::<String>(&desk, "weigh", json!({ "grams": 1 })).await;
-    let error = handle.result(PATIENCE).await.unwrap_err().to_string();
+    let fixture = ProgramFixture::new(w);
+    let _new = start_version(&fixture, NEW, &[]).await;
+    let handle = enqueue::<String>(&fixture, "weigh", json!({ "grams": 1 })).await;
+    let error = handle.result(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("missing field `scale`") && error.contains("`#[arg(default)]`"), "{error}");
 }
 
@@ -245,7 +252,7 @@ async fn one_new_worker_gets_its_tasks_among_many_old_ones(w: &World) {
         let client = &client;
         async move {
             for handle in client.enqueue_raw(tasks).await.unwrap() {
-                client.handle::<()>(handle.unwrap().id().clone()).result(PATIENCE).await.unwrap();
+                client.handle::<()>(handle.unwrap().id().clone()).result(TIMEOUT).await.unwrap();
             }
         }
     };
@@ -256,7 +263,7 @@ async fn one_new_worker_gets_its_tasks_among_many_old_ones(w: &World) {
     let returned = w.events_of(alone.id()).await.into_iter().filter(|kind| *kind == EventKind::Released).count();
     assert!((1..=2 * OLD).contains(&returned), "returned {returned} times");
     workers.push(works(w, new_app()).await);
-    alone.result(PATIENCE).await.unwrap();
+    alone.result(TIMEOUT).await.unwrap();
     for _ in 0..5 {
         each("one_worker_has_it", 20).await;
         each("every_version_has_it", 20).await;
@@ -274,7 +281,7 @@ async fn a_task_that_a_live_worker_knows_never_becomes_a_dead_letter(w: &World) 
     let config = WorkerConfig::new().queues([queue(DEFAULT)]).unknown_task_timeout(Duration::ZERO);
     let old = Worker::new(client.clone(), old_app(), config).unwrap().start().await.unwrap();
     for _ in 0..50 {
-        one_worker_has_it::enqueue().on(&client).await.unwrap().result(PATIENCE).await.unwrap();
+        one_worker_has_it::enqueue().on(&client).await.unwrap().result(TIMEOUT).await.unwrap();
     }
     new.stop().await;
     old.stop().await;
@@ -286,9 +293,9 @@ async fn after_a_long_outage_old_workers_wait_for_new_ones(w: &World) {
     w.advance(Duration::from_secs(3 * 24 * 3600));
     let old = works(w, old_app()).await;
     // It claims tasks in order.
-    every_version_has_it::enqueue().on(&client).await.unwrap().result(PATIENCE).await.unwrap();
+    every_version_has_it::enqueue().on(&client).await.unwrap().result(TIMEOUT).await.unwrap();
     let new = works(w, new_app()).await;
-    unknown.result(PATIENCE).await.unwrap();
+    unknown.result(TIMEOUT).await.unwrap();
     new.stop().await;
     old.stop().await;
 }

@@ -5,38 +5,38 @@ use std::time::Duration;
 
 use dtq::types::schedule::ScheduleOrigin;
 use dtq::types::{TaskId, Timestamp};
-use dtq_tests::{Desk, Program, RedisServer, World, eventually, on_both_stores, run};
+use dtq_tests::{Program, ProgramFixture, RedisServer, World, eventually, on_both_stores, run};
 
-fn start_worker(desk: &Desk, point: Option<&str>) -> Program {
+fn start_worker(fixture: &ProgramFixture, point: Option<&str>) -> Program {
     let mut command = Program::command_of(env!("CARGO_BIN_EXE_e2e_ticks"), &[]);
-    command.env("DTQ_URL", &desk.url).env("E2E_FOLDER", desk.folder.path());
+    command.env("DTQ_URL", &fixture.url).env("E2E_FOLDER", fixture.folder.path());
     Program::start(command.envs(point.map(|point| ("DTQ_FAIL_POINT", point))))
 }
 
 /// The tasks of completed runs. If a worker dies, a task may have several attempts.
-fn reported_runs(desk: &Desk) -> BTreeSet<TaskId> {
-    desk.reports().iter().filter_map(|line| line.parse().ok()).collect()
+fn reported_runs(fixture: &ProgramFixture) -> BTreeSet<TaskId> {
+    fixture.reports().iter().filter_map(|line| line.parse().ok()).collect()
 }
 
 /// Waits until this number of runs has completed.
-async fn await_runs(desk: &Desk, count: usize) {
-    let ran = || async { (reported_runs(desk).len() >= count).then_some(()) };
+async fn await_runs(fixture: &ProgramFixture, count: usize) {
+    let ran = || async { (reported_runs(fixture).len() >= count).then_some(()) };
     eventually(&format!("{count} runs have completed"), ran).await;
 }
 
 /// Asserts that each run since the start of the schedule has created one task. Returns their number.
-async fn each_fired_once(desk: &Desk) -> usize {
-    let schedule = desk.client.schedules().get(&"default:ticks".parse().unwrap()).await.unwrap().unwrap().schedule;
+async fn each_fired_once(fixture: &ProgramFixture) -> usize {
+    let schedule = fixture.client.schedules().get(&"default:ticks".parse().unwrap()).await.unwrap().unwrap().schedule;
     let second = |at: Timestamp| at.as_millis() / 1000;
-    let ticks = schedule.last.map_or(0, |last| second(last) - second(schedule.since));
+    let ticks = schedule.last_run_at.map_or(0, |last| second(last) - second(schedule.since));
     assert_eq!(i64::try_from(schedule.enqueued).unwrap(), ticks, "{schedule:?}");
     ticks.try_into().unwrap()
 }
 
 /// The same, after the current runs have completed.
-async fn each_once_and_none_missing(desk: &Desk) {
-    let enqueued = each_fired_once(desk).await;
-    await_runs(desk, enqueued).await;
+async fn each_once_and_none_missing(fixture: &ProgramFixture) {
+    let enqueued = each_fired_once(fixture).await;
+    await_runs(fixture, enqueued).await;
 }
 
 /// True when a process that was paused within a transaction holds the lock of a SQLite file.
@@ -46,33 +46,36 @@ fn is_locked(w: &World) -> bool {
 }
 
 async fn each_run_starts_once_while_workers_die_pause_and_return(w: &World) {
-    let desk = Desk::new(w);
-    let (first, second, third) = (start_worker(&desk, None), start_worker(&desk, None), start_worker(&desk, None));
-    await_runs(&desk, 2).await;
+    let fixture = ProgramFixture::new(w);
+    let first = start_worker(&fixture, None);
+    let second = start_worker(&fixture, None);
+    let third = start_worker(&fixture, None);
+    await_runs(&fixture, 2).await;
     first.kill();
     second.signal("STOP");
     while is_locked(w) {
         second.signal("CONT");
         second.signal("STOP");
     }
-    await_runs(&desk, 5).await;
+    await_runs(&fixture, 5).await;
     // Within one interval: the same code starts twice, and the paused worker continues.
-    let (fourth, fifth) = (start_worker(&desk, None), start_worker(&desk, None));
+    let fourth = start_worker(&fixture, None);
+    let fifth = start_worker(&fixture, None);
     second.signal("CONT");
     third.kill();
-    await_runs(&desk, 9).await;
-    each_once_and_none_missing(&desk).await;
+    await_runs(&fixture, 9).await;
+    each_once_and_none_missing(&fixture).await;
     drop((second, fourth, fifth));
 }
 
 async fn a_run_whose_worker_died_starts_once(w: &World, point: &str) {
-    let desk = Desk::new(w);
-    let doomed = start_worker(&desk, Some(point));
+    let fixture = ProgramFixture::new(w);
+    let doomed = start_worker(&fixture, Some(point));
     doomed.logs(&format!("dtq: fail point {}", point.split(':').next().unwrap()), 1).await;
-    let other = start_worker(&desk, None);
+    let other = start_worker(&fixture, None);
     doomed.kill();
-    await_runs(&desk, 4).await;
-    each_once_and_none_missing(&desk).await;
+    await_runs(&fixture, 4).await;
+    each_once_and_none_missing(&fixture).await;
     drop(other);
 }
 
@@ -85,22 +88,22 @@ async fn a_worker_that_dies_with_the_answer_on_its_way(w: &World) {
 }
 
 async fn all_workers_stop_and_start_within_the_time_of_a_run(w: &World) {
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     for round in 1..=3 {
-        let worker = start_worker(&desk, None);
-        await_runs(&desk, round * 2).await;
+        let worker = start_worker(&fixture, None);
+        await_runs(&fixture, round * 2).await;
         worker.kill();
     }
-    let _last = start_worker(&desk, None);
-    await_runs(&desk, 8).await;
-    each_once_and_none_missing(&desk).await;
+    let _last = start_worker(&fixture, None);
+    await_runs(&fixture, 8).await;
+    each_once_and_none_missing(&fixture).await;
 }
 
 async fn a_pause_by_hand_outlasts_new_workers(w: &World) {
-    let desk = Desk::new(w);
-    let worker = start_worker(&desk, None);
-    await_runs(&desk, 1).await;
-    let schedules = desk.client.schedules();
+    let fixture = ProgramFixture::new(w);
+    let worker = start_worker(&fixture, None);
+    await_runs(&fixture, 1).await;
+    let schedules = fixture.client.schedules();
     let listed = schedules.list().await.unwrap();
     let words: Vec<_> = listed.iter().map(ToString::to_string).collect();
     assert!(words[0].starts_with("default:ticks: ticks, every second; next "), "{words:?}");
@@ -109,21 +112,24 @@ async fn a_pause_by_hand_outlasts_new_workers(w: &World) {
     let id = &listed[0].schedule.spec.id;
     schedules.reason("too loud").pause(id).await.unwrap();
     worker.kill();
-    let worker = start_worker(&desk, None);
+    let worker = start_worker(&fixture, None);
     worker.logs("worker starts", 1).await;
-    let before = desk.client.schedules().get(id).await.unwrap().unwrap();
+    let before = fixture.client.schedules().get(id).await.unwrap().unwrap();
     assert!(before.schedule.paused);
     // It declares its schedules with each heartbeat.
     let beats = || async {
-        let workers = desk.client.workers().await.unwrap();
-        workers.iter().any(|worker| worker.seen_at.since(worker.started_at) > Duration::from_secs(3)).then_some(())
+        let workers = fixture.client.workers().await.unwrap();
+        workers
+            .iter()
+            .any(|worker| worker.last_heartbeat_at.since(worker.started_at) > Duration::from_secs(3))
+            .then_some(())
     };
     eventually("the new worker has beaten twice", beats).await;
-    let after = desk.client.schedules().get(id).await.unwrap().unwrap();
+    let after = fixture.client.schedules().get(id).await.unwrap().unwrap();
     assert_eq!((after.schedule.paused, after.schedule.enqueued), (true, before.schedule.enqueued));
-    let before = reported_runs(&desk).len();
-    desk.client.schedules().resume(id).await.unwrap();
-    await_runs(&desk, before + 1).await;
+    let before = reported_runs(&fixture).len();
+    fixture.client.schedules().resume(id).await.unwrap();
+    await_runs(&fixture, before + 1).await;
 }
 
 #[test]
@@ -139,17 +145,17 @@ fn the_list_of_tasks_shows_their_schedules() {
 #[tokio::test(flavor = "multi_thread")]
 async fn schedules_of_the_code_return_by_themselves_when_everything_was_flushed() {
     let server = RedisServer::start();
-    let desk = Desk::at(server.url());
-    let worker = start_worker(&desk, None);
-    await_runs(&desk, 2).await;
+    let fixture = ProgramFixture::at(server.url());
+    let worker = start_worker(&fixture, None);
+    await_runs(&fixture, 2).await;
     let _: () = server.command(&["FLUSHALL"]);
     let began = std::time::Instant::now();
-    let before = reported_runs(&desk).len();
-    await_runs(&desk, before + 2).await;
+    let before = reported_runs(&fixture).len();
+    await_runs(&fixture, before + 2).await;
     // With the next heartbeat, which comes every two seconds, and then with each run.
     assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
-    assert_eq!(desk.client.schedules().list().await.unwrap().len(), 2);
-    each_fired_once(&desk).await;
+    assert_eq!(fixture.client.schedules().list().await.unwrap().len(), 2);
+    each_fired_once(&fixture).await;
     drop(worker);
 }
 

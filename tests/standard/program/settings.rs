@@ -1,6 +1,6 @@
 //! Settings: their sources, and the errors for wrong ones.
 
-use dtq_tests::{Ended, Program, run, temp_dir};
+use dtq_tests::{ProcessOutput, Program, run, temp_dir};
 use tempfile::TempDir;
 
 /// A folder with this dtq.toml.
@@ -64,7 +64,7 @@ async fn another_settings_file_may_be_named() {
     program.logs("concurrency=9", 1).await;
 }
 
-fn refused(toml: &str, variables: &[(&str, &str)], arguments: &[&str]) -> Ended {
+fn refused(toml: &str, variables: &[(&str, &str)], arguments: &[&str]) -> ProcessOutput {
     let dir = folder(toml);
     let ended = run(Program::command(arguments).envs(variables.iter().copied()).current_dir(dir.path()));
     assert_eq!(ended.code, Some(2), "{ended:?}");
@@ -129,7 +129,7 @@ fn every_setting_is_read_from_each_place_and_the_stronger_one_wins() {
             _ => format!("{setting} = \"{wrong}\""),
         };
         let variables = [(variable.as_str(), wrong)];
-        let said = |ended: Ended, place: &str| {
+        let said = |ended: ProcessOutput, place: &str| {
             let words = format!("{setting} (from {place})");
             assert!(ended.err.contains(&words), "{words:?} is not in {}", ended.err);
         };

@@ -3,31 +3,31 @@
 use std::time::{Duration, Instant};
 
 use dtq::types::Status;
-use dtq_tests::{Desk, PATIENCE, RedisServer, World, eventually, on_both_stores};
+use dtq_tests::{ProgramFixture, RedisServer, TIMEOUT, World, eventually, on_both_stores};
 
 /// A worker that waited for this timeout would fail its test.
 const ENDLESS_DRAIN: [&str; 2] = ["--drain-timeout", "1h"];
 
 async fn sigterm_lets_the_running_task_end_and_fetches_nothing_new(w: &World) {
-    let desk = Desk::new(w);
-    let slow = desk.enqueue::<u32>("slow").await;
-    let program = desk.worker(&ENDLESS_DRAIN).await;
-    desk.reported("started 1").await;
+    let fixture = ProgramFixture::new(w);
+    let slow = fixture.enqueue::<u32>("slow").await;
+    let program = fixture.worker(&ENDLESS_DRAIN).await;
+    fixture.reported("started 1").await;
     program.signal("TERM");
     program.logs("worker stops", 1).await;
-    let late = desk.quick(1).await;
-    desk.release();
+    let late = fixture.quick(1).await;
+    fixture.release();
     assert_eq!(program.exits().await.0, Some(0), "{}", program.log());
     assert_eq!(slow.result(Duration::ZERO).await.unwrap(), 1);
     assert_eq!(late.status().await.unwrap(), Some(Status::Queued));
-    assert!(desk.client.workers().await.unwrap().is_empty(), "it took its leave");
+    assert!(fixture.client.workers().await.unwrap().is_empty(), "it took its leave");
 }
 
 async fn what_does_not_end_within_the_drain_timeout_is_released(w: &World) {
-    let desk = Desk::new(w);
-    let slow = desk.enqueue::<u32>("slow").await;
-    let program = desk.worker(&["--drain-timeout", "300ms"]).await;
-    desk.reported("started 1").await;
+    let fixture = ProgramFixture::new(w);
+    let slow = fixture.enqueue::<u32>("slow").await;
+    let program = fixture.worker(&["--drain-timeout", "300ms"]).await;
+    fixture.reported("started 1").await;
     let began = Instant::now();
     program.signal("INT");
     let (code, _) = program.exits().await;
@@ -35,17 +35,17 @@ async fn what_does_not_end_within_the_drain_timeout_is_released(w: &World) {
     assert!(began.elapsed() >= Duration::from_millis(300));
     let record = slow.record().await.unwrap().unwrap();
     assert_eq!((record.status, record.attempt, record.attempts.len()), (Status::Queued, 1, 0));
-    let _other = desk.worker(&["worker"]).await;
-    desk.release();
-    assert_eq!(slow.result(PATIENCE).await.unwrap(), 1, "the attempt was not counted");
-    assert_eq!(desk.reports(), ["started 1", "started 1"]);
+    let _other = fixture.worker(&["worker"]).await;
+    fixture.release();
+    assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1, "the attempt was not counted");
+    assert_eq!(fixture.reports(), ["started 1", "started 1"]);
 }
 
 async fn a_plain_function_does_not_hold_the_exit(w: &World) {
-    let desk = Desk::new(w);
-    let blocked = desk.enqueue::<()>("block_plainly").await;
-    let program = desk.worker(&["--drain-timeout", "100ms"]).await;
-    desk.reported("started 1").await;
+    let fixture = ProgramFixture::new(w);
+    let blocked = fixture.enqueue::<()>("block_plainly").await;
+    let program = fixture.worker(&["--drain-timeout", "100ms"]).await;
+    fixture.reported("started 1").await;
     program.signal("TERM");
     let (code, _) = program.exits().await;
     assert_eq!(code, Some(4), "{}", program.log());
@@ -53,10 +53,10 @@ async fn a_plain_function_does_not_hold_the_exit(w: &World) {
 }
 
 async fn a_second_signal_ends_it_at_once(w: &World) {
-    let desk = Desk::new(w);
-    let slow = desk.enqueue::<u32>("slow").await;
-    let program = desk.worker(&ENDLESS_DRAIN).await;
-    desk.reported("started 1").await;
+    let fixture = ProgramFixture::new(w);
+    let slow = fixture.enqueue::<u32>("slow").await;
+    let program = fixture.worker(&ENDLESS_DRAIN).await;
+    fixture.reported("started 1").await;
     program.signal("TERM");
     program.logs("worker stops", 1).await;
     let code = program.exits_after_more_signals("INT").await;
@@ -66,28 +66,28 @@ async fn a_second_signal_ends_it_at_once(w: &World) {
 }
 
 async fn an_idle_worker_leaves_at_once(w: &World) {
-    let desk = Desk::new(w);
-    let program = desk.worker(&ENDLESS_DRAIN).await;
-    eventually("it is listed", || async { (desk.client.workers().await.unwrap().len() == 1).then_some(()) }).await;
+    let fixture = ProgramFixture::new(w);
+    let program = fixture.worker(&ENDLESS_DRAIN).await;
+    eventually("it is listed", || async { (fixture.client.workers().await.unwrap().len() == 1).then_some(()) }).await;
     program.signal("TERM");
     let (code, _) = program.exits().await;
     assert_eq!(code, Some(0), "{}", program.log());
 }
 
 /// More blocking handlers than the runtime has threads.
-async fn with_all_threads_blocked(desk: &Desk, arguments: &[&str]) -> dtq_tests::Program {
+async fn with_all_threads_blocked(fixture: &ProgramFixture, arguments: &[&str]) -> dtq_tests::Program {
     let threads = std::thread::available_parallelism().unwrap().get();
     for _ in 0..threads {
-        desk.enqueue::<()>("block").await;
+        fixture.enqueue::<()>("block").await;
     }
-    let program = desk.worker(arguments).await;
-    eventually("all threads are blocked", || async { (desk.reports().len() >= threads).then_some(()) }).await;
+    let program = fixture.worker(arguments).await;
+    eventually("all threads are blocked", || async { (fixture.reports().len() >= threads).then_some(()) }).await;
     program
 }
 
 async fn handlers_that_block_all_threads_do_not_hold_the_exit(w: &World) {
-    let desk = Desk::new(w);
-    let program = with_all_threads_blocked(&desk, &["--drain-timeout", "200ms"]).await;
+    let fixture = ProgramFixture::new(w);
+    let program = with_all_threads_blocked(&fixture, &["--drain-timeout", "200ms"]).await;
     program.signal("TERM");
     let (code, after) = program.exits().await;
     assert_eq!(code, Some(4), "{}", program.log());
@@ -95,8 +95,8 @@ async fn handlers_that_block_all_threads_do_not_hold_the_exit(w: &World) {
 }
 
 async fn a_second_signal_works_when_handlers_block_all_threads(w: &World) {
-    let desk = Desk::new(w);
-    let program = with_all_threads_blocked(&desk, &ENDLESS_DRAIN).await;
+    let fixture = ProgramFixture::new(w);
+    let program = with_all_threads_blocked(&fixture, &ENDLESS_DRAIN).await;
     program.signal("TERM");
     program.logs("worker stops", 1).await;
     let code = program.exits_after_more_signals("TERM").await;
@@ -106,10 +106,10 @@ async fn a_second_signal_works_when_handlers_block_all_threads(w: &World) {
 #[tokio::test]
 async fn a_redis_that_dies_during_the_shutdown_does_not_hold_the_exit() {
     let mut server = RedisServer::start();
-    let desk = Desk::at(server.url());
-    desk.enqueue::<u32>("slow").await;
-    let program = desk.worker(&["--drain-timeout", "500ms"]).await;
-    desk.reported("started 1").await;
+    let fixture = ProgramFixture::at(server.url());
+    fixture.enqueue::<u32>("slow").await;
+    let program = fixture.worker(&["--drain-timeout", "500ms"]).await;
+    fixture.reported("started 1").await;
     program.signal("TERM");
     program.logs("worker stops", 1).await;
     server.kill().unwrap();

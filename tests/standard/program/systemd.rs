@@ -3,7 +3,7 @@
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use dtq_tests::{Desk, Program, RedisServer, eventually, temp_dir};
+use dtq_tests::{Program, ProgramFixture, RedisServer, eventually, temp_dir};
 
 fn received(socket: &UnixDatagram) -> Option<String> {
     let mut bytes = [0; 64];
@@ -18,21 +18,22 @@ async fn next(socket: &UnixDatagram) -> String {
 #[tokio::test]
 async fn a_worker_reports_that_it_is_alive_also_while_it_drains() {
     let dir = temp_dir();
-    let (path, desk) = (dir.path().join("notify"), Desk::at(format!("sqlite:{}/dtq.db", dir.path().display())));
+    let path = dir.path().join("notify");
+    let fixture = ProgramFixture::at(format!("sqlite:{}/dtq.db", dir.path().display()));
     let socket = UnixDatagram::bind(&path).unwrap();
-    desk.enqueue::<()>("slow").await;
-    let mut command = Program::command(&["--url", &desk.url]);
+    fixture.enqueue::<()>("slow").await;
+    let mut command = Program::command(&["--url", &fixture.url]);
     let program = Program::start(command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "300000"));
     assert_eq!([next(&socket).await, next(&socket).await], ["READY=1", "WATCHDOG=1"]);
     // The test keeps reading, because a full socket would lose notifications.
-    eventually("the task runs", || async { received(&socket).and(desk.reports().pop()) }).await;
+    eventually("the task runs", || async { received(&socket).and(fixture.reports().pop()) }).await;
     program.signal("TERM");
     eventually("it stops", || async { received(&socket).filter(|state| state == "STOPPING=1") }).await;
     assert_eq!(next(&socket).await, "WATCHDOG=1");
     // A socket that is gone does not end the worker.
     drop(socket);
     program.logs("systemd could not be notified", 1).await;
-    desk.release();
+    fixture.release();
     assert_eq!(program.exits().await.0, Some(0));
 }
 

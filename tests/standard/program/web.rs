@@ -121,7 +121,8 @@ async fn a_restricted_key_finds_its_task_after_a_restart_and_a_rotation() {
 #[tokio::test]
 async fn a_link_leads_through_the_login_to_its_page() {
     let created = run(&mut Program::command(&["key", "ann", "--role", "read"]));
-    let (secret, keys) = (created.out.trim(), created.err.split("DTQ_KEYS=").nth(1).unwrap().trim());
+    let secret = created.out.trim();
+    let keys = created.err.split("DTQ_KEYS=").nth(1).unwrap().trim();
     let program =
         Program::start(Program::command(&["--listen", "127.0.0.1:0", "--label", "staging"]).env("DTQ_KEYS", keys));
     let address = program.http_address().await;

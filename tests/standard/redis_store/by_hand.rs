@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{ActionOutcome, RequeueFrom, Settlement, TaskAction, TaskQuery, Transition};
 use dtq::types::{Status, TaskId};
-use dtq_tests::{DEFAULT, Monitor, World, failure, queue, task, want};
+use dtq_tests::{DEFAULT, Monitor, World, claim_request, failure, queue, task};
 
 fn requeue() -> TaskAction {
     TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None }
@@ -37,7 +37,8 @@ async fn raw_keys_a_requeued_task_has_no_time_to_live_and_no_letter() {
 #[tokio::test]
 async fn raw_keys_discarding_leaves_the_record_its_time_and_purging_leaves_nothing() {
     let w = World::redis().await;
-    let (discarded, purged) = (dead(&w).await, dead(&w).await);
+    let discarded = dead(&w).await;
+    let purged = dead(&w).await;
     w.advance(Duration::from_secs(10 * 24 * 3600));
     w.act_on(&discarded, TaskAction::Discard).await;
     w.act_on(&purged, TaskAction::Purge).await;
@@ -51,7 +52,9 @@ async fn raw_keys_discarding_leaves_the_record_its_time_and_purging_leaves_nothi
 #[tokio::test]
 async fn raw_keys_a_full_server_lets_dead_letters_be_dealt_with() {
     let w = World::redis().await;
-    let (one, two, three) = (dead(&w).await, dead(&w).await, dead(&w).await);
+    let one = dead(&w).await;
+    let two = dead(&w).await;
+    let three = dead(&w).await;
     let waiting = w.enqueue(task("a").delay(Duration::from_secs(60))).await;
     let _: String = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
     assert!(w.store().enqueue(vec![task("a").build()]).await.is_err());
@@ -92,7 +95,7 @@ async fn raw_keys_a_listing_writes_nothing() {
     let w = World::redis().await;
     // Backwards, so that no earlier task affects a later one.
     for status in Status::ALL.into_iter().rev() {
-        w.bring(status, task("a").queue("all").priority(3)).await;
+        w.create_as(status, task("a").queue("all").priority(3)).await;
     }
     let writes =
         ["SET", "XADD", "XDEL", "DEL", "XACK", "ZADD", "ZREM", "HSET", "EXPIRE", "PERSIST", "APPEND", "XCLAIM"];
@@ -123,7 +126,7 @@ async fn raw_keys_a_step_of_many_targets_is_one_call() {
     let w = World::redis().await;
     let ids = w.enqueue_many(128, || task("a")).await;
     let fail = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure("x") } };
-    let settlements = w.drain(want(128)).await.into_iter().map(fail).collect();
+    let settlements = w.drain(claim_request(128)).await.into_iter().map(fail).collect();
     w.store().settle(settlements).await.unwrap();
     let targets = ids.into_iter().map(Into::into).collect();
     let calls = touched(&w, &["FCALL"], async || drop(w.act(targets, requeue()).await)).await;

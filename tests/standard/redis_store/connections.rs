@@ -1,6 +1,6 @@
 //! Connections of a worker process to a Redis server.
 
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually};
 
 #[dtq::task]
 async fn occupies_a_connection(#[state] probe: &Probe, n: u32) -> u32 {
@@ -30,33 +30,33 @@ fn taken(w: &World) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_share_one_connection_and_waits_another_on_each_runtime() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let worker = b.worker().await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker().await;
     // It has run a task, so it has opened all its connections.
-    let first = occupies_a_connection::enqueue(0).on(&b.client).await.unwrap();
+    let first = occupies_a_connection::enqueue(0).on(&fixture.client).await.unwrap();
     let all = |connected: &[String]| {
-        let blocked = |command: &str| connected.iter().filter(|it| *it == command).count() == 1;
+        let blocked = |command: &str| connected.iter().filter(|client| *client == command).count() == 1;
         blocked("bzpopmin") && blocked("xread")
     };
     eventually("both kinds of waits are there", || async { all(&connected(&w)).then_some(()) }).await;
     let before = taken(&w);
-    b.probe.open(101);
+    fixture.probe.open(101);
     let calls = (1..=100).map(|n| {
-        let client = b.client.clone();
+        let client = fixture.client.clone();
         tokio::spawn(async move { occupies_a_connection::enqueue(n).on(&client).await.unwrap() })
     });
     let calls: Vec<_> = calls.collect();
     for call in calls {
         let id = call.await.unwrap().id().clone();
         eventually("it has ended", || async {
-            b.client.get(&id).await.unwrap().filter(|record| record.status.is_terminal())
+            fixture.client.get(&id).await.unwrap().filter(|record| record.status.is_terminal())
         })
         .await;
     }
     assert_eq!(taken(&w), before + 1, "only this test has opened one meanwhile");
     let connected = connected(&w);
     assert_eq!(connected.len(), 4, "{connected:?}");
-    assert_eq!(first.result(PATIENCE).await.unwrap(), 0);
+    assert_eq!(first.result(TIMEOUT).await.unwrap(), 0);
     worker.stop().await;
     eventually("the worker's own connections are closed", || async { (self::connected(&w).len() <= 3).then_some(()) })
         .await;

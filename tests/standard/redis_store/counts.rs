@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq::store::{Claim, DeclaredLimits, Settlement, Transition, WaitRequest};
 use dtq::types::limits::GroupLimits;
 use dtq::types::{Delivery, NewTask};
-use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, failure, queue, task, want};
+use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, claim_request, failure, queue, task};
 
 /// The number of tasks of one step.
 const BATCH: usize = 128;
@@ -125,7 +125,7 @@ async fn one_task() {
 async fn an_everyday_task() {
     let w = settled_in().await;
     let (_, enqueue) = counted(&w, w.enqueue_all(batch(1, || task("counted")))).await;
-    let (claimed, claim) = counted(&w, w.claim_with(want(BATCH))).await;
+    let (claimed, claim) = counted(&w, w.claim_with(claim_request(BATCH))).await;
     let settle = settled(&w, claimed.deliveries, Transition::Succeeded { result: None }).await;
     // One more command in a claim after half a second: it restarts the heartbeat timeout of the worker.
     assert_within(&[enqueue, claim, settle], [5, 6, 11]);
@@ -160,7 +160,7 @@ async fn a_claim_takes_no_more_commands_with_many_groups() {
         while w.claim(1).await.is_empty() {}
         // Both counts include the work that a claim does from time to time.
         w.advance(Duration::from_secs(3600));
-        let (claimed, counts) = counted(&w, w.claim_with(Claim { reclaim_until: None, ..want(4) })).await;
+        let (claimed, counts) = counted(&w, w.claim_with(Claim { reclaim_until: None, ..claim_request(4) })).await;
         assert_eq!(claimed.deliveries.len(), 4);
         counts.each
     };
@@ -170,7 +170,7 @@ async fn a_claim_takes_no_more_commands_with_many_groups() {
 #[tokio::test]
 async fn a_claim_that_finds_nothing() {
     let w = settled_in().await;
-    let (claimed, counts) = counted(&w, w.claim_with(want(BATCH))).await;
+    let (claimed, counts) = counted(&w, w.claim_with(claim_request(BATCH))).await;
     assert!(claimed.deliveries.is_empty());
     assert!(counts.called <= 4, "{counts:?}");
 }

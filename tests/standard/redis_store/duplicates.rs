@@ -6,7 +6,7 @@ use dtq::Handle;
 use dtq::store::{SettleOutcome, Transition};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq_tests::{Bench, PATIENCE, Probe, World, eventually, failure, task};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, failure, task};
 
 use super::keys::{copy_entry, entries};
 
@@ -22,29 +22,30 @@ async fn seen_once(#[state] probe: &Probe) {
 }
 
 /// A task that becomes ready after a delay. Its entry names the task, so a copy of it is recognised.
-async fn delayed(b: &Bench<'_>) -> Handle<()> {
-    let handle = seen_once::enqueue().delay(HOUR).on(&b.client).await.unwrap();
-    b.w.advance(HOUR);
-    b.w.claim(0).await;
-    assert_eq!(b.w.status(handle.id()).await, Status::Queued);
+async fn delayed(fixture: &WorkerFixture<'_>) -> Handle<()> {
+    let handle = seen_once::enqueue().delay(HOUR).on(&fixture.client).await.unwrap();
+    fixture.w.advance(HOUR);
+    fixture.w.claim(0).await;
+    assert_eq!(fixture.w.status(handle.id()).await, Status::Queued);
     handle
 }
 
 /// Makes the earlier workers claim again, by enqueuing another task.
-async fn stir(b: &Bench<'_>) {
+async fn stir(fixture: &WorkerFixture<'_>) {
     #[dtq::task]
     async fn stirs() {}
-    stirs::enqueue().on(&b.client).await.unwrap().result(PATIENCE).await.unwrap();
+    stirs::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
 }
 
 /// Ends the task, and asserts that it ran once, that one duplicate was absorbed, and that no entry is left.
-async fn assert_ran_once(b: &Bench<'_>, handle: &Handle<()>) {
-    b.probe.open(2);
-    handle.result(PATIENCE).await.unwrap();
-    assert_eq!(b.w.record(handle.id()).await.attempt, 1);
-    eventually("the duplicate is gone", || async { (entries(b.w.server(), STREAM) == (0, 0)).then_some(()) }).await;
-    assert_eq!(b.probe.count("runs"), 1);
-    let kinds = b.w.events_of(handle.id()).await;
+async fn assert_ran_once(fixture: &WorkerFixture<'_>, handle: &Handle<()>) {
+    fixture.probe.open(2);
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.w.record(handle.id()).await.attempt, 1);
+    eventually("the duplicate is gone", || async { (entries(fixture.w.server(), STREAM) == (0, 0)).then_some(()) })
+        .await;
+    assert_eq!(fixture.probe.count("runs"), 1);
+    let kinds = fixture.w.events_of(handle.id()).await;
     let count = |kind| kinds.iter().filter(|&&it| it == kind).count();
     assert_eq!(
         (count(EventKind::DuplicateAbsorbed), count(EventKind::Started), count(EventKind::Succeeded)),
@@ -56,26 +57,26 @@ async fn assert_ran_once(b: &Bench<'_>, handle: &Handle<()>) {
 #[tokio::test]
 async fn raw_keys_a_copy_in_the_same_batch_never_reaches_the_handler() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let handle = delayed(&b).await;
+    let fixture = WorkerFixture::new(&w);
+    let handle = delayed(&fixture).await;
     copy_entry(w.server());
-    let worker = b.worker().await;
-    assert_ran_once(&b, &handle).await;
+    let worker = fixture.worker().await;
+    assert_ran_once(&fixture, &handle).await;
     worker.stop().await;
 }
 
 #[tokio::test]
 async fn raw_keys_a_copy_in_another_workers_batch_never_reaches_the_handler() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let handle = delayed(&b).await;
+    let fixture = WorkerFixture::new(&w);
+    let handle = delayed(&fixture).await;
     // The first worker has no free slot.
-    let first = b.worker_with(Bench::config().concurrency(1)).await;
-    b.probe.noted("runs", 1).await;
+    let first = fixture.worker_with(WorkerFixture::config().concurrency(1)).await;
+    fixture.probe.wait_for("runs", 1).await;
     copy_entry(w.server());
-    let second = b.worker().await;
-    stir(&b).await;
-    assert_ran_once(&b, &handle).await;
+    let second = fixture.worker().await;
+    stir(&fixture).await;
+    assert_ran_once(&fixture, &handle).await;
     first.stop().await;
     second.stop().await;
 }
@@ -90,38 +91,38 @@ fn left_on_the_schedule(w: &World, handle: &Handle<()>) {
 #[tokio::test]
 async fn raw_keys_a_mover_died_between_append_and_removal_of_a_queued_task() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let handle = seen_once::enqueue().on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(&w);
+    let handle = seen_once::enqueue().on(&fixture.client).await.unwrap();
     left_on_the_schedule(&w, &handle);
-    let worker = b.worker().await;
-    assert_ran_once(&b, &handle).await;
+    let worker = fixture.worker().await;
+    assert_ran_once(&fixture, &handle).await;
     worker.stop().await;
 }
 
 #[tokio::test]
 async fn raw_keys_a_mover_died_between_append_and_removal_of_a_task_that_runs_by_now() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let handle = seen_once::enqueue().on(&b.client).await.unwrap();
-    let worker = b.worker().await;
-    b.probe.noted("runs", 1).await;
+    let fixture = WorkerFixture::new(&w);
+    let handle = seen_once::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
+    fixture.probe.wait_for("runs", 1).await;
     left_on_the_schedule(&w, &handle);
-    stir(&b).await;
-    assert_ran_once(&b, &handle).await;
+    stir(&fixture).await;
+    assert_ran_once(&fixture, &handle).await;
     worker.stop().await;
 }
 
 #[tokio::test]
 async fn raw_keys_a_mover_died_between_append_and_removal_of_a_task_that_is_done_by_now() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let handle = seen_once::enqueue().on(&b.client).await.unwrap();
-    let worker = b.worker().await;
-    b.probe.open(1);
-    handle.result(PATIENCE).await.unwrap();
+    let fixture = WorkerFixture::new(&w);
+    let handle = seen_once::enqueue().on(&fixture.client).await.unwrap();
+    let worker = fixture.worker().await;
+    fixture.probe.open(1);
+    handle.result(TIMEOUT).await.unwrap();
     left_on_the_schedule(&w, &handle);
-    stir(&b).await;
-    assert_ran_once(&b, &handle).await;
+    stir(&fixture).await;
+    assert_ran_once(&fixture, &handle).await;
     worker.stop().await;
 }
 

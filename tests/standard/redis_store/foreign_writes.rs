@@ -66,7 +66,7 @@ async fn a_task_name_that_is_not_utf_8_harms_no_other_task() {
 
     let letters = w.dead_letters().await;
     assert_eq!(letters.len(), 1);
-    assert!(letters[0].failure.as_ref().unwrap().message.contains("invalid task name"), "{letters:?}");
+    assert!(letters[0].last_failure.as_ref().unwrap().message.contains("invalid task name"), "{letters:?}");
     assert_eq!(w.record(&letters[0].id).await.task, "caf\u{fffd}");
 }
 

@@ -58,7 +58,7 @@ async fn many_calls_at_once_need_few_round_trips() {
     let before = calls(w.server());
     let handles = join_all((1..=640).map(|n| spawn(&client, n))).await;
     let ids: std::collections::HashSet<_> =
-        handles.iter().map(|it| it.as_ref().unwrap().as_ref().unwrap().id()).collect();
+        handles.iter().map(|handle| handle.as_ref().unwrap().as_ref().unwrap().id()).collect();
     assert_eq!(ids.len(), 640);
     assert_eq!(unfinished(&client).await, 641);
     let needed = calls(w.server()) - before;

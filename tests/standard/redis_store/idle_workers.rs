@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use dtq::store::{Claim, Transition};
 use dtq::types::Delivery;
 use dtq::types::limits::LimitChanges;
-use dtq_tests::{World, failure, task, want, worker};
+use dtq_tests::{World, claim_request, failure, task, worker};
 use fastrand::Rng;
 
 const SLOTS: usize = 2;
@@ -44,7 +44,7 @@ impl Fleet {
         let now = self.now();
         let one = &mut self.workers[at];
         let free = SLOTS - one.running.len();
-        let claim = Claim { worker: worker(&one.name), reclaim_until: None, ..want(free) };
+        let claim = Claim { worker: worker(&one.name), reclaim_until: None, ..claim_request(free) };
         let claimed = self.w.claim_with(claim).await;
         let delivered = claimed.deliveries.len();
         self.log.push(format!("{} claims {delivered} of {free}, next {:?}", one.name, claimed.next_due));
@@ -137,9 +137,11 @@ impl Fleet {
 async fn raw_keys_no_task_waits_beside_an_idle_worker() {
     for seed in 0..8 {
         let workers = ["a", "b", "c"].map(|name| Worker { name: name.into(), running: vec![], waits_until: None });
-        let (w, began) = (World::redis().await, Instant::now());
+        let w = World::redis().await;
+        let began = Instant::now();
         let log = vec![format!("seed {seed}")];
-        let (rng, workers) = (Rng::with_seed(seed), workers.into());
+        let rng = Rng::with_seed(seed);
+        let workers = workers.into();
         let mut fleet = Fleet { w, rng, workers, began, advanced: Duration::ZERO, log };
         for _ in 0..STEPS {
             fleet.act().await;
@@ -155,8 +157,9 @@ async fn raw_keys_only_a_hundred_idle_workers_claim_at_the_end_of_a_heartbeat_ti
     const ALERTED: &str = "dtq:{default}:alerted";
     let w = World::redis().await;
     w.enqueue(task("a")).await;
-    w.claim_with(Claim { worker: worker("owner"), heartbeat_timeout: Duration::from_secs(600), ..want(1) }).await;
-    let is_alerted = async || w.claim_with(want(1)).await.next_upkeep.is_some();
+    w.claim_with(Claim { worker: worker("owner"), heartbeat_timeout: Duration::from_secs(600), ..claim_request(1) })
+        .await;
+    let is_alerted = async || w.claim_with(claim_request(1)).await.next_upkeep.is_some();
     assert!(is_alerted().await);
     w.advance(Duration::from_secs(1));
     // The first count has expired. This one does not expire, however slow the test is.

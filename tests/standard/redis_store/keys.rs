@@ -6,9 +6,9 @@ use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{Claim, EnqueueOutcome, SettleOutcome, TaskStore, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, Status};
-use dtq_tests::{LEASE, RETENTION, RedisServer, World, task, want, worker};
+use dtq_tests::{LEASE, RETENTION, RedisServer, World, claim_request, task, worker};
 
-/// Keys that remain when a queue is empty: see docs/redis-keys.md. Those of producers and workers expire, or are
+/// Keys that remain when a queue is empty: see docs/internals/redis-keys.md. Those of producers and workers expire, or are
 /// removed by the next claim.
 const FIXED: [&str; 9] = ["events", "counters", "priorities", "wake", "dead", "audit", "sweep", "cleanup", "clock"];
 
@@ -23,7 +23,8 @@ pub(super) fn is_fixed(key: &str) -> bool {
 }
 
 fn streams(server: &RedisServer) -> Vec<String> {
-    let is_stream = |key: &String| key.strip_prefix("dtq:{default}:p").is_some_and(|it| it.parse::<u8>().is_ok());
+    let is_stream =
+        |key: &String| key.strip_prefix("dtq:{default}:p").is_some_and(|priority| priority.parse::<u8>().is_ok());
     server.keys().into_iter().filter(is_stream).collect()
 }
 
@@ -47,7 +48,7 @@ async fn raw_keys_nothing_is_left_of_drained_tasks_without_retention() {
     }
     w.enqueue_many(20, || task("a").retention(Duration::ZERO).delay(Duration::from_secs(60))).await;
     w.advance(Duration::from_secs(60));
-    let deliveries = w.drain(want(64)).await;
+    let deliveries = w.drain(claim_request(64)).await;
     for (n, delivery) in deliveries.iter().enumerate() {
         match n % 5 {
             0 => w.drop_task(delivery).await,
@@ -57,7 +58,7 @@ async fn raw_keys_nothing_is_left_of_drained_tasks_without_retention() {
             _ => w.succeed(delivery).await,
         }
     }
-    for delivery in w.drain(want(64)).await {
+    for delivery in w.drain(claim_request(64)).await {
         w.succeed(&delivery).await;
     }
     let server = w.server();
@@ -73,7 +74,7 @@ async fn raw_keys_nothing_is_left_of_drained_tasks_without_retention() {
 async fn raw_keys_nothing_unfinished_has_a_time_to_live() {
     let w = World::redis().await;
     for status in [Status::Delayed, Status::Queued, Status::Running, Status::Retrying] {
-        w.bring_to(status).await;
+        w.create_with_status(status).await;
     }
     let held = w.running(task("renewed")).await;
     w.renew(&[&held.lease]).await;
@@ -85,7 +86,7 @@ async fn raw_keys_nothing_unfinished_has_a_time_to_live() {
     w.release(&released).await;
     w.report_everything(&w.running(task("tells").queue("tells")).await).await;
     w.advance(LEASE * 2);
-    let lost = Claim { queue: dtq_tests::queue("lost"), sweep: true, ..want(1) };
+    let lost = Claim { queue: dtq_tests::queue("lost"), sweep: true, ..claim_request(1) };
     assert_eq!(w.claim_with(lost).await.deliveries.len(), 1);
     let keys = w.server().keys();
     assert!(keys.iter().any(|key| key.contains(":reports:")) && keys.iter().any(|key| key.contains(":log:")));
@@ -126,7 +127,7 @@ async fn raw_keys_what_is_finished_lives_for_its_retention() {
     let w = World::redis().await;
     for status in Status::ALL.into_iter().filter(|status| status.is_terminal()) {
         let before = w.server().keys();
-        w.bring_to(status).await;
+        w.create_with_status(status).await;
         let longest =
             if status == Status::DeadLettered { dtq::types::Policy::DEAD_LETTER_RETENTION } else { RETENTION };
         let records = w.server().keys().into_iter().filter(|key| key.contains(":done:") && !before.contains(key));
@@ -143,7 +144,7 @@ async fn raw_keys_of_a_queue_share_its_hash_tag() {
     let w = World::redis().await;
     // Backwards, so that no earlier task affects a later one.
     for status in Status::ALL.into_iter().rev() {
-        w.bring(status, task("a").queue("high")).await;
+        w.create_as(status, task("a").queue("high")).await;
     }
     for key in w.server().keys() {
         assert!(key.starts_with("dtq:{high}:") || key.starts_with("dtq:{@fleet}:"), "{key}");
@@ -157,12 +158,13 @@ async fn raw_keys_begin_with_the_prefix_and_two_prefixes_are_two_worlds() {
         let options = RedisOptions::default().prefix(prefix);
         RedisStore::connect(&server.url(), options).unwrap()
     };
-    let (one, two) = (store("one"), store("two"));
+    let one = store("one");
+    let two = store("two");
     let new = task("a").build();
     one.enqueue(vec![new.clone()]).await.unwrap();
     let replies = two.enqueue(vec![new]).await.unwrap();
     let [EnqueueOutcome::New(id)] = &replies[..] else { panic!("{replies:?}") };
-    let claimed = one.claim(want(10)).await.unwrap();
+    let claimed = one.claim(claim_request(10)).await.unwrap();
     assert_eq!(claimed.deliveries.len(), 1);
     assert_eq!(two.get(id).await.unwrap().unwrap().status, Status::Queued);
     assert!(server.keys().iter().all(|key| key.starts_with("one:{") || key.starts_with("two:{")));
@@ -191,7 +193,7 @@ async fn raw_keys_a_copied_entry_is_absorbed_and_does_not_disturb_its_task() {
     let w = World::redis().await;
     let held = retried(&w).await;
     copy_entry(w.server());
-    assert!(w.drain(want(10)).await.is_empty());
+    assert!(w.drain(claim_request(10)).await.is_empty());
     assert_eq!(w.renew(&[&held.lease]).await, [dtq::store::RenewOutcome::Renewed]);
     assert_eq!(w.stats().await.running, 1);
     w.succeed(&held).await;
@@ -207,7 +209,7 @@ async fn raw_keys_a_copy_left_after_the_end_is_absorbed() {
     let held = retried(&w).await;
     copy_entry(w.server());
     w.succeed(&held).await;
-    assert!(w.drain(Claim { sweep: true, ..want(10) }).await.is_empty());
+    assert!(w.drain(Claim { sweep: true, ..claim_request(10) }).await.is_empty());
     assert_eq!(w.events_of(&held.lease.task_id).await.last(), Some(&EventKind::DuplicateAbsorbed));
     assert_eq!(entries(w.server(), STREAM), (0, 0));
 }
@@ -236,7 +238,7 @@ async fn raw_keys_an_entry_that_another_program_wrote_is_not_lost() {
     assert_eq!(letters.len(), 1, "{letters:?}");
     let record = w.record(&letters[0].id).await;
     assert_eq!((record.task.as_str(), record.payload.as_ref()), ("made by hand", &b"not json"[..]));
-    assert!(letters[0].failure.as_ref().unwrap().message.contains("{broken"), "{letters:?}");
+    assert!(letters[0].last_failure.as_ref().unwrap().message.contains("{broken"), "{letters:?}");
 }
 
 #[tokio::test]
@@ -254,7 +256,7 @@ async fn raw_keys_dead_workers_consumers_do_not_pile_up() {
     let w = World::redis().await;
     for n in 0..60 {
         w.enqueue(task("a")).await;
-        let claim = Claim { worker: worker(&format!("short-lived-{n}")), ..want(1) };
+        let claim = Claim { worker: worker(&format!("short-lived-{n}")), ..claim_request(1) };
         let delivery = w.claim_with(claim).await.deliveries.remove(0);
         w.succeed(&delivery).await;
     }
@@ -262,7 +264,7 @@ async fn raw_keys_dead_workers_consumers_do_not_pile_up() {
     for _ in 0..3 {
         w.advance(Duration::from_secs(1200));
         w.renew(&[&keeper.lease]).await;
-        w.claim_with(Claim { worker: worker("live"), sweep: true, ..want(1) }).await;
+        w.claim_with(Claim { worker: worker("live"), sweep: true, ..claim_request(1) }).await;
     }
     let consumers: Vec<redis::Value> = w.server().command(&["XINFO", "CONSUMERS", STREAM, "workers"]);
     assert!(consumers.len() <= 3, "{} consumers are left of 62 workers", consumers.len());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{Claim, RequeueFrom, TaskAction, TaskQuery, Transition};
 use dtq::types::{Status, TaskId};
-use dtq_tests::{LEASE, World, failure, queue, task, want, worker};
+use dtq_tests::{LEASE, World, claim_request, failure, queue, task, worker};
 
 const TASKS: usize = 60;
 const BYTES: usize = 300_000;
@@ -40,18 +40,18 @@ async fn each_call_handles_few_tasks_when_they_are_large() {
     assert_listed(w, Status::Delayed).await;
 
     w.advance(hour);
-    in_many_calls(w, "promote and claim", w.drain(want(100))).await;
+    in_many_calls(w, "promote and claim", w.drain(claim_request(100))).await;
     assert_listed(w, Status::Running).await;
 
     w.advance(LEASE * 2);
-    let other = Claim { worker: worker("w2"), sweep: true, ..want(100) };
+    let other = Claim { worker: worker("w2"), sweep: true, ..claim_request(100) };
     for delivery in in_many_calls(w, "reclaim", w.drain(other)).await {
         w.settle(&delivery, Transition::Retry { delay: hour, failure: failure("no") }).await;
     }
     assert_listed(w, Status::Retrying).await;
 
     w.advance(hour);
-    for delivery in w.drain(want(100)).await {
+    for delivery in w.drain(claim_request(100)).await {
         w.fail(&delivery).await;
     }
     // The list of dead letters has their summaries, so it reads no payloads.

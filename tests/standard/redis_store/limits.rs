@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dtq::store::{Claim, Transition};
 use dtq::types::limits::LimitChanges;
-use dtq_tests::{DEFAULT, Monitor, RETENTION, World, task, want, worker};
+use dtq_tests::{DEFAULT, Monitor, RETENTION, World, claim_request, task, worker};
 
 /// Keys of limits.
 fn of_limits(w: &World) -> Vec<String> {
-    let parts = [":limits", ":groups:", ":round_robin:", ":permits:", ":waiting:", ":eligible"];
+    let parts = [":limits", ":groups:", ":round_robin:", ":permits:", ":parked:", ":eligible"];
     w.server().keys().into_iter().filter(|key| parts.iter().any(|part| key.contains(part))).collect()
 }
 
@@ -22,7 +22,7 @@ async fn raw_keys_nothing_of_limits_is_left_when_they_are_lifted_and_all_is_done
         w.enqueue_many(10, || task("b").retention(retention)).await;
     }
     w.resume(DEFAULT).await;
-    let mut held = w.drain(want(10)).await;
+    let mut held = w.drain(claim_request(10)).await;
     assert_eq!(held.len(), 5);
     assert!(of_limits(&w).iter().any(|key| key.ends_with(":permits:a")));
     w.set_limits(
@@ -58,7 +58,7 @@ async fn raw_keys_a_queue_without_limits_pays_nothing_for_them() {
     let (reads, rest): (Vec<_>, Vec<_>) = seen.iter().partition(|line| line.starts_with("\"MGET\""));
     assert_eq!(reads.len(), 2, "{reads:?}");
     let speaks =
-        |line: &&&String| [":limits", ":permits:", ":waiting:", ":eligible"].iter().any(|part| line.contains(part));
+        |line: &&&String| [":limits", ":permits:", ":parked:", ":eligible"].iter().any(|part| line.contains(part));
     assert_eq!(rest.iter().find(speaks), None);
 }
 
@@ -67,15 +67,15 @@ async fn raw_keys_limits_hold_when_the_consumer_group_is_lost() {
     let w = World::redis().await;
     w.set_limits(LimitChanges::new().task_concurrency("a", 2)).await;
     w.enqueue_many(6, || task("a")).await;
-    let held = w.drain(want(10)).await;
+    let held = w.drain(claim_request(10)).await;
     assert_eq!(held.len(), 2);
     let _: i64 = w.server().command(&["XGROUP", "DESTROY", "dtq:{default}:p5", "workers"]);
     // Both are redelivered and keep their slots. The others are skipped again.
-    let again = w.drain(Claim { worker: worker("w2"), sweep: true, ..want(10) }).await;
+    let again = w.drain(Claim { worker: worker("w2"), sweep: true, ..claim_request(10) }).await;
     let ids = |all: &[dtq::types::Delivery]| all.iter().map(|one| one.lease.task_id.clone()).collect::<Vec<_>>();
     assert_eq!(ids(&again), ids(&held));
     let limits = w.limits().await.tasks;
-    assert_eq!((limits[0].running, limits[0].held_back), (2, 4));
+    assert_eq!((limits[0].running, limits[0].throttled), (2, 4));
     let mut running = again;
     let mut done = 0;
     while let Some(one) = running.pop() {
@@ -103,5 +103,5 @@ async fn raw_keys_what_an_operator_removed_takes_no_place() {
     let next = w.claim(10).await;
     assert_eq!(next.len(), 1, "the last of the four");
     assert!(next[0].lease.task_id.to_string().ends_with(&entries[3].0));
-    assert_eq!(w.limits().await.tasks[0].held_back, 0);
+    assert_eq!(w.limits().await.tasks[0].throttled, 0);
 }

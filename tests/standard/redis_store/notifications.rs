@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use dtq::store::Claim;
 use dtq::{Client, RunningWorker, WorkerConfig};
-use dtq_tests::{Bench, PATIENCE, Probe, World, commands_sent, eventually, on_both_stores, queue, want, worker};
+use dtq_tests::{
+    Probe, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, eventually, on_both_stores, queue, worker,
+};
 
 #[dtq::task]
 async fn is_noted(#[state] probe: &Probe, text: String) {
@@ -19,33 +21,38 @@ async fn takes_the_slot(#[state] probe: &Probe) {
 
 /// Claims and sends heartbeats only once a minute.
 fn still() -> WorkerConfig {
-    let mut config = Bench::config();
+    let mut config = WorkerFixture::config();
     config.poll = Duration::from_secs(60);
     config.heartbeat = Duration::from_secs(3600);
     config
 }
 
 /// A worker with connections of its own.
-async fn apart(b: &Bench<'_>, config: WorkerConfig) -> RunningWorker {
-    let apart = Bench { client: Client::with_store(b.w.second_store().await), probe: b.probe.clone(), w: b.w };
+async fn apart(fixture: &WorkerFixture<'_>, config: WorkerConfig) -> RunningWorker {
+    let apart = WorkerFixture {
+        client: Client::with_store(fixture.w.second_store().await),
+        probe: fixture.probe.clone(),
+        w: fixture.w,
+    };
     apart.worker_with(config).await
 }
 
 /// Starts this many workers, and waits until all are waiting for tasks.
-async fn idle_workers(b: &Bench<'_>, count: usize) -> Vec<RunningWorker> {
+async fn idle_workers(fixture: &WorkerFixture<'_>, count: usize) -> Vec<RunningWorker> {
     let mut workers = Vec::new();
     for _ in 0..count {
-        workers.push(apart(b, still()).await);
+        workers.push(apart(fixture, still()).await);
     }
-    wait_idle(b, count).await;
+    wait_idle(fixture, count).await;
     workers
 }
 
 /// Waits until this many workers have sent their first heartbeat and are waiting for tasks. No other command blocks a
 /// connection then.
-async fn wait_idle(b: &Bench<'_>, count: usize) {
-    eventually("all are known", || async { (b.client.workers().await.unwrap().len() == count).then_some(()) }).await;
-    blocks(b.w, count).await;
+async fn wait_idle(fixture: &WorkerFixture<'_>, count: usize) {
+    eventually("all are known", || async { (fixture.client.workers().await.unwrap().len() == count).then_some(()) })
+        .await;
+    blocks(fixture.w, count).await;
 }
 
 async fn blocks(w: &World, count: usize) {
@@ -55,8 +62,9 @@ async fn blocks(w: &World, count: usize) {
 /// Connections on which a command blocks, or is held back by a pause of the server.
 fn blocked(w: &World) -> usize {
     let clients: String = w.server().command(&["CLIENT", "LIST"]);
-    let blocks =
-        |client: &&str| client.split(' ').any(|word| word.strip_prefix("flags=").is_some_and(|it| it.contains('b')));
+    let blocks = |client: &&str| {
+        client.split(' ').any(|word| word.strip_prefix("flags=").is_some_and(|flags| flags.contains('b')))
+    };
     clients.lines().filter(blocks).count()
 }
 
@@ -64,12 +72,12 @@ fn blocked(w: &World) -> usize {
 async fn a_task_for_idle_workers_costs_one_claim() {
     const TASKS: u64 = 40;
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let workers = idle_workers(&b, 4).await;
+    let fixture = WorkerFixture::new(&w);
+    let workers = idle_workers(&fixture, 4).await;
     let before = commands_sent(&w, "fcall");
     for n in 0..TASKS {
-        is_noted::enqueue(n.to_string()).on(&b.client).await.unwrap();
-        b.probe.noted(&n.to_string(), 1).await;
+        is_noted::enqueue(n.to_string()).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for(&n.to_string(), 1).await;
     }
     let cost = commands_sent(&w, "fcall") - before;
     // An enqueue, a claim and a settlement each. Sometimes two workers see the same task.
@@ -83,15 +91,15 @@ async fn a_task_for_idle_workers_costs_one_claim() {
 async fn a_delayed_task_wakes_one_of_the_idle_workers() {
     const TASKS: u64 = 40;
     let w = World::redis().await;
-    let b = Bench::new(&w);
+    let fixture = WorkerFixture::new(&w);
     for n in 0..TASKS {
         let delay = Duration::from_millis(3000 + 25 * n);
-        is_noted::enqueue(n.to_string()).delay(delay).on(&b.client).await.unwrap();
+        is_noted::enqueue(n.to_string()).delay(delay).on(&fixture.client).await.unwrap();
     }
     // Each of them claims now.
-    let workers = idle_workers(&b, 8).await;
+    let workers = idle_workers(&fixture, 8).await;
     let before = commands_sent(&w, "fcall");
-    eventually("all ran", || async { (b.probe.notes().len() as u64 == TASKS).then_some(()) }).await;
+    eventually("all ran", || async { (fixture.probe.notes().len() as u64 == TASKS).then_some(()) }).await;
     let cost = commands_sent(&w, "fcall") - before;
     // A claim and a settlement each, and a claim of the others every second.
     assert!(cost <= 2 * TASKS + 40, "{cost} commands for {TASKS} tasks");
@@ -117,32 +125,32 @@ const SOON: Duration = Duration::from_secs(3);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_worker_watched_for_when_it_stopped_is_run_by_another() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let first = apart(&b, still()).await;
-    let late = is_noted::enqueue("late".into()).delay(SOON).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(&w);
+    let first = apart(&fixture, still()).await;
+    let late = is_noted::enqueue("late".into()).delay(SOON).on(&fixture.client).await.unwrap();
     keeps_watch(&w, "default", &first).await;
-    let second = apart(&b, still()).await;
+    let second = apart(&fixture, still()).await;
     blocks(&w, 2).await;
     keeps_watch(&w, "default", &first).await;
     assert!(first.stop().await.drained);
-    late.result(PATIENCE).await.unwrap();
+    late.result(TIMEOUT).await.unwrap();
     second.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_without_free_slots_passes_on_the_queues_that_it_watches() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
+    let fixture = WorkerFixture::new(&w);
     let both = still().concurrency(1).queues(["first", "second"].map(queue));
-    let busy = apart(&b, both).await;
+    let busy = apart(&fixture, both).await;
     let late = is_noted::enqueue("late".into()).queue("second").delay(Duration::from_secs(3600));
-    late.on(&b.client).await.unwrap();
+    late.on(&fixture.client).await.unwrap();
     keeps_watch(&w, "second", &busy).await;
-    let other = apart(&b, still().queues([queue("second")])).await;
-    let slow = takes_the_slot::enqueue().on(&b.client).await.unwrap();
+    let other = apart(&fixture, still().queues([queue("second")])).await;
+    let slow = takes_the_slot::enqueue().on(&fixture.client).await.unwrap();
     keeps_watch(&w, "second", &other).await;
-    b.probe.open(1);
-    slow.result(PATIENCE).await.unwrap();
+    fixture.probe.open(1);
+    slow.result(TIMEOUT).await.unwrap();
     busy.stop().await;
     other.stop().await;
 }
@@ -150,16 +158,16 @@ async fn a_worker_without_free_slots_passes_on_the_queues_that_it_watches() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_worker_whose_later_queue_takes_all_room_watches_in_earlier_ones_is_run_by_another() {
     let w = World::redis().await;
-    let b = Bench::new(&w);
-    let busy = apart(&b, still().concurrency(1).queues(["before", "first"].map(queue))).await;
-    let late = is_noted::enqueue("late".into()).queue("before").delay(SOON).on(&b.client).await.unwrap();
+    let fixture = WorkerFixture::new(&w);
+    let busy = apart(&fixture, still().concurrency(1).queues(["before", "first"].map(queue))).await;
+    let late = is_noted::enqueue("late".into()).queue("before").delay(SOON).on(&fixture.client).await.unwrap();
     keeps_watch(&w, "before", &busy).await;
-    let other = apart(&b, still().queues([queue("before")])).await;
+    let other = apart(&fixture, still().queues([queue("before")])).await;
     blocks(&w, 2).await;
-    let slow = takes_the_slot::enqueue().on(&b.client).await.unwrap();
-    late.result(PATIENCE).await.unwrap();
-    b.probe.open(1);
-    slow.result(PATIENCE).await.unwrap();
+    let slow = takes_the_slot::enqueue().on(&fixture.client).await.unwrap();
+    late.result(TIMEOUT).await.unwrap();
+    fixture.probe.open(1);
+    slow.result(TIMEOUT).await.unwrap();
     busy.stop().await;
     other.stop().await;
 }
@@ -168,30 +176,31 @@ async fn what_a_worker_whose_later_queue_takes_all_room_watches_in_earlier_ones_
 /// which waits only for the second queue, must run the task there, or watch for it.
 async fn woken_without_room(delay: Duration) {
     let w = World::redis().await;
-    let b = Bench::new(&w);
+    let fixture = WorkerFixture::new(&w);
     let producer = Client::with_store(w.second_store().await);
-    for client in [&b.client, &producer] {
+    for client in [&fixture.client, &producer] {
         is_noted::enqueue("not read".into()).queue("third").on(client).await.unwrap();
     }
-    let busy = apart(&b, still().concurrency(1).queues(["first", "second"].map(queue))).await;
+    let busy = apart(&fixture, still().concurrency(1).queues(["first", "second"].map(queue))).await;
     blocks(&w, 1).await;
-    let other = apart(&b, still().queues([queue("second")])).await;
-    wait_idle(&b, 2).await;
+    let other = apart(&fixture, still().queues([queue("second")])).await;
+    wait_idle(&fixture, 2).await;
     // Both arrive before a worker is notified of the first one.
     w.server().command::<()>(&["CLIENT", "PAUSE", "60000", "WRITE"]);
-    let second = is_noted::enqueue("second".into()).queue("second").delay(delay).on(&b.client);
+    let second = is_noted::enqueue("second".into()).queue("second").delay(delay).on(&fixture.client);
     let second = tokio::spawn(second);
     blocks(&w, 3).await;
     let first = tokio::spawn(takes_the_slot::enqueue().on(&producer));
     blocks(&w, 4).await;
     w.server().command::<()>(&["CLIENT", "UNPAUSE"]);
-    let (second, first) = (second.await.unwrap().unwrap(), first.await.unwrap().unwrap());
+    let second = second.await.unwrap().unwrap();
+    let first = first.await.unwrap().unwrap();
     match delay {
-        Duration::ZERO => second.result(PATIENCE).await.unwrap(),
+        Duration::ZERO => second.result(TIMEOUT).await.unwrap(),
         _ => keeps_watch(&w, "second", &other).await,
     }
-    b.probe.open(1);
-    first.result(PATIENCE).await.unwrap();
+    fixture.probe.open(1);
+    first.result(TIMEOUT).await.unwrap();
     busy.stop().await;
     other.stop().await;
 }
@@ -208,18 +217,18 @@ async fn a_worker_that_was_woken_to_watch_and_has_no_room_wakes_another() {
 
 /// The test does not wait for the minute after which an idle worker claims anyway.
 async fn a_worker_that_died_on_its_watch_costs_little_time(w: &World) {
-    let b = Bench::new(w);
+    let fixture = WorkerFixture::new(w);
     let ghost: Arc<_> = w.second_store().await;
-    let late = is_noted::enqueue("late".into()).delay(Duration::from_millis(500)).on(&b.client).await.unwrap();
-    ghost.claim(Claim { worker: worker("ghost"), ..want(1) }).await.unwrap();
-    let worker = b.worker_with(still()).await;
+    let late = is_noted::enqueue("late".into()).delay(Duration::from_millis(500)).on(&fixture.client).await.unwrap();
+    ghost.claim(Claim { worker: worker("ghost"), ..claim_request(1) }).await.unwrap();
+    let worker = fixture.worker_with(still()).await;
     let time = dtq_tests::RealTime::of(w);
     eventually("it runs", || async {
         time.tick();
-        (b.probe.count("late") == 1).then_some(())
+        (fixture.probe.count("late") == 1).then_some(())
     })
     .await;
-    late.result(PATIENCE).await.unwrap();
+    late.result(TIMEOUT).await.unwrap();
     worker.stop().await;
 }
 

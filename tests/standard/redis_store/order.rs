@@ -11,7 +11,8 @@ use super::keys::{copy_entry, retried};
 /// What a command writes for the end of a task; `None` for data of the whole queue: counters, notifications, reads.
 fn step(line: &str) -> Option<&'static str> {
     let mut words = line.split('"').skip(1).step_by(2);
-    let (name, key) = (words.next()?.to_uppercase(), words.next()?);
+    let name = words.next()?.to_uppercase();
+    let key = words.next()?;
     let speaks_of = |part: &str| key.contains(part);
     match name.as_str() {
         "SET" | "PEXPIRE" | "DEL" if speaks_of(":idempotency:") => Some("idempotency key"),

@@ -9,9 +9,9 @@ use dtq::store::{
     Transition,
 };
 use dtq::types::Status;
-use dtq::types::worker::WorkerInfo;
 use dtq_tests::{
-    LEASE, NIGHTLY, RedisServer, World, due_run, eventually, every, failure, info, promptly, queue, task, want, worker,
+    LEASE, NIGHTLY, RedisServer, World, claim_request, due_run, eventually, every, failure, info, promptly, queue,
+    task, with, worker,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -114,7 +114,7 @@ async fn raw_keys_a_waiter_outlives_flushall() {
             };
             // The store may report the loss once.
             let _ = store.wait(wait).await;
-            store.claim(want(1)).await.unwrap().deliveries.pop()
+            store.claim(claim_request(1)).await.unwrap().deliveries.pop()
         })
         .await
     });
@@ -207,7 +207,8 @@ async fn raw_keys_a_success_is_not_half_written_when_memory_runs_out() {
 #[tokio::test]
 async fn raw_keys_tasks_are_cancelled_and_report_progress_when_memory_runs_out() {
     let w = world_with_work().await;
-    let (held, waits) = (w.running(task("a")).await, w.enqueue(task("b")).await);
+    let held = w.running(task("a")).await;
+    let waits = w.enqueue(task("b")).await;
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
     w.report_everything(&held).await;
     assert_eq!(w.cancel(&waits).await, CancelOutcome::Cancelled, "cancelling frees memory");
@@ -220,7 +221,8 @@ async fn raw_keys_work_that_is_done_once_continues_when_memory_runs_out() {
     let w = world_with_work().await;
     let held = w.running(task("a")).await;
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
-    let (lease, key) = (held.lease.clone(), "k".to_owned());
+    let lease = held.lease.clone();
+    let key = "k".to_owned();
     let state = w.store().begin_once(BeginOnceRequest { lease: lease.clone(), key: key.clone(), run: 1 }).await;
     assert_eq!(state.unwrap(), OnceState::Begun, "a task that cannot continue never frees its memory");
     let done = Some(("1".into(), Duration::from_secs(60)));
@@ -237,23 +239,23 @@ async fn raw_keys_a_workflow_starts_steps_in_a_new_queue_when_memory_runs_out() 
     let advance = AdvanceRequest { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps };
     assert!(w.store().advance(advance).await.unwrap(), "a workflow that cannot continue never frees its memory");
     assert!(w.store().queues().await.unwrap().contains(&queue("steps")));
-    assert_eq!(w.claim_with(Claim { queue: queue("steps"), ..want(1) }).await.deliveries.len(), 1);
+    assert_eq!(w.claim_with(Claim { queue: queue("steps"), ..claim_request(1) }).await.deliveries.len(), 1);
 }
 
 #[tokio::test]
 async fn raw_keys_a_queue_that_takes_no_sign_of_life_does_not_silence_a_worker_in_others() {
     let w = World::redis().await;
     let silence = Duration::from_secs(60);
-    let wish = |name: &str| Claim { worker: worker(name), heartbeat_timeout: silence, sweep: true, ..want(1) };
+    let wish = |name: &str| Claim { worker: worker(name), heartbeat_timeout: silence, sweep: true, ..claim_request(1) };
     w.enqueue(task("a")).await;
     let held = w.claim_with(wish("w1")).await.deliveries.remove(0);
     let _: () = w.server().command(&["SET", "dtq:{another}:owners", "of another program"]);
     for _ in 0..8 {
         w.advance(silence / 5);
-        let reader = WorkerInfo { queues: vec![queue("another"), queue("default")], ..info("w1") };
+        let reader = with!(info("w1"), queues = vec![queue("another"), queue("default")]);
         let holding = reader.queues.clone();
         w.store().heartbeat(Heartbeat::new(reader, silence, holding)).await.unwrap_err();
-        w.beat(info("w2"), silence).await;
+        w.heartbeat(info("w2"), silence).await;
     }
     assert!(w.claim_with(wish("w2")).await.deliveries.is_empty());
     assert_eq!(w.store().workers().await.unwrap().len(), 2);
@@ -266,7 +268,7 @@ async fn raw_keys_a_read_only_server_is_a_transient_refusal() {
     let held = w.running(task("a")).await;
     let _: () = w.server().command(&["REPLICAOF", "127.0.0.1", "1"]);
     assert_refused(&w.store().enqueue(vec![task("a").build()]).await.unwrap_err(), "enqueue", "READONLY");
-    assert_refused(&w.store().claim(want(1)).await.unwrap_err(), "claim", "READONLY");
+    assert_refused(&w.store().claim(claim_request(1)).await.unwrap_err(), "claim", "READONLY");
     let settlement = Settlement { delivery: held.clone(), transition: Transition::Release };
     assert_refused(&w.store().settle(vec![settlement]).await.unwrap_err(), "settle", "READONLY");
     let _: () = w.server().command(&["REPLICAOF", "NO", "ONE"]);

@@ -2,7 +2,7 @@
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{EnqueueOutcome, Store, StoreError, TaskStore};
-use dtq_tests::{RedisServer, promptly, task, want, worker_rights};
+use dtq_tests::{RedisServer, claim_request, promptly, task, worker_rights};
 
 fn store(url: &str) -> RedisStore {
     RedisStore::connect(url, RedisOptions::default()).unwrap()
@@ -55,7 +55,7 @@ async fn raw_keys_a_user_without_admin_rights_can_work() {
     let warnings = store.probe().await.unwrap();
     assert!(!warnings.is_empty(), "the settings cannot be seen, which is worth a warning");
     store.enqueue(vec![task("a").build()]).await.unwrap();
-    assert_eq!(store.claim(want(1)).await.unwrap().deliveries.len(), 1);
+    assert_eq!(store.claim(claim_request(1)).await.unwrap().deliveries.len(), 1);
 }
 
 #[tokio::test]

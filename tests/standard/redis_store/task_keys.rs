@@ -27,7 +27,7 @@ fn left(w: &World, key: &str) -> i64 {
 async fn raw_keys_the_state_of_a_key_follows_its_task() {
     for status in Status::ALL {
         let w = World::redis().await;
-        let id = w.bring(status, keyed()).await.id;
+        let id = w.create_as(status, keyed()).await.id;
         let place = id.to_string().split_once(':').map(|(_, place)| place.to_owned());
         assert_eq!(value(&w, IDEMPOTENCY), place, "{status}");
         let unique = place.filter(|_| !status.is_terminal());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{EnqueueOutcome, Store, StoreError, TaskStore};
-use dtq_tests::{Desk, PATIENCE, Program, RedisServer, certificate, eventually, run, task};
+use dtq_tests::{Program, ProgramFixture, RedisServer, TIMEOUT, certificate, eventually, run, task};
 use futures_util::future::join_all;
 
 /// The options of a URL, with the paths of these certificates and keys.
@@ -38,7 +38,7 @@ async fn each_problem_has_an_error_with_its_remedy() {
         (strict.tls_url("127.0.0.1", &options(&unknown)), false, ["rejects the client certificate", "cert=FILE"]),
         (server.tls_url("127.0.0.1", "").replace("rediss", "redis"), true, ["broke at once", "write rediss://"]),
     ] {
-        let error = problem(&url, PATIENCE).await;
+        let error = problem(&url, TIMEOUT).await;
         assert_eq!(error.is_transient(), waits, "{error}");
         assert!(words.iter().all(|word| error.to_string().contains(word)), "{words:?} are not in: {error}");
     }
@@ -74,23 +74,23 @@ fn a_file_that_cannot_be_used_is_named_with_the_reason() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_works_before_and_after_a_restart_of_its_server() {
     let mut server = RedisServer::start_tls("server", &["--appendonly", "yes", "--appendfsync", "always"]);
-    let desk = Desk::at(server.worker_url());
-    let program = desk.worker(&[]).await;
-    assert_eq!(desk.quick(1).await.result(PATIENCE).await.unwrap(), 1);
-    let doctor = run(Program::command(&["doctor"]).env("DTQ_URL", &desk.url));
+    let fixture = ProgramFixture::at(server.worker_url());
+    let program = fixture.worker(&[]).await;
+    assert_eq!(fixture.quick(1).await.result(TIMEOUT).await.unwrap(), 1);
+    let doctor = run(Program::command(&["doctor"]).env("DTQ_URL", &fixture.url));
     assert!(doctor.out.contains("tls 1.3"), "{doctor:?}");
     server.kill().unwrap();
     program.logs("the store failed", 1).await;
     server.start_again().unwrap();
-    let handle = eventually("a task is accepted", || desk.try_quick(2)).await;
-    assert_eq!(handle.result(PATIENCE).await.unwrap(), 2);
+    let handle = eventually("a task is accepted", || fixture.try_quick(2)).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
 }
 
 /// Commands and replies that are larger than all buffers, at the same time on one connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn large_payloads_of_many_calls_arrive() {
     let server = RedisServer::start_tls("server", &[]);
-    let options = RedisOptions::default().response_timeout(PATIENCE);
+    let options = RedisOptions::default().response_timeout(TIMEOUT);
     let store = RedisStore::connect(&server.worker_url(), options).unwrap();
     let stored = join_all((0..32).map(async |n: u8| {
         let payload = Bytes::from(vec![n; 1 << 20]);

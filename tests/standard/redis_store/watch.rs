@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use dtq::store::{Claim, ClaimReply};
-use dtq_tests::{World, task, want, worker};
+use dtq_tests::{World, claim_request, task, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const GRACE: Duration = Duration::from_secs(1);
 
 async fn claims(w: &World, name: &str, max: usize) -> ClaimReply {
-    w.claim_with(Claim { worker: worker(name), ..want(max) }).await
+    w.claim_with(Claim { worker: worker(name), ..claim_request(max) }).await
 }
 
 /// Takes the notification, if there is one.

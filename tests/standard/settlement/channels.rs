@@ -6,8 +6,8 @@ use dtq::types::Backoff;
 use dtq::types::subscriber::SubscriptionForm;
 use dtq_tests::{RedisServer, eventually};
 
-use super::bench::{reading, with};
-use super::{Bench, KEY};
+use super::fixture::{reading, with};
+use super::{KEY, SubscriberFixture};
 
 const SOON: Backoff = Backoff::Fixed(Duration::from_millis(50));
 
@@ -18,63 +18,64 @@ fn publish(server: &RedisServer, command: &str, channel: &str, text: &str) -> i6
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_ack_retry_and_drop_are_unsupported() {
-    let bench = Bench::new();
-    let worker = bench.worker(reading(SubscriptionForm::Channel, KEY)).await;
-    let mut monitor = bench.monitor();
-    assert_eq!(publish(&bench.server, "PUBLISH", KEY, "hand"), 1);
-    bench.handled_times("hand unsupported", 3).await;
-    assert_eq!(bench.settling(&mut monitor), [format!("PUBLISH {KEY} hand")], "nothing is sent");
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(reading(SubscriptionForm::Channel, KEY)).await;
+    let mut monitor = fixture.monitor();
+    assert_eq!(publish(&fixture.server, "PUBLISH", KEY, "hand"), 1);
+    fixture.handled_times("hand unsupported", 3).await;
+    assert_eq!(fixture.settling(&mut monitor), [format!("PUBLISH {KEY} hand")], "nothing is sent");
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_error_comes_back_to_the_channel() {
-    let bench = Bench::new();
-    let worker = bench.worker(with(reading(SubscriptionForm::Channel, KEY), |def| def.backoff = SOON)).await;
-    let mut monitor = bench.monitor();
-    publish(&bench.server, "PUBLISH", KEY, "error 1");
-    bench.handled("error 1 #2").await;
-    assert_eq!(bench.settling(&mut monitor)[1], format!("PUBLISH {KEY} dtq/1\\ndtq-retries: 1\\n\\nerror 1"));
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(reading(SubscriptionForm::Channel, KEY), |def| def.backoff = SOON)).await;
+    let mut monitor = fixture.monitor();
+    publish(&fixture.server, "PUBLISH", KEY, "error 1");
+    fixture.handled("error 1 #2").await;
+    assert_eq!(fixture.settling(&mut monitor)[1], format!("PUBLISH {KEY} dtq/1\\ndtq-retries: 1\\n\\nerror 1"));
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pattern_error_goes_to_the_channel_that_it_names() {
-    let bench = Bench::new();
+    let fixture = SubscriberFixture::new();
     let mut pattern = reading(SubscriptionForm::Pattern, "orders.*");
-    (pattern.retry_to, pattern.backoff) = (Some("orders.again"), SOON);
-    let worker = bench.worker(pattern).await;
-    let mut monitor = bench.monitor();
-    publish(&bench.server, "PUBLISH", "orders.eu", "error 1");
-    bench.handled("error 1 #2").await;
-    assert!(bench.settling(&mut monitor)[1].starts_with("PUBLISH orders.again dtq/1"));
+    pattern.retry_to = Some("orders.again");
+    pattern.backoff = SOON;
+    let worker = fixture.worker(pattern).await;
+    let mut monitor = fixture.monitor();
+    publish(&fixture.server, "PUBLISH", "orders.eu", "error 1");
+    fixture.handled("error 1 #2").await;
+    assert!(fixture.settling(&mut monitor)[1].starts_with("PUBLISH orders.again dtq/1"));
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sharded_error_comes_back_to_the_channel() {
-    let bench = Bench::new();
-    let worker = bench.worker(with(reading(SubscriptionForm::Sharded, KEY), |def| def.backoff = SOON)).await;
-    let mut monitor = bench.monitor();
-    publish(&bench.server, "SPUBLISH", KEY, "error 1");
-    bench.handled("error 1 #2").await;
-    assert!(bench.settling(&mut monitor)[1].starts_with(&format!("SPUBLISH {KEY} dtq/1")));
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(reading(SubscriptionForm::Sharded, KEY), |def| def.backoff = SOON)).await;
+    let mut monitor = fixture.monitor();
+    publish(&fixture.server, "SPUBLISH", KEY, "error 1");
+    fixture.handled("error 1 #2").await;
+    assert!(fixture.settling(&mut monitor)[1].starts_with(&format!("SPUBLISH {KEY} dtq/1")));
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_over_the_cap_is_published_to_the_dead_letters() {
-    let bench = Bench::new();
-    let worker = bench
+    let fixture = SubscriberFixture::new();
+    let worker = fixture
         .worker(with(reading(SubscriptionForm::Channel, KEY), |def| {
             def.max_attempts = 1;
             def.dead_letter = Some("dead");
         }))
         .await;
-    let mut monitor = bench.monitor();
-    publish(&bench.server, "PUBLISH", KEY, "error");
-    bench.counts(&worker, |stats| stats.dead_lettered, 1).await;
-    assert!(bench.settling(&mut monitor)[1].starts_with("PUBLISH dead dtq/1\\ndtq-source: orders\\n"));
+    let mut monitor = fixture.monitor();
+    publish(&fixture.server, "PUBLISH", KEY, "error");
+    fixture.counts(&worker, |stats| stats.dead_lettered, 1).await;
+    assert!(fixture.settling(&mut monitor)[1].starts_with("PUBLISH dead dtq/1\\ndtq-source: orders\\n"));
     assert!(worker.stop().await.drained);
 }
 
@@ -87,17 +88,17 @@ fn subscribers(server: &RedisServer) -> Option<i64> {
 /// The worker subscribes again after a lost connection, also when its first attempts fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channel_is_listened_to_again_after_the_connection_broke() {
-    let mut bench = Bench::new();
-    let worker = bench.worker(reading(SubscriptionForm::Channel, KEY)).await;
+    let mut fixture = SubscriberFixture::new();
+    let worker = fixture.worker(reading(SubscriptionForm::Channel, KEY)).await;
     for _ in 0..3 {
-        bench.server.command::<i64>(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-        let received = || async { (publish(&bench.server, "PUBLISH", KEY, "ack 9 broken") == 1).then_some(()) };
+        fixture.server.command::<i64>(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+        let received = || async { (publish(&fixture.server, "PUBLISH", KEY, "ack 9 broken") == 1).then_some(()) };
         eventually("it is subscribed again", received).await;
     }
-    bench.server.kill().unwrap();
-    bench.server.start_again().unwrap();
-    eventually("it is subscribed again", || async { subscribers(&bench.server).filter(|count| *count == 1) }).await;
-    publish(&bench.server, "PUBLISH", KEY, "ack 9 restarted");
-    bench.handled("ack 9 restarted #1").await;
+    fixture.server.kill().unwrap();
+    fixture.server.start_again().unwrap();
+    eventually("it is subscribed again", || async { subscribers(&fixture.server).filter(|count| *count == 1) }).await;
+    publish(&fixture.server, "PUBLISH", KEY, "ack 9 restarted");
+    fixture.handled("ack 9 restarted #1").await;
     assert!(worker.stop().await.drained);
 }

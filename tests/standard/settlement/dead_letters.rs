@@ -8,8 +8,8 @@ use dtq::types::Backoff;
 use dtq::types::subscriber::{SubscriberDef, SubscriptionForm};
 use dtq_tests::eventually;
 
-use super::bench::{claiming, reading, reliable, stream, with};
-use super::{Bench, GROUP, KEY};
+use super::fixture::{claiming, reading, reliable, stream, with};
+use super::{GROUP, KEY, SubscriberFixture};
 
 fn options(def: SubscriberDef) -> SubscriberDef {
     with(def, |def| (def.max_attempts, def.backoff) = (3, Backoff::Fixed(Duration::ZERO)))
@@ -17,17 +17,17 @@ fn options(def: SubscriberDef) -> SubscriberDef {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_over_the_cap_by_the_header_of_its_copies_writes_a_dead_letter_then_sends_xack() {
-    let bench = Bench::new();
-    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
-    let mut monitor = bench.monitor();
-    let first = bench.append("error");
-    bench.handled("error #3").await;
-    bench.settled().await;
-    let seen = bench.settling(&mut monitor);
-    let ids: Vec<(String, Vec<String>)> = bench.server.command(&["XREVRANGE", KEY, "+", "-", "COUNT", "1"]);
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    let mut monitor = fixture.monitor();
+    let first = fixture.append("error");
+    fixture.handled("error #3").await;
+    fixture.settled().await;
+    let seen = fixture.settling(&mut monitor);
+    let ids: Vec<(String, Vec<String>)> = fixture.server.command(&["XREVRANGE", KEY, "+", "-", "COUNT", "1"]);
     let acked = seen.iter().position(|command| *command == format!("XACK {KEY} {GROUP} {}", ids[0].0)).unwrap();
     assert!(seen[..acked].iter().any(|command| command.starts_with("XADD dead * payload error")), "{seen:?}");
-    let dead = bench.entries("dead").remove(0).join(" ");
+    let dead = fixture.entries("dead").remove(0).join(" ");
     for tag in [
         "h:dtq-source orders",
         "h:dtq-kind error",
@@ -37,18 +37,18 @@ async fn stream_over_the_cap_by_the_header_of_its_copies_writes_a_dead_letter_th
     ] {
         assert!(dead.contains(tag), "{tag}: {dead}");
     }
-    bench.counts(&worker, |stats| stats.dead_lettered, 1).await;
+    fixture.counts(&worker, |stats| stats.dead_lettered, 1).await;
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_over_the_cap_without_a_place_for_dead_letters_is_dropped_and_counted() {
-    let bench = Bench::new();
-    let worker = bench.worker(options(stream())).await;
-    bench.append("error");
-    bench.handled("error #3").await;
-    bench.settled().await;
-    bench.counts(&worker, |stats| stats.dropped, 1).await;
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(options(stream())).await;
+    fixture.append("error");
+    fixture.handled("error #3").await;
+    fixture.settled().await;
+    fixture.counts(&worker, |stats| stats.dropped, 1).await;
     let stats = worker.subscriber_stats()[0];
     assert_eq!((stats.retried, stats.dead_lettered), (2, 0));
     assert!(worker.stop().await.drained);
@@ -56,44 +56,44 @@ async fn stream_over_the_cap_without_a_place_for_dead_letters_is_dropped_and_cou
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_panic_is_an_attempt_that_failed() {
-    let bench = Bench::new();
-    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
-    bench.append("panic");
-    bench.handled("panic #3").await;
-    bench.settled().await;
-    let dead = bench.entries("dead").remove(0).join(" ");
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    fixture.append("panic");
+    fixture.handled("panic #3").await;
+    fixture.settled().await;
+    let dead = fixture.entries("dead").remove(0).join(" ");
     assert!(dead.contains("h:dtq-kind panic") && dead.contains("bench.rs:") && dead.contains("as requested"), "{dead}");
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_timeout_is_an_attempt_that_failed() {
-    let bench = Bench::new();
+    let fixture = SubscriberFixture::new();
     let limit = Duration::from_millis(50);
-    let worker = bench
+    let worker = fixture
         .worker(with(options(stream()), |def| {
             def.timeout = Some(limit);
             def.max_attempts = 1;
             def.dead_letter = Some("dead");
         }))
         .await;
-    bench.append("wait");
-    bench.handled("wait #1").await;
-    bench.settled().await;
-    assert!(bench.entries("dead")[0].join(" ").contains("h:dtq-kind timeout"));
+    fixture.append("wait");
+    fixture.handled("wait #1").await;
+    fixture.settled().await;
+    assert!(fixture.entries("dead")[0].join(" ").contains("h:dtq-kind timeout"));
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_permanent_error_is_a_dead_letter_at_once() {
-    let bench = Bench::new();
-    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
     for what in ["fatal", "undecodable"] {
-        bench.append(what);
-        bench.handled(&format!("{what} #1")).await;
+        fixture.append(what);
+        fixture.handled(&format!("{what} #1")).await;
     }
-    bench.settled().await;
-    let kinds: Vec<_> = bench.entries("dead").iter().map(|fields| fields.join(" ")).collect();
+    fixture.settled().await;
+    let kinds: Vec<_> = fixture.entries("dead").iter().map(|fields| fields.join(" ")).collect();
     assert_eq!(kinds.len(), 2);
     assert!(kinds.iter().any(|fields| fields.contains("h:dtq-kind permanent")), "{kinds:?}");
     assert!(kinds.iter().any(|fields| fields.contains("h:dtq-kind undecodable")), "{kinds:?}");
@@ -103,17 +103,17 @@ async fn stream_permanent_error_is_a_dead_letter_at_once() {
 /// If a dead letter cannot be written, its message stays pending until the problem is solved.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_dead_letter_that_cannot_be_written_keeps_its_message_pending() {
-    let bench = Bench::new();
-    bench.server.command::<()>(&["SET", "dead", "no stream"]);
-    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
-    bench.append("fatal");
-    bench.handled("fatal #1").await;
-    bench.append("ack 9");
-    bench.handled("ack 9 #1").await;
-    eventually("only that one is pending", || async { (bench.pending() == 1).then_some(()) }).await;
-    bench.server.command::<()>(&["DEL", "dead"]);
-    bench.settled().await;
-    assert_eq!(bench.entries("dead").len(), 1);
+    let fixture = SubscriberFixture::new();
+    fixture.server.command::<()>(&["SET", "dead", "no stream"]);
+    let worker = fixture.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    fixture.append("fatal");
+    fixture.handled("fatal #1").await;
+    fixture.append("ack 9");
+    fixture.handled("ack 9 #1").await;
+    eventually("only that one is pending", || async { (fixture.pending() == 1).then_some(()) }).await;
+    fixture.server.command::<()>(&["DEL", "dead"]);
+    fixture.settled().await;
+    assert_eq!(fixture.entries("dead").len(), 1);
     assert!(worker.stop().await.drained);
 }
 
@@ -122,28 +122,28 @@ async fn stream_dead_letter_that_cannot_be_written_keeps_its_message_pending() {
 async fn stream_retry_whose_copy_is_refused_stays_pending_until_the_copy_is_written() {
     // With `min_idle`, a script settles the message.
     for min_idle in [None, Some(Duration::from_secs(600))] {
-        let bench = Bench::new();
-        let worker = bench.worker(with(options(stream()), |def| def.min_idle = min_idle)).await;
-        bench.server.command::<()>(&["ACL", "SETUSER", "messages", "-xadd"]);
-        bench.append("error 1");
-        bench.handled("error 1 #1").await;
+        let fixture = SubscriberFixture::new();
+        let worker = fixture.worker(with(options(stream()), |def| def.min_idle = min_idle)).await;
+        fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "-xadd"]);
+        fixture.append("error 1");
+        fixture.handled("error 1 #1").await;
 
         // After the second refusal, the worker has handled the first one.
-        let refused_twice = || async { (refused_commands(&bench) >= 2).then_some(()) };
+        let refused_twice = || async { (refused_commands(&fixture) >= 2).then_some(()) };
         eventually("the copy is refused twice", refused_twice).await;
-        assert_eq!((bench.pending(), bench.entries(KEY).len()), (1, 1), "neither copied nor acknowledged");
+        assert_eq!((fixture.pending(), fixture.entries(KEY).len()), (1, 1), "neither copied nor acknowledged");
 
-        bench.server.command::<()>(&["ACL", "SETUSER", "messages", "+xadd"]);
-        bench.handled("error 1 #2").await;
-        bench.settled().await;
-        assert_eq!(bench.entries(KEY).len(), 2);
+        fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "+xadd"]);
+        fixture.handled("error 1 #2").await;
+        fixture.settled().await;
+        assert_eq!(fixture.entries(KEY).len(), 2);
         assert!(worker.stop().await.drained);
     }
 }
 
 /// Returns how many commands the server has refused because of an ACL.
-fn refused_commands(bench: &Bench) -> i64 {
-    let log: Vec<HashMap<String, redis::Value>> = bench.server.command(&["ACL", "LOG"]);
+fn refused_commands(fixture: &SubscriberFixture) -> i64 {
+    let log: Vec<HashMap<String, redis::Value>> = fixture.server.command(&["ACL", "LOG"]);
     log.iter().map(|entry| if let redis::Value::Int(count) = entry["count"] { count } else { 0 }).sum()
 }
 
@@ -160,16 +160,17 @@ async fn messages_are_retried_and_dead_lettered_on_a_server_without_free_memory(
         options(reliable(idle)),
         delayed,
     ] {
-        let (bench, is_stream) = (Bench::new(), def.form == SubscriptionForm::Stream);
+        let fixture = SubscriberFixture::new();
+        let is_stream = def.form == SubscriptionForm::Stream;
         let def = with(def, |def| def.dead_letter = Some("dead"));
-        let worker = bench.worker_of(WorkerConfig::new().concurrency(1), def).await;
-        let send = |text| if is_stream { drop(bench.append(text)) } else { bench.push(text) };
+        let worker = fixture.worker_of(WorkerConfig::new().concurrency(1), def).await;
+        let send = |text| if is_stream { drop(fixture.append(text)) } else { fixture.push(text) };
         send("wait");
-        bench.handled("wait #1").await;
+        fixture.handled("wait #1").await;
         send("error");
-        bench.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
-        bench.probe.open(1);
-        bench.answers(&[if is_stream { "XLEN" } else { "LLEN" }, "dead"], 1).await;
+        fixture.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+        fixture.probe.open(1);
+        fixture.answers(&[if is_stream { "XLEN" } else { "LLEN" }, "dead"], 1).await;
         assert!(worker.stop().await.drained);
     }
 }
@@ -177,27 +178,27 @@ async fn messages_are_retried_and_dead_lettered_on_a_server_without_free_memory(
 /// A dead letter is a new message: its reader starts with attempt 1 and may be of any group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_dead_letter_of_a_retried_message_is_read_by_another_group_as_a_first_attempt() {
-    let bench = Bench::new();
-    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
     let of_dead = with(reading(SubscriptionForm::Stream, "dead"), |def| def.group = "operators");
-    let reader = bench.worker(with(of_dead, |def| def.max_attempts = 1)).await;
-    bench.append("error 3");
-    bench.append("error");
-    bench.handled("error #3").await;
-    bench.handled_times("error #1", 2).await;
+    let reader = fixture.worker(with(of_dead, |def| def.max_attempts = 1)).await;
+    fixture.append("error 3");
+    fixture.append("error");
+    fixture.handled("error #3").await;
+    fixture.handled_times("error #1", 2).await;
     assert!(worker.stop().await.drained && reader.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reliable_list_dead_letter_of_a_retried_message_is_read_as_a_first_attempt() {
-    let bench = Bench::new();
+    let fixture = SubscriberFixture::new();
     let idle = Duration::from_secs(600);
-    let worker = bench.worker(with(options(reliable(idle)), |def| def.dead_letter = Some("dead"))).await;
+    let worker = fixture.worker(with(options(reliable(idle)), |def| def.dead_letter = Some("dead"))).await;
     let of_dead = with(reliable(idle), |def| def.source = "dead");
-    let reader = bench.worker(with(of_dead, |def| def.max_attempts = 1)).await;
-    bench.push("error");
-    bench.handled("error #3").await;
-    bench.handled_times("error #1", 2).await;
+    let reader = fixture.worker(with(of_dead, |def| def.max_attempts = 1)).await;
+    fixture.push("error");
+    fixture.handled("error #3").await;
+    fixture.handled_times("error #1", 2).await;
     assert!(worker.stop().await.drained && reader.stop().await.drained);
 }
 
@@ -205,24 +206,24 @@ async fn reliable_list_dead_letter_of_a_retried_message_is_read_as_a_first_attem
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_claiming_and_reliable_list_retried_by_hand_in_the_last_attempt_are_dead_letters() {
     for def in [stream(), claiming(Duration::from_secs(600)), reliable(Duration::from_secs(600))] {
-        let bench = Bench::new();
-        let worker = bench
+        let fixture = SubscriberFixture::new();
+        let worker = fixture
             .worker(with(options(def), |def| {
                 def.max_attempts = 1;
                 def.dead_letter = Some("dead");
             }))
             .await;
         match def.form {
-            SubscriptionForm::ReliableList => bench.push("again"),
-            _ => drop(bench.append("again")),
+            SubscriptionForm::ReliableList => fixture.push("again"),
+            _ => drop(fixture.append("again")),
         }
-        bench.counts(&worker, |stats| stats.dead_lettered, 1).await;
+        fixture.counts(&worker, |stats| stats.dead_lettered, 1).await;
         let dead = match def.form {
-            SubscriptionForm::ReliableList => bench.list("dead").remove(0).replace(": ", " "),
-            _ => bench.entries("dead").remove(0).join(" "),
+            SubscriptionForm::ReliableList => fixture.list("dead").remove(0).replace(": ", " "),
+            _ => fixture.entries("dead").remove(0).join(" "),
         };
         assert!(dead.contains("dtq-kind retry") && dead.contains("dtq-attempts 1"), "{dead}");
-        assert_eq!(bench.probe.notes(), ["again #1"]);
+        assert_eq!(fixture.probe.notes(), ["again #1"]);
         assert!(worker.stop().await.drained);
     }
 }
@@ -230,17 +231,17 @@ async fn stream_claiming_and_reliable_list_retried_by_hand_in_the_last_attempt_a
 /// The worker does not write copies and dead letters again when it repeats the acknowledgement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_whose_xack_is_refused_writes_its_dead_letter_and_its_copy_once() {
-    let bench = Bench::new();
-    let worker = bench.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
-    bench.server.command::<()>(&["ACL", "SETUSER", "messages", "-xack"]);
-    bench.append("fatal");
-    bench.append("retry 1");
-    bench.handled("retry 1 #2").await;
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(options(stream()), |def| def.dead_letter = Some("dead"))).await;
+    fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "-xack"]);
+    fixture.append("fatal");
+    fixture.append("retry 1");
+    fixture.handled("retry 1 #2").await;
     // Long enough for several attempts to settle.
     dtq_tests::lasting(Duration::from_secs(2)).await;
-    assert_eq!(bench.pending(), 3, "nothing could be acknowledged");
-    bench.server.command::<()>(&["ACL", "SETUSER", "messages", "+xack"]);
-    bench.settled().await;
-    assert_eq!((bench.entries("dead").len(), bench.entries(KEY).len()), (1, 3));
+    assert_eq!(fixture.pending(), 3, "nothing could be acknowledged");
+    fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "+xack"]);
+    fixture.settled().await;
+    assert_eq!((fixture.entries("dead").len(), fixture.entries(KEY).len()), (1, 3));
     assert!(worker.stop().await.drained);
 }

@@ -114,7 +114,8 @@ async fn stream_claiming_and_reliable_list_are_acked_by_a_program_that_ends_at_a
     assert_eq!(pending(&server), 0);
     let consumers: Vec<redis::Value> = server.command(&["XINFO", "CONSUMERS", "orders", GROUP]);
     assert!(consumers.is_empty(), "it took leave: {consumers:?}");
-    let (reads, warns) = (program.lines("subscribed").len(), program.lines("set min_idle").len());
+    let reads = program.lines("subscribed").len();
+    let warns = program.lines("set min_idle").len();
     assert_eq!((reads, warns), (3, 1), "{}", program.log());
 }
 

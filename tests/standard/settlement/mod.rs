@@ -2,11 +2,11 @@
 //!
 //! Test names begin with the form and name the outcome. The extended tier repeats them on other servers.
 
-mod bench;
 mod channels;
 mod claiming;
 mod dead_letters;
 mod delayed;
+mod fixture;
 mod kills;
 mod limits;
 mod list;
@@ -19,4 +19,4 @@ mod reliable_list;
 mod start;
 mod stream;
 
-pub(crate) use bench::{Bench, GROUP, KEY};
+pub(crate) use fixture::{GROUP, KEY, SubscriberFixture};

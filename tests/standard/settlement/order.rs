@@ -5,38 +5,39 @@ use std::time::Duration;
 use dtq::WorkerConfig;
 use dtq::types::Backoff;
 
-use super::bench::{stream, with};
-use super::{Bench, GROUP, KEY};
+use super::fixture::{stream, with};
+use super::{GROUP, KEY, SubscriberFixture};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ordered_by_a_key_handles_keys_side_by_side_and_each_in_order() {
-    let bench = Bench::new();
-    let worker = bench.worker(with(stream(), |def| def.ordered_by = Some("{customer}"))).await;
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(stream(), |def| def.ordered_by = Some("{customer}"))).await;
     let send = |customer: &str, what: &str| {
-        bench.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", customer]);
+        fixture.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", customer]);
     };
     send("a", "wait 9 a1");
     send("a", "ack 9 a2");
     send("b", "ack 9 b1");
-    bench.handled("ack 9 b1 #1").await;
-    assert_eq!(bench.count("ack 9 a2 #1"), 0, "its turn has not come");
-    bench.probe.open(1);
-    bench.handled("ack 9 a2 #1").await;
-    bench.settled().await;
+    fixture.handled("ack 9 b1 #1").await;
+    assert_eq!(fixture.count("ack 9 a2 #1"), 0, "its turn has not come");
+    fixture.probe.open(1);
+    fixture.handled("ack 9 a2 #1").await;
+    fixture.settled().await;
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ordered_by_a_key_keeps_the_order_of_many() {
-    let bench = Bench::new();
+    let fixture = SubscriberFixture::new();
     for n in 0..200 {
-        let (customer, what) = ((n % 5).to_string(), format!("ack 9 {} {n:03}", n % 5));
-        bench.server.command::<String>(&["XADD", KEY, "*", "payload", &what, "h:customer", &customer]);
+        let customer = (n % 5).to_string();
+        let what = format!("ack 9 {} {n:03}", n % 5);
+        fixture.server.command::<String>(&["XADD", KEY, "*", "payload", &what, "h:customer", &customer]);
     }
-    let worker = bench.worker(with(stream(), |def| def.ordered_by = Some("{customer}"))).await;
-    bench.handled("ack 9 4 199 #1").await;
-    bench.settled().await;
-    let notes = bench.probe.notes();
+    let worker = fixture.worker(with(stream(), |def| def.ordered_by = Some("{customer}"))).await;
+    fixture.handled("ack 9 4 199 #1").await;
+    fixture.settled().await;
+    let notes = fixture.probe.notes();
     for customer in 0..5 {
         let of: Vec<_> = notes.iter().filter(|note| note.starts_with(&format!("ack 9 {customer} "))).collect();
         assert!(of.len() == 40 && of.is_sorted(), "{of:?}");
@@ -46,16 +47,16 @@ async fn stream_ordered_by_a_key_keeps_the_order_of_many() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ordered_by_a_key_that_a_message_lacks_is_a_dead_letter() {
-    let bench = Bench::new();
-    let worker = bench
+    let fixture = SubscriberFixture::new();
+    let worker = fixture
         .worker(with(stream(), |def| {
             def.ordered_by = Some("{customer}");
             def.dead_letter = Some("dead");
         }))
         .await;
-    bench.append("ack");
-    dtq_tests::eventually("it is a dead letter", || async { (bench.entries("dead").len() == 1).then_some(()) }).await;
-    let dead = bench.entries("dead").remove(0).join(" ");
+    fixture.append("ack");
+    dtq_tests::eventually("it is a dead letter", || async { (fixture.entries("dead").len() == 1).then_some(()) }).await;
+    let dead = fixture.entries("dead").remove(0).join(" ");
     assert!(dead.contains("h:dtq-kind undecodable") && dead.contains("customer"), "{dead}");
     assert!(worker.stop().await.drained);
 }
@@ -63,65 +64,66 @@ async fn stream_ordered_by_a_key_that_a_message_lacks_is_a_dead_letter() {
 /// A failed message comes after the messages that were read in the meantime, and does not block its key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ordered_by_a_key_whose_head_fails_continues_with_the_next() {
-    let bench = Bench::new();
+    let fixture = SubscriberFixture::new();
     let later = Backoff::Fixed(Duration::from_secs(3600));
-    let worker = bench
+    let worker = fixture
         .worker(with(stream(), |def| {
             def.ordered_by = Some("{customer}");
             def.backoff = later;
         }))
         .await;
     for what in ["error 1 a1", "ack 9 a2"] {
-        bench.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", "a"]);
+        fixture.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", "a"]);
     }
-    bench.handled("ack 9 a2 #1").await;
-    bench.settled().await;
-    bench.server.advance(Duration::from_secs(3601));
-    bench.handled("error 1 a1 #2").await;
+    fixture.handled("ack 9 a2 #1").await;
+    fixture.settled().await;
+    fixture.server.advance(Duration::from_secs(3601));
+    fixture.handled("error 1 a1 #2").await;
     assert!(worker.stop().await.drained);
 }
 
 /// Messages that wait for their key use slots. A subscriber with more slots can pass a slow key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ordered_by_a_key_passes_a_slow_key_with_enough_slots() {
-    let bench = Bench::new();
+    let fixture = SubscriberFixture::new();
     let config = WorkerConfig::new().concurrency(4);
     let options = with(stream(), |def| {
         def.ordered_by = Some("{customer}");
         def.concurrency = Some(100);
     });
-    let worker = bench.worker_of(config, options).await;
+    let worker = fixture.worker_of(config, options).await;
     let send = |customer: &str, what: &str| {
-        bench.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", customer]);
+        fixture.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", customer]);
     };
     send("a", "wait 9 a");
     (0..20).for_each(|n| send("a", &format!("ack 9 a{n}")));
     send("b", "ack 9 b");
-    bench.handled("ack 9 b #1").await;
-    assert_eq!(bench.count("ack 9 a0 #1"), 0, "its turn has not come");
-    bench.probe.open(1);
-    bench.handled("ack 9 a19 #1").await;
-    bench.settled().await;
+    fixture.handled("ack 9 b #1").await;
+    assert_eq!(fixture.count("ack 9 a0 #1"), 0, "its turn has not come");
+    fixture.probe.open(1);
+    fixture.handled("ack 9 a19 #1").await;
+    fixture.settled().await;
     assert!(worker.stop().await.drained);
 }
 
 /// Both messages were reclaimed while the second one waited for its turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ordered_by_a_key_does_not_start_a_message_that_another_consumer_has() {
-    let bench = Bench::new();
+    let fixture = SubscriberFixture::new();
     let def = with(stream(), |def| {
         def.ordered_by = Some("{customer}");
         def.min_idle = Some(Duration::from_secs(600));
     });
-    let worker = bench.worker(def).await;
-    let send = |what: &str| -> String { bench.server.command(&["XADD", KEY, "*", "payload", what, "h:customer", "a"]) };
+    let worker = fixture.worker(def).await;
+    let send =
+        |what: &str| -> String { fixture.server.command(&["XADD", KEY, "*", "payload", what, "h:customer", "a"]) };
     let ids = [send("wait 9 a1"), send("ack 9 a2")];
-    bench.handled("wait 9 a1 #1").await;
-    let read = || async { (bench.pending() == 2).then_some(()) };
+    fixture.handled("wait 9 a1 #1").await;
+    let read = || async { (fixture.pending() == 2).then_some(()) };
     dtq_tests::eventually("both are read", read).await;
-    let _: Vec<String> = bench.server.command(&["XCLAIM", KEY, GROUP, "other", "0", &ids[0], &ids[1], "JUSTID"]);
-    bench.handled("wait 9 a1 cancelled").await;
-    bench.counts(&worker, |stats| stats.lost, 2).await;
-    assert_eq!(bench.count("ack 9 a2 #1"), 0);
+    let _: Vec<String> = fixture.server.command(&["XCLAIM", KEY, GROUP, "other", "0", &ids[0], &ids[1], "JUSTID"]);
+    fixture.handled("wait 9 a1 cancelled").await;
+    fixture.counts(&worker, |stats| stats.lost, 2).await;
+    assert_eq!(fixture.count("ack 9 a2 #1"), 0);
     worker.stop().await;
 }

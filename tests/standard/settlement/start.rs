@@ -6,11 +6,11 @@ use dtq::publish::{Destination, OutgoingMessage, Publisher};
 use dtq::types::subscriber::{DelayedRetry, SubscriberDef, SubscriptionForm};
 use dtq::{App, Client, Worker, WorkerConfig, WorkerError};
 
-use super::bench::{Scripted, reading, reliable, stream, with};
-use super::{Bench, KEY};
+use super::fixture::{Scripted, reading, reliable, stream, with};
+use super::{KEY, SubscriberFixture};
 
 fn started(url: Option<&str>, def: SubscriberDef, app: &mut App) -> Result<Worker, WorkerError> {
-    app.only_registered().subscribe_with::<Scripted>(|it| *it = def);
+    app.only_registered().subscribe_with::<Scripted>(|declared| *declared = def);
     let config = WorkerConfig::new();
     let config = match url {
         Some(url) => config.subscribe_url(url),
@@ -42,7 +42,7 @@ fn invalid_options_are_refused_at_start() {
         (with(channel, |def| def.delayed_retry = Some(DelayedRetry::DurableZset)), "delayed_retry"),
     ] {
         let mut app = App::new();
-        app.state(super::bench::Probe::new());
+        app.state(super::fixture::Probe::new());
         let error = started(Some("redis://127.0.0.1:1"), def, &mut app).unwrap_err().to_string();
         assert!(error.contains(problem) && error.contains("\"scripted\" at "), "{error}");
     }
@@ -51,7 +51,7 @@ fn invalid_options_are_refused_at_start() {
 #[test]
 fn an_embedded_store_without_a_server_for_messages_names_the_remedy() {
     let mut app = App::new();
-    app.state(super::bench::Probe::new());
+    app.state(super::fixture::Probe::new());
     let error = started(None, stream(), &mut app).unwrap_err().to_string();
     for remedy in
         ["--subscribe-url", "DTQ_SUBSCRIBE_URL", "dtq.toml", "WorkerConfig::subscribe_url", "stream \"orders\""]
@@ -64,17 +64,17 @@ fn an_embedded_store_without_a_server_for_messages_names_the_remedy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_of_another_kind_keeps_the_worker_from_being_ready_until_it_is_gone() {
     for def in [stream(), reliable(Duration::from_secs(60))] {
-        let bench = Bench::new();
-        bench.server.command::<()>(&["SET", KEY, "text"]);
+        let fixture = SubscriberFixture::new();
+        fixture.server.command::<()>(&["SET", KEY, "text"]);
         let mut app = App::new();
-        app.only_registered().state(bench.probe.clone()).subscribe_with::<Scripted>(|it| *it = def);
-        let config = WorkerConfig::new().subscribe_url(bench.server.url());
+        app.only_registered().state(fixture.probe.clone()).subscribe_with::<Scripted>(|declared| *declared = def);
+        let config = WorkerConfig::new().subscribe_url(fixture.server.url());
         let worker =
             Worker::new(Client::connect("sqlite::memory:").unwrap(), app, config).unwrap().start().await.unwrap();
         let readiness = worker.readiness();
         dtq_tests::lasting(Duration::from_millis(300)).await;
         assert!(!readiness.is_ready());
-        bench.server.command::<()>(&["DEL", KEY]);
+        fixture.server.command::<()>(&["DEL", KEY]);
         dtq_tests::eventually("it reads", || async { readiness.is_ready().then_some(()) }).await;
         assert!(worker.stop().await.drained);
     }
@@ -83,10 +83,10 @@ async fn a_key_of_another_kind_keeps_the_worker_from_being_ready_until_it_is_gon
 /// A wrong password is an error at start. An unavailable server is not: the worker waits for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_password_is_refused_at_start_and_a_stopped_server_is_waited_for() {
-    let guarded = Bench::of(dtq_tests::RedisServer::start_with(&["--requirepass", "right"]));
+    let guarded = SubscriberFixture::of(dtq_tests::RedisServer::start_with(&["--requirepass", "right"]));
     let start = async |url: String| {
         let mut app = App::new();
-        app.state(super::bench::Probe::new());
+        app.state(super::fixture::Probe::new());
         started(Some(&url), stream(), &mut app).unwrap().start().await
     };
     let error = start(guarded.server.url_as(":hunter2")).await.unwrap_err().to_string();
@@ -99,16 +99,16 @@ async fn a_wrong_password_is_refused_at_start_and_a_stopped_server_is_waited_for
 /// Their connections are opened in different ways.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_list_and_channel_are_read_over_tls() {
-    let bench = Bench::of(dtq_tests::RedisServer::start_tls("server", &[]));
-    let publisher = Publisher::connect(&bench.server.messages_url()).unwrap();
+    let fixture = SubscriberFixture::of(dtq_tests::RedisServer::start_tls("server", &[]));
+    let publisher = Publisher::connect(&fixture.server.messages_url()).unwrap();
     for (def, to) in [
         (stream(), Destination::stream(KEY)),
         (reading(SubscriptionForm::List, "jobs"), Destination::list("jobs")),
         (reading(SubscriptionForm::Channel, "news"), Destination::channel("news")),
     ] {
-        let worker = bench.worker(def).await;
+        let worker = fixture.worker(def).await;
         publisher.publish(OutgoingMessage::text(to, def.source)).await.unwrap();
-        bench.handled(&format!("{} #1", def.source)).await;
+        fixture.handled(&format!("{} #1", def.source)).await;
         assert!(worker.stop().await.drained);
     }
 }
@@ -116,13 +116,13 @@ async fn stream_list_and_channel_are_read_over_tls() {
 /// Without another setting, the worker reads from the server of the store.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_of_the_stores_own_server_is_acked() {
-    let bench = Bench::new();
+    let fixture = SubscriberFixture::new();
     let mut app = App::new();
-    app.only_registered().state(bench.probe.clone()).subscribe::<Scripted>();
-    let client = Client::connect(&bench.server.url()).unwrap();
+    app.only_registered().state(fixture.probe.clone()).subscribe::<Scripted>();
+    let client = Client::connect(&fixture.server.url()).unwrap();
     let worker = Worker::new(client, app, WorkerConfig::new()).unwrap().start().await.unwrap();
-    bench.append("ack");
-    bench.handled("ack #1").await;
-    bench.settled().await;
+    fixture.append("ack");
+    fixture.handled("ack #1").await;
+    fixture.settled().await;
     assert!(worker.stop().await.drained);
 }

@@ -1,17 +1,17 @@
 //! Streams with a consumer group, retried by copies.
 
-use super::bench::stream;
-use super::{Bench, GROUP, KEY};
+use super::fixture::stream;
+use super::{GROUP, KEY, SubscriberFixture};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ack_sends_xack() {
-    let bench = Bench::new();
-    let worker = bench.worker(stream()).await;
-    let mut monitor = bench.monitor();
-    let id = bench.append("ack");
-    bench.handled("ack #1").await;
-    bench.settled().await;
-    let seen = bench.settling(&mut monitor);
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(stream()).await;
+    let mut monitor = fixture.monitor();
+    let id = fixture.append("ack");
+    fixture.handled("ack #1").await;
+    fixture.settled().await;
+    let seen = fixture.settling(&mut monitor);
     assert_eq!(seen, [format!("XADD {KEY} * payload ack"), format!("XACK {KEY} {GROUP} {id}")]);
     assert!(worker.stop().await.drained);
 }
@@ -19,23 +19,23 @@ async fn stream_ack_sends_xack() {
 /// The return value of the handler settles the message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_settled_by_hand_without_a_reply_is_not_left_pending() {
-    let bench = Bench::new();
-    let worker = bench.worker(stream()).await;
-    bench.append("cut");
-    bench.handled("cut #1").await;
-    bench.settled().await;
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(stream()).await;
+    fixture.append("cut");
+    fixture.handled("cut #1").await;
+    fixture.settled().await;
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_retry_appends_a_copy_then_sends_xack() {
-    let bench = Bench::new();
-    let worker = bench.worker(stream()).await;
-    let mut monitor = bench.monitor();
-    let id = bench.append("retry 1");
-    bench.handled("retry 1 #2").await;
-    bench.settled().await;
-    let seen = bench.settling(&mut monitor);
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(stream()).await;
+    let mut monitor = fixture.monitor();
+    let id = fixture.append("retry 1");
+    fixture.handled("retry 1 #2").await;
+    fixture.settled().await;
+    let seen = fixture.settling(&mut monitor);
     let at =
         |command: String| seen.iter().position(|one| *one == command).unwrap_or_else(|| panic!("{command}: {seen:?}"));
     let copied = at(format!("XADD {KEY} * payload retry 1 h:dtq-retries 1 h:dtq-id {id} h:dtq-group {GROUP}"));
@@ -46,35 +46,36 @@ async fn stream_retry_appends_a_copy_then_sends_xack() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_drop_sends_xack() {
-    let bench = Bench::new();
-    let worker = bench.worker(stream()).await;
-    let mut monitor = bench.monitor();
-    let id = bench.append("drop");
-    bench.handled("drop #1").await;
-    bench.settled().await;
-    let seen = bench.settling(&mut monitor);
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(stream()).await;
+    let mut monitor = fixture.monitor();
+    let id = fixture.append("drop");
+    fixture.handled("drop #1").await;
+    fixture.settled().await;
+    let seen = fixture.settling(&mut monitor);
     assert_eq!(seen, [format!("XADD {KEY} * payload drop"), format!("XACK {KEY} {GROUP} {id}")]);
-    bench.counts(&worker, |stats| stats.dropped, 1).await;
+    fixture.counts(&worker, |stats| stats.dropped, 1).await;
     assert!(worker.stop().await.drained);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_settles_on_another_connection_than_the_one_that_reads() {
-    let bench = Bench::new();
-    let worker = bench.worker(stream()).await;
-    let mut monitor = bench.monitor();
-    bench.append("ack");
-    bench.handled("ack #1").await;
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(stream()).await;
+    let mut monitor = fixture.monitor();
+    fixture.append("ack");
+    fixture.handled("ack #1").await;
     // Read by a command that began after the monitor started.
-    bench.append("ack 9");
-    bench.handled("ack 9 #1").await;
-    bench.settled().await;
-    let seen = monitor.seen_by(&bench.server);
+    fixture.append("ack 9");
+    fixture.handled("ack 9 #1").await;
+    fixture.settled().await;
+    let seen = monitor.seen_by(&fixture.server);
     let who = |name: &str| -> Vec<&str> {
         let of = seen.iter().filter(|(_, command)| command.starts_with(&format!("\"{name}\"")));
         of.map(|(who, _)| who.as_str()).collect()
     };
-    let (reads, settles) = (who("XREADGROUP"), who("XACK"));
+    let reads = who("XREADGROUP");
+    let settles = who("XACK");
     assert!(!reads.is_empty() && settles.len() == 2, "{seen:?}");
     assert!(reads.iter().all(|reader| *reader == reads[0] && !settles.contains(reader)), "{seen:?}");
     // After the login, no other command uses the connection that reads.

@@ -11,7 +11,8 @@ async fn web_approval(flow: &Flow) -> Result<u128, TaskError> {
 
 async fn a_task_is_cancelled_in_the_name_of_the_visitor(w: &World) {
     let api = Api::new(w).await;
-    let (running, waiting) = (w.running(task("x")).await.lease.task_id, w.enqueue(task("x")).await);
+    let running = w.running(task("x")).await.lease.task_id;
+    let waiting = w.enqueue(task("x")).await;
     for (id, status, outcome) in
         [(&running, 202, "requested"), (&waiting, 200, "cancelled"), (&waiting, 200, "already_finished")]
     {
@@ -41,9 +42,11 @@ async fn a_task_is_requeued_with_a_checked_payload(w: &World) {
 }
 
 async fn a_signal_reaches_its_workflow_with_every_digit(w: &World) {
-    let (api, worker) = (Api::new(w).await, Bench::new(w).worker().await);
+    let api = Api::new(w).await;
+    let worker = WorkerFixture::new(w).worker().await;
     let id = id_of(&api.expect(202, "POST /tasks", json!({ "task": "web_approval" })).await);
-    let (signal, amount) = (format!("POST /tasks/{id}/signals/amount"), u128::MAX.to_string());
+    let signal = format!("POST /tasks/{id}/signals/amount");
+    let amount = u128::MAX.to_string();
     assert_eq!(api.send(&signal, &OPERATOR, &amount).await.status, 202);
     assert_eq!(api.send(&format!("GET /tasks/{id}/result?wait=20s"), &OPERATOR, "").await.text, amount);
     api.expect(409, &signal, json!(1)).await;
@@ -82,7 +85,8 @@ async fn a_queue_is_paused_and_limited(w: &World) {
 }
 
 async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
-    let (api, add) = (Api::new(w).await, "POST /schedules");
+    let api = Api::new(w).await;
+    let add = "POST /schedules";
     let nightly = |cron| json!({ "name": "a.b:c", "queue": "high", "task": "x", "cron": cron, "overlap": "skip" });
     api.refuses(add, nightly("61 2 * * *"), "/cron", "61").await;
     api.refuses(

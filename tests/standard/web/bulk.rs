@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{Settlement, Transition};
-use dtq_tests::{failure, want};
+use dtq_tests::{claim_request, failure};
 
 use super::*;
 
@@ -11,7 +11,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// Makes dead letters of all ready tasks. Returns their ids.
 async fn fail_all(w: &World, message: &str) -> Vec<TaskId> {
-    let deliveries = w.drain(want(128)).await;
+    let deliveries = w.drain(claim_request(128)).await;
     let ids = deliveries.iter().map(|delivery| delivery.lease.task_id.clone()).collect();
     let failed = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure(message) } };
     w.store().settle(deliveries.into_iter().map(failed).collect()).await.unwrap();
@@ -25,7 +25,8 @@ async fn tasks_that_fail_again_are_requeued_once_although_replies_are_lost(w: &W
     let mut request =
         json!({ "filter": { "queue": "default" }, "time_limit": "0s", "as_of": api.get("/dead-letters").await["now"] });
     w.advance(HOUR);
-    let (mut requeued, mut parts) = (Vec::new(), 0);
+    let mut requeued = Vec::new();
+    let mut parts = 0;
     while parts == 0 || !request["after"].is_null() {
         let mut cut =
             http::begin(&api.address, "POST /dtq/api/v1/dead-letters/requeue", &OPERATOR, &request.to_string()).await;
@@ -44,11 +45,12 @@ async fn tasks_that_fail_again_are_requeued_once_although_replies_are_lost(w: &W
 
 async fn dead_letters_are_matched_as_of_an_instant(w: &World) {
     let api = Api::new(w).await;
-    let old = w.bring(Status::DeadLettered, task("x")).await.id;
+    let old = w.create_as(Status::DeadLettered, task("x")).await.id;
     w.advance(2 * HOUR);
-    let (recent, as_of) = (w.bring(Status::DeadLettered, task("x")).await.id, w.now());
+    let recent = w.create_as(Status::DeadLettered, task("x")).await.id;
+    let as_of = w.now();
     w.advance(2 * HOUR);
-    let later = w.bring(Status::DeadLettered, task("x")).await.id;
+    let later = w.create_as(Status::DeadLettered, task("x")).await.id;
     assert_eq!(id_of(&api.get("/dead-letters").await["items"][0]), later);
     for (action, filter) in [("purge", "finished_before"), ("discard", "finished_since")] {
         let request = json!({ "as_of": as_of, "filter": { "queue": "default", filter: "1h" } });
@@ -96,7 +98,7 @@ async fn a_group_is_requeued_by_its_pattern(w: &World) {
 
 async fn a_doubtful_request_changes_nothing(w: &World) {
     let api = Api::new(w).await;
-    w.bring(Status::DeadLettered, task("x")).await;
+    w.create_as(Status::DeadLettered, task("x")).await;
     let id = w.enqueue(task("x")).await;
     for route in ["POST /dead-letters/purge", "POST /tasks/cancel"] {
         for (request, pointer, words) in [
@@ -123,8 +125,8 @@ async fn a_doubtful_request_changes_nothing(w: &World) {
 
 async fn a_task_that_fails_again_is_run_now_only_once(w: &World) {
     let api = Api::new(w).await;
-    let retried = w.bring(Status::Retrying, task("x")).await.id;
-    let snoozed = w.bring(Status::Delayed, task("x")).await.id;
+    let retried = w.create_as(Status::Retrying, task("x")).await.id;
+    let snoozed = w.create_as(Status::Delayed, task("x")).await.id;
     let request = json!({ "filter": { "queue": "default" }, "as_of": api.get("/tasks").await["now"] });
     w.advance(Duration::from_secs(1));
     assert_eq!(api.expect(200, "POST /tasks/run-now", request.clone()).await["done"], 2);
@@ -137,14 +139,14 @@ async fn a_task_that_fails_again_is_run_now_only_once(w: &World) {
 
 async fn the_first_page_of_dead_letters_skips_queues_without_any(w: &World) {
     w.enqueue(task("x").queue("a")).await;
-    let id = w.bring(Status::DeadLettered, task("x").queue("b")).await.id;
+    let id = w.create_as(Status::DeadLettered, task("x").queue("b")).await.id;
     let page = Api::new(w).await.get("/dead-letters").await;
     assert_eq!((id_of(&page["items"][0]), &page["incomplete"], &page["next"]), (id, &json!(false), &Value::Null));
 }
 
 async fn a_cancellation_leaves_out_tasks_that_got_the_status_later(w: &World) {
     let api = Api::new(w).await;
-    let confirmed = w.bring(Status::Retrying, task("x")).await.id;
+    let confirmed = w.create_as(Status::Retrying, task("x")).await.id;
     let running = w.running(task("x")).await;
     let request = json!({ "filter": { "queue": "default", "status": "retrying" }, "as_of": w.now() });
     w.advance(Duration::from_secs(1));

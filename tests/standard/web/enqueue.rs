@@ -164,7 +164,7 @@ async fn a_full_queue_says_when_to_try_again(w: &World) {
 
 async fn an_unknown_task_gets_a_warning_and_keeps_every_digit(w: &World) {
     let api = Api::new(w).await;
-    w.beat(dtq::types::worker::WorkerInfo { tasks: vec!["elsewhere".into()], ..info("w1") }, dtq_tests::LEASE).await;
+    w.heartbeat(dtq_tests::with!(info("w1"), tasks = vec!["elsewhere".into()]), dtq_tests::LEASE).await;
     let payload = r#"{"z":9007199254740993,"b":1e-320,"c":0.10,"a":340282366920938463463374607431768211455}"#;
     let reply = api.send(POST, &OPERATOR, &format!(r#"{{"task":"elsewere","payload":{payload}}}"#)).await.body;
     assert!(reply["warnings"][0].as_str().unwrap().ends_with("Did you mean \"elsewhere\"?"), "{reply}");
@@ -173,7 +173,8 @@ async fn an_unknown_task_gets_a_warning_and_keeps_every_digit(w: &World) {
 }
 
 async fn a_stored_definition_gives_options_and_demands_keys(w: &World) {
-    let (api, worker) = (Api::new(w).await, Bench::new(w).worker().await);
+    let api = Api::new(w).await;
+    let worker = WorkerFixture::new(w).worker().await;
     let stored = || async { w.store().definitions(Some("web_order")).await.unwrap().remove("web_order") };
     // Under another name, it is a task that this program does not have.
     let definition = eventually("the definition", stored).await.replace("web_order", "remote");
@@ -181,7 +182,7 @@ async fn a_stored_definition_gives_options_and_demands_keys(w: &World) {
     for json in ["an earlier version".to_owned(), definition] {
         w.store().store_definitions([("remote".to_owned(), json)].into()).await.unwrap();
     }
-    assert!(api.get("/definitions").await["items"].as_array().unwrap().iter().any(|it| it["name"] == "remote"));
+    assert!(api.get("/definitions").await["items"].as_array().unwrap().iter().any(|task| task["name"] == "remote"));
     let call = json!({ "task": "remote", "payload": { "shop": "3", "order": 17 } });
     api.refuses(POST, with(call.clone(), "payload", json!({ "ordr": 1 })), "/payload/ordr", "`order`").await;
     api.refuses(POST, call.clone(), "/unique", "order-{order}").await;
@@ -194,7 +195,8 @@ async fn a_stored_definition_gives_options_and_demands_keys(w: &World) {
 }
 
 async fn a_batch_has_a_result_for_each_task(w: &World) {
-    let (api, batch) = (Api::new(w).await, "POST /tasks/batch");
+    let api = Api::new(w).await;
+    let batch = "POST /tasks/batch";
     let invalid = json!({ "tasks": [number(1), { "task": "web_number" }] });
     api.refuses(batch, invalid, "/tasks/1/payload/number", "missing").await;
     api.refuses(batch, json!({ "tasks": vec![number(1); 1001] }), "/tasks", "1 to 1000").await;

@@ -28,7 +28,8 @@ async fn a_stream_begins_now_and_continues_after_its_last_id(w: &World) {
     assert!(!text.contains("data:"), "{text}");
     while !text.contains(&in_old_queue.to_string()) {
         let (more, id) = page(&mut stream).await;
-        (text, last) = (text + &more, id);
+        text = text + &more;
+        last = id;
     }
     assert!(text.contains(&in_new_queue.to_string()) && text.matches("data:").count() == 2, "{text}");
     drop(stream);

@@ -16,7 +16,7 @@ use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
 use dtq::web::{Access, Role, Site};
 use dtq::{NewSchedule, Recurrence};
-use dtq_tests::{Bench, World, http, on_both_stores, task};
+use dtq_tests::{WorkerFixture, World, http, on_both_stores, task};
 use serde_json::{Value, json};
 
 /// Takes a number that JavaScript would change.
@@ -97,15 +97,15 @@ fn id_of(object: &Value) -> TaskId {
 }
 
 async fn the_state_of_the_store_is_shown(w: &World) {
-    let b = Bench::new(w);
-    let address = application(&b.client).await;
+    let fixture = WorkerFixture::new(w);
+    let address = application(&fixture.client).await;
     assert_eq!(read(&address, "/tasks").await["items"], json!([]));
-    let worker = b.worker().await;
-    let good = web_number::enqueue(9_007_199_254_740_993).on(&b.client).await.unwrap();
-    let bad = web_number::enqueue(0).on(&b.client).await.unwrap();
-    b.reaches(&good, Status::Succeeded).await;
-    b.reaches(&bad, Status::DeadLettered).await;
-    b.client.queue("default").set_limits(LimitChanges::new().depth(100), "a test").await.unwrap();
+    let worker = fixture.worker().await;
+    let good = web_number::enqueue(9_007_199_254_740_993).on(&fixture.client).await.unwrap();
+    let bad = web_number::enqueue(0).on(&fixture.client).await.unwrap();
+    fixture.reaches(&good, Status::Succeeded).await;
+    fixture.reaches(&bad, Status::DeadLettered).await;
+    fixture.client.queue("default").set_limits(LimitChanges::new().depth(100), "a test").await.unwrap();
     w.enqueue(task("other").queue("high")).await;
 
     let queue = read(&address, "/queues/default").await;
@@ -131,13 +131,14 @@ async fn the_state_of_the_store_is_shown(w: &World) {
 }
 
 async fn pages_show_each_task_once(w: &World) {
-    let b = Bench::new(w);
-    let address = application(&b.client).await;
+    let fixture = WorkerFixture::new(w);
+    let address = application(&fixture.client).await;
     let mut ids = BTreeSet::new();
     for queue in ["a", "b", "c"] {
         ids.extend(w.enqueue_many(5, || task("x").queue(queue)).await.iter().map(ToString::to_string));
     }
-    let (mut found, mut next) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut next = String::new();
     loop {
         let page = read(&address, &format!("/tasks?limit=2&status=queued,delayed{next}")).await;
         let items = page["items"].as_array().unwrap();
@@ -152,8 +153,8 @@ async fn pages_show_each_task_once(w: &World) {
 }
 
 async fn errors_name_the_parameter_and_the_remedy(w: &World) {
-    let b = Bench::new(w);
-    let address = application(&b.client).await;
+    let fixture = WorkerFixture::new(w);
+    let address = application(&fixture.client).await;
     w.enqueue(task("x")).await;
     for (path, status, words) in [
         ("/tasks?limit=0", 422, "limit: write a number from 1 to 500"),
@@ -181,16 +182,17 @@ async fn errors_name_the_parameter_and_the_remedy(w: &World) {
 }
 
 async fn a_role_permits_what_it_says(w: &World) {
-    let b = Bench::new(w);
-    let address = application(&b.client).await;
-    let worker = b.worker().await;
-    let (good, bad) =
-        (web_number::enqueue(7).on(&b.client).await.unwrap(), web_number::enqueue(0).on(&b.client).await.unwrap());
-    b.reaches(&good, Status::Succeeded).await;
-    b.reaches(&bad, Status::DeadLettered).await;
+    let fixture = WorkerFixture::new(w);
+    let address = application(&fixture.client).await;
+    let worker = fixture.worker().await;
+    let good = web_number::enqueue(7).on(&fixture.client).await.unwrap();
+    let bad = web_number::enqueue(0).on(&fixture.client).await.unwrap();
+    fixture.reaches(&good, Status::Succeeded).await;
+    fixture.reaches(&bad, Status::DeadLettered).await;
     worker.stop().await;
     let waits = w.enqueue(task("x")).await;
-    let (task, result) = (format!("/tasks/{}", good.id()), format!("/tasks/{}/result", good.id()));
+    let task = format!("/tasks/{}", good.id());
+    let result = format!("/tasks/{}/result", good.id());
     for (path, [none, read, submit, operate]) in [
         ("/tasks?search=7", [401, 403, 403, 200]),
         ("/tasks?idempotency_key=7", [401, 403, 403, 200]),
@@ -214,7 +216,7 @@ async fn a_role_permits_what_it_says(w: &World) {
     // This router lets everybody read.
     assert_eq!(payload(&format!("/acme/open/api/v1{task}"), "role: operate").await, Value::Null);
     let hourly = Recurrence::every(std::time::Duration::from_secs(3600)).unwrap();
-    b.client.schedules().add(NewSchedule::new("hourly", hourly, &web_number::enqueue(7)).unwrap()).await.unwrap();
+    fixture.client.schedules().add(NewSchedule::new("hourly", hourly, &web_number::enqueue(7)).unwrap()).await.unwrap();
     let schedules = http::get(&address, "/acme/open/api/v1/schedules", &[]).await.body;
     assert_eq!(
         (&schedules["items"][0]["task"], &schedules["items"][0]["payload"]),

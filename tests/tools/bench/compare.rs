@@ -19,7 +19,8 @@ pub(crate) fn with_shares(runs: Vec<Vec<Line>>) -> Vec<Line> {
         let of_none = find(place, none, line.round_trip_ms).filter(|_| line.persistence != none);
         let of_near = find(place, line.persistence, 0.0).filter(|_| line.round_trip_ms > 0.0);
         let share = |of: Option<f64>| of.map(|of| line.per_second() / of);
-        let (none, near) = (share(of_none), share(of_near));
+        let none = share(of_none);
+        let near = share(of_near);
         line.with("share_of_rate_without_persistence", none).with("share_of_rate_without_round_trip", near)
     };
     runs.into_iter().flat_map(|run| run.into_iter().enumerate().map(compared).collect::<Vec<_>>()).collect()
@@ -40,7 +41,8 @@ mod tests {
 
     #[test]
     fn a_line_is_compared_with_the_one_that_differs_in_nothing_else() {
-        let (none, always) = (Persistence::None, Persistence::Always);
+        let none = Persistence::None;
+        let always = Persistence::Always;
         let runs = [(none, 0.0, 1), (none, 1.0, 2), (always, 0.0, 4), (always, 1.0, 5)];
         let lines = with_shares(runs.into_iter().map(|(p, ms, s)| vec![line(p, ms, s)]).collect());
         let of = |name: &str| lines.iter().map(|line| line.figure(name)).collect::<Vec<_>>();

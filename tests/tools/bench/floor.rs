@@ -62,8 +62,8 @@ impl Floor {
 /// The time from each XADD until a blocked XREADGROUP returns its entry: milliseconds, in rising order.
 pub(crate) async fn pickup(url: &str, args: &Args, rate: f64, tasks: usize) -> anyhow::Result<Vec<f64>> {
     let client = redis::Client::open(url)?;
-    let (mut sender, mut reader) =
-        (client.get_multiplexed_async_connection().await?, client.get_multiplexed_async_connection().await?);
+    let mut sender = client.get_multiplexed_async_connection().await?;
+    let mut reader = client.get_multiplexed_async_connection().await?;
     redis::cmd("XGROUP").arg(&["CREATE", STREAM, GROUP, "0", "MKSTREAM"]).exec_async(&mut sender).await?;
     let reading = tokio::spawn(async move {
         let mut read = Vec::with_capacity(tasks);
@@ -76,7 +76,8 @@ pub(crate) async fn pickup(url: &str, args: &Args, rate: f64, tasks: usize) -> a
         }
         anyhow::Ok(read)
     });
-    let (body, began) = ("x".repeat(args.payload), Instant::now());
+    let body = "x".repeat(args.payload);
+    let began = Instant::now();
     let mut sent = Vec::with_capacity(tasks);
     for number in 0..tasks {
         tokio::time::sleep_until((began + Duration::from_secs_f64(number as f64 / rate)).into()).await;

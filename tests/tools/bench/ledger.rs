@@ -114,7 +114,8 @@ impl Ledger {
     /// The same for the tasks from this number on.
     pub(crate) fn lateness_ms_from(&self, first: usize) -> Vec<f64> {
         let late = |(due, began): (&AtomicU64, &AtomicU64)| {
-            let (due, began) = (due.load(Ordering::Relaxed), began.load(Ordering::Relaxed));
+            let due = due.load(Ordering::Relaxed);
+            let began = began.load(Ordering::Relaxed);
             (began > 0).then(|| began.saturating_sub(due) as f64 / 1e6)
         };
         let mut all: Vec<f64> = self.due.iter().zip(&self.began).skip(first).filter_map(late).collect();

@@ -107,7 +107,8 @@ impl Options {
         anyhow::ensure!(args.processes.iter().all(|&many| many > 0), "--processes must be at least 1");
         let usable = self.round_trip.iter().all(|ms| (0.0..=1000.0).contains(ms));
         anyhow::ensure!(usable, "--round-trip must lie between 0 and 1000 ms");
-        let (sqlite, delayed) = (args.store == StoreKind::Sqlite, self.round_trip.iter().any(|&ms| ms > 0.0));
+        let sqlite = args.store == StoreKind::Sqlite;
+        let delayed = self.round_trip.iter().any(|&ms| ms > 0.0);
         anyhow::ensure!(!(sqlite && delayed), "--round-trip is for --store redis: a file has none");
         anyhow::ensure!(!(sqlite && self.phase.contains(&Phase::Cluster)), "the phase cluster is for --store redis");
         Ok(())
@@ -139,7 +140,8 @@ pub(crate) mod tests {
         let options = parse("--store redis --persistence none,always --round-trip 0,1.5 --tasks 7");
         options.check().unwrap();
         let runs: Vec<_> = options.runs().iter().map(|run| (run.persistence, run.round_trip, run.tasks)).collect();
-        let (none, always) = (Persistence::None, Persistence::Always);
+        let none = Persistence::None;
+        let always = Persistence::Always;
         assert_eq!(runs, [(none, 0.0, 7), (none, 1.5, 7), (always, 0.0, 7), (always, 1.5, 7)]);
     }
 

@@ -91,7 +91,8 @@ impl Part {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let (input, output) = (child.stdin.take(), child.stdout.take().context("a child without an output")?);
+        let input = child.stdin.take();
+        let output = child.stdout.take().context("a child without an output")?;
         let (sender, ready) = news::unbounded_channel();
         let ledger = ledger.clone();
         let reader = Some(std::thread::spawn(move || listen(output, &ledger, &sender)));

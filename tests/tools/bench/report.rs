@@ -71,7 +71,8 @@ impl Line {
     /// Adds a comparison with another size, if both were measured.
     pub(crate) fn compared_with(self, other: &Self) -> Self {
         let ratio = |name: &str| Some(self.figure(name)? / other.figure(name)?).filter(|ratio| ratio.is_finite());
-        let (server, process) = (ratio("server_us_per_task"), ratio("process_us_per_task"));
+        let server = ratio("server_us_per_task");
+        let process = ratio("process_us_per_task");
         let rate = self.per_second / other.per_second;
         self.with("rate_over_small", rate).with("server_us_over_small", server).with("process_us_over_small", process)
     }

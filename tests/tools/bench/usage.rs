@@ -33,7 +33,8 @@ pub(crate) struct Server {
 impl Usage {
     /// Returns the sum of all servers.
     pub(crate) fn of(servers: &[RedisServer]) -> anyhow::Result<Self> {
-        let (mut bytes, mut sum) = (0, Server::default());
+        let mut bytes = 0;
+        let mut sum = Server::default();
         for server in servers {
             let about = info(server)?;
             let (sent, called) = commands(&about);
@@ -72,7 +73,8 @@ fn commands(about: &str) -> (f64, f64) {
     const SENT: [&str; 9] =
         ["fcall", "evalsha", "eval", "bzpopmin", "publish", "subscribe", "smembers", "xread", "multi"];
     const OWN: [&str; 7] = ["info", "hello", "client|setinfo", "client|setname", "config|set", "ping", "flushall"];
-    let (mut sent, mut called) = (0.0, 0.0);
+    let mut sent = 0.0;
+    let mut called = 0.0;
     for (name, calls) in calls(about) {
         match name {
             name if SENT.contains(&name) => sent += calls,

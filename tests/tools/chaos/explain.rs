@@ -96,7 +96,8 @@ mod tests {
     use super::*;
 
     fn run(process: &str, attempt: u32, begin: Micros, end: Option<(Micros, End)>) -> Run {
-        let (begin, end) = (begin * SECOND, end.map(|(at, end)| (at * SECOND, end)));
+        let begin = begin * SECOND;
+        let end = end.map(|(at, end)| (at * SECOND, end));
         Run { process: process.into(), attempt, begin, end, token: String::new() }
     }
 
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn a_fault_has_an_aftermath_that_ends() {
-        let (first, next) = (run("v.1", 1, 10, Some((11, End::Ok))), run("w.1", 2, 40, None));
+        let first = run("v.1", 1, 10, Some((11, End::Ok)));
+        let next = run("w.1", 2, 40, None);
         let cut = |to| vec![window(Cause::Network, Reach::Member("v".into()), 1, to)];
         assert_eq!(explained(cut(8), &first, &next), Some(Reason::Fault(Cause::Network)));
         assert_eq!(explained(cut(6), &first, &next), None);

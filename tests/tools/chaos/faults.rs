@@ -83,7 +83,8 @@ pub(crate) struct Fault {
 pub(crate) fn faults(options: &Options) -> Vec<Fault> {
     let mut rng = Rng::with_seed(options.seed ^ 0xFA17_5EED);
     let mut busy = HashMap::new();
-    let (mut all, mut deck) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut deck = Vec::new();
     let mut at = Duration::from_millis(500);
     while at < options.span() {
         if deck.is_empty() {
@@ -113,7 +114,8 @@ pub(crate) fn faults(options: &Options) -> Vec<Fault> {
 /// A failover every 10 s and, on a cluster, a move every second. The hash tags take turns.
 fn of_topology(options: &Options, rng: &mut Rng) -> Vec<Fault> {
     let tags = || QUEUES.into_iter().chain(["@fleet"]);
-    let (seconds, mut planned) = (0..options.span().as_secs(), Vec::new());
+    let seconds = 0..options.span().as_secs();
+    let mut planned = Vec::new();
     if options.fails_over() {
         planned.extend(seconds.clone().skip(3).step_by(10).zip(tags().map(|tag| (Kind::Failover, tag)).cycle()));
     }
@@ -132,7 +134,8 @@ fn of_topology(options: &Options, rng: &mut Rng) -> Vec<Fault> {
 
 /// The kinds of faults in random order; true means a fault of the producer.
 fn kinds(options: &Options) -> Vec<(Kind, bool)> {
-    let (worker, producer) = (|kind| (kind, false), |kind| (kind, true));
+    let worker = |kind| (kind, false);
+    let producer = |kind| (kind, true);
     let mut deck = vec![worker(Kind::Kill); 3];
     deck.extend([worker(Kind::Stop), worker(Kind::Deploy), producer(Kind::Kill)]);
     // A stopped producer would enqueue nothing that a failover could lose.
@@ -152,7 +155,8 @@ fn kinds(options: &Options) -> Vec<(Kind, bool)> {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (at, lasts) = (self.at.as_secs_f64(), self.lasts.as_millis());
+        let at = self.at.as_secs_f64();
+        let lasts = self.lasts.as_millis();
         write!(f, "{at:7.3} s  {:?} {:?}", self.target, self.kind)?;
         if lasts > 0 { write!(f, " for {lasts} ms") } else { Ok(()) }
     }

@@ -49,8 +49,10 @@ impl Fleet {
         for n in 0..options.workers {
             workers.push(Member::start(format!("worker-{n}"), vec!["worker".into()], place, folder).await?);
         }
-        let (seed, tasks) = (options.seed.to_string(), options.tasks.to_string());
-        let (span, began) = (options.span().as_millis().to_string(), now().to_string());
+        let seed = options.seed.to_string();
+        let tasks = options.tasks.to_string();
+        let span = options.span().as_millis().to_string();
+        let began = now().to_string();
         let arguments = ["producer", "--seed", &seed, "--tasks", &tasks, "--span-ms", &span, "--began", &began];
         let arguments = arguments.map(str::to_owned).to_vec();
         let producer = Member::start(PRODUCER.into(), arguments, place, folder).await?;

@@ -81,7 +81,8 @@ impl Histories {
                 Entry::Begin { at, task, attempt, run, .. } => {
                     let runs = &mut self.tasks.entry(task.clone()).or_default().runs;
                     places.insert(run, (task, runs.len()));
-                    let (process, token) = (process.to_owned(), token(process, run));
+                    let token = token(process, run);
+                    let process = process.to_owned();
                     runs.push(Run { process, attempt, begin: at, end: None, token });
                 }
                 Entry::End { at, run, end } => {

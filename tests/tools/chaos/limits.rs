@@ -53,7 +53,8 @@ fn most_at_once(spans: impl Iterator<Item = (Micros, Micros)>) -> usize {
     // At the same time, ends come first.
     let mut changes: Vec<_> = spans.flat_map(|(begin, end)| [(begin, 1), (end, -1)]).collect();
     changes.sort_unstable();
-    let (mut now, mut most) = (0_isize, 0);
+    let mut now = 0_isize;
+    let mut most = 0;
     for (_, change) in changes {
         now += change;
         most = most.max(now);

@@ -5,7 +5,7 @@
 //! It starts a store, worker processes and a producer, each with a proxy to Redis. It kills, stops, restarts and
 //! disconnects them by a plan that depends only on the seed (`--plan` prints it). Each handler records its start and
 //! its end in a ledger outside of the store. At the end, every accepted task is looked up in both: see
-//! docs/reliability.md.
+//! docs/internals/reliability.md.
 
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
 

@@ -99,7 +99,9 @@ impl Redis {
             _ => Appendonly::Always,
         };
         let server = ServerConfig::default().appendonly(appendonly).start()?;
-        let (port, url, sizes) = (server.port(), server.url(), Arc::default());
+        let port = server.port();
+        let url = server.url();
+        let sizes = Arc::default();
         if power_loss {
             write_one_log(&server)?;
             note_sizes(server.dir().to_owned(), Arc::downgrade(&sizes))?;
@@ -127,7 +129,8 @@ impl Redis {
         }
         let Some(log) = log_of(folder) else { return Ok(0) };
         let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
-        let (all, synced) = (std::fs::metadata(&log)?.len(), sizes.before(UNSYNCED));
+        let all = std::fs::metadata(&log)?.len();
+        let synced = sizes.before(UNSYNCED);
         std::fs::OpenOptions::new().write(true).open(&log)?.set_len(synced.min(all))?;
         sizes.0.clear();
         Ok(all.saturating_sub(synced))

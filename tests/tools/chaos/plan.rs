@@ -112,7 +112,8 @@ pub(crate) struct Submission {
 pub(crate) fn submissions(seed: u64, tasks: usize, span: Duration) -> anyhow::Result<Vec<Submission>> {
     let mut rng = Rng::with_seed(seed);
     let queues = QUEUES.iter().map(|name| QueueName::new(name)).collect::<Result<Vec<_>, _>>()?;
-    let (mut all, mut made) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut made = 0;
     while made < tasks {
         let size = if rng.bool() { 1 } else { rng.usize(2..=16) }.min(tasks - made);
         let at = span.mul_f64(made as f64 / tasks as f64);

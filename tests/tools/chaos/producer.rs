@@ -35,11 +35,13 @@ pub(crate) async fn run(args: &ProducerArgs) -> anyhow::Result<()> {
     let client = connect(&args.place).await;
     let producer = Arc::new(Producer { client, ledger: args.place.open_ledger()?, accepted, cancelled });
     let began = SystemTime::UNIX_EPOCH + Duration::from_micros(args.began);
-    let (permits, mut all) = (Arc::new(Semaphore::new(CALLS)), JoinSet::new());
+    let permits = Arc::new(Semaphore::new(CALLS));
+    let mut all = JoinSet::new();
     for submission in submissions(args.seed, args.tasks, Duration::from_millis(args.span_ms))? {
         let due = began + submission.at;
         sleep(due.duration_since(SystemTime::now()).unwrap_or_default()).await;
-        let (permit, producer) = (permits.clone().acquire_owned().await?, producer.clone());
+        let permit = permits.clone().acquire_owned().await?;
+        let producer = producer.clone();
         all.spawn(async move {
             let accepted = producer.submit(&submission).await;
             drop(permit);
@@ -54,7 +56,8 @@ pub(crate) async fn run(args: &ProducerArgs) -> anyhow::Result<()> {
 
 /// The ledger of the earlier producers: accepted tasks, and calls with a reply.
 fn noted(args: &ProducerArgs) -> anyhow::Result<(HashSet<String>, HashSet<String>)> {
-    let (mut accepted, mut cancelled) = (HashSet::new(), HashSet::new());
+    let mut accepted = HashSet::new();
+    let mut cancelled = HashSet::new();
     let entries = if args.place.ledger.exists() { read(&args.place.ledger)? } else { Vec::new() };
     for entry in entries {
         match entry {
@@ -145,7 +148,8 @@ impl Producer {
         loop {
             match self.cancel(task).await {
                 Ok(outcome) => {
-                    let (task, answer) = (task.key.clone(), answer(outcome));
+                    let task = task.key.clone();
+                    let answer = answer(outcome);
                     return self.ledger.write(&Entry::CancelAnswered { at: now(), task, answer });
                 }
                 Err(_) => sleep(Duration::from_millis(100)).await,

@@ -61,7 +61,8 @@ impl Balance {
         };
         self.accepted += 1;
         self.explain_runs(case, explainer);
-        let (lost, forgettable) = (case.lost(), !case.replicated && explainer.was_forgotten(accepted));
+        let lost = case.lost();
+        let forgettable = !case.replicated && explainer.was_forgotten(accepted);
         match (&lost, case.most_runs()) {
             (_, 1) => self.executed_once += 1,
             (_, 2..) => self.executed_more += 1,
@@ -160,7 +161,8 @@ impl Case<'_> {
 
     /// Problems with its status in the store.
     fn wrong_end(&self, record: &Record, explainer: &Explainer) -> Vec<String> {
-        let (status, design) = (record.status, self.planned.design);
+        let status = record.status;
+        let design = self.planned.design;
         let mut wrong = Vec::new();
         let mut check = |ok: bool, what: &str| {
             if !ok {
@@ -230,14 +232,15 @@ impl Case<'_> {
 
 #[cfg(test)]
 mod tests {
-    use dtq::types::{Policy, Priority, QueueName, TaskId, Timestamp};
+    use dtq::types::{Priority, QueueName, TaskId};
 
     use super::*;
     use crate::inject::{Reach, Window};
     use crate::ledger::SECOND;
 
     fn planned(design: Design) -> Planned {
-        let (queue, key) = (QueueName::default(), "key".to_owned());
+        let queue = QueueName::default();
+        let key = "key".to_owned();
         let (delay, ttl, cancel_after, again_after) = Default::default();
         Planned { queue, key, design, ms: 1, priority: 5, delay, ttl, cancel_after, again_after }
     }
@@ -253,29 +256,9 @@ mod tests {
     }
 
     fn record(status: Status, attempt: u32) -> Record {
-        Record {
-            id: TaskId::new(QueueName::default(), Priority::default(), 0, 1),
-            task: "steady".into(),
-            status,
-            attempt,
-            priority: Priority::default(),
-            policy: Policy::DEFAULT,
-            payload: "{}".into(),
-            result: Some(format!("\"worker-0.1#{attempt}\"").into()),
-            enqueued_at: Timestamp::default(),
-            due_at: None,
-            waits_for: None,
-            finished_at: None,
-            attempts: Vec::new(),
-            cancel_requested: false,
-            idempotency_key: None,
-            unique_key: None,
-            progress: None,
-            log: vec![],
-            checkpoint: None,
-            requeued: None,
-            discarded_at: None,
-        }
+        let id = TaskId::new(QueueName::default(), Priority::default(), 0, 1);
+        let result = Some(format!("\"worker-0.1#{attempt}\"").into());
+        dtq_tests::with!(Record::new(id, "steady"), status = status, attempt = attempt, result = result)
     }
 
     /// The result of one task without faults.
@@ -306,7 +289,8 @@ mod tests {
 
     #[test]
     fn what_was_accepted_and_did_not_run_to_its_end_is_lost() {
-        let (waiting, done) = (record(Status::Queued, 1), record(Status::Succeeded, 1));
+        let waiting = record(Status::Queued, 1);
+        let done = record(Status::Succeeded, 1);
         for (runs, record, why) in [
             (vec![], None, "lost: the store does not know it"),
             (vec![run(1, End::Ok)], None, "lost: the store does not know it"),
@@ -322,7 +306,8 @@ mod tests {
     fn a_failover_may_lose_only_unreplicated_tasks_of_its_own_time() {
         for (replicated, from, problems) in [(false, 0, 0), (true, 0, 1), (false, 2 * SECOND, 1)] {
             let windows = vec![Window { cause: Cause::Failover, reach: Reach::All, from, to: 3 * SECOND }];
-            let (planned, history) = (&planned(Design::Steady), &history(vec![]));
+            let planned = &planned(Design::Steady);
+            let history = &history(vec![]);
             let case = Case { planned, history, steps: vec![], record: None, ends: 0, replicated };
             let mut balance = Balance::default();
             balance.add(&case, &Explainer { windows, forgets: Some(0) });
@@ -332,7 +317,8 @@ mod tests {
 
     #[test]
     fn what_happened_once_more_for_no_reason_is_a_problem() {
-        let (first, second) = (record(Status::Succeeded, 1), record(Status::Succeeded, 2));
+        let first = record(Status::Succeeded, 1);
+        let second = record(Status::Succeeded, 2);
         let twice = history(vec![run(1, End::Ok), run(2, End::Ok)]);
         let once = || history(vec![run(1, End::Ok)]);
         let problem_of = |history: &History, record: &Record, ends| {

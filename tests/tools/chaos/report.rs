@@ -77,7 +77,8 @@ pub(crate) struct Findings<'a> {
 
 impl Report {
     pub(crate) fn of(found: &Findings<'_>) -> Self {
-        let (balance, options) = (found.balance, found.options);
+        let balance = found.balance;
+        let options = found.options;
         let count = |cause| found.diary.windows.iter().filter(|window: &&Window| window.cause == cause).count();
         let ended = |status: Status| balance.statuses.get(status.as_str()).copied().unwrap_or(0);
         Self {

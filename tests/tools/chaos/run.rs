@@ -103,7 +103,8 @@ async fn reconcile(
     observed: &Observed,
     explainer: &Explainer,
 ) -> anyhow::Result<Balance> {
-    let (mut balance, mut limited) = (Balance::default(), Limited::default());
+    let mut balance = Balance::default();
+    let mut limited = Limited::default();
     let mut of_customers = HashMap::new();
     let replicated = options.is_replicated();
     let never = History::default();
@@ -137,7 +138,9 @@ async fn records(client: &Client, tasks: &[Planned]) -> anyhow::Result<Vec<Optio
     let looks: Vec<_> = tasks
         .iter()
         .map(|task| {
-            let (client, queue, key) = (client.clone(), task.queue.clone(), task.key.clone());
+            let client = client.clone();
+            let queue = task.queue.clone();
+            let key = task.key.clone();
             tokio::spawn(async move {
                 match client.queue(&queue).find_by_key(&key).await?.pop() {
                     Some(id) => client.get(&id).await,

@@ -39,8 +39,11 @@ pub(crate) struct Starts {
 impl Starts {
     /// Reads the events after the run, so that the checks see no transition that the server lost.
     pub(crate) async fn check(client: &Client, mut tasks: HashMap<TaskId, Planned>) -> anyhow::Result<Self> {
-        let (mut limited, mut rated) = (Vec::new(), Vec::new());
-        let (mut after, mut not_before, mut at) = (EventCursor::start(), 0, 0);
+        let mut limited = Vec::new();
+        let mut rated = Vec::new();
+        let mut after = EventCursor::start();
+        let mut not_before = 0;
+        let mut at = 0;
         loop {
             let queues = vec![QueueName::new(LIMITED)?];
             let page = client.events(EventQuery::new(queues, after)).await?;
@@ -51,7 +54,8 @@ impl Starts {
             for event in page.events {
                 let (Some(task), kind) = (event.task, event.kind) else { continue };
                 if event.at.as_millis() > at {
-                    (not_before, at) = (at, event.at.as_millis());
+                    not_before = at;
+                    at = event.at.as_millis();
                 }
                 let Some(planned) = tasks.get_mut(&task) else { continue };
                 // A delayed task is ready at its second event of this kind.
@@ -132,7 +136,8 @@ impl<'a> Customer<'a> {
 
     fn apply(&mut self, Change { task, kind, at, .. }: &'a Change) {
         if !self.waits() || self.ready.contains(task) {
-            (self.since, self.passed_by) = (*at, HashSet::new());
+            self.since = *at;
+            self.passed_by = HashSet::new();
         }
         self.ready.remove(task);
         self.running.remove(task);

@@ -43,7 +43,8 @@ impl Tail {
 }
 
 async fn read(client: Client, queues: Vec<QueueName>, last: Arc<AtomicBool>) -> Observed {
-    let (mut observed, mut after) = (Observed::default(), EventCursor::start());
+    let mut observed = Observed::default();
+    let mut after = EventCursor::start();
     loop {
         let finish = last.load(Ordering::Acquire);
         let wait = Duration::from_millis(200);

@@ -98,7 +98,8 @@ pub(crate) fn step_key(workflow: &str, n: u32) -> String {
 
 /// Creates the task to enqueue.
 pub(crate) fn new_task(planned: &Planned) -> anyhow::Result<NewTask> {
-    let (key, ms) = (planned.key.clone(), planned.ms);
+    let key = planned.key.clone();
+    let ms = planned.ms;
     let (task, payload) = match planned.design {
         Design::Steady | Design::Long | Design::Expiring => encoded(&steady::enqueue(key, ms))?,
         Design::Limited { customer } => encoded(&limited::enqueue(key, ms, customer))?,

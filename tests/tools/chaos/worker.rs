@@ -63,7 +63,8 @@ pub(crate) fn open(url: &str, normal: bool) -> Result<Client, StoreError> {
             Client::sqlite(path, options)
         }
         None => {
-            let (response_timeout, connect_timeout) = (RESPONSE_TIMEOUT, RESPONSE_TIMEOUT);
+            let response_timeout = RESPONSE_TIMEOUT;
+            let connect_timeout = RESPONSE_TIMEOUT;
             let options = RedisOptions::default()
                 .response_timeout(response_timeout)
                 .connect_timeout(connect_timeout)

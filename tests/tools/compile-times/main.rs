@@ -2,7 +2,7 @@
 //!
 //!     cargo run --release -p dtq-tools --bin compile-times -- --tasks 500
 //!
-//! Results: `docs/compile-times.md`.
+//! Results: `docs/reference/compile-times.md`.
 #![allow(clippy::print_stdout, reason = "it prints a report")]
 
 mod crates;
@@ -42,7 +42,8 @@ fn main() -> anyhow::Result<()> {
         // The time of an empty crate is subtracted.
         let apiece = |kind| of(kind).saturating_sub(of(Kind::Empty)).as_secs_f64() * 1e3 / args.tasks as f64;
         for kind in Kind::ALL {
-            let (time, each) = (of(kind).as_secs_f64(), apiece(kind));
+            let time = of(kind).as_secs_f64();
+            let each = apiece(kind);
             let ratio = apiece(Kind::Tasks) / each;
             let cells = if kind == Kind::Empty { String::new() } else { format!("{each:>7.2} {ratio:>7.2}") };
             println!("{verb:<6} {:<46} {time:>7.2} s {cells}", kind.title());

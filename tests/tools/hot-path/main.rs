@@ -111,7 +111,8 @@ fn padding(args: &Args) -> String {
 /// Enqueues the tasks in another process.
 fn fill(args: &Args, url: &str) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("find this program")?;
-    let (tasks, payload) = (args.tasks.to_string(), args.payload.to_string());
+    let tasks = args.tasks.to_string();
+    let payload = args.payload.to_string();
     let mut fill = Command::new(program);
     fill.args(["batch", "--tasks", &tasks, "--payload", &payload, "--url", url]).stdout(Stdio::null());
     ensure!(fill.status()?.success(), "the tasks could not be enqueued");

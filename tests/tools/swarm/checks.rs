@@ -52,7 +52,10 @@ async fn only_the_poison_is_dead(run: &Run) -> anyhow::Result<anyhow::Result<()>
     }
     let (poison, others): (Vec<_>, Vec<_>) = letters.into_iter().partition(|letter| letter.task == "poison");
     if let Some(first) = others.first() {
-        let (count, id, task, failure) = (others.len(), &first.id, &first.task, &first.failure);
+        let count = others.len();
+        let id = &first.id;
+        let task = &first.task;
+        let failure = &first.last_failure;
         return Ok(Err(anyhow::anyhow!("{count} good tasks are dead letters, such as {task} {id}: {failure:?}")));
     }
     ensure!(poison.len() == usize::from(run.plan.has_poison()), "the poison task is not a dead letter");
@@ -135,7 +138,8 @@ async fn are_done(run: &Run, keys: &[String]) -> anyhow::Result<()> {
 /// Checks that a worker cannot settle a value of the reliable list after another worker has recovered it. Such a
 /// settlement would remove an equal value that is still being handled.
 fn recovered_values_are_fenced(entries: &[Entry]) -> anyhow::Result<()> {
-    let (mut held, mut recovered) = (HashSet::new(), HashSet::new());
+    let mut held = HashSet::new();
+    let mut recovered = HashSet::new();
     for Entry { process, event } in entries {
         match event {
             Event::Received(delivery) => drop(held.insert((process, delivery))),

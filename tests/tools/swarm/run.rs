@@ -22,7 +22,7 @@ use crate::{checks, worker};
 const SIGABRT: i32 = 6;
 
 /// How long anything may take that must happen eventually.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What the faults, the workload and the checks of a run share.
 pub(crate) struct Run {
@@ -44,14 +44,16 @@ pub(crate) struct Run {
 
 /// Runs the plan in a folder. Prints the outcome, and returns true if all checks passed.
 pub(crate) async fn run(folder: &Path, clock: ServerClock) -> anyhow::Result<bool> {
-    let (began, run) = (Instant::now(), Run::start(folder, clock).await?);
+    let began = Instant::now();
+    let run = Run::start(folder, clock).await?;
     let outcome = tokio::select! {
         outcome = run.inject_and_check() => outcome,
         Err(error) = run.supervise() => Err(error),
         // Dropping the run stops its processes.
         () = dtq::shutdown_signal() => bail!("interrupted"),
     };
-    let (items, seconds) = (run.workload.count(), began.elapsed().as_secs());
+    let items = run.workload.count();
+    let seconds = began.elapsed().as_secs();
     match &outcome {
         Ok(()) => println!("  passed: {items} items in {seconds} s"),
         Err(error) => println!("  FAILED after {seconds} s: {error:#}"),
@@ -63,7 +65,9 @@ impl Run {
     async fn start(folder: &Path, clock: ServerClock) -> anyhow::Result<Self> {
         let plan = Plan::read(folder)?;
         let servers = Servers::start(plan.store, folder)?;
-        let (url, mut proxies, mut messages_server) = (servers.url(), Vec::new(), None);
+        let url = servers.url();
+        let mut proxies = Vec::new();
+        let mut messages_server = None;
         let messages_url = match &servers {
             Servers::Redis(server) => {
                 proxies = try_join_all((0..WORKERS).map(|_| Proxy::to(server.port()))).await?;
@@ -129,7 +133,7 @@ pub(crate) async fn eventually<T, E: Into<anyhow::Error>>(
     loop {
         match call().await {
             Ok(value) => return Ok(value),
-            Err(error) if began.elapsed() > PATIENCE => return Err(error.into()),
+            Err(error) if began.elapsed() > TIMEOUT => return Err(error.into()),
             Err(_) => sleep(Duration::from_millis(250)).await,
         }
     }

@@ -30,7 +30,8 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let Arguments { folder, name, url, messages_url } = arguments;
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     dtq_tests::end_with_parent();
-    let (plan, mut terminate) = (Plan::read(folder)?, signal(SignalKind::terminate())?);
+    let plan = Plan::read(folder)?;
+    let mut terminate = signal(SignalKind::terminate())?;
 
     let mut app = App::new();
     handlers::register(app.state(Ledger::open(folder, name)?), &plan.features);

@@ -64,7 +64,9 @@ impl Run {
 
     async fn call(&self, feature: Feature, key: String, rng: &mut Rng) -> anyhow::Result<()> {
         let attempts = self.plan.max_attempts();
-        let (queue, millis, choice) = (["main", "other"][rng.usize(..2)], rng.u64(..400), rng.u8(..10));
+        let queue = ["main", "other"][rng.usize(..2)];
+        let millis = rng.u64(..400);
+        let choice = rng.u8(..10);
         let task = || work::enqueue(key.clone(), millis).queue(queue).max_attempts(attempts);
         let owned = || key.clone();
         match feature {
@@ -92,7 +94,8 @@ impl Run {
             }
             Feature::IdempotencyKeys => {
                 let call = || task().idempotency_key(key.as_str());
-                let (first, second) = (self.enqueue(call).await?, self.enqueue(call).await?);
+                let first = self.enqueue(call).await?;
+                let second = self.enqueue(call).await?;
                 anyhow::ensure!(first == second, "the key {key} belongs to both {first} and {second}");
                 self.workload.expect(owned());
                 Ok(())

@@ -142,7 +142,7 @@ async fn failed_tasks(
         let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
         tasks.extend(retries.list(MAX_RETRIES_SCANNED).await?);
     }
-    Ok(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.failure?))).collect())
+    Ok(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.last_failure?))).collect())
 }
 
 /// The failing points of one series.
@@ -261,7 +261,7 @@ async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Re
     let actions = queue.audit(None, MAX_SCAN).await?.into_iter().map(|entry| Change {
         at: entry.at,
         subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
-        predicate: format!("by {}", entry.by.actor),
+        predicate: format!("by {}", entry.actor.name),
         is_version: false,
     });
     let versions = overview.versions.iter().map(|version| Change {

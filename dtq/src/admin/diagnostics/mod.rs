@@ -1,5 +1,5 @@
 //! Finds the problems of a store, its queues and its workers. `doctor` and the dashboard show the same ones.
-//! docs/operations.md has a section for each kind.
+//! docs/operations/runbook.md has a section for each kind.
 
 pub(crate) mod doctor;
 pub(crate) mod incident;
@@ -7,7 +7,6 @@ pub(crate) mod incident;
 pub(crate) mod incompatible_tasks;
 mod queues;
 mod store;
-pub(crate) mod unknown_tasks;
 mod workers;
 
 use crate::admin::overview::{Overview, read_each};
@@ -132,7 +131,9 @@ impl Finding {
                     "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise maxmemory"
                 )
             }
-            Kind::Settings => "see docs/guarantee.md, and docs/topologies.md for several servers".into(),
+            Kind::Settings => {
+                "see docs/reference/guarantee.md, and docs/operations/topologies.md for several servers".into()
+            }
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
         }
     }

@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
 use crate::store::StoreError;
 use crate::types::{
-    AttemptCounts, By, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status, TaskLimit, TaskSummary,
+    Actor, AttemptCounts, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status, TaskLimit, TaskSummary,
     Timestamp, WorkerInfo, attempt_limit,
 };
 
@@ -88,8 +88,8 @@ fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
 /// Returns true if a limit can keep tasks waiting although none is running.
 fn may_wait_for_limit(limits: &QueueLimits, now: Timestamp) -> bool {
     let is_limited = |task: &TaskLimit| {
-        let is_held = task.held_until.is_some_and(|until| until > now);
-        is_held || task.limit() == Limit::AtMost(0) || task.rate() != Limit::Unlimited || task.groups.is_some()
+        let is_held = task.rate_limited_until.is_some_and(|until| until > now);
+        is_held || task.concurrency() == Limit::AtMost(0) || task.rate() != Limit::Unlimited || task.groups.is_some()
     };
     limits.rate.is_some() || limits.tasks.iter().any(is_limited)
 }
@@ -148,10 +148,10 @@ fn expiring(queue: &QueueState) -> Option<Finding> {
 
 fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let pause = queue.limits.paused.as_ref()?;
-    let By { actor, reason } = &pause.by;
+    let Actor { name, reason } = &pause.actor;
     let reason = if reason.is_empty() { String::new() } else { format!(": “{reason}”") };
     let headline = format!("{} has been paused since {}", queue.name, minute(pause.since, now));
-    Some(Finding::new(Kind::Paused, headline, format!("by {actor}{reason}. {}", waiting(queue.stats.backlog()))))
+    Some(Finding::new(Kind::Paused, headline, format!("by {name}{reason}. {}", waiting(queue.stats.backlog()))))
 }
 
 fn stopped(queue: &QueueState) -> Option<Finding> {
@@ -194,7 +194,7 @@ async fn stuck_workflows(
     let retrying = client.queue(&queue.name).tasks().status(Status::Retrying);
     let mut tasks = retrying.page(None, overview.sample_size).await?.tasks;
     tasks.retain(|task| attempt_limit(task.max_attempts).is_none() && task.attempt >= STUCK_AFTER);
-    Ok(tasks.first().map(|TaskSummary { id, task, failure, .. }| {
+    Ok(tasks.first().map(|TaskSummary { id, task, last_failure: failure, .. }| {
         let headline = format!("{} in {} cannot continue,", count(tasks.len() as u64, "workflow"), queue.name);
         let error = failure.as_ref().map(ToString::to_string).unwrap_or_default();
         Finding::new(Kind::StuckWorkflow, headline, format!("such as {task} {id}: {error}"))
@@ -204,7 +204,7 @@ async fn stuck_workflows(
 /// Reports the first task name whose attempts run much longer than on the last day.
 async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
     let mut running = Vec::new();
-    for task in overview.workers.iter().flat_map(|worker| &worker.longest) {
+    for task in overview.workers.iter().flat_map(|worker| &worker.longest_running) {
         let time = overview.now().since(task.since);
         if time > MIN_REPORTED_WAIT && *task.id.queue() == queue.name {
             running.push((task.task.as_str(), time));

@@ -8,7 +8,7 @@ use crate::types::TaskId;
 
 /// The result of an action on one task.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Action))]
 pub(crate) struct ActionView {
     /// The id of the task.
     pub id: TaskId,
@@ -53,7 +53,7 @@ impl ActionView {
 
 /// The result of a bulk action.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = BulkReport))]
 pub(crate) struct BulkReportView {
     /// The number of tasks to which the action was applied.
     done: u64,
@@ -69,7 +69,7 @@ pub(crate) struct BulkReportView {
 
 /// A task that was not requeued because another task holds its unique key.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = KeyConflict))]
 struct KeyConflictView {
     /// The task that was not requeued.
     id: TaskId,

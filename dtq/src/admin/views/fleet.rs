@@ -4,13 +4,13 @@ use serde::Serialize;
 
 use super::{QueueView, millis};
 use crate::admin::diagnostics::doctor::{CheckResult, Level};
-use crate::admin::diagnostics::unknown_tasks::UnknownTasks;
 use crate::admin::overview::{Overview, QueueState};
+use crate::admin::unknown_tasks::UnknownTasks;
 use crate::types::{AuditEntry, Event, QueueName, RunningTask, TaskId, Timestamp, WorkerId, WorkerInfo};
 
 /// The store with all its queues and workers.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Overview))]
 pub(crate) struct OverviewView {
     store: StoreView,
     /// The time of the store.
@@ -22,7 +22,7 @@ pub(crate) struct OverviewView {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Store))]
 struct StoreView {
     /// `null` for the `read` role.
     address: Option<String>,
@@ -31,7 +31,7 @@ struct StoreView {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = QueueOverview))]
 struct QueueOverviewView {
     #[serde(flatten)]
     queue: QueueView,
@@ -42,7 +42,7 @@ struct QueueOverviewView {
 
 /// Unfinished tasks whose task function no live worker has.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = UnknownTasks))]
 struct UnknownTasksView {
     task: String,
     count: usize,
@@ -89,7 +89,7 @@ impl QueueOverviewView {
 
 /// A live worker.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Worker))]
 pub(crate) struct WorkerView {
     id: String,
     queues: Vec<QueueName>,
@@ -118,16 +118,16 @@ impl WorkerView {
             hanging: worker.hanging,
             stalled: worker.stalled.clone(),
             version: worker.version.clone(),
-            longest_running: worker.longest.clone(),
+            longest_running: worker.longest_running.clone(),
             started_at: worker.started_at,
-            last_heartbeat_at: worker.seen_at,
+            last_heartbeat_at: worker.last_heartbeat_at,
         }
     }
 }
 
 /// The result of one check of `doctor`.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Check))]
 pub(crate) struct CheckView {
     level: Level,
     /// What was checked, such as `store` or `workers`.
@@ -149,7 +149,7 @@ impl CheckView {
 
 /// An event of a task or a worker.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Event))]
 pub(crate) struct EventView {
     /// Such as `TASK_SUCCEEDED`.
     kind: &'static str,
@@ -175,7 +175,7 @@ impl EventView {
 
 /// A manual action.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = AuditEntry))]
 pub(crate) struct AuditEntryView {
     at: Timestamp,
     queue: QueueName,
@@ -196,8 +196,8 @@ impl AuditEntryView {
             action: entry.action.as_str(),
             target: entry.target.clone(),
             tasks: entry.tasks,
-            actor: entry.by.actor.clone(),
-            reason: entry.by.reason.clone(),
+            actor: entry.actor.name.clone(),
+            reason: entry.actor.reason.clone(),
         }
     }
 

@@ -2,11 +2,11 @@
 
 use serde::{Serialize, Serializer};
 
-use crate::types::{Limit, QueueLimits, QueueName, QueueStats, Status, TaskLimit, Timestamp, QueuedGroup};
+use crate::types::{Limit, QueueLimits, QueueName, QueueStats, QueuedGroup, Status, TaskLimit, Timestamp};
 
 /// A queue with the number of its tasks by status.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Queue))]
 pub(crate) struct QueueView {
     queue: QueueName,
     #[serde(flatten)]
@@ -19,7 +19,12 @@ pub(crate) struct QueueView {
 
 impl QueueView {
     pub(crate) fn new(queue: &QueueName, stats: &QueueStats) -> Self {
-        Self { queue: queue.clone(), counts: StatusCounts(*stats), dead_letters: stats.dead_letters, retries: stats.retries }
+        Self {
+            queue: queue.clone(),
+            counts: StatusCounts(*stats),
+            dead_letters: stats.dead_letters,
+            retries: stats.retries,
+        }
     }
 }
 
@@ -34,7 +39,7 @@ impl Serialize for StatusCounts {
 
 /// The limits of a queue, and their current use. `null` means no limit.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Limits))]
 pub(crate) struct LimitsView {
     queue: QueueName,
     paused: Option<PauseView>,
@@ -50,7 +55,7 @@ pub(crate) struct LimitsView {
 
 /// Who paused a queue, and why.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Pause))]
 struct PauseView {
     since: Timestamp,
     actor: String,
@@ -59,7 +64,7 @@ struct PauseView {
 
 /// The limits of one task name.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = TaskLimits))]
 struct TaskLimitsView {
     task: String,
     running: u64,
@@ -83,7 +88,7 @@ struct TaskLimitsView {
 
 /// A group of tasks, such as a tenant.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Group))]
 struct GroupView {
     group: String,
     queued: u64,
@@ -107,8 +112,8 @@ impl LimitsView {
     pub(crate) fn new(queue: &QueueName, limits: &QueueLimits) -> Self {
         let paused = limits.paused.as_ref().map(|pause| PauseView {
             since: pause.since,
-            actor: pause.by.actor.clone(),
-            reason: pause.by.reason.clone(),
+            actor: pause.actor.name.clone(),
+            reason: pause.actor.reason.clone(),
         });
         Self {
             queue: queue.clone(),
@@ -128,12 +133,12 @@ impl TaskLimitsView {
         Self {
             task: limits.task.clone(),
             running: limits.running,
-            concurrency: limits.limit().bound(),
-            declared_concurrency: limits.declared,
-            concurrency_override: limits.set.map(LimitView),
+            concurrency: limits.concurrency().bound(),
+            declared_concurrency: limits.declared_concurrency,
+            concurrency_override: limits.concurrency_override.map(LimitView),
             rate: limits.rate().bound().map(|rate| rate.to_string()),
-            rate_limited_until: limits.held_until,
-            throttled: limits.held_back,
+            rate_limited_until: limits.rate_limited_until,
+            throttled: limits.throttled,
             queued_groups: limits.queued_groups,
             busiest_groups: limits.busiest_groups.iter().map(GroupView::new).collect(),
         }
@@ -142,13 +147,13 @@ impl TaskLimitsView {
 
 impl GroupView {
     fn new(group: &QueuedGroup) -> Self {
-        Self { group: group.group.clone(), queued: group.queued, rate_limited_until: group.held_until }
+        Self { group: group.group.clone(), queued: group.queued, rate_limited_until: group.rate_limited_until }
     }
 }
 
 /// The outcome of pausing or resuming a queue.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = PauseOutcome))]
 pub(crate) struct PauseOutcomeView {
     pub(crate) queue: QueueName,
     pub(crate) paused: bool,

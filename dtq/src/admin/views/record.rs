@@ -17,7 +17,7 @@ impl Serialize for Record {
 
 /// All that the store has about a task. The `read` role gets no payload, result, checkpoint, log or keys.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Record))]
 pub(crate) struct RecordView {
     id: TaskId,
     task: String,

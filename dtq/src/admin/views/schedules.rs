@@ -8,7 +8,7 @@ use crate::types::{MissedRunPolicy, OverlapPolicy, QueueName, ScheduleId, Schedu
 
 /// A schedule.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Schedule))]
 pub(crate) struct ScheduleView {
     /// The queue and the name, such as `default:nightly`.
     id: String,
@@ -63,8 +63,8 @@ impl ScheduleView {
             paused: schedule.paused,
             declared: schedule.declared,
             next_run_at: info.next,
-            last_run_at: schedule.last,
-            last_task_id: schedule.last_task.clone(),
+            last_run_at: schedule.last_run_at,
+            last_task_id: schedule.last_task_id.clone(),
             enqueued: schedule.enqueued,
             skipped: schedule.skipped,
         }
@@ -86,7 +86,7 @@ pub(crate) fn origin_name(origin: ScheduleOrigin) -> &'static str {
 
 /// A schedule that was run by hand.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = ScheduleRun))]
 pub(crate) struct ScheduleRunView {
     id: String,
     /// The task that was enqueued.
@@ -101,7 +101,7 @@ impl ScheduleRunView {
 
 /// A schedule that was removed.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = RemovedSchedule))]
 pub(crate) struct RemovedScheduleView {
     id: String,
     removed: bool,

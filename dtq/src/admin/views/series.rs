@@ -10,6 +10,7 @@ use crate::types::{Histogram, SeriesPoint, SeriesSpan, Timestamp};
 
 /// The attempts and the size of a queue over time.
 #[derive(Serialize, ToSchema)]
+#[schema(as = Series)]
 pub(crate) struct SeriesView {
     #[schema(value_type = SeriesSpan)]
     span: &'static str,
@@ -21,6 +22,7 @@ pub(crate) struct SeriesView {
 
 /// The attempts that ended in one step, and a sample of the queue's size.
 #[derive(Serialize, ToSchema)]
+#[schema(as = Point)]
 struct PointView {
     at: Timestamp,
     succeeded: u64,
@@ -64,6 +66,7 @@ impl PointView {
 
 /// The load of a queue, for autoscalers.
 #[derive(Serialize, ToSchema)]
+#[schema(as = Scale)]
 pub(crate) struct ScaleView {
     /// The running tasks, plus the slots that would run all ready tasks within 30 seconds.
     pub(crate) desired_slots: u64,

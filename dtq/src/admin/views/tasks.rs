@@ -9,7 +9,7 @@ use crate::types::{ErrorKind, Failure, Priority, QueueName, Status, TaskId, Task
 
 /// A task in a listing.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Task))]
 pub(crate) struct TaskView {
     id: TaskId,
     task: String,
@@ -49,14 +49,14 @@ impl TaskView {
             cancel_requested: task.cancel_requested,
             requeues: task.requeues,
             unknown,
-            error: task.failure.clone(),
+            error: task.last_failure.clone(),
         }
     }
 }
 
 /// Dead letters with the same error.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = ErrorGroup))]
 pub(crate) struct ErrorGroupView {
     queue: QueueName,
     task: String,
@@ -86,7 +86,7 @@ impl ErrorGroupView {
 
 /// A task that an enqueue call has stored, or has found by its key.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Enqueued))]
 pub(crate) struct EnqueuedView {
     pub(crate) id: TaskId,
     task: String,
@@ -116,7 +116,7 @@ impl EnqueuedView {
 
 /// The outcome of a cancellation.
 #[derive(Serialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Cancellation))]
 pub(crate) struct CancellationView {
     id: TaskId,
     /// `cancelled`, `requested`, `already_finished` or `not_found`.

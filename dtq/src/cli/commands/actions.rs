@@ -229,7 +229,9 @@ impl Requeue {
         }
         let ids = self.selection.ids(session).await?;
         if ids.is_empty() {
-            return Err(CliError::usage("--arguments and --include-succeeded apply to single tasks: give ids or --key"));
+            return Err(CliError::usage(
+                "--arguments and --include-succeeded apply to single tasks: give ids or --key",
+            ));
         }
 
         let mut requeue = session.client_with_actor().requeue(ids.clone());

@@ -50,9 +50,9 @@ impl Audit {
                 entry.action.into(),
                 // A pause or a limit changes no tasks.
                 if entry.tasks > 0 { entry.tasks.to_string() } else { String::new() }.into(),
-                (&entry.by.actor).into(),
+                (&entry.actor.name).into(),
                 (&entry.target).into(),
-                (&entry.by.reason).into(),
+                (&entry.actor.reason).into(),
             ]);
         }
         session.out.table(&table, "the audit log is empty")

@@ -11,7 +11,7 @@ use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::note;
 use crate::cli::session::{Session, unknown};
 use crate::client::EnqueueError;
-use crate::internal::times::{duration, utc};
+use crate::internal::times::{duration, rfc3339};
 use crate::registry::Registration;
 use crate::registry::Registry;
 use crate::types::{Delay, Idempotency, NewTask, Timestamp, Unique};
@@ -62,7 +62,7 @@ pub(in crate::cli) struct Enqueue {
     delay: Option<Duration>,
 
     /// Delay the task until an instant, such as 2026-05-01T08:00:00Z; a past instant means at once
-    #[arg(long, value_name = "TIME", value_parser = utc, conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = rfc3339, conflicts_with = "delay")]
     at: Option<Timestamp>,
 
     /// The time to live: the task expires when it has not started by then, such as 1h [default: the task's]

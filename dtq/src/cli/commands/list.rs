@@ -4,8 +4,8 @@ use clap::Args;
 
 use super::get::{attempts_of_max, precedes_attempt, style};
 use crate::admin::TaskFilter;
-use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
 use crate::admin::scan::Scan;
+use crate::admin::unknown_tasks::waits_for_worker;
 use crate::admin::views;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::filter::FilterArgs;
@@ -96,7 +96,7 @@ fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -
             (None, None) => String::new(),
         };
         // Errors of earlier attempts are not shown for a task that succeeded.
-        let failure = task.failure.as_ref().filter(|_| task.status != Status::Succeeded);
+        let failure = task.last_failure.as_ref().filter(|_| task.status != Status::Succeeded);
         table.row([
             (&task.id).into(),
             (&task.task).into(),

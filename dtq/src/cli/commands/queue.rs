@@ -10,7 +10,7 @@ use crate::admin::views;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, instant, name_column, number_column, span};
 use crate::cli::session::Session;
-use crate::types::{By, PauseInfo, QueueLimits, QueueName, QueueStats, Status, Timestamp};
+use crate::types::{Actor, PauseInfo, QueueLimits, QueueName, QueueStats, Status, Timestamp};
 
 /// Commands for queues.
 #[derive(Debug, Subcommand)]
@@ -105,7 +105,7 @@ pub(super) fn print_pauses(
 
 fn print_rate_limited(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
     for task in &limits.tasks {
-        if let Some(until) = task.held_until.filter(|until| *until > now) {
+        if let Some(until) = task.rate_limited_until.filter(|until| *until > now) {
             let name = escape(&task.task);
             let left = span(until.since(now));
             let line =
@@ -118,9 +118,9 @@ fn print_rate_limited(session: &mut Session, queue: &QueueName, limits: &QueueLi
 
 /// Formats a pause as `since 2026-11-30 13:22:16Z (3m ago) by ann: the bank is down`.
 fn since(pause: &PauseInfo, now: Timestamp) -> String {
-    let By { actor, reason } = &pause.by;
+    let Actor { name, reason } = &pause.actor;
     let reason = if reason.is_empty() { String::new() } else { format!(": {}", escape(reason)) };
-    format!("since {} by {}{reason}", instant(pause.since, now), escape(actor))
+    format!("since {} by {}{reason}", instant(pause.since, now), escape(name))
 }
 
 pub(super) fn dead_letters(stats: &QueueStats) -> Cell {

@@ -138,7 +138,7 @@ fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
         table.row([
             (&worker.id).into(),
             workers::slots(worker).into(),
-            ago(worker.seen_at, now).into(),
+            ago(worker.last_heartbeat_at, now).into(),
             queues.join(", ").into(),
         ]);
     }

@@ -42,7 +42,7 @@ pub(super) fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
             (&worker.id).into(),
             slots(worker).into(),
             instant(worker.started_at, now).into(),
-            ago(worker.seen_at, now).into(),
+            ago(worker.last_heartbeat_at, now).into(),
             worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(", ").into(),
             worker.tasks.join(", ").into(),
         ]);

@@ -42,7 +42,7 @@ const MODULES: &[(&str, &str)] = modules![
     "limits/rate",
     "limits/holds",
     "limits/permits",
-    "limits/waiting",
+    "limits/parked",
     "limits/round_robin",
     "limits/eligible",
     "limits",
@@ -75,7 +75,7 @@ const READ_ONLY: [&str; 13] = [
     "list_finished",
     "history",
     "steps",
-    "limits",
+    "get_limits",
     "workers",
     "schedules",
     "oldest_ready",
@@ -114,7 +114,7 @@ macro_rules! operations {
 
 operations! {
     enqueue claim may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list list_finished
-    begin_once end_once advance history steps signal pause set_limits limits heartbeat register_worker deregister_worker workers
+    begin_once end_once advance history steps signal pause set_limits get_limits heartbeat register_worker deregister_worker workers
     declare_schedules change_schedule run_schedule schedules
     oldest_ready add_to_series series try_lock_sampling exchange list_queue
 }

@@ -137,7 +137,8 @@ impl Options {
 
     fn with_keys(mut self, idempotency: Option<&Idempotency>, unique: Option<&Unique>) -> Self {
         if let Some(Idempotency { key, keep, .. }) = idempotency {
-            (self.idempotency_key, self.key_retention) = (Some(key.clone()), Some(millis(*keep).max(1)));
+            self.idempotency_key = Some(key.clone());
+            self.key_retention = Some(millis(*keep).max(1));
         }
         if let Some(Unique { key, until, .. }) = unique {
             self.unique_key = Some(key.clone());
@@ -372,7 +373,10 @@ pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration
     let status_since = since.map(Timestamp::from_millis);
     let payload_preview = TaskSummary::start_of(lines.next()?);
     let record = Parts { status: status(&name)?, name: task, options, known }.record(id, Bytes::new(), None);
-    Some((TaskSummary { status_since, is_step, payload_preview, ..TaskSummary::from(&record) }, record.policy.retention))
+    Some((
+        TaskSummary { status_since, is_step, payload_preview, ..TaskSummary::from(&record) },
+        record.policy.retention,
+    ))
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::store::{
     WaitRequest,
 };
 use crate::store::{CancelOutcome, CancelRequest, Transition};
-use crate::types::{By, Delivery, ErrorKind, EventCursor, EventKind, Failure, Policy, Priority, Status, Timestamp};
+use crate::types::{Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, Policy, Priority, Status, Timestamp};
 use crate::types::{NewTask, QueueName, TaskId, WorkerId};
 
 /// A directory that is removed at the end of its test.
@@ -291,7 +291,7 @@ async fn an_id_that_differs_in_one_part_is_of_no_task() {
         TaskId::new(queue(), id.priority(), u64::MAX, u64::MAX),
     ] {
         assert_eq!(store.get(&wrong).await.unwrap(), None, "{wrong}");
-        let cancel = CancelRequest { id: wrong.clone(), by: By::new("", "") };
+        let cancel = CancelRequest { id: wrong.clone(), actor: Actor::new("", "") };
         assert_eq!(store.cancel(cancel).await.unwrap(), CancelOutcome::NotFound, "{wrong}");
     }
 }
@@ -309,7 +309,7 @@ async fn a_lost_worker_s_task_is_taken_over_until_its_attempts_are_used_up() {
     clock.advance(Duration::from_secs(30));
     assert!(store.claim(claim(1)).await.unwrap().deliveries.is_empty());
     let letters = store.list(TaskQuery::new(queue(), Status::DeadLettered, 9)).await.unwrap().tasks;
-    let kind = letters[0].failure.as_ref().unwrap().kind;
+    let kind = letters[0].last_failure.as_ref().unwrap().kind;
     assert_eq!((letters.len(), kind, letters[0].attempt), (1, ErrorKind::WorkerLost, 2));
     let stats = store.stats(&queue()).await.unwrap();
     assert_eq!((stats.unfinished(), stats.dead_lettered), (0, 1));

@@ -16,7 +16,7 @@ use super::request::request_body;
 use crate::admin::TaskFilter;
 use crate::admin::bulk::{Action, BulkAction};
 use crate::admin::views::BulkReportView;
-use crate::internal::times::{duration, utc};
+use crate::internal::times::{duration, rfc3339};
 use crate::types::{Status, Timestamp};
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, QueuePath, SiteState};
@@ -198,7 +198,7 @@ async fn on_dead_letters(site: &Site, access: &Access, action: Action, request: 
 async fn apply(site: &Site, access: &Access, action: Action, filter: TaskFilter, part: PartFields) -> HandlerResult {
     let time_limit = parse_field("time_limit", part.time_limit.as_deref(), duration)?;
     let time_limit = time_limit.map_or(MAX_TIME_LIMIT, |limit| limit.min(MAX_TIME_LIMIT));
-    let as_of = parse_field("as_of", part.as_of.as_deref(), utc)?;
+    let as_of = parse_field("as_of", part.as_of.as_deref(), rfc3339)?;
     if as_of.is_none() && part.after.is_some() {
         return Err(invalid("as_of", "send the `as_of` of the previous reply together with `after`"));
     }

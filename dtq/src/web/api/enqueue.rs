@@ -22,12 +22,12 @@ use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::admin::overview::read_each;
 use crate::admin::submission::{Submission, submit};
 use crate::admin::views::EnqueuedView;
-use crate::internal::times::{duration, utc};
+use crate::internal::times::{duration, rfc3339};
 use crate::registry::Keys;
 use crate::types::{Delay, Idempotency, Unique};
 use crate::web::errors::{HttpError, Problem};
 use crate::web::extract::{HandlerResult, SiteState};
-use crate::web::{Role, Access, Site};
+use crate::web::{Access, Role, Site};
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
@@ -266,12 +266,14 @@ impl TaskRequest {
         }
 
         if access.is_restricted() && (call.queue.is_some() || call.priority.is_some()) {
-            return Err(HttpError::forbidden("this key is restricted to task names, and may not set `queue` or `priority`"));
+            return Err(HttpError::forbidden(
+                "this key is restricted to task names, and may not set `queue` or `priority`",
+            ));
         }
 
         let EnqueueFields { delay, at, idempotency_key, unique } = self.options;
         let delay = parse_field("delay", delay.as_deref(), duration)?;
-        let at = parse_field("at", at.as_deref(), utc)?;
+        let at = parse_field("at", at.as_deref(), rfc3339)?;
         if delay.is_some() && at.is_some() {
             return Err(invalid("at", "send either `at` or `delay`"));
         }
@@ -292,7 +294,9 @@ fn submission(
 ) -> Result<Submission, HttpError> {
     // A submitter could otherwise use up the limits of another tenant.
     if access.role() == Role::Submit && keys.2.is_some() && matches!(definition, Definition::Own(_)) {
-        return Err(HttpError::forbidden("the server builds the group from the arguments: leave out `group`").at("group"));
+        return Err(
+            HttpError::forbidden("the server builds the group from the arguments: leave out `group`").at("group")
+        );
     }
     let task = definition.with_keys(calls::new_task(site, definition, call)?, keys)?;
     Ok(Submission::new(&site.client, definition, task, token, access.namespace().as_ref())?)

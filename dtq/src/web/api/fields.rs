@@ -8,11 +8,21 @@ use axum::http::request::Parts;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::request::FromFields;
 use crate::internal::suggest;
 use crate::registry::payload_check::without_position;
 use crate::web::errors::HttpError;
 use crate::web::extract::QueryParams;
+
+/// A request, or a part of one. [`Fields::into_request`] parses it.
+pub(super) trait FromFields: Sized {
+    fn from_fields(fields: &mut Fields) -> Result<Self, HttpError>;
+}
+
+impl<T: DeserializeOwned> FromFields for T {
+    fn from_fields(fields: &mut Fields) -> Result<Self, HttpError> {
+        T::deserialize(fields)
+    }
+}
 
 /// The fields of a JSON object. As an extractor, the parameters of the query, which are all texts.
 pub(super) struct Fields {

@@ -6,8 +6,7 @@ use utoipa::openapi::schema::{AdditionalProperties, AnyOfBuilder, ArrayBuilder, 
 use utoipa::openapi::{RefOr, Required, Schema};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
-use super::fields::{Fields, invalid, missing};
-use super::request::FromFields;
+use super::fields::{Fields, FromFields, invalid, missing};
 use crate::admin::TaskFilter;
 use crate::admin::filter::{FIELDS, Field};
 use crate::web::errors::HttpError;

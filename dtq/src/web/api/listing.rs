@@ -8,13 +8,12 @@ use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{Fields, parse_field};
+use super::fields::{Fields, FromFields, parse_field};
 use super::filters::{FilterParams, for_dead_letters};
 use super::lists::{Page, limit, selected_queues};
-use super::request::FromFields;
-use crate::admin::diagnostics::unknown_tasks::waits_for_worker;
 use crate::admin::scan::Scan;
 use crate::admin::unavailable::Unavailable;
+use crate::admin::unknown_tasks::waits_for_worker;
 use crate::admin::views::{ErrorGroupView, TaskView};
 use crate::admin::{TaskFilter, TaskPage, Tasks};
 use crate::client::Client;
@@ -31,8 +30,8 @@ struct Paging {
     after: Option<String>,
     #[param(value_type = Option<usize>, minimum = 1, maximum = 500, default = 50)]
     limit: Option<String>,
-    /// The order within each status and queue. The default is false for tasks, and true for dead letters.
-    #[param(value_type = Option<bool>)]
+    /// The order within each status and queue.
+    #[param(value_type = Option<bool>, default = false)]
     newest_first: Option<String>,
 }
 
@@ -82,7 +81,7 @@ pub(super) async fn tasks(
 
     let paging = Paging::from_fields(&mut params)?;
     let FilterParams(filter) = params.into_request()?;
-    page(&site, &access, select(&site, &access, filter).await?, paging, false).await
+    page(&site, &access, select(&site, &access, filter).await?, paging).await
 }
 
 /// Lists the dead letters that match a filter.
@@ -100,7 +99,7 @@ pub(super) async fn dead_letters(
 ) -> HandlerResult {
     let paging = Paging::from_fields(&mut params)?;
     let FilterParams(filter) = params.into_request()?;
-    page(&site, &access, select(&site, &access, for_dead_letters(filter)?).await?, paging, true).await
+    page(&site, &access, select(&site, &access, for_dead_letters(filter)?).await?, paging).await
 }
 
 /// Counts the dead letters that match a filter by their error. The group with the latest one is first.
@@ -132,7 +131,9 @@ pub(super) async fn error_groups(
 /// Returns the matching tasks, if the caller may use this filter.
 async fn select(site: &Site, access: &Access, filter: TaskFilter) -> Result<Tasks, HttpError> {
     if filter.reveals_payloads() && access.role() != Role::Operate {
-        return Err(HttpError::forbidden("`search` needs the operate role, because it reveals payloads: use `error_contains`"));
+        return Err(HttpError::forbidden(
+            "`search` needs the operate role, because it reveals payloads: use `error_contains`",
+        ));
     }
     for queue in &filter.queue {
         super::queues::must_exist(site, queue).await?;
@@ -140,9 +141,9 @@ async fn select(site: &Site, access: &Access, filter: TaskFilter) -> Result<Task
     Ok(site.client.tasks_matching(filter))
 }
 
-async fn page(site: &Site, access: &Access, mut tasks: Tasks, paging: Paging, newest_first_by_default: bool) -> HandlerResult {
+async fn page(site: &Site, access: &Access, mut tasks: Tasks, paging: Paging) -> HandlerResult {
     let limit = limit(parse_field("limit", paging.limit.as_deref(), str::parse)?)?;
-    if parse_field("newest_first", paging.newest_first.as_deref(), str::parse)?.unwrap_or(newest_first_by_default) {
+    if parse_field("newest_first", paging.newest_first.as_deref(), str::parse)? == Some(true) {
         tasks = tasks.newest_first();
     }
 

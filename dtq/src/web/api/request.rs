@@ -4,24 +4,9 @@
 //! payload, so [`request_body!`] combines the groups.
 
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use utoipa::ToSchema;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{AdditionalProperties, Object, Schema};
-
-use super::fields::Fields;
-use crate::web::errors::HttpError;
-
-/// A request, or a part of one. [`Fields::into_request`] parses it.
-pub(super) trait FromFields: Sized {
-    fn from_fields(fields: &mut Fields) -> Result<Self, HttpError>;
-}
-
-impl<T: DeserializeOwned> FromFields for T {
-    fn from_fields(fields: &mut Fields) -> Result<Self, HttpError> {
-        T::deserialize(fields)
-    }
-}
 
 /// Defines a request that has the fields of several structs in one JSON object.
 macro_rules! request_body {
@@ -30,9 +15,9 @@ macro_rules! request_body {
             $($group: $type),+
         }
 
-        impl $crate::web::api::request::FromFields for $name {
+        impl $crate::web::api::fields::FromFields for $name {
             fn from_fields(fields: &mut $crate::web::api::fields::Fields) -> Result<Self, $crate::web::errors::HttpError> {
-                Ok(Self { $($group: <$type as $crate::web::api::request::FromFields>::from_fields(fields)?),+ })
+                Ok(Self { $($group: <$type as $crate::web::api::fields::FromFields>::from_fields(fields)?),+ })
             }
         }
 

@@ -52,11 +52,11 @@ fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
     let recurrence = Recurrence::from_timing(&schedule.spec.timing)?;
     let spec = &schedule.spec;
 
-    let first = match schedule.next {
+    let first = match schedule.next_run_at {
         Some(next) if next <= *now => Some(next),
         // The store returns a schedule before its next run if the clock was set back.
-        Some(_) => first_run(&recurrence, *now, schedule.last),
-        None => first_run(&recurrence, schedule.since.min(*now), schedule.last),
+        Some(_) => first_run(&recurrence, *now, schedule.last_run_at),
+        None => first_run(&recurrence, schedule.since.min(*now), schedule.last_run_at),
     };
     let Due { runs, count, next } = match first {
         Some(first) if first <= *now => due(&recurrence, first, *now, max_runs(spec)),
@@ -67,7 +67,7 @@ fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
     Ok(ScheduleRun {
         id: spec.id.clone(),
         revision: schedule.revision,
-        from: schedule.next,
+        from: schedule.next_run_at,
         next,
         latest: runs.last().copied(),
         missed: count.saturating_sub(runs.len()).try_into().unwrap_or(u32::MAX),
@@ -120,9 +120,9 @@ mod tests {
             paused: false,
             declared: true,
             since: Timestamp::default(),
-            next,
-            last: None,
-            last_task: None,
+            next_run_at: next,
+            last_run_at: None,
+            last_task_id: None,
             enqueued: 0,
             skipped: 0,
         };
@@ -131,7 +131,7 @@ mod tests {
 
     fn computed(due: &DueSchedule) -> (usize, Option<i64>, Option<i64>) {
         let run = compute(due).unwrap();
-        assert_eq!((run.revision, run.from), (due.schedule.revision, due.schedule.next));
+        assert_eq!((run.revision, run.from), (due.schedule.revision, due.schedule.next_run_at));
         (run.tasks.len(), run.latest.map(|run| run.as_millis() / HOUR), run.next.map(|next| next.as_millis() / HOUR))
     }
 
@@ -174,8 +174,8 @@ mod tests {
         let mut due = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, minute);
         let last = Timestamp::from_millis(5 * HOUR);
         due.schedule.spec.timing = timing.clone();
-        due.schedule.last = Some(last);
-        due.schedule.next = Recurrence::from_timing(timing).unwrap().next_after(last);
+        due.schedule.last_run_at = Some(last);
+        due.schedule.next_run_at = Recurrence::from_timing(timing).unwrap().next_after(last);
 
         let run = compute(&due).unwrap();
         assert_eq!((run.tasks.len(), run.missed), (0, 0));
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn the_first_run_is_after_the_creation() {
         let mut fresh = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, 60);
-        fresh.schedule.next = None;
+        fresh.schedule.next_run_at = None;
         fresh.schedule.since = Timestamp::from_millis(HOUR);
         assert_eq!(computed(&fresh), (0, None, Some(2)));
     }

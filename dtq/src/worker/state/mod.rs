@@ -112,9 +112,9 @@ impl WorkerState {
             hanging: count(self.slots.hanging()),
             stalled: self.liveness.stalled().map(str::to_owned),
             version: self.config.version.clone(),
-            longest: self.leases.longest(),
+            longest_running: self.leases.longest(),
             started_at: Timestamp::default(),
-            seen_at: Timestamp::default(),
+            last_heartbeat_at: Timestamp::default(),
         }
     }
 

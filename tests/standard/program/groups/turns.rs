@@ -11,32 +11,33 @@ use super::*;
 const MANY: usize = 10_000;
 
 async fn a_large_group_at_its_limit_lets_another_start_next(w: &World) {
-    let desk = Desk::new(w);
-    let many = one_per_tenant::enqueue_many(repeat_n((1, Act::WaitForRelease), MANY)).on(&desk.client).await.unwrap();
-    let _workers = workers(&desk, 3).await;
-    desk.reported("started 1").await;
-    let other = one_per_tenant::enqueue(2, Act::Succeed).on(&desk.client).await.unwrap();
-    assert_eq!(first_starts(&desk, 2).await, [many[0].id().clone(), other.id().clone()]);
+    let fixture = ProgramFixture::new(w);
+    let many =
+        one_per_tenant::enqueue_many(repeat_n((1, Act::WaitForRelease), MANY)).on(&fixture.client).await.unwrap();
+    let _workers = workers(&fixture, 3).await;
+    fixture.reported("started 1").await;
+    let other = one_per_tenant::enqueue(2, Act::Succeed).on(&fixture.client).await.unwrap();
+    assert_eq!(first_starts(&fixture, 2).await, [many[0].id().clone(), other.id().clone()]);
 }
 
 async fn with_one_slot_the_task_behind_a_large_group_starts_second(w: &World) {
-    let desk = Desk::new(w);
-    desk.client.queue(QUEUE).set_limits(LimitChanges::new().concurrency(1), "one slot").await.unwrap();
-    let tasks = in_turn::enqueue_many(repeat_n(1, MANY).chain([2])).on(&desk.client).await.unwrap();
-    let _workers = workers(&desk, 3).await;
-    assert_eq!(first_starts(&desk, 3).await, [0, MANY, 1].map(|n| tasks[n].id().clone()));
+    let fixture = ProgramFixture::new(w);
+    fixture.client.queue(QUEUE).set_limits(LimitChanges::new().concurrency(1), "one slot").await.unwrap();
+    let tasks = in_turn::enqueue_many(repeat_n(1, MANY).chain([2])).on(&fixture.client).await.unwrap();
+    let _workers = workers(&fixture, 3).await;
+    assert_eq!(first_starts(&fixture, 3).await, [0, MANY, 1].map(|n| tasks[n].id().clone()));
 }
 
 async fn new_groups_delay_an_old_one_by_one_round_at_most(w: &World) {
     // More than one claim reads.
     const GROUPS: usize = 2_000;
-    let desk = Desk::new(w);
+    let fixture = ProgramFixture::new(w);
     let new = || (1..).take(GROUPS);
     // The old group has the first task and the last one. Some new groups have a second task, too.
     let tenants = [0].into_iter().chain(new()).chain(new().step_by(100)).chain([0]);
-    let tasks = in_turn::enqueue_many(tenants).on(&desk.client).await.unwrap();
-    let _workers = workers(&desk, 3).await;
-    let started = first_starts(&desk, GROUPS + 2).await;
+    let tasks = in_turn::enqueue_many(tenants).on(&fixture.client).await.unwrap();
+    let _workers = workers(&fixture, 3).await;
+    let started = first_starts(&fixture, GROUPS + 2).await;
     assert_eq!([&started[0], &started[GROUPS + 1]], [tasks[0].id(), tasks.last().unwrap().id()]);
 }
 

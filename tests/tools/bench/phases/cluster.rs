@@ -26,19 +26,22 @@ pub(super) async fn run(args: &Args) -> anyhow::Result<Vec<Line>> {
 
 /// Enqueues `--tasks` tasks for each node in batches, then drains all queues at the same time.
 async fn measure(args: &Args, nodes: usize) -> anyhow::Result<[Line; 3]> {
-    let (cluster, mut queues) = (Cluster::start(nodes)?, Vec::new());
+    let cluster = Cluster::start(nodes)?;
+    let mut queues = Vec::new();
     for node in 0..nodes {
         let queue = format!("bench-{node}");
         cluster.move_slot(&queue, node)?;
         queues.push(QueueName::new(&queue)?);
     }
-    let (setting, tasks) = (Setting::Cluster(cluster), args.tasks * nodes);
+    let setting = Setting::Cluster(cluster);
+    let tasks = args.tasks * nodes;
     let span = Span::begin(&setting)?;
     try_join_all(queues.iter().enumerate().map(|(node, queue)| enqueue(args, &setting, queue, node * args.tasks)))
         .await?;
     let enqueued = span.end(&setting)?;
 
-    let (ledger, mut workers) = (Ledger::new(tasks), Vec::new());
+    let ledger = Ledger::new(tasks);
+    let mut workers = Vec::new();
     let span = Span::begin(&setting)?;
     for queue in queues {
         let mut app = App::new();
@@ -59,7 +62,9 @@ async fn measure(args: &Args, nodes: usize) -> anyhow::Result<[Line; 3]> {
 }
 
 async fn enqueue(args: &Args, setting: &Setting, queue: &QueueName, first: usize) -> anyhow::Result<()> {
-    let (client, padding, end) = (setting.client()?, padding(args.payload), first + args.tasks);
+    let client = setting.client()?;
+    let padding = padding(args.payload);
+    let end = first + args.tasks;
     for start in (first..end).step_by(CHUNK) {
         let calls = (start..end.min(start + CHUNK)).map(|n| (n, padding.clone()));
         plain::enqueue_many(calls).queue(queue.as_str()).on(&client).await?;

@@ -35,7 +35,8 @@ pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Li
     let ratio = floor.map(|floor| floor.single.per_second / single.per_second());
     lines.push(single.with("round_trips", ratio));
 
-    let (enqueue, drain) = (floor.map(|it| it.enqueue.cpu_us), floor.map(|it| it.drain.cpu_us));
+    let enqueue = floor.map(|floor| floor.enqueue.cpu_us);
+    let drain = floor.map(|floor| floor.drain.cpu_us);
     let floor_us = enqueue.and_then(|enqueue| Some(enqueue + drain?));
     lines.push(batch(args, setting).await?.with("floor_us_per_task", floor_us));
     Ok(lines)
@@ -49,11 +50,14 @@ fn line(phase: &'static str, args: &Args, spent: &Spent, tasks: usize) -> Line {
 /// One task after the other at a rate, from enqueue to acknowledgement, with one idle worker.
 async fn pickup(args: &Args, setting: &Setting, rate: f64) -> anyhow::Result<Line> {
     let tasks = (rate * SPAN.as_secs_f64()) as usize;
-    let (ledger, client, padding) = (Ledger::new(tasks), setting.client()?, padding(args.payload));
+    let ledger = Ledger::new(tasks);
+    let client = setting.client()?;
+    let padding = padding(args.payload);
     let worker = worker(setting, args.concurrency, &ledger).await?;
     client.check().await?;
     tokio::time::sleep(QUIET).await;
-    let (span, began) = (Span::begin(setting)?, Instant::now());
+    let span = Span::begin(setting)?;
+    let began = Instant::now();
     for number in 0..tasks {
         tokio::time::sleep_until((began + Duration::from_secs_f64(number as f64 / rate)).into()).await;
         ledger.due_in(number, Duration::ZERO);
@@ -70,7 +74,9 @@ async fn pickup(args: &Args, setting: &Setting, rate: f64) -> anyhow::Result<Lin
 /// Enqueues one task after the other, without a worker.
 async fn single(args: &Args, setting: &Setting) -> anyhow::Result<Line> {
     let tasks = args.tasks.min(SINGLES);
-    let (ledger, client, padding) = (Ledger::new(tasks), setting.client()?, padding(args.payload));
+    let ledger = Ledger::new(tasks);
+    let client = setting.client()?;
+    let padding = padding(args.payload);
     client.check().await?;
     let span = Span::begin(setting)?;
     for number in 0..tasks {
@@ -85,7 +91,9 @@ async fn single(args: &Args, setting: &Setting) -> anyhow::Result<Line> {
 
 /// Enqueues in batches, and drains with one worker.
 async fn batch(args: &Args, setting: &Setting) -> anyhow::Result<Line> {
-    let (ledger, client, padding) = (Ledger::new(args.tasks), setting.client()?, padding(args.payload));
+    let ledger = Ledger::new(args.tasks);
+    let client = setting.client()?;
+    let padding = padding(args.payload);
     client.check().await?;
     let span = Span::begin(setting)?;
     for start in (0..args.tasks).step_by(CHUNK) {

@@ -16,7 +16,8 @@ pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Li
 }
 
 async fn load(args: &Args, setting: &Setting, groups: usize) -> anyhow::Result<Vec<Line>> {
-    let (client, padding) = (setting.client()?, padding(args.payload));
+    let client = setting.client()?;
+    let padding = padding(args.payload);
     let span = Span::begin(setting)?;
     for start in (0..args.tasks).step_by(CHUNK) {
         let calls = (start..args.tasks.min(start + CHUNK)).map(|n| (n, n % groups, padding.clone()));

@@ -58,7 +58,8 @@ async fn send(args: &Args, setting: &Setting, ledger: &Arc<Ledger>, tasks: usize
         let upto = ((began.elapsed().as_secs_f64() * rate) as usize + 1).min(tasks);
         let numbers = sent..upto;
         numbers.clone().for_each(|number| ledger.due_in(number, Duration::ZERO));
-        let (client, padding) = (client.clone(), padding.clone());
+        let client = client.clone();
+        let padding = padding.clone();
         if upto > sent {
             calls.spawn(async move {
                 noop::enqueue_many(numbers.map(|n| (n, padding.clone()))).on(&client).await.map(drop)

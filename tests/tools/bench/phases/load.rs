@@ -69,8 +69,10 @@ async fn load(
         let share = rate.map(|rate| line.per_second() / rate);
         line.with("floor_us_per_task", cpu).with("share_of_floor_rate", share)
     };
-    let (paces, both) = (floor.map(|it| (it.enqueue, it.drain)), floor.map(|it| it.enqueue.cpu_us + it.drain.cpu_us));
-    let (into, out) = (paces.map(|it| it.0), paces.map(|it| it.1));
+    let paces = floor.map(|pace| (pace.enqueue, pace.drain));
+    let both = floor.map(|pace| pace.enqueue.cpu_us + pace.drain.cpu_us);
+    let into = paces.map(|pace| pace.0);
+    let out = paces.map(|pace| pace.1);
     let into_line = enqueued.line(names[0], args, tasks).with("bytes_per_queued_task", enqueued.bytes / tasks as f64);
     let pace = slowing(&ledger);
     let out_line = drained.line(names[1], args, tasks).with("last_tenth_over_second", pace);
@@ -79,8 +81,8 @@ async fn load(
     let total = spent.line(names[2], args, tasks).with("bytes_per_finished_task", finished);
     let reconciled = ledger.reconcile();
     Ok(vec![
-        of_floor(into_line, into.map(|it| it.cpu_us), into.map(|it| it.per_second)),
-        of_floor(out_line, out.map(|it| it.cpu_us), out.map(|it| it.per_second)).reconciled(reconciled),
+        of_floor(into_line, into.map(|pace| pace.cpu_us), into.map(|pace| pace.per_second)),
+        of_floor(out_line, out.map(|pace| pace.cpu_us), out.map(|pace| pace.per_second)).reconciled(reconciled),
         of_floor(total, both, None),
     ])
 }
@@ -88,13 +90,15 @@ async fn load(
 /// The time of the last tenth of the tasks compared with the second one. The first one is a warm-up.
 fn slowing(ledger: &Ledger) -> Option<f64> {
     let tenth = |from: f64, to: f64| (ledger.time_of(to) - ledger.time_of(from)).as_secs_f64();
-    let (second, last) = (tenth(0.1, 0.2), tenth(0.9, 1.0));
+    let second = tenth(0.1, 0.2);
+    let last = tenth(0.9, 1.0);
     (second > 0.0).then(|| last / second)
 }
 
 /// Enqueues `noop` tasks with these numbers.
 pub(super) async fn enqueue_noops(args: &Args, setting: &Setting, numbers: Range<usize>) -> anyhow::Result<()> {
-    let (client, padding) = (setting.client()?, padding(args.payload));
+    let client = setting.client()?;
+    let padding = padding(args.payload);
     for start in numbers.clone().step_by(CHUNK) {
         let calls = (start..numbers.end.min(start + CHUNK)).map(|n| (n, padding.clone()));
         noop::enqueue_many(calls).on(&client).await?;

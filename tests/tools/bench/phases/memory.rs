@@ -15,7 +15,8 @@ const TASKS: usize = 10_000;
 
 pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Line>> {
     let ledger = Ledger::new(TASKS);
-    let (gate, client) = (Arc::new(Gate::new()), setting.client()?);
+    let gate = Arc::new(Gate::new());
+    let client = setting.client()?;
     let padding = padding(args.payload);
     let span = Span::begin(setting)?;
     held::enqueue_many((0..TASKS).map(|n| (n, padding.clone()))).on(&client).await?;
@@ -25,7 +26,8 @@ pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Li
     let worker = gated_worker(setting, TASKS, &ledger, &gate).await?;
     ledger.all_ran().await;
     let running = span.end(setting)?;
-    let (after, more) = (process::resident(), process::resident().saturating_sub(before));
+    let after = process::resident();
+    let more = process::resident().saturating_sub(before);
     gate.cancel();
     worker.stop().await;
     let finished = span.end(setting)?;

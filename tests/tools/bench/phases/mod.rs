@@ -161,14 +161,16 @@ struct Spent {
 
 impl Span {
     fn begin(setting: &Setting) -> anyhow::Result<Self> {
-        let (before, worker_us) = (setting.usage()?, crate::process::cpu_us());
+        let before = setting.usage()?;
+        let worker_us = crate::process::cpu_us();
         Ok(Self { began: Instant::now(), before, worker_us })
     }
 
     fn end(&self, setting: &Setting) -> anyhow::Result<Spent> {
         let time = self.began.elapsed();
         let after = setting.usage()?;
-        let (from, to) = (self.before.server, after.server);
+        let from = self.before.server;
+        let to = after.server;
         let spent = |of: fn(&Server) -> f64| Some(of(to.as_ref()?) - of(from.as_ref()?));
         Ok(Spent {
             time,
@@ -189,11 +191,11 @@ impl Spent {
         let sum = |of: fn(&Self) -> Option<f64>| Some(of(one)? + of(other)?);
         Self {
             time: one.time + other.time,
-            cpu_us: sum(|it| it.cpu_us),
-            sent: sum(|it| it.sent),
-            called: sum(|it| it.called),
-            waits: sum(|it| it.waits),
-            network_bytes: sum(|it| it.network_bytes),
+            cpu_us: sum(|run| run.cpu_us),
+            sent: sum(|run| run.sent),
+            called: sum(|run| run.called),
+            waits: sum(|run| run.waits),
+            network_bytes: sum(|run| run.network_bytes),
             bytes: one.bytes + other.bytes,
             process_us: one.process_us + other.process_us,
         }

@@ -61,7 +61,8 @@ async fn beside_backlog(args: &Args, setting: &Setting, standing: usize) -> anyh
 
 /// Runs the usual batch. The delayed tasks must still be there afterwards.
 async fn beside_schedule(args: &Args, setting: &Setting, standing: usize) -> anyhow::Result<Vec<Line>> {
-    let (client, padding) = (setting.client()?, padding(args.payload));
+    let client = setting.client()?;
+    let padding = padding(args.payload);
     let span = Span::begin(setting)?;
     for start in (0..standing).step_by(CHUNK) {
         let calls = (start..standing.min(start + CHUNK)).map(|n| (n, padding.clone()));

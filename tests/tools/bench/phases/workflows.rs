@@ -28,13 +28,16 @@ async fn together(flow: &Flow, count: usize, padding: String) {
 }
 
 pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Line>> {
-    let (tasks, padding) = (args.tasks.next_multiple_of(STEPS), padding(args.payload));
+    let tasks = args.tasks.next_multiple_of(STEPS);
+    let padding = padding(args.payload);
     let client = setting.client()?;
     client.check().await?;
-    let (ledger, span) = (Ledger::new(tasks), Span::begin(setting)?);
+    let ledger = Ledger::new(tasks);
+    let span = Span::begin(setting)?;
     chain::enqueue_many((0..tasks).step_by(STEPS).map(|first| (first, padding.clone()))).on(&client).await?;
     let chain = finish("workflow-chain", args, setting, &ledger, &span).await?;
-    let (ledger, span) = (Ledger::new(tasks), Span::begin(setting)?);
+    let ledger = Ledger::new(tasks);
+    let span = Span::begin(setting)?;
     together::enqueue(tasks, padding.clone()).on(&client).await?;
     Ok(vec![chain, finish("workflow-many", args, setting, &ledger, &span).await?])
 }

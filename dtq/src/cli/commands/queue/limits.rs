@@ -6,7 +6,7 @@ use crate::admin::views;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
 use crate::cli::session::Session;
-use crate::types::{Limit, LimitChanges, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, QueuedGroup};
+use crate::types::{Limit, LimitChanges, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp};
 
 /// The limits to show or to change.
 #[derive(Debug, Clone, Args)]
@@ -148,11 +148,11 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
         table.row([
             (&task.task).into(),
             task.running.into(),
-            task.limit().into(),
-            task.declared.map(|bound| bound.to_string()).unwrap_or_default().into(),
-            task.set.map(|bound| bound.to_string()).unwrap_or_default().into(),
+            task.concurrency().into(),
+            task.declared_concurrency.map(|bound| bound.to_string()).unwrap_or_default().into(),
+            task.concurrency_override.map(|bound| bound.to_string()).unwrap_or_default().into(),
             task.rate().bound().map(|rate| rate.to_string()).unwrap_or_default().into(),
-            task.held_back.into(),
+            task.throttled.into(),
         ]);
     }
     session.out.write("\n")?;
@@ -164,9 +164,9 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
 /// Prints the groups of a task with the most queued tasks.
 fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> CliResult {
     let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("held for")]);
-    for QueuedGroup { group, waiting, held_until } in &task.busiest_groups {
+    for QueuedGroup { group, queued, rate_limited_until: held_until } in &task.busiest_groups {
         let held = held_until.map(|until| span(until.since(now))).unwrap_or_default();
-        table.row([group.into(), (*waiting).into(), held.into()]);
+        table.row([group.into(), (*queued).into(), held.into()]);
     }
     session.out.write(&format!("\n{} has {} groups with queued tasks\n", escape(&task.task), task.queued_groups))?;
     session.out.table(&table, "")

@@ -58,7 +58,7 @@ fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
             (&spec.id).into(),
             (&spec.task).into(),
             next,
-            schedule.last.map(|last| ago(last, now)).unwrap_or_default().into(),
+            schedule.last_run_at.map(|last| ago(last, now)).unwrap_or_default().into(),
             schedule.enqueued.into(),
             schedule.skipped.into(),
             views::origin_name(schedule.origin).into(),

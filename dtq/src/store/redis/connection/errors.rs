@@ -52,7 +52,7 @@ pub(crate) const NODE_OF_CLUSTER: &str =
 /// The code that dtq gives to a write that too few replicas have confirmed.
 pub(crate) const UNCONFIRMED: &str = "UNCONFIRMED";
 
-/// The remedy contains the rights of the user in `docs/redis.md`.
+/// The remedy contains the rights of the user in `docs/operations/redis.md`.
 const MISSING_PERMISSIONS: &str = "its user has too few rights: let an administrator run ACL SETUSER NAME '~dtq:*' +@read \
                               +@write +@connection -@dangerous -function '+function|load' +fcall +eval +evalsha +info \
                               +time +role '+cluster|slots'; if you set a key prefix, write it in place of dtq; \

@@ -240,7 +240,7 @@ function delivery.redeliver(q, claim, priorities)
       if page.err then break end
       for _, pending in ipairs(page) do
         local entry = priority .. '-' .. pending[1]
-        local fields = not claim.holding[entry] and ready.read(q, entry)
+        local fields = not claim.running[entry] and ready.read(q, entry)
         if fields then
           if claim.slots == 0 or claim.bytes <= 0 then return false end
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')

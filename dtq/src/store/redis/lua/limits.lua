@@ -9,7 +9,7 @@
 --   rate.lua          rate limits (GCRA)
 --   holds.lua         lanes that a rate-limited task has stopped for a while
 --   permits.lua       concurrency limits
---   waiting.lua       the parked tasks of each lane
+--   parked.lua        the parked tasks of each lane
 --   round_robin.lua   which group of a task name is served next
 --   eligible.lua      which parked tasks may start now
 
@@ -17,26 +17,26 @@ local config = require('limits/config')
 local due = require('due')
 local eligible = require('limits/eligible')
 local holds = require('limits/holds')
+local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
 local rate = require('limits/rate')
 local ready = require('ready')
 local round_robin = require('limits/round_robin')
-local waiting = require('limits/waiting')
 
 local limits = {}
 
 -- Parks a ready task. The caller acknowledges its entry.
 function limits.park(q, task)
   local lane, group = config.lane_of(q, task)
-  waiting.add(q, lane, task.entry)
+  parked.add(q, lane, task.entry)
   if group then round_robin.join(q, lane, ready.time(task.entry)) end
   eligible.invalidate(q, task.name)
 end
 
 -- Removes a member from a lane of a task name. Returns false if it was not there.
 function limits.unpark(q, name, lane, member)
-  if not waiting.remove(q, lane, member) then return false end
+  if not parked.remove(q, lane, member) then return false end
   eligible.invalidate(q, name)
   return true
 end
@@ -44,7 +44,7 @@ end
 -- Unparks a task that is not ready any more, if it is parked.
 function limits.withdraw(q, task)
   local group = task.options.group
-  local member = waiting.member(task.entry)
+  local member = parked.member(task.entry)
   if group and limits.unpark(q, task.name, config.lane(task.name, group), member) then return end
   -- It is in the lane of its name if that had no groups when it was parked.
   limits.unpark(q, task.name, task.name, member)
@@ -71,7 +71,7 @@ function limits.start(q, task, candidate)
   round_robin.use_slot(q)
 
   -- A new consumer group delivers parked tasks, too.
-  local member = candidate and candidate.member or (rules.rate or rules.concurrency) and waiting.member(task.entry)
+  local member = candidate and candidate.member or (rules.rate or rules.concurrency) and parked.member(task.entry)
   if member and limits.unpark(q, name, lane, member) and group then round_robin.rotate(q, name, lane) end
 end
 

@@ -53,7 +53,10 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
 /// Starts a call with the fields of the audit log.
 fn begin(store: &RedisStore, function: &Function, step: &ActionRequest) -> Cmd {
     let mut call = function.call(&store.keys.root(&step.queue));
-    call.arg(store.router.options().event_log_size).arg(&step.description).arg(&step.by.actor).arg(&step.by.reason);
+    call.arg(store.router.options().event_log_size)
+        .arg(&step.description)
+        .arg(&step.actor.name)
+        .arg(&step.actor.reason);
     call
 }
 
@@ -70,7 +73,7 @@ fn with_targets(mut call: Cmd, step: &ActionRequest) -> Cmd {
 
 fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status]) -> Cmd {
     // The reason is stored as a failure of each task, so it has the same maximum length.
-    let reason = Failure::new(ErrorKind::Cancelled, step.by.reason.as_str()).message;
+    let reason = Failure::new(ErrorKind::Cancelled, step.actor.reason.as_str()).message;
     let mut call = begin(store, &LIBRARY.cancel, step);
     call.arg(reason).arg(statuses.iter().map(|status| format!("{status} ")).collect::<String>());
     with_targets(call, step)

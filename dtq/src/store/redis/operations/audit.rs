@@ -6,7 +6,7 @@ use crate::store::redis::RedisStore;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
 use crate::store::{AuditQuery, Result};
-use crate::types::{AuditAction, AuditEntry, By, QueueName};
+use crate::types::{Actor, AuditAction, AuditEntry, QueueName};
 
 const OPERATION: &str = "audit";
 
@@ -36,7 +36,7 @@ fn entry(queue: &QueueName, value: Value) -> Option<AuditEntry> {
         action: AuditAction::from_name(&field("action")?),
         target: field("target")?,
         tasks: field("tasks")?.parse().ok()?,
-        by: By { actor: field("actor")?, reason: field("reason")? },
+        actor: Actor { name: field("actor")?, reason: field("reason")? },
         position,
     })
 }

@@ -12,8 +12,8 @@ const OPERATION: &str = "prune";
 pub(super) async fn prune(store: &RedisStore, request: &PruneRequest) -> Result<PruneReport> {
     let mut call = LIBRARY.prune.call(&store.keys.root(&request.queue));
     call.arg(request.keep).arg(task_format::millis(request.min_age));
-    if let Some(by) = &request.by {
-        call.arg(request.description()).arg(&by.actor).arg(&by.reason);
+    if let Some(actor) = &request.actor {
+        call.arg(request.description()).arg(&actor.name).arg(&actor.reason);
     }
     let answer = store.router.call(OPERATION, &LIBRARY.prune, &call).await?;
     let (tasks, freed_bytes, kept_bytes) =

@@ -12,7 +12,7 @@ use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest, Result};
 use crate::types::{
-    By, GroupLimits, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, QueuedGroup,
+    Actor, GroupLimits, Limit, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
 };
 
 pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<bool> {
@@ -20,7 +20,7 @@ pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<
     list_queue(store, &request.queue).await?;
     let mut call = LIBRARY.pause.call(&store.keys.root(&request.queue));
     call.arg(if request.pause { "pause" } else { "resume" }).arg(request.queue.as_str());
-    call.arg(&request.by.actor).arg(&request.by.reason);
+    call.arg(&request.actor.name).arg(&request.actor.reason);
     let answer = store.router.call(OPERATION, &LIBRARY.pause, &call).await?;
     Ok(matches!(answer, Value::Int(1)))
 }
@@ -48,7 +48,7 @@ pub(super) async fn set_limits(store: &RedisStore, request: &LimitsRequest) -> R
     let of_tasks = changes.tasks.iter().map(|(task, limit)| ("set", task.clone(), format_limit(*limit, number)));
     let rates = changes.rates.iter().map(|(task, rate)| ("set_rate", task.clone(), format_limit(*rate, Rate::write)));
     let changes_of = of_queue.chain(of_tasks).chain(rates);
-    change(store, &request.queue, Some((&changes.to_string(), &request.by)), changes_of).await
+    change(store, &request.queue, Some((&changes.to_string(), &request.actor)), changes_of).await
 }
 
 pub(super) async fn declare_limits(store: &RedisStore, declaration: &LimitsDeclaration) -> Result<()> {
@@ -68,12 +68,12 @@ pub(super) async fn declare_limits(store: &RedisStore, declaration: &LimitsDecla
 async fn change(
     store: &RedisStore,
     queue: &QueueName,
-    audit: Option<(&str, &By)>,
+    audit: Option<(&str, &Actor)>,
     changes: impl Iterator<Item = Change>,
 ) -> Result<()> {
     let mut call = LIBRARY.set_limits.call(&store.keys.root(queue));
     match audit {
-        Some((target, by)) => call.arg(target).arg(&by.actor).arg(&by.reason),
+        Some((target, actor)) => call.arg(target).arg(&actor.name).arg(&actor.reason),
         None => call.arg("").arg("").arg(""),
     };
     for (field, task, value) in changes {
@@ -84,9 +84,9 @@ async fn change(
 
 pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<QueueLimits> {
     const OPERATION: &str = "limits";
-    let mut call = LIBRARY.limits.call(&store.keys.root(queue));
+    let mut call = LIBRARY.get_limits.call(&store.keys.root(queue));
     call.arg(QueuedGroup::LISTED);
-    let answer = store.router.call(OPERATION, &LIBRARY.limits, &call).await?;
+    let answer = store.router.call(OPERATION, &LIBRARY.get_limits, &call).await?;
     let detail = || format!("the limits of {queue:?} cannot be read");
     let mut limits = read(answer).ok_or_else(|| store.router.corrupt(OPERATION, detail()))?;
     let stats = inspect::stats(store, queue).await?;
@@ -117,9 +117,10 @@ fn read(answer: Value) -> Option<QueueLimits> {
     let mut values = reply::list(answer)?.into_iter();
     let stored: StoredConfig = serde_json::from_slice(&reply::bytes(values.next()?)?).ok()?;
     let mut limits = QueueLimits {
-        paused: stored
-            .paused
-            .map(|(since, actor, reason)| PauseInfo { since: Timestamp::from_millis(since), by: By { actor, reason } }),
+        paused: stored.paused.map(|(since, actor, reason)| PauseInfo {
+            since: Timestamp::from_millis(since),
+            actor: Actor { name: actor, reason },
+        }),
         max_depth: stored.depth,
         concurrency: stored.concurrency,
         rate: stored.rate.map(Rate::of_parts),
@@ -129,17 +130,20 @@ fn read(answer: Value) -> Option<QueueLimits> {
     while let Some(task) = values.next() {
         let task = reply::text(task)?;
         limits.tasks.push(TaskLimit {
-            declared: stored.declared.get(&task).copied(),
-            set: stored.set.get(&task).map(|&limit| u32::try_from(limit).map_or(Limit::Unlimited, Limit::AtMost)),
+            declared_concurrency: stored.declared.get(&task).copied(),
+            concurrency_override: stored
+                .set
+                .get(&task)
+                .map(|&limit| u32::try_from(limit).map_or(Limit::Unlimited, Limit::AtMost)),
             declared_rate: stored.declared_rate.get(&task).copied().map(Rate::of_parts),
-            set_rate: stored.set_rate.get(&task).map(|rate| {
+            rate_override: stored.set_rate.get(&task).map(|rate| {
                 let parts = serde_json::from_value(rate.clone());
                 parts.map_or(Limit::Unlimited, |parts| Limit::AtMost(Rate::of_parts(parts)))
             }),
             groups: stored.groups.get(&task).copied().map(GroupLimits::read),
-            held_until: stored.held.get(&task).copied().map(Timestamp::from_millis),
+            rate_limited_until: stored.held.get(&task).copied().map(Timestamp::from_millis),
             running: count(values.next())?,
-            held_back: count(values.next())?,
+            throttled: count(values.next())?,
             queued_groups: count(values.next())?,
             busiest_groups: groups(reply::list(values.next()?)?)?,
             task,
@@ -153,9 +157,9 @@ fn groups(values: Vec<Value>) -> Option<Vec<QueuedGroup>> {
     let mut values = values.into_iter();
     let mut groups = Vec::new();
     while let Some(group) = values.next() {
-        let waiting = u64::try_from(reply::int(&values.next()?)?).ok()?;
+        let queued = u64::try_from(reply::int(&values.next()?)?).ok()?;
         let held_until = Some(reply::int(&values.next()?)?).filter(|time| *time > 0).map(Timestamp::from_millis);
-        groups.push(QueuedGroup { group: reply::text(group)?, waiting, held_until });
+        groups.push(QueuedGroup { group: reply::text(group)?, queued, rate_limited_until: held_until });
     }
     Some(groups)
 }

@@ -54,9 +54,9 @@ fn read_declared(answer: Value) -> Option<(DeclareReply, bool)> {
 
 pub(super) async fn change(store: &RedisStore, request: &ScheduleRequest) -> Result<ScheduleOutcome> {
     const OPERATION: &str = "change_schedule";
-    let ScheduleRequest { id, action, by } = request;
+    let ScheduleRequest { id, action, actor } = request;
     let mut call = LIBRARY.change_schedule.call(&store.keys.root(id.queue()));
-    call.arg(action.audited().as_str()).arg(id.name()).arg(id.to_string()).arg(&by.actor).arg(&by.reason);
+    call.arg(action.audited().as_str()).arg(id.name()).arg(id.to_string()).arg(&actor.name).arg(&actor.reason);
     if let ScheduleAction::Add(spec) | ScheduleAction::Change(spec) = action {
         call.arg(skips_overlaps(spec)).arg(definition(spec));
         // The queue is added first, so that every queue with a schedule is listed.
@@ -91,8 +91,8 @@ pub(super) async fn run_schedule(store: &RedisStore, run: &ScheduleRun) -> Resul
         }
         None => call.arg("").arg("").arg("").arg(""),
     };
-    if let Some(by) = &run.requested_by {
-        call.arg(run.id.to_string()).arg(&by.actor).arg(&by.reason);
+    if let Some(actor) = &run.requested_by {
+        call.arg(run.id.to_string()).arg(&actor.name).arg(&actor.reason);
     }
 
     let answer = reply::texts(store.router.call(OPERATION, &LIBRARY.run_schedule, &call).await?);
@@ -176,9 +176,9 @@ fn read(id: ScheduleId, now: Timestamp, text: &Bytes) -> Option<Schedule> {
         paused: state.paused,
         declared: state.origin != "code" || is_declared,
         since: Timestamp::from_millis(state.since),
-        next: instant(state.next),
-        last: instant(state.last),
-        last_task: state.last_task.and_then(|place| task_format::task_id(&queue, &place)),
+        next_run_at: instant(state.next),
+        last_run_at: instant(state.last),
+        last_task_id: state.last_task.and_then(|place| task_format::task_id(&queue, &place)),
         enqueued: state.runs,
         skipped: state.skipped,
     })

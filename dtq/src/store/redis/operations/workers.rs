@@ -85,7 +85,7 @@ async fn register(store: &RedisStore, worker: &WorkerInfo, ttl: Duration) -> Res
         queues: worker.queues.iter().map(ToString::to_string).collect(),
         tasks: worker.tasks.clone(),
         version: worker.version.clone(),
-        longest: worker.longest.clone(),
+        longest: worker.longest_running.clone(),
     };
     let mut call = LIBRARY.register_worker.call(&store.keys.fleet());
     call.arg(store.router.options().event_log_size)
@@ -154,8 +154,8 @@ fn worker(id: String, text: &str) -> Option<WorkerInfo> {
         hanging,
         stalled,
         version,
-        longest,
+        longest_running: longest,
         started_at,
-        seen_at,
+        last_heartbeat_at: seen_at,
     })
 }

@@ -2,8 +2,8 @@
 
 use rusqlite::{Connection, Row};
 
+use super::parked::{self, Parked};
 use super::permits::Permits;
-use super::waiting::{self, Parked};
 use super::{lane, round_robin};
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
@@ -76,7 +76,7 @@ impl TaskLimits {
 
     /// Returns the parked task of a name that starts next, with or without a group.
     fn find_candidate(&self, conn: &Connection, state: &NameState) -> JobResult<Option<Parked>> {
-        let ungrouped = waiting::first(conn, self.queue, &state.name)?;
+        let ungrouped = parked::first(conn, self.queue, &state.name)?;
         let Some(groups) = state.groups else { return Ok(ungrouped) };
 
         let grouped = round_robin::peek(conn, self.queue, &state.name, groups.concurrency, &self.permits)?;

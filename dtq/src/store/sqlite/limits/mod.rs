@@ -6,10 +6,10 @@
 mod config;
 pub(super) mod eligible;
 mod holds;
+mod parked;
 pub(super) mod permits;
 mod rate;
 mod round_robin;
-mod waiting;
 
 /// Returns the lane of a group.
 fn lane(name: &str, group: &str) -> String {

@@ -6,8 +6,8 @@
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::lane;
+use super::parked::{self, Parked};
 use super::permits::Permits;
-use super::waiting::{self, Parked};
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::read_groups;
@@ -35,7 +35,7 @@ pub(super) fn peek(
         if !permits.is_available(&lane, concurrency) {
             continue;
         }
-        let Some(first) = waiting::first(conn, queue, &lane)? else { continue };
+        let Some(first) = parked::first(conn, queue, &lane)? else { continue };
         return Ok(Some(Parked {
             // With the priority of its first task, one group could delay the others.
             place: place(Priority::default(), row.get(2)?),

@@ -21,8 +21,8 @@ pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]
     let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<JobResult<Vec<_>>>()?;
     let changed_tasks = replies.iter().filter(|(_, changed)| *changed).count();
     // Workflows cancel their steps without an actor.
-    if changed_tasks > 0 && !request.by.actor.is_empty() {
-        queue_txn.audit(request.action.audited_as(), &request.description, changed_tasks, &request.by)?;
+    if changed_tasks > 0 && !request.actor.name.is_empty() {
+        queue_txn.audit(request.action.audited_as(), &request.description, changed_tasks, &request.actor)?;
     }
     Ok(replies.into_iter().map(|(outcome, _)| outcome).collect())
 }
@@ -32,7 +32,7 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         return Ok((ActionOutcome::NotFound, false));
     };
     match &request.action {
-        TaskAction::Cancel { statuses } => return cancel(txn, &head, statuses, &request.by.reason),
+        TaskAction::Cancel { statuses } => return cancel(txn, &head, statuses, &request.actor.reason),
         TaskAction::RunNow => return run_now(txn, &head),
         action => {
             if let Some(refusal) = refusal(txn, &head, action, target)? {

@@ -6,19 +6,19 @@ use crate::store::AuditQuery;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::{JobError, JobResult};
-use crate::types::{AuditAction, AuditEntry, By, Timestamp};
+use crate::types::{Actor, AuditAction, AuditEntry, Timestamp};
 
 /// How many entries are written between two trims. Each trim scans all entries that are kept.
 const TRIM_EVERY: i64 = 100;
 
 impl QueueTxn<'_> {
     /// Writes an audit entry with the number of tasks that the action changed.
-    pub(super) fn audit(&mut self, action: AuditAction, target: &str, tasks: usize, by: &By) -> JobResult<()> {
+    pub(super) fn audit(&mut self, action: AuditAction, target: &str, tasks: usize, actor: &Actor) -> JobResult<()> {
         let sql = "INSERT INTO audit (queue, at, action, target, tasks, actor, reason)
                    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
         let tasks = i64::try_from(tasks).unwrap_or(i64::MAX);
         let at = self.now.as_millis();
-        let values = params![self.queue.id, at, action.as_str(), target, tasks, by.actor, by.reason];
+        let values = params![self.queue.id, at, action.as_str(), target, tasks, actor.name, actor.reason];
         let seq = self.prepare(sql)?.insert(values)?;
         if seq % TRIM_EVERY == 0 {
             self.trim_audit()?;
@@ -29,7 +29,7 @@ impl QueueTxn<'_> {
     fn trim_audit(&self) -> JobResult<()> {
         let sql = "DELETE FROM audit WHERE queue = ?1 AND seq <=
                    (SELECT seq FROM audit WHERE queue = ?1 ORDER BY seq DESC LIMIT 1 OFFSET ?2)";
-        let kept = i64::try_from(AuditEntry::KEPT).unwrap_or(i64::MAX);
+        let kept = i64::try_from(AuditEntry::MAX_KEPT).unwrap_or(i64::MAX);
         self.prepare(sql)?.execute([self.queue.id, kept])?;
         Ok(())
     }
@@ -51,7 +51,7 @@ pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> JobResult<Vec<AuditEn
             action: AuditAction::from_name(&row.get::<_, String>(2)?),
             target: row.get(3)?,
             tasks: u64::try_from(row.get::<_, i64>(4)?).unwrap_or(0),
-            by: By { actor: row.get(5)?, reason: row.get(6)? },
+            actor: Actor { name: row.get(5)?, reason: row.get(6)? },
         })
     };
     let limit = i64::try_from(query.limit).unwrap_or(i64::MAX);

@@ -110,7 +110,8 @@ fn merge(txn: &mut QueueTxn<'_>, mut head: Head, call: &NewTask, rule: OnConflic
 
 /// Gives a task the time to live of a call, from now on, and the longer of their retentions.
 fn merge_lifetime(txn: &QueueTxn<'_>, head: &mut Head, call: &Policy) -> JobResult<()> {
-    (head.policy.ttl, head.merged_at) = (call.ttl, Some(txn.now));
+    head.policy.ttl = call.ttl;
+    head.merged_at = Some(txn.now);
     head.policy.retention = head.policy.retention.max(call.retention);
     let sql = "UPDATE tasks SET ttl_ms = ?2, merged_at = ?3, retention_ms = ?4 WHERE seq = ?1";
     let values = params![head.seq, call.ttl.map(millis), txn.now.as_millis(), millis(head.policy.retention)];

@@ -130,7 +130,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
         due_at: head.due_at(),
         waits_for: workflows::waits_for(view, &head)?,
         finished_at,
-        failure: last_failure(view, head.seq)?,
+        last_failure: last_failure(view, head.seq)?,
         requeues: row.get(HEAD + 2)?,
         requeued_at: head.was_requeued().then_some(head.requeued_at),
         is_step: head.flags.is_step(),

@@ -97,8 +97,8 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> JobResult<PruneR
         None => queue_txn.queue.set_retained(0),
     }
 
-    if let Some(by) = request.by.as_ref().filter(|_| tasks > 0) {
-        queue_txn.audit(AuditAction::Prune, &request.description(), tasks, by)?;
+    if let Some(actor) = request.actor.as_ref().filter(|_| tasks > 0) {
+        queue_txn.audit(AuditAction::Prune, &request.description(), tasks, actor)?;
     }
     let kept = queue_txn.queue.retained();
     Ok(PruneReport { tasks: tasks as u64, freed_bytes: before - kept, kept_bytes: kept })

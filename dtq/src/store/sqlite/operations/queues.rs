@@ -10,7 +10,7 @@ use crate::store::sqlite::limit_format::{effective_limit, manual_limit, rate_at,
 use crate::store::sqlite::limits::permits::Permits;
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
 use crate::types::{
-    AuditAction, By, Limit, PauseInfo, QueueLimits, QueueName, Rate, TaskLimit, Timestamp, QueuedGroup,
+    Actor, AuditAction, Limit, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
 };
 
 /// Pauses or resumes a queue. Returns false if it is already in that state.
@@ -22,13 +22,13 @@ pub(super) fn pause(txn: &mut Txn<'_>, request: &PauseRequest) -> JobResult<bool
     }
 
     let since = request.pause.then_some(queue_txn.now.as_millis());
-    let by = &request.by;
-    let (actor, reason) = if request.pause { (by.actor.as_str(), by.reason.as_str()) } else { ("", "") };
+    let actor = &request.actor;
+    let (name, reason) = if request.pause { (actor.name.as_str(), actor.reason.as_str()) } else { ("", "") };
     let sql = "UPDATE queues SET paused_at = ?2, paused_by = ?3, paused_reason = ?4 WHERE id = ?1";
-    queue_txn.prepare(sql)?.execute(params![queue_txn.queue.id, since, actor, reason])?;
+    queue_txn.prepare(sql)?.execute(params![queue_txn.queue.id, since, name, reason])?;
     queue_txn.queue.paused = request.pause;
     let action = if request.pause { AuditAction::Pause } else { AuditAction::Resume };
-    queue_txn.audit(action, request.queue.as_str(), 0, by)?;
+    queue_txn.audit(action, request.queue.as_str(), 0, actor)?;
     if !request.pause {
         queue_txn.queue.wakes.all();
     }
@@ -73,7 +73,7 @@ pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> JobResult<()> {
     }
 
     if changed {
-        finish_change(&mut queue_txn, Some((&changes.to_string(), &request.by)))?;
+        finish_change(&mut queue_txn, Some((&changes.to_string(), &request.actor)))?;
     }
     Ok(())
 }
@@ -108,12 +108,12 @@ pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> Job
     if changed { finish_change(&mut queue_txn, None) } else { Ok(()) }
 }
 
-fn finish_change(txn: &mut QueueTxn<'_>, audit: Option<(&str, &By)>) -> JobResult<()> {
+fn finish_change(txn: &mut QueueTxn<'_>, audit: Option<(&str, &Actor)>) -> JobResult<()> {
     txn.update_by_name()?;
     // Skipped tasks may start under the new limits.
     txn.queue.wakes.all();
     match audit {
-        Some((target, by)) => txn.audit(AuditAction::SetLimits, target, 0, by),
+        Some((target, actor)) => txn.audit(AuditAction::SetLimits, target, 0, actor),
         None => Ok(()),
     }
 }
@@ -123,9 +123,9 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimit
     let sql =
         "SELECT id, paused_at, paused_by, paused_reason, max_depth, concurrency, rate FROM queues WHERE name = ?1";
     let read = |row: &rusqlite::Row<'_>| {
-        let by = By { actor: row.get(2)?, reason: row.get(3)? };
+        let actor = Actor { name: row.get(2)?, reason: row.get(3)? };
         let since = row.get::<_, Option<i64>>(1)?.map(Timestamp::from_millis);
-        let paused = since.map(|since| PauseInfo { since, by });
+        let paused = since.map(|since| PauseInfo { since, actor });
         let max_depth = row.get(4)?;
         let concurrency = row.get(5)?;
         let rate = rate_at(row, 6)?;
@@ -174,16 +174,16 @@ fn tasks(view: &View<'_>, queue: i64) -> JobResult<Vec<TaskLimit>> {
         }
         tasks.push(TaskLimit {
             task,
-            declared,
-            set,
+            declared_concurrency: declared,
+            concurrency_override: set,
             declared_rate,
-            set_rate,
+            rate_override: set_rate,
             groups,
             queued_groups,
             busiest_groups,
-            held_until,
+            rate_limited_until: held_until,
             running,
-            held_back,
+            throttled: held_back,
         });
     }
     Ok(tasks)
@@ -199,7 +199,11 @@ fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec
     let sql = format!("SELECT grp, parked, held_until {waiting} ORDER BY parked DESC, grp DESC LIMIT ?3");
     let read = |row: &rusqlite::Row<'_>| {
         let held_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
-        Ok(QueuedGroup { group: row.get(0)?, waiting: u64::try_from(row.get::<_, i64>(1)?).unwrap_or(0), held_until })
+        Ok(QueuedGroup {
+            group: row.get(0)?,
+            queued: u64::try_from(row.get::<_, i64>(1)?).unwrap_or(0),
+            rate_limited_until: held_until,
+        })
     };
     let mut busiest = view.conn.prepare_cached(&sql)?;
     let busiest = busiest.query_map(params![queue, name, QueuedGroup::LISTED], read)?;

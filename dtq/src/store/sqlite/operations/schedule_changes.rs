@@ -40,7 +40,8 @@ fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> JobRe
         return Ok(DeclareOutcome::Outdated);
     }
     if other {
-        (stored.spec, stored.payload) = (text, spec.payload.clone());
+        stored.spec = text;
+        stored.payload = spec.payload.clone();
         stored.restart(now);
     } else if stored.undeclared_at.is_some() {
         // Runs since then were missed, as if no worker had been running.
@@ -74,8 +75,10 @@ pub(super) fn change(txn: &mut Txn<'_>, request: &ScheduleRequest) -> JobResult<
             if has_same_spec(&stored, spec) {
                 return Ok(ScheduleOutcome::Done);
             }
-            (stored.in_code, stored.undeclared_at) = (false, None);
-            (stored.spec, stored.payload) = (schedule_text::write(spec), spec.payload.clone());
+            stored.in_code = false;
+            stored.undeclared_at = None;
+            stored.spec = schedule_text::write(spec);
+            stored.payload = spec.payload.clone();
             stored.restart(now);
         }
         ScheduleAction::Pause if !stored.paused => {
@@ -98,7 +101,7 @@ pub(super) fn change(txn: &mut Txn<'_>, request: &ScheduleRequest) -> JobResult<
 
 /// Writes an audit entry for an action that changed something.
 fn done(txn: &mut QueueTxn<'_>, request: &ScheduleRequest) -> JobResult<ScheduleOutcome> {
-    txn.audit(request.action.audited(), &request.id.to_string(), 0, &request.by)?;
+    txn.audit(request.action.audited(), &request.id.to_string(), 0, &request.actor)?;
     Ok(ScheduleOutcome::Done)
 }
 
@@ -113,9 +116,11 @@ fn add(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, request: &ScheduleRequest) -
     }
     let mut stored = StoredSchedule::new(id.name(), txn.now);
     if let Some(known) = known {
-        (stored.seq, stored.paused) = (known.seq, known.paused);
+        stored.seq = known.seq;
+        stored.paused = known.paused;
     }
-    (stored.spec, stored.payload) = (schedule_text::write(spec), spec.payload.clone());
+    stored.spec = schedule_text::write(spec);
+    stored.payload = spec.payload.clone();
     stored.restart(txn.now);
     txn.save_schedule(&stored)?;
     done(txn, request)

@@ -111,9 +111,9 @@ impl StoredSchedule {
             paused: self.paused,
             declared: !self.in_code || (self.undeclared_at.is_none() && self.declared(now)),
             since: Timestamp::from_millis(self.since),
-            next: self.next_at.map(Timestamp::from_millis),
-            last: self.last_at.map(Timestamp::from_millis),
-            last_task: self.last_task.clone(),
+            next_run_at: self.next_at.map(Timestamp::from_millis),
+            last_run_at: self.last_at.map(Timestamp::from_millis),
+            last_task_id: self.last_task.clone(),
             enqueued: number(self.enqueued),
             skipped: number(self.skipped),
         })

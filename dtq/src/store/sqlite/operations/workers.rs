@@ -37,7 +37,7 @@ pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> JobResult<T
     let since = started_at.unwrap_or(now);
     let tasks = worker.tasks.join(",");
     let WorkerInfo { concurrency, running, hanging, version, stalled, .. } = worker;
-    let longest = serde_json::json!(worker.longest).to_string();
+    let longest = serde_json::json!(worker.longest_running).to_string();
     let params =
         params![seq, queues, concurrency, running, since, now, expires_at, tasks, hanging, version, longest, stalled];
     txn.conn.prepare_cached(sql)?.execute(params)?;
@@ -135,9 +135,9 @@ fn info(row: &Row<'_>) -> JobResult<WorkerInfo> {
         hanging: row.get(7)?,
         stalled: row.get(10)?,
         version: row.get(8)?,
-        longest: serde_json::from_str(&row.get::<_, String>(9)?)
+        longest_running: serde_json::from_str(&row.get::<_, String>(9)?)
             .map_err(|error| JobError::Data(format!("a heartbeat cannot be read: {error}")))?,
         started_at: Timestamp::from_millis(row.get(4)?),
-        seen_at: Timestamp::from_millis(row.get(5)?),
+        last_heartbeat_at: Timestamp::from_millis(row.get(5)?),
     })
 }

@@ -32,7 +32,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let (headline, detail) = match entries.as_deref() {
         Ok([last, ..]) => (
             format!("The last manual action was at {}.", minute(last.at, visit.now())),
-            format!("{} {}.", last.by.actor, describe(last)),
+            format!("{} {}.", last.actor.name, describe(last)),
         ),
         Ok([]) => ("No manual actions.".into(), String::new()),
         Err(_) => ("Activity".into(), String::new()),
@@ -58,8 +58,8 @@ async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Res
     let limit = (MAX_AUDIT_ENTRIES / queues.len().max(1)).clamp(3, 500);
     let mut entries = visit.client().audit_logs(queues, limit, &mut Unavailable::default()).await?;
     entries.dedup_by(|older, newer| {
-        let is_same = (&older.queue, older.action, &older.target, &older.by)
-            == (&newer.queue, newer.action, &newer.target, &newer.by);
+        let is_same = (&older.queue, older.action, &older.target, &older.actor)
+            == (&newer.queue, newer.action, &newer.target, &newer.actor);
         let is_batch = is_same && older.tasks > 0 && newer.at.since(older.at).as_secs() < 10;
         if is_batch {
             newer.at = older.at;
@@ -95,7 +95,7 @@ pub(super) fn describe(entry: &AuditEntry) -> String {
         AuditAction::RunSchedule => on_schedule("ran"),
         AuditAction::Other => format!("changed {queue}"),
     };
-    if entry.by.reason.is_empty() { action } else { format!("{action}: “{}”", excerpt(&entry.by.reason)) }
+    if entry.actor.reason.is_empty() { action } else { format!("{action}: “{}”", excerpt(&entry.actor.reason)) }
 }
 
 fn action_table(visit: &Visit, entries: &[AuditEntry]) -> Markup {
@@ -105,7 +105,7 @@ fn action_table(visit: &Visit, entries: &[AuditEntry]) -> Markup {
                 thead { tr { th { "Manual actions" } th {} th {} } }
                 tbody { @for entry in entries { tr {
                     td title=(absolute(entry.at)) { (minute(entry.at, visit.now())) }
-                    td title=(entry.by.actor) { (entry.by.actor) }
+                    td title=(entry.actor.name) { (entry.actor.name) }
                     td title=[visit.is_operator().then_some(&entry.target)] { (describe(entry)) }
                 } } }
             }

@@ -94,7 +94,7 @@ async fn errors_of<'a>(visit: &Visit, queue: &'a QueueState, most: usize) -> Res
     let unread = if is_all { 0 } else { queue.stats.dead_letters.saturating_sub(letters.len() as u64) };
     let mut errors = BTreeMap::new();
     for letter in letters {
-        let (Some(at), Some(failure)) = (letter.finished_at, &letter.failure) else { continue };
+        let (Some(at), Some(failure)) = (letter.finished_at, &letter.last_failure) else { continue };
         let kind = failure.kind;
         let pattern = ErrorGroup::pattern_of(&failure.message);
         let error = errors.entry((letter.task.clone(), kind.as_str(), pattern.clone()));

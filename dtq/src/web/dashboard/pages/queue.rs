@@ -204,7 +204,7 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
     tasks.sort_by_key(|(_, counts)| Reverse(counts.attempts()));
     let busy = |counts: &AttemptCounts| counts.durations.sum.as_millis() as u64;
     let all_busy = tasks.iter().map(|(_, counts)| busy(counts)).sum();
-    let limit = |name: &str| queue.limits.tasks.iter().find(|limit| limit.task == name)?.limit().bound();
+    let limit = |name: &str| queue.limits.tasks.iter().find(|limit| limit.task == name)?.concurrency().bound();
     Ok(html! {
         @if !tasks.is_empty() {
             table {
@@ -238,7 +238,7 @@ fn groups(visit: &Visit, queue: &QueueState) -> Markup {
                 thead { tr { th { "Group" } th { "Task" } (heads(&["Queued", "Rate limited until"])) } }
                 tbody { @for (task, group) in groups.iter().take(20) { tr {
                     th title=(group.group) { (group.group) } td { (task.task) }
-                    (Cell::number(group.queued)) (Cell::time(group.held_until, visit.now()))
+                    (Cell::number(group.queued)) (Cell::time(group.rate_limited_until, visit.now()))
                 } } }
             }
         }

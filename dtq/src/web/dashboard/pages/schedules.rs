@@ -126,7 +126,7 @@ async fn table(visit: &Visit, schedules: &[&ScheduleInfo]) -> Markup {
 }
 
 async fn last_result(visit: &Visit, schedule: &Schedule) -> Result<Option<Status>, StoreError> {
-    let Some(id) = &schedule.last_task else { return Ok(None) };
+    let Some(id) = &schedule.last_task_id else { return Ok(None) };
     Ok(visit.client().get(id).await?.map(|task| task.status))
 }
 
@@ -137,7 +137,7 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
     let pause = pause(visit, schedule);
     let mark = |at: &Timestamp| format!("M{} 30v-14", timeline.x(*at));
     let lines = [
-        ("past", runs.iter().filter(|at| Some(**at) <= schedule.last).map(mark).collect()),
+        ("past", runs.iter().filter(|at| Some(**at) <= schedule.last_run_at).map(mark).collect()),
         ("next", runs.iter().filter(|at| **at > now && pause.is_none()).map(mark).collect()),
     ];
     let name = html! {
@@ -147,9 +147,9 @@ fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result:
     let late = info.next.map(|next| now.since(next)).filter(|late| late.as_secs() > 0);
     let cells = html! {
         td.note colspan="2" title=(info.description) { (info.description) }
-        (Cell::time(info.next, now).on_phones("next")) (Cell::time(schedule.last, now))
+        (Cell::time(info.next, now).on_phones("next")) (Cell::time(schedule.last_run_at, now))
         td.note.key {
-            @if let Some((id, result)) = schedule.last_task.as_ref().zip(result) {
+            @if let Some((id, result)) = schedule.last_task_id.as_ref().zip(result) {
                 a href=(task_link(id)) { (status(result)) }
             } @else {
                 span.zero { (NONE) }

@@ -202,7 +202,7 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
             td.detail {
                 @if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {
                     "waits for " (excerpt(waits))
-                } @else if let Some(failure) = task.failure.as_ref().filter(|_| task.status != Status::Succeeded) {
+                } @else if let Some(failure) = task.last_failure.as_ref().filter(|_| task.status != Status::Succeeded) {
                     @if let Some(due) = task.due_at { "due at " (minute(due, visit.now())) " " }
                     code { (excerpt(&failure.message)) }
                 } @else {

@@ -60,7 +60,7 @@ fn head(workers: &[WorkerInfo]) -> Markup {
 
 fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup {
     let now = visit.now();
-    let longest = worker.longest.first();
+    let longest = worker.longest_running.first();
     let mut lines = vec![("life", timeline.line(worker.started_at, now, 30.5))];
     lines.extend(longest.map(|task| ("task", timeline.line(task.since, now, 25.5))));
     let kind = if worker.hanging > 0 || worker.stalled.is_some() { Row::DEEP } else { Row::PLAIN };
@@ -78,7 +78,7 @@ fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup
             td {} (Cell::text(NONE))
         }
         (Cell::time(Some(worker.started_at), now))
-        (Cell::text(format!("{} s ago", now.since(worker.seen_at).as_secs())))
+        (Cell::text(format!("{} s ago", now.since(worker.last_heartbeat_at).as_secs())))
     };
     row(kind, name, timeline.lines(kind, lines), cells)
 }

@@ -30,7 +30,9 @@ pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Li
     let stages = STAGES.map(|(name, percent)| (name, args.workers * percent / 100));
     let ledger = Ledger::new(stages.iter().map(|(_, tasks)| tasks * ROUNDS).sum());
     let fleet = Arc::new(Fleet { config: WorkerConfig::new(), ledger, observed: Default::default() });
-    let (mut running, mut workers, mut client) = (JoinSet::new(), Vec::new(), setting.client()?);
+    let mut running = JoinSet::new();
+    let mut workers = Vec::new();
+    let mut client = setting.client()?;
     for n in 1..=args.workers {
         let worker = Arc::new(Simulated::new(fleet.clone(), client.clone(), QueueName::default()));
         // Each is at another point of its intervals.
@@ -41,7 +43,8 @@ pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Li
         }
     }
 
-    let (mut lines, mut next) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut next = 0;
     for (name, tasks) in stages {
         for round in 1..=ROUNDS {
             *fleet.observed() = Observed::default();
@@ -81,7 +84,9 @@ pub(super) async fn run(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Li
 
 /// Enqueues the tasks with these numbers over [`TASK_TIME`].
 async fn enqueue_evenly(client: &Client, numbers: Range<usize>) -> anyhow::Result<()> {
-    let (began, mut next, mut share) = (Instant::now(), numbers.start, 0.0);
+    let began = Instant::now();
+    let mut next = numbers.start;
+    let mut share = 0.0;
     while share < 1.0 {
         sleep(Duration::from_millis(10)).await;
         share = began.elapsed().div_duration_f64(TASK_TIME).min(1.0);

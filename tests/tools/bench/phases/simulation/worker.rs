@@ -62,7 +62,8 @@ impl Simulated {
     }
 
     async fn claim_tasks(&self) -> anyhow::Result<()> {
-        let (store, config) = (self.client.store(), &self.fleet.config);
+        let store = self.client.store();
+        let config = &self.fleet.config;
         loop {
             let claim = Claim {
                 queue: self.queue.clone(),
@@ -108,20 +109,13 @@ impl Simulated {
     async fn send_heartbeats(&self) -> anyhow::Result<()> {
         loop {
             let is_busy = self.is_busy.load(Relaxed);
-            let worker = WorkerInfo {
-                id: self.id.clone(),
-                queues: vec![self.queue.clone()],
-                tasks: Vec::new(),
-                concurrency: 1,
-                running: is_busy.into(),
-                hanging: 0,
-                stalled: None,
-                version: String::new(),
-                longest: Vec::new(),
-                started_at: Timestamp::default(),
-                seen_at: Timestamp::default(),
-            };
-            let (holding, sent) = (if is_busy { worker.queues.clone() } else { Vec::new() }, Instant::now());
+            let worker = dtq_tests::with!(
+                WorkerInfo::new(self.id.clone()),
+                queues = vec![self.queue.clone()],
+                running = is_busy.into()
+            );
+            let holding = if is_busy { worker.queues.clone() } else { Vec::new() };
+            let sent = Instant::now();
             self.client.store().heartbeat(Heartbeat::new(worker, HEARTBEAT_TIMEOUT, holding)).await?;
             self.fleet.observed().heartbeats_ms.push(sent.elapsed().as_secs_f64() * 1e3);
             sleep(self.fleet.config.heartbeat).await;

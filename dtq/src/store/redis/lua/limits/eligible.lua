@@ -4,7 +4,7 @@
 --
 -- A name whose next task waits only for a time is in `due` instead, as `~<name>` (see due.lua).
 --
--- A *candidate* is the parked task of a name that starts next: its `name`, `lane` and `member` (see waiting.lua), its
+-- A *candidate* is the parked task of a name that starts next: its `name`, `lane` and `member` (see parked.lua), its
 -- `position` among the tasks of all names, and the time `not_before` which its group may not start it.
 --
 -- State of a call: `q.stale_names`, the set of names whose parked tasks, permits or times have changed since the last flush.
@@ -12,13 +12,13 @@
 local config = require('limits/config')
 local due = require('due')
 local holds = require('limits/holds')
+local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
 local rate = require('limits/rate')
 local round_robin = require('limits/round_robin')
-local waiting = require('limits/waiting')
 
--- The rank of the default priority, see `waiting.member`.
+-- The rank of the default priority, see `parked.member`.
 local DEFAULT_RANK = 5
 
 local eligible = {}
@@ -31,26 +31,27 @@ end
 
 local function is_before(candidate, other)
   if candidate.position ~= other.position then return candidate.position < other.position end
-  return waiting.sequence(candidate.member) < waiting.sequence(other.member)
+  return parked.sequence(candidate.member) < parked.sequence(other.member)
 end
 
 -- Returns the candidate of the group that is served next.
 local function grouped_candidate(q, name)
   local lane, member, score = round_robin.peek(q, name)
   if not lane then return nil end
-  -- It competes like a task of the default priority that became ready at its group's score, and a served group like one of
-  -- the next ms. With the priority of the task, one group could delay the others.
+  -- Against other task names, a group always has the default priority. Otherwise one group could delay all others with a
+  -- low-priority task at the front of the rotation. Its ready time is its score. Rounding puts a group that was served in
+  -- this ms (see SERVED in round_robin.lua) behind the tasks that became ready in the same ms.
   local group_position = position(DEFAULT_RANK, math.floor(score + 0.5))
   return { name = name, lane = lane, member = member, position = group_position, not_before = math.floor(score) }
 end
 
 -- Returns the candidate of a name, with or without a group.
 local function candidate_of(q, name, rules)
-  local member = waiting.first_of_name(q, name)
+  local member = parked.first_of_name(q, name)
   local grouped = rules.has_groups and grouped_candidate(q, name)
   if not member then return grouped end
 
-  local own_position = position(waiting.rank_and_time(member))
+  local own_position = position(parked.rank_and_time(member))
   local ungrouped = { name = name, lane = name, member = member, position = own_position, not_before = 0 }
   return grouped and grouped.not_before <= q.now and is_before(grouped, ungrouped) and grouped or ungrouped
 end
@@ -140,7 +141,7 @@ function eligible.first(candidates)
   for _, candidate in pairs(candidates) do
     if not first or is_before(candidate, first) then first = candidate end
   end
-  return first, first and waiting.entry(first.member)
+  return first, first and parked.entry(first.member)
 end
 
 return eligible

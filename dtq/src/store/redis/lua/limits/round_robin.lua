@@ -18,9 +18,9 @@
 
 local config = require('limits/config')
 local holds = require('limits/holds')
+local parked = require('limits/parked')
 local permits = require('limits/permits')
 local rate = require('limits/rate')
-local waiting = require('limits/waiting')
 
 -- Groups that join have a fraction below SERVED, and groups that were served have one above it. STEP separates two groups.
 local SERVED = 0.5
@@ -64,7 +64,7 @@ function round_robin.score(q, name, group, time, held_until)
   return string.format('%.4f', math.max(time, held_until, by_rate))
 end
 
--- Writes the sizes and scores of the changed groups of a task name. `growth`: see `waiting.flush`.
+-- Writes the sizes and scores of the changed groups of a task name. `growth`: see `parked.flush`.
 local function write_groups(q, name, groups, growth)
   local own = state(q)
   local old_sizes = redis.call('ZMSCORE', sizes_key(q, name), unpack(groups))
@@ -97,7 +97,7 @@ end
 
 -- Writes the changes to parked tasks, and the resulting changes to their groups.
 function round_robin.flush(q)
-  local growth = waiting.flush(q)
+  local growth = parked.flush(q)
   local changed = {}
   for lane in pairs(growth) do
     local name, group = config.parse_lane(lane)
@@ -133,7 +133,7 @@ local function front(q, name)
   local score = window and tonumber(window[window.at + 1])
   local is_exhausted = not window or not score and not window.is_complete
   -- If no group of the window may start now, those that this call has served may do so again.
-  local is_outdated = (not score or math.floor(score) > q.now) and waiting.has_changes(q)
+  local is_outdated = (not score or math.floor(score) > q.now) and parked.has_changes(q)
 
   if is_exhausted or is_outdated then
     round_robin.flush(q)
@@ -162,7 +162,7 @@ local function advance(q, name, score)
   window.at = window.at + 2
 end
 
--- Returns the lane of the first group with a free permit, its first parked task (see `waiting.member`), and its score.
+-- Returns the lane of the first group with a free permit, its first parked task (see `parked.member`), and its score.
 -- Returns nil if there is no such group.
 function round_robin.peek(q, name)
   local concurrency = config.rules(q, name).group_concurrency
@@ -172,7 +172,7 @@ function round_robin.peek(q, name)
 
     local lane = config.lane(name, group)
     if permits.is_available(q, lane, concurrency) then
-      local member = waiting.first_of_group(q, lane, math.floor(state(q).slots / window_size))
+      local member = parked.first_of_group(q, lane, math.floor(state(q).slots / window_size))
       if member then return lane, member, score end
     end
     redis.call('ZREM', rotation_key(q, name), group)

@@ -66,12 +66,21 @@ local function new_claim(q, ARGV)
     unknown = set_of(ARGV[7], '[^\n]+'),
     functions = set_of(ARGV[8], '\n([^\n]+)'),
     accepts_suspect = ARGV[9] == 'suspect',
-    holding = ARGV[10] == 'redeliver' and {},
+    redelivers = ARGV[10] == 'redeliver',
+    running = {}, -- the set of entries that the worker has received
 
-    -- The budget. `set_threads` adds `threads`, and `read_state` adds `page_size`.
+    -- The budget.
     slots = tonumber(ARGV[3]),
     skips = queue.BATCH, -- tasks to park or drop
     bytes = ready.BYTES,
+    threads = 0, -- see `delivery.set_threads`
+    page_size = 0, -- entries to read at once, see `read_state`
+
+    -- What one phase tells the later ones.
+    is_limited = false, -- the limits of the queue permit fewer starts than the worker has slots
+    is_at_limit = false, -- the claim has used all of these starts
+    has_more = false, -- the worker should claim again at once
+    has_suspect_for_others = false, -- a suspect is left for another worker
 
     -- The reply.
     status = '',
@@ -82,7 +91,7 @@ local function new_claim(q, ARGV)
     hints = {},
     deliveries = {},
   }
-  for i = 11, #ARGV do claim.holding[ARGV[i]] = true end
+  for i = 11, #ARGV do claim.running[ARGV[i]] = true end
   delivery.set_threads(claim, tonumber(string.match(ARGV[8], '^%d+') or '') or math.huge)
   return claim
 end
@@ -93,7 +102,7 @@ local function reply(q, claim)
   }
 end
 
--- Reads all that a claim needs to know first, with one command.
+-- Reads the state of the queue with one command.
 local function read_state(q, claim)
   local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'cleanup', 'large', 'watch', 'clock', 'restarting' }
   for i, name in ipairs(names) do names[i] = q.root .. name end
@@ -137,19 +146,18 @@ local function count_running(q, priorities)
   return count
 end
 
--- Reduces the slots to what the rate and the concurrency limit of the whole queue permit. Sets `is_capped` if it does.
+-- Reduces the slots to what the rate and the concurrency limit of the whole queue permit.
 local function apply_queue_limits(q, claim, state)
   local all = config.read(q)
   local permitted = rate.available(q, rate.QUEUE, all.rate)
   if all.concurrency then
     permitted = math.min(permitted, math.max(0, all.concurrency - count_running(q, state.priorities)))
   end
-  claim.is_capped = permitted < claim.slots
+  claim.is_limited = permitted < claim.slots
   claim.slots = math.min(claim.slots, permitted)
 end
 
--- Starts a suspect, then other ready tasks. Sets `has_more` if the worker should claim again at once, and `is_at_limit` if a
--- limit of the queue permits no more starts.
+-- Starts a suspect, then other ready tasks.
 local function start_tasks(q, claim, state)
   local slots = claim.slots
   local priorities, has_suspect_stream = suspects.split(state.priorities)
@@ -164,7 +172,7 @@ local function start_tasks(q, claim, state)
   if not is_drained and delivery.has_ready(q, claim, priorities) then claim.has_more = true end
   rate.count_starts(q, rate.QUEUE, config.read(q).rate, slots - claim.slots)
 
-  claim.is_at_limit = claim.is_capped and claim.slots == 0
+  claim.is_at_limit = claim.is_limited and claim.slots == 0
   if claim.is_at_limit and (claim.has_more or has_suspects or config.is_by_name(q) and eligible.any(q)) then
     -- The next start follows the end of a running task, which notifies a worker, or a due time.
     limits.await_queue_rate(q)
@@ -176,7 +184,7 @@ end
 
 -- Returns whether the worker waits for work after this claim.
 local function is_idle(claim)
-  return claim.slots > 0 or claim.is_capped
+  return claim.slots > 0 or claim.is_limited
 end
 
 -- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
@@ -215,7 +223,7 @@ local function announce_backlog(q, claim, state)
     if state.backlog then redis.call('DEL', q.root .. 'backlog') end
     if state.large and not claim.is_at_limit then redis.call('DEL', q.root .. 'large') end
     -- The ready tasks wait for a limit, so the last notification is not needed.
-    if claim.is_capped or config.is_by_name(q) then redis.call('DEL', q.root .. 'wake') end
+    if claim.is_limited or config.is_by_name(q) then redis.call('DEL', q.root .. 'wake') end
     if not claim.is_at_limit and config.is_by_name(q) and eligible.any(q) then
       claim.status = 'others'
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
@@ -247,7 +255,7 @@ return function(KEYS, ARGV)
   local claim = new_claim(q, ARGV)
   local state = read_state(q, claim)
 
-  if claim.holding then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
+  if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end
 
   state = promote_and_reclaim(q, claim, state)

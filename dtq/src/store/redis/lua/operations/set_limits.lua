@@ -8,10 +8,10 @@
 local config = require('limits/config')
 local eligible = require('limits/eligible')
 local limits = require('limits')
+local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
 local round_robin = require('limits/round_robin')
-local waiting = require('limits/waiting')
 
 local UNLIMITED_GROUPS = '0 0 0 0'
 
@@ -72,7 +72,7 @@ return function(KEYS, ARGV)
 
   if changes.needs_permits then permits.begin_backfill(q) end
   for _, name in ipairs(changes.names) do
-    if not all.has_parked and not config.concurrency_of(q, name) and waiting.count(q, name) > 0 then all.has_parked = true end
+    if not all.has_parked and not config.concurrency_of(q, name) and parked.count(q, name) > 0 then all.has_parked = true end
   end
   config.write(q)
 

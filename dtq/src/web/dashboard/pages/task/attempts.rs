@@ -52,8 +52,8 @@ fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Mark
 /// Returns the attempt that succeeded, runs, or comes next. Heartbeats have the start of the longest running ones.
 fn latest(visit: &Visit, timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timestamp) -> Markup {
     let mut workers = visit.overview().workers.iter().filter(|_| task.status == Status::Running);
-    let running =
-        workers.find_map(|worker| Some((worker, worker.longest.iter().find(|running| running.id == task.id)?.since)));
+    let running = workers
+        .find_map(|worker| Some((worker, worker.longest_running.iter().find(|running| running.id == task.id)?.since)));
     let mut lines = vec![("wait", timeline.line(waits_from, end, 29.0))];
     lines.extend(running.map(|(_, since)| ("task", timeline.line(since, end, 25.5))));
     let number = task.attempt.saturating_add((task.status == Status::Retrying).into());

@@ -136,7 +136,7 @@ async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreErr
         @if !entries.is_empty() {
             section.section {
                 h2 { "Manual actions" }
-                div { @for entry in &entries { p { (minute(entry.at, visit.now())) " " (entry.by.actor) " " (describe(entry)) } } }
+                div { @for entry in &entries { p { (minute(entry.at, visit.now())) " " (entry.actor.name) " " (describe(entry)) } } }
             }
         }
     })

@@ -1,0 +1,293 @@
+//! Random operations: how they are generated, and how they shrink.
+
+use dtq::store::RequeueFrom;
+use dtq::types::OnConflict;
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+
+/// The unit of time of the model. The clock moves by even numbers of ticks, and delays, leases, times to live and
+/// retentions are odd. So they end between two steps of the clock, and the real time that passes on a server makes no
+/// difference.
+pub(super) type Ticks = u64;
+
+pub(super) const QUEUES: [&str; 2] = ["default", "other"];
+pub(super) const WORKERS: [&str; 3] = ["w0", "w1", "w2"];
+
+/// Only a few keys of each kind, so that they conflict.
+const KEYS: usize = 2;
+
+/// A claim with this limit returns all tasks.
+pub(super) const ALL: usize = 100;
+
+/// Longer than the retention of a dead letter, in ticks of 50 seconds.
+const TWO_MONTHS: Ticks = 60 * 24 * 3600 / 50;
+
+/// A generated operation. It names tasks and leases by how many came after them; if there are not that many, the first
+/// one is used. So an operation stays valid when shrinking removes earlier ones.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Operation {
+    Enqueue(Vec<New>),
+    Claim(ClaimRequest),
+    Settle(Vec<(usize, End)>),
+    /// The attempt of a workflow calls these tasks as one step.
+    Call(usize, Vec<New>),
+    Signal(usize),
+    /// `None`: by the worker of the first lease.
+    Renew {
+        worker: Option<usize>,
+        leases: Vec<usize>,
+        lease: Ticks,
+    },
+    Cancel(usize),
+    Pause(usize, bool),
+    Purge(usize),
+    /// A manual action on a task that may be finished.
+    TaskAction(usize, Action),
+    Advance(Ticks),
+    /// Every handle is dropped and a new one is opened.
+    Reopen,
+}
+
+/// The options of a new task.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct New {
+    pub(super) queue: usize,
+    pub(super) priority: u8,
+    pub(super) delay: Delay,
+    pub(super) max_attempts: u32,
+    pub(super) dead_letter: bool,
+    pub(super) retention: Ticks,
+    pub(super) ttl: Option<Ticks>,
+    /// The number of its idempotency key.
+    pub(super) key: Option<usize>,
+    pub(super) unique: Option<UniqueKey>,
+}
+
+/// A unique key by its number.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct UniqueKey {
+    pub(super) key: usize,
+    pub(super) hold: Hold,
+    pub(super) on_conflict: OnConflict,
+}
+
+/// How long a unique key is held.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Hold {
+    Started,
+    Finished,
+    Period(Ticks),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Delay {
+    Now,
+    After(Ticks),
+    /// At an instant, stored as its distance from now.
+    At(i64),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct ClaimRequest {
+    pub(super) queue: usize,
+    pub(super) worker: usize,
+    pub(super) max: usize,
+    pub(super) lease: Ticks,
+    pub(super) sweep: bool,
+}
+
+impl ClaimRequest {
+    /// Only a claim without a maximum does, because it has a slot for each reclaimed task, too.
+    pub(super) fn accepts_suspect(&self) -> bool {
+        self.max == ALL
+    }
+}
+
+/// The result of an attempt.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum End {
+    Succeed {
+        result: bool,
+    },
+    Retry(Ticks),
+    Snooze(Ticks),
+    Fail,
+    Drop,
+    Release,
+    /// A workflow waits for messages, and until a time.
+    Suspend {
+        until: Option<Ticks>,
+        /// A message came after the attempt had read the history.
+        misses_a_message: bool,
+    },
+}
+
+/// A manual action.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Action {
+    Requeue(RequeueFrom),
+    RunNow,
+    Discard,
+    Purge,
+}
+
+impl Operation {
+    /// The same operation with any one task or lease removed.
+    pub(super) fn lesser(&self) -> Vec<Self> {
+        match self {
+            Self::Enqueue(tasks) if tasks.len() > 1 => without_each(tasks).map(Self::Enqueue).collect(),
+            Self::Settle(ends) if ends.len() > 1 => without_each(ends).map(Self::Settle).collect(),
+            Self::Call(lease, steps) if steps.len() > 1 => {
+                without_each(steps).map(|steps| Self::Call(*lease, steps)).collect()
+            }
+            _ => vec![],
+        }
+    }
+}
+
+/// All but any one of these.
+pub(super) fn without_each<T: Clone>(all: &[T]) -> impl Iterator<Item = Vec<T>> {
+    (0..all.len()).map(|at| [&all[..at], &all[at + 1..]].concat())
+}
+
+impl End {
+    /// The same kind of result: everything that a store compares when it recognises a repeated settlement.
+    pub(super) fn is_like(self, other: Self) -> bool {
+        std::mem::discriminant(&self) == std::mem::discriminant(&other)
+    }
+}
+
+/// A sequence of up to `most` operations.
+pub(super) fn sequence(most: usize) -> impl Strategy<Value = Vec<Operation>> {
+    vec(operation(), 1..=most)
+}
+
+fn operation() -> impl Strategy<Value = Operation> {
+    prop_oneof![
+        4 => vec(new(), 1..=3).prop_map(Operation::Enqueue),
+        3 => row().prop_map(Operation::Enqueue),
+        5 => request().prop_map(Operation::Claim),
+        4 => vec((recent(), end()), 1..=3).prop_map(Operation::Settle),
+        3 => alike().prop_map(Operation::Settle),
+        3 => (recent(), vec(new(), 1..=3)).prop_map(|(lease, steps)| Operation::Call(lease, steps)),
+        1 => (0..20_usize).prop_map(Operation::Signal),
+        2 => renewal(),
+        2 => (0..20_usize).prop_map(Operation::Cancel),
+        // A resume is more frequent than a pause, because nothing starts in a paused queue.
+        2 => (0..QUEUES.len(), prop::bool::weighted(0.3)).prop_map(|(queue, pause)| Operation::Pause(queue, pause)),
+        1 => prop_oneof![3 => Just(1_usize), 1 => Just(0)].prop_map(Operation::Purge),
+        3 => (0..10_usize, action()).prop_map(|(back, action)| Operation::TaskAction(back, action)),
+        4 => (1..=5_u64).prop_map(|steps| Operation::Advance(2 * steps)),
+        1 => Just(Operation::Reopen),
+        // Rare, because few tasks are left after it.
+        1 => Just(Operation::Advance(TWO_MONTHS)),
+    ]
+}
+
+fn action() -> impl Strategy<Value = Action> {
+    prop_oneof![
+        2 => Just(Action::Requeue(RequeueFrom::DeadLetters)),
+        2 => Just(Action::Requeue(RequeueFrom::Unsuccessful)),
+        1 => Just(Action::Requeue(RequeueFrom::Finished)),
+        3 => Just(Action::RunNow),
+        2 => Just(Action::Discard),
+        1 => Just(Action::Purge),
+    ]
+}
+
+/// Similar tasks, as in one `enqueue_many`.
+fn row() -> impl Strategy<Value = Vec<New>> {
+    (new(), 2..=6_usize).prop_map(|(new, count)| vec![New { key: None, unique: None, ..new }; count])
+}
+
+/// Leases that were issued one after another and end in the same way.
+fn alike() -> impl Strategy<Value = Vec<(usize, End)>> {
+    (0..8_usize, end(), 2..=6_usize)
+        .prop_map(|(first, end, count)| (0..count).filter_map(|n| Some((first.checked_sub(n)?, end))).collect())
+}
+
+/// Usually a recent lease, sometimes an old one.
+fn recent() -> impl Strategy<Value = usize> {
+    prop_oneof![3 => 0..4_usize, 1 => 0..40_usize]
+}
+
+/// An odd number of ticks, from 1 on.
+fn odd(up_to: u64) -> impl Strategy<Value = Ticks> {
+    (0..=up_to).prop_map(|n| 2 * n + 1)
+}
+
+fn new() -> impl Strategy<Value = New> {
+    let delay = prop_oneof![
+        6 => Just(Delay::Now),
+        1 => odd(3).prop_map(Delay::After),
+        1 => Just(Delay::After(0)),
+        1 => (-2..4_i64).prop_map(|n| Delay::At(2 * n + 1)),
+    ];
+    let queue = prop_oneof![4 => Just(0_usize), 1 => Just(1_usize)];
+    let priority = prop_oneof![4 => Just(5_u8), 1 => Just(9), 1 => Just(0)];
+    let retention = prop_oneof![3 => Just(2001), 1 => odd(3), 1 => Just(0)];
+    let ttl = option::weighted(0.25, odd(5));
+    let keys = (option::weighted(0.25, 0..KEYS), option::weighted(0.25, unique()));
+    (queue, priority, delay, 1..=3_u32, prop::bool::weighted(0.75), retention, ttl, keys).prop_map(
+        |(queue, priority, delay, max_attempts, dead_letter, retention, ttl, (key, unique))| New {
+            queue,
+            priority,
+            delay,
+            max_attempts,
+            dead_letter,
+            retention,
+            ttl,
+            key,
+            unique,
+        },
+    )
+}
+
+fn unique() -> impl Strategy<Value = UniqueKey> {
+    let hold = prop_oneof![Just(Hold::Finished), Just(Hold::Started), odd(3).prop_map(Hold::Period)];
+    let on_conflict = prop_oneof![
+        Just(OnConflict::Skip),
+        Just(OnConflict::Replace),
+        Just(OnConflict::Reschedule),
+        Just(OnConflict::Error),
+    ];
+    (0..KEYS, hold, on_conflict).prop_map(|(key, hold, on_conflict)| UniqueKey { key, hold, on_conflict })
+}
+
+fn request() -> impl Strategy<Value = ClaimRequest> {
+    let queue = prop_oneof![4 => Just(0_usize), 1 => Just(1_usize)];
+    let max = prop_oneof![2 => Just(ALL), 2 => 0..4_usize];
+    (queue, 0..WORKERS.len(), max, lease(), any::<bool>()).prop_map(|(queue, worker, max, lease, sweep)| ClaimRequest {
+        queue,
+        worker,
+        max,
+        lease,
+        sweep,
+    })
+}
+
+/// A quarter of the longest lease is less than one step of the clock. So every claim after a step checks for lost
+/// tasks, as it must at least every quarter of a lease.
+fn lease() -> impl Strategy<Value = Ticks> {
+    odd(3)
+}
+
+fn renewal() -> impl Strategy<Value = Operation> {
+    (option::weighted(0.2, 0..WORKERS.len()), vec(recent(), 1..=4), lease())
+        .prop_map(|(worker, leases, lease)| Operation::Renew { worker, leases, lease })
+}
+
+fn end() -> impl Strategy<Value = End> {
+    let delay = || prop_oneof![1 => Just(0), 3 => odd(2)];
+    prop_oneof![
+        3 => any::<bool>().prop_map(|result| End::Succeed { result }),
+        2 => delay().prop_map(End::Retry),
+        1 => delay().prop_map(End::Snooze),
+        1 => Just(End::Fail),
+        1 => Just(End::Drop),
+        1 => Just(End::Release),
+        3 => (option::of(odd(3)), prop::bool::weighted(0.2))
+            .prop_map(|(until, misses_a_message)| End::Suspend { until, misses_a_message }),
+    ]
+}
