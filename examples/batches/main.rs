@@ -10,7 +10,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::{Worker, WorkerConfig};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A search engine that takes many documents in one request.
 #[derive(Default)]
@@ -40,7 +40,7 @@ async fn main() -> anyhow::Result<()> {
     handles.push(index::enqueue("tenant 0".into(), String::new()).on(&client).await?);
     let mut failed = 0;
     for handle in &handles {
-        failed += usize::from(handle.result(PATIENCE).await.is_err());
+        failed += usize::from(handle.result(TIMEOUT).await.is_err());
     }
     println!("{} documents are indexed, {failed} failed", handles.len() - failed);
     worker.stop().await;

@@ -22,7 +22,7 @@ use summary::Summary;
 use tasks::{ChunkSize, FileInfo, digest, flaky, hopeless, report};
 
 /// Long enough for the slowest disk; the retries take about half a second.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How many files the report names.
 const LARGEST: usize = 5;
@@ -46,7 +46,7 @@ async fn main() -> anyhow::Result<()> {
     let mut infos: Vec<FileInfo> = Vec::new();
     let mut failed: Vec<Record> = Vec::new();
     for handle in &digests {
-        match handle.result(PATIENCE).await {
+        match handle.result(TIMEOUT).await {
             Ok(info) => infos.push(info),
             // The file could not be read, so its task is a dead letter now.
             Err(ResultError::NotSucceeded { .. }) => failed.extend(handle.record().await?),
@@ -54,10 +54,10 @@ async fn main() -> anyhow::Result<()> {
         }
         bar.inc(1);
     }
-    let attempts = flaky.result(PATIENCE).await?;
+    let attempts = flaky.result(TIMEOUT).await?;
     bar.inc(1);
     // This task becomes a dead letter, and its handle returns the error.
-    let error = hopeless.result(PATIENCE).await.err().context("the hopeless task has succeeded")?;
+    let error = hopeless.result(TIMEOUT).await.err().context("the hopeless task has succeeded")?;
     failed.extend(hopeless.record().await?);
     bar.inc(1);
     bar.finish_and_clear();
@@ -66,7 +66,7 @@ async fn main() -> anyhow::Result<()> {
     let bytes = infos.iter().map(|info| info.bytes).sum();
     let read = infos.len();
     infos.truncate(LARGEST);
-    let largest = report::enqueue(infos).await?.result(PATIENCE).await?;
+    let largest = report::enqueue(infos).await?.result(TIMEOUT).await?;
     let elapsed = began.elapsed();
     worker.stop().await;
 

@@ -344,6 +344,9 @@ struct Passes {
 }
 
 impl Passes {
+    /// Ends an action that keeps finding tasks, as it would if the store's clock stood still while tasks are enqueued.
+    const MAX: u32 = 20;
+
     fn new(needs_repeating: bool) -> Self {
         Self { current: 0, last: needs_repeating.into() }
     }
@@ -351,7 +354,7 @@ impl Passes {
     /// Records that this pass has changed a task. If an earlier pass had missed that task, two more passes must find nothing.
     fn extend(&mut self) {
         if self.current > 0 {
-            self.last = self.current.saturating_add(2);
+            self.last = self.current.saturating_add(2).min(Self::MAX).max(self.current);
         }
     }
 

@@ -40,8 +40,7 @@ pub struct TaskPage {
     /// The cursor of the next page, or `None` on the last page.
     pub next: Option<String>,
     /// True if the search stopped before the page was full, after about 25,000 tasks or five seconds; on Redis, a scan
-    /// of all keys finishes first. More tasks may match
-    /// even if this page is empty: continue with `next`.
+    /// of all keys finishes first. More tasks may match even if this page is empty: continue with `next`.
     pub incomplete: bool,
 }
 

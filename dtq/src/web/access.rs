@@ -281,7 +281,7 @@ mod tests {
             (&format!("ann:submit=:{}", "0".repeat(64)), "it is empty"),
             (&format!("ann:operate=charge:{}", "0".repeat(64)), "only a submit key"),
             (&format!("ann:operate=a:read:{}", "0".repeat(64)), "only a submit key"),
-            (&format!("ann:admin:{}", "0".repeat(64)), "no role"),
+            (&format!("ann:admin:{}", "0".repeat(64)), "not a role"),
         ] {
             assert!(wrong.parse::<Key>().unwrap_err().contains(words), "{wrong}");
         }

@@ -63,7 +63,17 @@ async fn it_ends_while_more_is_enqueued(w: &World) {
             }
         })
     });
-    let dropped = promptly("the purge", w.purge()).await;
+    // The purge recognizes new tasks by their time.
+    let tick = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            w.advance(Duration::from_millis(1));
+        }
+    };
+    let dropped = tokio::select! {
+        dropped = promptly("the purge", w.purge()) => dropped,
+        never = tick => never,
+    };
     stop.store(true, Ordering::Relaxed);
     for producer in producers {
         producer.await.expect("it stops");

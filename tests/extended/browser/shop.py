@@ -10,8 +10,8 @@ from pathlib import Path
 from playwright.sync_api import expect, sync_playwright
 
 ROOT = Path(__file__).resolve().parents[3]
-PATIENCE = 120_000  # ms; the machine may be busy
-expect.set_options(timeout=PATIENCE)
+TIMEOUT = 120_000  # ms; the machine may be busy
+expect.set_options(timeout=TIMEOUT)
 
 
 class Shop:
@@ -25,7 +25,7 @@ class Shop:
     def open(self, path="", width=1440, theme="light", **options):
         size = {"width": width, "height": 844 if width < 800 else 900}
         context = self.browser.new_context(viewport=size, color_scheme=theme, base_url=self.url, **options)
-        context.set_default_timeout(PATIENCE)
+        context.set_default_timeout(TIMEOUT)
         page = context.new_page()
         page.on("pageerror", lambda error: self.errors.append(error))
         page.on("console", lambda line: "Content Security Policy" in line.text and self.errors.append(line.text))

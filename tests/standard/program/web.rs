@@ -177,11 +177,11 @@ async fn open_event_streams_end_when_the_worker_stops() {
 #[test]
 fn a_wrong_address_or_key_is_an_error_at_the_start() {
     for (arguments, keys, words) in [
-        (&["--listen", "8420"][..], None, "listen (from --listen): \"8420\" is no address with a port"),
+        (&["--listen", "8420"][..], None, "listen (from --listen): \"8420\" is not an address with a port"),
         (&["--listen", "0.0.0.0:0"], None, "other machines need a key: the command `key NAME --role read`"),
         (&["serve", "--listen", "0.0.0.0:0"], None, "other machines need a key"),
         (&["serve"], Some("ann:admin"), "keys (from DTQ_KEYS): number 1: write NAME:ROLE:HASH"),
-        (&["key", "ann", "--role", "admin"], None, "\"admin\" is no role: write read, submit or operate"),
+        (&["key", "ann", "--role", "admin"], None, "\"admin\" is not a role: write read, submit or operate"),
         (&["key", "ann", "--role", "operate", "--task", "quick"], None, "only a submit key"),
         (&["key", "a,b", "--role", "read"], None, "the name"),
     ] {

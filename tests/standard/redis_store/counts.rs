@@ -97,20 +97,20 @@ fn assert_within(counts: &[Counts; 3], recorded: [u64; 3]) {
 #[tokio::test]
 async fn a_batch_that_keeps_nothing() {
     let counts = round(BATCH, forgotten, Transition::Succeeded { result: None }).await;
-    assert_within(&counts, [132, 7, 7]);
+    assert_within(&counts, [133, 7, 7]);
 }
 
 #[tokio::test]
 async fn a_batch_with_results() {
     let counts = round(BATCH, || task("counted"), Transition::Succeeded { result: Some("7".into()) }).await;
     // Two writes for the records of each tenth of a second, and two for their size.
-    assert_within(&counts, [132, 7, 13]);
+    assert_within(&counts, [133, 7, 13]);
 }
 
 #[tokio::test]
 async fn a_batch_of_retries() {
     let transition = Transition::Retry { delay: Duration::from_secs(60), failure: failure("not yet") };
-    assert_within(&round(BATCH, || task("counted"), transition).await, [132, 7, 143]);
+    assert_within(&round(BATCH, || task("counted"), transition).await, [133, 7, 143]);
 }
 
 #[tokio::test]

@@ -62,7 +62,10 @@ async fn stream_panic_is_an_attempt_that_failed() {
     fixture.handled("panic #3").await;
     fixture.settled().await;
     let dead = fixture.entries("dead").remove(0).join(" ");
-    assert!(dead.contains("h:dtq-kind panic") && dead.contains("bench.rs:") && dead.contains("as requested"), "{dead}");
+    assert!(
+        dead.contains("h:dtq-kind panic") && dead.contains("fixture.rs:") && dead.contains("as requested"),
+        "{dead}"
+    );
     assert!(worker.stop().await.drained);
 }
 

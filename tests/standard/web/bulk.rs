@@ -51,7 +51,7 @@ async fn dead_letters_are_matched_as_of_an_instant(w: &World) {
     let as_of = w.now();
     w.advance(2 * HOUR);
     let later = w.create_as(Status::DeadLettered, task("x")).await.id;
-    assert_eq!(id_of(&api.get("/dead-letters").await["items"][0]), later);
+    assert_eq!(id_of(&api.get("/dead-letters?newest_first=true").await["items"][0]), later);
     for (action, filter) in [("purge", "finished_before"), ("discard", "finished_since")] {
         let request = json!({ "as_of": as_of, "filter": { "queue": "default", filter: "1h" } });
         assert_eq!(api.expect(200, &format!("POST /dead-letters/{action}"), request).await["done"], 1, "{action}");

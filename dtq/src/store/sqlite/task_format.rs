@@ -238,11 +238,6 @@ impl Head {
         if self.flags.is_workflow() { self.priority.raised() } else { self.priority }
     }
 
-    /// Returns when a queued task became ready.
-    pub(crate) fn ready_at(&self) -> Timestamp {
-        self.started_at.max(self.requeued_at)
-    }
-
     /// Returns when the task is due, unless it has no due time or waits without a timer.
     pub(crate) fn due_at(&self) -> Option<Timestamp> {
         let due = Timestamp::from_millis(self.key);
@@ -324,7 +319,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -
         policy: head.policy.clone(),
         enqueued_at: head.enqueued_at,
         expires_at: head.expires_at(),
-        ready_at: if reclaimed { grant.at } else { head.ready_at() },
+        ready_at: if reclaimed { grant.at } else { head.started_at },
         claimed_at: grant.at,
         reclaimed,
         suspect: head.flags.is_suspect(),

@@ -1,14 +1,15 @@
-PRAGMA user_version = 13;
+PRAGMA user_version = 15;
 PRAGMA application_id = 1685352704;
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
     name          TEXT    NOT NULL UNIQUE,
-    turn          INTEGER NOT NULL, -- the last number assigned, for the order of ready tasks and for grants
+    sequence      INTEGER NOT NULL, -- the last number assigned, for the order of ready tasks and for grants
     last_dead     INTEGER NOT NULL, -- the key of the newest dead letter
-    pending       INTEGER NOT NULL DEFAULT 0, -- the first four are current counts, the others totals
+    delayed       INTEGER NOT NULL DEFAULT 0, -- the first five are current counts, the others totals
     queued        INTEGER NOT NULL DEFAULT 0,
     running       INTEGER NOT NULL DEFAULT 0,
     retrying      INTEGER NOT NULL DEFAULT 0,
+    waiting       INTEGER NOT NULL DEFAULT 0,
     succeeded     INTEGER NOT NULL DEFAULT 0,
     failed        INTEGER NOT NULL DEFAULT 0,
     dead_lettered INTEGER NOT NULL DEFAULT 0,
@@ -17,13 +18,13 @@ CREATE TABLE queues (
     retries       INTEGER NOT NULL DEFAULT 0,
     paused_at     INTEGER,                    -- NULL while it is not paused
     paused_by     TEXT    NOT NULL DEFAULT '',
-    paused_why    TEXT    NOT NULL DEFAULT '',
+    paused_reason TEXT    NOT NULL DEFAULT '',
     max_depth     INTEGER,                    -- NULL: no limit
     concurrency   INTEGER,                    -- NULL: no limit
     rate          TEXT,                       -- how often tasks may start: starts, seconds and burst; NULL: no limit
-    used_until    INTEGER NOT NULL DEFAULT 0, -- until when the starts so far use up the rate, in microseconds
+    tat           INTEGER NOT NULL DEFAULT 0, -- the theoretical arrival time of the rate (GCRA), in microseconds
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
-    schedules_at  INTEGER,                    -- the earliest look_at of its schedules
+    schedules_at  INTEGER,                    -- the earliest check_at of its schedules
     retained      INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned, in bytes
     prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key
     dead_letters  INTEGER NOT NULL DEFAULT 0  -- the current number, without discarded ones
@@ -33,13 +34,13 @@ CREATE TABLE tasks (
     queue         INTEGER NOT NULL, -- queues.id
     status        INTEGER NOT NULL, -- codes: task_format.rs
     key           INTEGER NOT NULL, -- the order within the status: the order of start (queued), or the instant at which the
-                                    -- status ends by itself: due (pending, retrying), end of the lease (running),
+                                    -- status ends by itself: due (delayed, retrying, waiting), end of the lease (running),
                                     -- end of retention (finished)
     token         INTEGER NOT NULL, -- the number of the latest grant
-    settled       INTEGER NOT NULL, -- the verdict that ended that grant, to recognize a repeated settlement
+    settled       INTEGER NOT NULL, -- the transition that ended that grant, to recognize a repeated settlement
     attempt       INTEGER NOT NULL,
     priority      INTEGER NOT NULL,
-    started_at    INTEGER NOT NULL, -- of the latest attempt; of a queued task, when it became ready
+    started_at    INTEGER NOT NULL, -- of the latest attempt; of a task in the backlog, when it got its status
     finished_at   INTEGER NOT NULL, -- once the status is terminal
     enqueued_at   INTEGER NOT NULL,
     max_attempts  INTEGER NOT NULL,
@@ -54,9 +55,9 @@ CREATE TABLE tasks (
     worker        INTEGER NOT NULL DEFAULT 2147483648, -- of the latest grant: workers.seq, or the number before the first one
     keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has rows in `keys`; codes: task_format.rs
     grp           TEXT,             -- its group
-    noted         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
+    flags         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
     traceparent   TEXT,             -- the trace of the caller that enqueued it
-    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a pending or
+    wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a delayed or
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
                                     -- (NULL until it is renewed)
     merged_at     INTEGER,          -- when the latest call was merged into it; the time to live then counts from there
@@ -66,7 +67,7 @@ CREATE TABLE tasks (
     requeued_at   INTEGER NOT NULL DEFAULT 0, -- time of the latest requeue, from which the time to live counts
     discarded_at  INTEGER                     -- of a discarded dead letter
 ) STRICT;
-CREATE INDEX tasks_agenda ON tasks (queue, status, key);
+CREATE INDEX tasks_by_status ON tasks (queue, status, key);
 CREATE TABLE attempts (
     task       INTEGER NOT NULL, -- tasks.seq
     n          INTEGER NOT NULL, -- 1, 2, ... in the order of writing
@@ -92,7 +93,7 @@ CREATE TABLE keys (
 ) STRICT;
 CREATE UNIQUE INDEX keys_held ON keys (queue, kind, key) WHERE held = 1;
 CREATE INDEX keys_of_task ON keys (task);
-CREATE TABLE notes (
+CREATE TABLE reports (
     task       INTEGER PRIMARY KEY, -- tasks.seq
     done       INTEGER,             -- progress in millionths; NULL: none
     message    TEXT,
@@ -110,7 +111,7 @@ CREATE TABLE log (
     text    TEXT    NOT NULL,
     PRIMARY KEY (task, n)
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE flows (
+CREATE TABLE workflows (
     task  INTEGER PRIMARY KEY, -- tasks.seq
     wakes INTEGER NOT NULL,    -- how often a message could resume it
     waits TEXT                 -- while it is suspended: what it waits for
@@ -148,7 +149,7 @@ CREATE TABLE once (
     expires_at INTEGER NOT NULL
 ) STRICT;
 CREATE UNIQUE INDEX once_by_key ON once (queue, key);
-CREATE INDEX once_agenda ON once (queue, expires_at);
+CREATE INDEX once_by_expiry ON once (queue, expires_at);
 CREATE TABLE limits (
     queue         INTEGER NOT NULL, -- queues.id
     name          TEXT    NOT NULL,
@@ -156,7 +157,7 @@ CREATE TABLE limits (
     setting       INTEGER,          -- by hand; -1: no limit; NULL: the declared limit applies
     declared_rate TEXT,             -- the same for the rate: starts, seconds and burst
     rate          TEXT,             -- the same; '-1': no limit
-    used_until    INTEGER NOT NULL DEFAULT 0, -- as in `queues`
+    tat           INTEGER NOT NULL DEFAULT 0, -- as in `queues`
     groups        TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
     held_until    INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
     held_ms       INTEGER NOT NULL DEFAULT 0, -- the length of that hold
@@ -169,21 +170,21 @@ CREATE TABLE parked (
     task  INTEGER NOT NULL, -- tasks.seq
     PRIMARY KEY (queue, lane, place)
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE turns (
+CREATE TABLE round_robin (
     queue      INTEGER NOT NULL, -- queues.id
     name       TEXT    NOT NULL,
     grp        TEXT    NOT NULL,
     parked     INTEGER NOT NULL, -- the number of its parked tasks
-    turn       INTEGER NOT NULL, -- the number of its latest start, or of its first task; see queues.turn
-    used_until INTEGER NOT NULL DEFAULT 0, -- as in `queues`, and at least until the end of held_until
+    sequence   INTEGER NOT NULL, -- the number of its latest start, or of its first task; see queues.sequence
+    tat        INTEGER NOT NULL DEFAULT 0, -- as in `queues`, and at least until the end of held_until
     next_start INTEGER NOT NULL DEFAULT 0, -- when the next task may start; 0: now
     held_until INTEGER NOT NULL DEFAULT 0, -- until when none starts, because a service refused a call
     held_ms    INTEGER NOT NULL DEFAULT 0, -- the length of that hold
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX turns_order ON turns (queue, name, next_start, turn) WHERE parked > 0;
-CREATE INDEX turns_agenda ON turns (queue, next_start) WHERE next_start > 0;
-CREATE INDEX turns_unused ON turns (queue, used_until) WHERE parked = 0;
+CREATE INDEX round_robin_order ON round_robin (queue, name, next_start, sequence) WHERE parked > 0;
+CREATE INDEX round_robin_by_start ON round_robin (queue, next_start) WHERE next_start > 0;
+CREATE INDEX round_robin_unused ON round_robin (queue, tat) WHERE parked = 0;
 CREATE TABLE schedules (
     seq            INTEGER PRIMARY KEY,
     queue          INTEGER NOT NULL, -- queues.id
@@ -193,19 +194,19 @@ CREATE TABLE schedules (
     in_code        INTEGER NOT NULL, -- 1: declared by workers, 0: made by a client
     revision       INTEGER NOT NULL,
     paused         INTEGER NOT NULL,
-    left_at        INTEGER,          -- when no worker declared it any more
+    undeclared_at  INTEGER,          -- when no worker declared it any more
     stamp          INTEGER NOT NULL, -- of the worker that declared it
     declared_until INTEGER NOT NULL,
     since          INTEGER NOT NULL,
     next_at        INTEGER,          -- the next run; NULL until it is computed
-    look_at        INTEGER,          -- when a worker checks it next; NULL while it is paused
+    check_at       INTEGER,          -- when a worker checks it next; NULL while it is paused
     last_at        INTEGER,          -- the latest run that enqueued a task
     last_task      TEXT,             -- the id of its latest task
     enqueued       INTEGER NOT NULL,
     skipped        INTEGER NOT NULL
 ) STRICT;
 CREATE UNIQUE INDEX schedules_by_name ON schedules (queue, name);
-CREATE INDEX schedules_agenda ON schedules (queue, look_at);
+CREATE INDEX schedules_by_check ON schedules (queue, check_at);
 CREATE TABLE events (
     upto  INTEGER PRIMARY KEY,
     at    INTEGER NOT NULL,
@@ -232,7 +233,7 @@ CREATE TABLE workers (
     started_at  INTEGER,          -- NULL: no heartbeat yet, or the worker has stopped
     seen_at     INTEGER NOT NULL, -- its latest heartbeat
     expires_at  INTEGER NOT NULL, -- when that heartbeat expires
-    silent_at   INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
+    timeout_at  INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
     tasks       TEXT    NOT NULL DEFAULT '', -- the names of the tasks that it knows, separated by commas
     hanging     INTEGER NOT NULL DEFAULT 0,  -- slots held by functions that still run after their attempt ended
     stalled     TEXT,                        -- what it fails to do; NULL if it is not stalled
@@ -254,16 +255,16 @@ CREATE TABLE series (
     numbers    TEXT    NOT NULL, -- format: point_text.rs
     PRIMARY KEY (queue, span, task, at)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX series_agenda ON series (expires_at);
+CREATE INDEX series_by_expiry ON series (expires_at);
 CREATE TABLE sampled (at INTEGER NOT NULL) STRICT;
 CREATE TABLE definitions (
     name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
     json TEXT NOT NULL
 ) STRICT;
 CREATE TABLE clock (at INTEGER NOT NULL) STRICT;
-INSERT INTO queues VALUES (1, 'groups', 2147483654, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, NULL, '', '', NULL, NULL, NULL, 0, 1, NULL, 0, 0, 0);
-INSERT INTO queues VALUES (2, 'default', 2147483659, 4002592120000, 2, 1, 2, 1, 1, 1, 1, 0, 0, 1, 4000000300000, 'tests', 'pause', NULL, NULL, NULL, 0, 0, 4000000300000, 163, 0, 1);
-INSERT INTO queues VALUES (3, 'flows', 2147483651, 0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, NULL, '', '', NULL, NULL, NULL, 0, 0, NULL, 0, 0, 0);
+INSERT INTO queues VALUES (1, 'groups', 2147483654, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, 0, NULL, '', '', NULL, NULL, NULL, 0, 1, NULL, 0, 0, 0);
+INSERT INTO queues VALUES (2, 'default', 2147483659, 4002592120000, 2, 1, 2, 1, 0, 1, 1, 1, 0, 0, 1, 4000000300000, 'tests', 'pause', NULL, NULL, NULL, 0, 0, 4000000300000, 163, 0, 1);
+INSERT INTO queues VALUES (3, 'flows', 2147483651, 0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, NULL, '', '', NULL, NULL, NULL, 0, 0, NULL, 0, 0, 0);
 INSERT INTO tasks VALUES (1, 2, 6, 4000003720000, 2147483658, 3, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'plain', X'7B226E223A317D', X'22646F6E6522', 2147483649, 0, NULL, 0, NULL, NULL, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (2, 2, 5, 4000000180000, 2147483658, 4, 1, 7, 4000000120000, 4000000060000, 4000000060000, 9, 3600000, 7200000, 1, NULL, NULL, 'retried', X'7B226E223A317D', NULL, 2147483649, 0, NULL, 7, NULL, 60000, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (3, 2, 8, 4002592120000, 2147483658, 6, 1, 5, 4000000120000, 4000000120000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'dead', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, NULL, NULL, NULL, 0, 0, 0, NULL);
@@ -273,7 +274,7 @@ INSERT INTO tasks VALUES (6, 2, 4, 4000000720000, 2147483658, 2, 1, 5, 400000012
 INSERT INTO tasks VALUES (7, 2, 3, 21992380039179, 2147483658, 8, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'released', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 0, NULL, NULL, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (8, 2, 2, 4000000360000, 2147483656, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'delayed', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 0, NULL, 300000, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (9, 2, 2, 4000000180000, 2147483657, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, 180000, NULL, 'expired', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 0, NULL, 120000, NULL, 0, 0, 0, NULL);
-INSERT INTO tasks VALUES (10, 3, 2, 99999999999999, 2147483650, 9, 1, 5, 4000000180000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'workflow', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 24, NULL, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (10, 3, 11, 99999999999999, 2147483650, 9, 1, 5, 4000000180000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'workflow', X'7B226E223A317D', NULL, 2147483649, 2, NULL, 24, NULL, NULL, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (11, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'ann', 0, NULL, NULL, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (12, 1, 3, 92361124216834, 2147483650, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483648, 0, 'ann', 0, NULL, NULL, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (13, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'bob', 0, NULL, NULL, NULL, 0, 0, 0, NULL);
@@ -289,17 +290,17 @@ INSERT INTO keys VALUES (1, 2, 2, 'dead/dead', 1, 3, 5, 4000000060000, 0, 864000
 INSERT INTO keys VALUES (2, 2, 2, 'cancelled/cancelled', 1, 6, 5, 4000000060000, 0, 86400000, 9223372036854775807);
 INSERT INTO keys VALUES (3, 2, 3, 'released/one', 1, 7, 5, 4000000060000, 3, 0, 9223372036854775807);
 INSERT INTO keys VALUES (4, 3, 2, 'workflow/workflow', 1, 10, 5, 4000000060000, 0, 86400000, 9223372036854775807);
-INSERT INTO notes VALUES (2, 500000, 'half', 1, 4000000120000, X'37', 2147483658, 1);
+INSERT INTO reports VALUES (2, 500000, 'half', 1, 4000000120000, X'37', 2147483658, 1);
 INSERT INTO log VALUES (2, 1, 4000000120000, 1, 'a line');
-INSERT INTO flows VALUES (10, 0, 'step');
+INSERT INTO workflows VALUES (10, 0, 'step');
 INSERT INTO entries VALUES (10, 0, X'7B7D');
 INSERT INTO steps VALUES (14, 10, 0, NULL);
 INSERT INTO cancellations VALUES (1, 6);
 INSERT INTO once VALUES (1, 2, 'mail', '2.2147483658.1', X'31', 4000003720000);
 INSERT INTO limits VALUES (1, 'call', 3, NULL, NULL, NULL, 0, '1 5 1 1', 0, 0);
 INSERT INTO parked VALUES (1, 'call ann', 21992380039170, 12);
-INSERT INTO turns VALUES (1, 'call', 'ann', 1, 2147483653, 4000000240200000, 4000000240200, 0, 0);
-INSERT INTO turns VALUES (1, 'call', 'bob', 0, 2147483654, 4000000240200000, 4000000240200, 0, 0);
+INSERT INTO round_robin VALUES (1, 'call', 'ann', 1, 2147483653, 4000000240200000, 4000000240200, 0, 0);
+INSERT INTO round_robin VALUES (1, 'call', 'bob', 0, 2147483654, 4000000240200000, 4000000240200, 0, 0);
 INSERT INTO schedules VALUES (1, 2, 'nightly', '{"task":"report","every_ms":300000,"missed":"once","overlap":"allow","priority":5,"max_attempts":5,"retention_ms":3600000,"dead_letter":true}', X'7B7D', 0, 4000000000001, 0, NULL, 0, 0, 4000000000000, 4000000300000, 4000000300000, NULL, NULL, 0, 0);
 INSERT INTO events VALUES (1, 4000000000000, NULL, X'577731');
 INSERT INTO events VALUES (10, 4000000060000, 2, X'510501000000602A9552A303010000000000510701000000602A9552A303020000000000510501000000602A9552A303030000000000510501000000602A9552A303040000000000510501000000602A9552A303050000000000510501000000602A9552A303060000000000510501000000602A9552A303070000000000510501000000602A9552A303080000000000510501000000602A9552A303090000000000');

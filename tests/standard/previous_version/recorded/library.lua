@@ -3,7 +3,7 @@ local modules = {}
 local function require(name) return modules[name] end
 modules['parse_options'] = (function(...)
 -- parse_options.lua: parses the options of a stream entry, which another program may have written. A value of the wrong
--- type would raise an error in the middle of a call, and harm the other tasks in it. task.lua describes the options.
+-- type would raise an error in the middle of a call, and harm the other tasks in it. tasks.lua describes the options.
 
 local function is_text(value) return type(value) == 'string' end
 
@@ -36,7 +36,8 @@ end
 local CHECKS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
-  merged_at = is_millis, requeued = is_requeued, group = is_text, traceparent = is_text, step = is_step,
+  enqueued = is_millis, merged_at = is_millis, requeued = is_requeued,
+  group = is_text, traceparent = is_text, step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_millis,
 }
@@ -82,8 +83,8 @@ modules['queue'] = (function(...)
 --   audit      stream of manual actions
 --   clock      the time of a recent call that may have started a wait: see clock_steps.lua
 
--- BATCH: how many tasks a call promotes, reclaims or skips at most.
-local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000 }
+-- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
+local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
 
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
@@ -113,7 +114,7 @@ function queue.open(root, max_events)
     finished = {}, -- records of finished tasks: fields by key
     events = {}, -- kind, list of ids, kind, list of ids, ..
     counters = {},
-    steps = {}, -- functions that run after the events
+    deferred = {}, -- functions that run after the events
     ended = {}, -- entries to acknowledge and delete: lists of ids by stream
   }, clock)
 end
@@ -148,8 +149,8 @@ function queue.count(q, name, by)
 end
 
 -- Runs a function after the events are written.
-function queue.afterwards(q, step)
-  q.steps[#q.steps + 1] = step
+function queue.defer(q, callback)
+  q.deferred[#q.deferred + 1] = callback
 end
 
 -- Notifies one idle worker at the end of the call.
@@ -188,7 +189,7 @@ function queue.close(q)
   for name, by in pairs(q.counters) do
     if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, by) end
   end
-  for _, step in ipairs(q.steps) do step() end
+  for _, callback in ipairs(q.deferred) do callback() end
   local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', 0, 'claim') == 0
   for stream, ids in pairs(q.ended) do
     redis.call('XACK', stream, queue.GROUP, unpack(ids))
@@ -210,12 +211,15 @@ modules['ready'] = (function(...)
 --                one.
 --
 -- An entry is named after its priority and its id in the stream, such as `5-1796025140123-7`. Its fields are the task
--- name with the payload, and `options` with a JSON object if there are options (see task.lua).
+-- name with the payload, and `options` with a JSON object if there are options (see tasks.lua).
 
 local queue = require('queue')
 
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
 local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, LARGE = 8192, BYTES = 524288 }
+
+-- How far an id may be ahead of the time at which the call began, in ms.
+local CLOCK_TOLERANCE = 1000
 
 -- Returns the stream of an entry, and the id in it.
 function ready.locate(q, entry)
@@ -226,6 +230,12 @@ end
 -- Returns the time at which an entry was added.
 function ready.time(entry)
   return tonumber(string.match(entry, '^%d+%-(%d+)'))
+end
+
+-- Returns whether the time in the name of a new entry is in the future. After the clock was set back, a stream keeps the time
+-- of its last id and only raises the sequence number. So the usual id, which ends in 0, needs no look at the clock.
+function ready.is_ahead(q, entry)
+  return not string.find(entry, '%-0$') and ready.time(entry) > q.now + CLOCK_TOLERANCE
 end
 
 -- Finds the streams that exist. A queue has at most 12.
@@ -252,13 +262,13 @@ local function append(q, priority, ...)
 end
 
 -- Notes that there may be a large payload.
-function ready.note_size(q, payload)
+function ready.record_size(q, payload)
   if #payload > ready.LARGE then redis.call('SET', q.root .. 'large', 1) end
 end
 
 -- Adds a task, and returns the name of its entry. `options`: JSON, or nil.
 function ready.add(q, priority, name, payload, options)
-  ready.note_size(q, payload)
+  ready.record_size(q, payload)
   if options then return priority .. '-' .. append(q, priority, name, payload, 'options', options) end
   return priority .. '-' .. append(q, priority, name, payload)
 end
@@ -285,7 +295,8 @@ end
 -- Returns the fields of entries in the given order, and false for deleted ones. Consecutive entries are read with one
 -- command.
 function ready.read_many(q, entries)
-  local found, i = {}, 1
+  local found = {}
+  local i = 1
   while i <= #entries do
     local stream, first = ready.locate(q, entries[i])
     local prefix, number = string.match(entries[i], '^(.*%-)(%d+)$')
@@ -325,7 +336,8 @@ end
 
 -- Returns the numbers of ready and of running tasks.
 function ready.count(q, priorities)
-  local total, running = 0, 0
+  local total = 0
+  local running = 0
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     total = total + redis.call('XLEN', stream)
@@ -356,57 +368,58 @@ modules['reports'] = (function(...)
 --                  wrote)
 --   log:<id>       `l`. list of log lines
 --
--- The letter `c` means that there is a checkpoint, `f` that there are the keys of a workflow (see flow.lua). The keys
+-- The letter `c` means that there is a checkpoint, `f` that there are the keys of a workflow (see workflows.lua). The keys
 -- expire if and only if the task is finished.
 
 local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'entries:', 'messages:', 'steps:' } }
 
 -- Returns whether the record of a task has a letter.
-function reports.has(it, letter)
-  return it.record.reports ~= nil and string.find(it.record.reports, letter, 1, true) ~= nil
+function reports.has(task, letter)
+  return task.record.reports ~= nil and string.find(task.record.reports, letter, 1, true) ~= nil
 end
 
-local function each(q, it, command, ...)
-  if not it.record.reports then return end
-  redis.call(command, q.root .. 'reports:' .. it.id, ...)
-  if reports.has(it, 'l') then redis.call(command, q.root .. 'log:' .. it.id, ...) end
-  if not reports.has(it, 'f') then return end
-  for _, name in ipairs(reports.OF_WORKFLOWS) do redis.call(command, q.root .. name .. it.id, ...) end
+local function each(q, task, command, ...)
+  if not task.record.reports then return end
+  redis.call(command, q.root .. 'reports:' .. task.id, ...)
+  if reports.has(task, 'l') then redis.call(command, q.root .. 'log:' .. task.id, ...) end
+  if not reports.has(task, 'f') then return end
+  for _, name in ipairs(reports.OF_WORKFLOWS) do redis.call(command, q.root .. name .. task.id, ...) end
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept.
-function reports.finish(q, it, retention)
-  if retention == 0 then each(q, it, 'DEL') else each(q, it, 'PEXPIRE', retention) end
+function reports.finish(q, task, retention)
+  if retention == 0 then each(q, task, 'DEL') else each(q, task, 'PEXPIRE', retention) end
 end
 
 -- Called when a finished task is requeued.
-function reports.keep(q, it)
-  each(q, it, 'PERSIST')
+function reports.keep(q, task)
+  each(q, task, 'PERSIST')
 end
 
 -- Called when a finished task is deleted.
-function reports.delete(q, it)
-  each(q, it, 'DEL')
+function reports.delete(q, task)
+  each(q, task, 'DEL')
 end
 
 return reports
 end)()
-modules['task'] = (function(...)
--- task.lua: the state of a task, and the format of its record. Only this file encodes records.
+modules['tasks'] = (function(...)
+-- tasks.lua: the state of a task, and the format of its record. Only this file encodes records.
 --
 -- The id of a task is the name of its first entry (see ready.lua). A task without a record is in its first attempt,
 -- at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break and the
 -- payload, if it has one:
 --
 --   tasks         hash: a record for each unfinished task about which there is more to say
---                   status         `pending` or `retrying`: the record has the payload, and `name`, `options`, `due`
+--                   status         `delayed`, `retrying` or `waiting`: the record has the payload, `name`, `options` and `due`
+--                   since          with `due`: when the task got its status
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
 --                   lifetime       `ttl`, `merged_at` and `retention`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
---                   permit         see limits.lua
---                   suspended      what a workflow waits for until a message comes, see flow.lua
+--                   permit         see limits/permits.lua
+--                   suspended      what a workflow waits for until a message comes, see workflows.lua
 --                   started        when the attempt began, if its lease was renewed
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
@@ -420,13 +433,14 @@ modules['task'] = (function(...)
 -- Options are a JSON object, too. An entry has them if any differs from the default:
 --   id, attempt, reclaimed, checkpoint     of later entries than the first
 --   suspect                                see suspects.lua
---   ready                                  when a released task had become ready
+--   ready                                  when the task became ready, if that is not the time in the entry's name
+--   enqueued                               when it was enqueued, if that is not the time in its id
 --   max_attempts, timeout, retention, dead_letter, ttl
 --   merged_at                              when the latest call was merged into the task; `ttl` counts from then
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   traceparent                            the span that enqueued the task
---   step, was_step                         see flow.lua; `was_step`: it was a step before it was requeued
+--   step, was_step                         see workflows.lua; `was_step`: it was a step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 
 local parse_options = require('parse_options')
@@ -434,120 +448,130 @@ local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
 
-local task = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
+local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
+
+-- As `TaskSummary::PAYLOAD_PREVIEW`.
+local PAYLOAD_PREVIEW = 160
 
 -- Returns the options of a new task from their JSON text.
-function task.decode(text)
+function tasks.decode(text)
   return text ~= '' and cjson.decode(text) or {}
 end
 
 -- Returns the priority at which a task becomes ready. Workflows that have begun end before others begin.
-function task.priority(it)
-  local own = string.sub(it.id, 1, 1)
-  return reports.has(it, 'f') and math.min(own + 1, 9) or own
+function tasks.priority(task)
+  local own = string.sub(task.id, 1, 1)
+  return reports.has(task, 'f') and math.min(own + 1, 9) or own
+end
+
+-- Returns when a task was enqueued.
+function tasks.enqueued_at(task)
+  return task.options.enqueued or ready.time(task.id)
 end
 
 -- Returns the time from which the time to live of a task counts.
-local function ttl_start(it)
-  local requeued = it.options.requeued
-  return it.options.merged_at or requeued and requeued[3] or ready.time(it.id)
+local function ttl_start(task)
+  local requeued = task.options.requeued
+  return task.options.merged_at or requeued and requeued[3] or tasks.enqueued_at(task)
 end
 
 -- Returns the time after which a task must not start, or nil.
-function task.deadline(it)
-  return it.options.ttl and it.options.ttl + ttl_start(it)
+function tasks.deadline(task)
+  return task.options.ttl and task.options.ttl + ttl_start(task)
 end
 
 -- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
-function task.is_late(q, it)
-  return not it.options.reclaimed and (task.deadline(it) or math.huge) <= q.now
+function tasks.is_expired(q, task)
+  return not task.options.reclaimed and (tasks.deadline(task) or math.huge) <= q.now
 end
 
 -- Returns when the task at an entry became ready.
-function task.ready_since(it)
-  return it.options.ready or ready.time(it.entry)
+function tasks.ready_since(task)
+  return task.options.ready or ready.time(task.entry)
 end
 
 -- Returns the records of unfinished tasks as text; false for a task without a record.
-function task.records(q, ids)
+function tasks.records(q, ids)
   return redis.call('HMGET', q.root .. 'tasks', unpack(ids))
 end
 
 -- Returns the record of one unfinished task as text.
-function task.text(q, id)
+function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
 
 -- Writes the record of an unfinished task.
-function task.write(q, id, record, payload)
+function tasks.write(q, id, record, payload)
   local text = cjson.encode(record)
   redis.call('HSET', q.root .. 'tasks', id, payload and text .. '\n' .. payload or text)
 end
 
 -- Writes the changed record of a task at an entry.
-function task.update(q, it)
-  it.record.entry = it.entry
-  task.write(q, it.id, it.record, it.new_payload)
-  it.has_record = true
+function tasks.update(q, task)
+  task.record.entry = task.entry
+  tasks.write(q, task.id, task.record, task.new_payload)
+  task.has_record = true
 end
 
 -- Like `update`, after the options `ttl`, `merged_at` and `retention` have changed. An entry cannot be changed.
-function task.update_lifetime(q, it)
-  it.record.lifetime = { ttl = it.options.ttl, merged_at = it.options.merged_at, retention = it.options.retention }
-  task.update(q, it)
+function tasks.update_lifetime(q, task)
+  task.record.lifetime = { ttl = task.options.ttl, merged_at = task.options.merged_at, retention = task.options.retention }
+  tasks.update(q, task)
 end
 
 -- Records when a running attempt began. Until the first renewal, the lease contains that time.
-function task.note_start(q, id, entry, text, started)
-  local record, payload = {}, nil
+function tasks.record_start(q, id, entry, text, started)
+  local record = {}
+  local payload
   if text then record, payload = queue.decode(text) end
   if record.started then return end
   record.entry, record.started = entry, started
-  task.write(q, id, record, payload)
+  tasks.write(q, id, record, payload)
 end
 
 -- Returns the reason of a requested cancellation from the text of a record.
-function task.cancellation(text)
+function tasks.cancellation(text)
   return text and queue.decode(text).cancel
 end
 
 -- Adds the record to a task that was read from an entry, or of which only the id is known.
-function task.attach(it, text)
+function tasks.attach(task, text)
   if not text then return end
-  it.record, it.new_payload = queue.decode(text)
-  it.has_record, it.payload = true, it.new_payload or it.payload
-  local lifetime, options = it.record.lifetime, it.options
+  task.record, task.new_payload = queue.decode(text)
+  task.has_record, task.payload = true, task.new_payload or task.payload
+  local lifetime = task.record.lifetime
+  local options = task.options
   if lifetime and options then
     options.ttl, options.merged_at, options.retention = lifetime.ttl, lifetime.merged_at, lifetime.retention
   end
 end
 
 -- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.
-function task.pruned_payload(payload)
+function tasks.pruned_payload(payload)
   return '"pruned:' .. redis.sha1hex(payload) .. '"'
 end
 
 -- Returns whether the payload of a task was pruned.
-function task.is_pruned(it)
-  return it.status == 'succeeded' and string.find(it.payload, '^"pruned:%x+"$') ~= nil
+function tasks.is_pruned(task)
+  return task.status == 'succeeded' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
 -- Returns whether a task has this payload, or had it before it was pruned.
-function task.has_payload(it, payload)
-  return it.payload == (task.is_pruned(it) and task.pruned_payload(payload) or payload)
+function tasks.has_payload(task, payload)
+  return task.payload == (tasks.is_pruned(task) and tasks.pruned_payload(payload) or payload)
 end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII.
-function task.is_name(name)
+function tasks.is_name(name)
   return not string.find(name, '[\128-\255]')
 end
 
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
-function task.open(entry, fields)
+function tasks.open(entry, fields)
   local options = {}
   if fields[4] then options = parse_options(fields[4]) end
   local defect = not options and 'invalid options: ' .. fields[4]
-    or not task.is_name(fields[1]) and 'invalid task name: it is not ASCII'
+    or not tasks.is_name(fields[1]) and 'invalid task name: it is not ASCII'
   options = options or {}
   return {
     id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = fields[1], payload = fields[2],
@@ -556,16 +580,17 @@ function task.open(entry, fields)
 end
 
 -- Returns the task at an entry, with its record.
-function task.load(q, entry, fields)
-  local it = task.open(entry, fields)
-  task.attach(it, task.text(q, it.id))
-  return it
+function tasks.load(q, entry, fields)
+  local task = tasks.open(entry, fields)
+  tasks.attach(task, tasks.text(q, task.id))
+  return task
 end
 
 -- Returns an unfinished task; nil if the task is unknown or finished.
-function task.find_unfinished(q, id)
-  local text = task.text(q, id)
-  local record, payload = {}, nil
+function tasks.find_unfinished(q, id)
+  local text = tasks.text(q, id)
+  local record = {}
+  local payload
   if text then record, payload = queue.decode(text) end
   if record.status then
     return {
@@ -575,11 +600,11 @@ function task.find_unfinished(q, id)
   end
   local entry = record.entry or id
   local fields = string.find(entry, '^%d+%-%d+%-%d+$') and ready.read(q, entry)
-  local it = fields and task.open(entry, fields)
-  if not it or it.id ~= id then return nil end
-  task.attach(it, text)
-  it.status = ready.holder(q, entry) and 'running' or 'queued'
-  return it
+  local task = fields and tasks.open(entry, fields)
+  if not task or task.id ~= id then return nil end
+  tasks.attach(task, text)
+  task.status = ready.holder(q, entry) and 'running' or 'queued'
+  return task
 end
 
 -- Returns the key of the records of the tasks that were enqueued at about the same time.
@@ -592,11 +617,11 @@ end
 local function retention_of(status, options, record)
   local is_needed = options.requeued or status ~= 'succeeded' and reports.has({ record = record }, 'f')
   local is_kept = status == 'dead_lettered' or (options.step or options.was_step) and is_needed
-  return is_kept and task.DEAD_LETTER_RETENTION or options.retention or task.RETENTION
+  return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
 end
 
 -- Returns a finished task from its record; nil if its retention is over.
-function task.open_finished(q, id, text)
+function tasks.open_finished(q, id, text)
   local record, body = queue.decode(text)
   local options = record.options or {}
   if record.ended + retention_of(record.status, options, record) <= q.now then return nil end
@@ -609,32 +634,32 @@ function task.open_finished(q, id, text)
 end
 
 -- Returns a finished task; nil if the task is unknown or unfinished.
-function task.find_finished(q, id)
+function tasks.find_finished(q, id)
   local text = redis.call('HGET', finished_key(q, id), id) or redis.call('GET', q.root .. 'done:' .. id)
-  return text and task.open_finished(q, id, text)
+  return text and tasks.open_finished(q, id, text)
 end
 
 -- Returns a task, with its status; nil if the task is unknown.
-function task.find(q, id)
+function tasks.find(q, id)
   if not string.find(id, '^%d%-%d%d%d+%-%d+$') then return nil end
-  return task.find_unfinished(q, id) or task.find_finished(q, id)
+  return tasks.find_unfinished(q, id) or tasks.find_finished(q, id)
 end
 
 -- Adds a failure to the record of a task.
-function task.add_failure(q, it, started, kind, message)
-  local failures = it.record.failures or {}
-  failures[#failures + 1] = { it.attempt, started, q.now, kind, message }
-  if #failures > task.FAILURES then table.remove(failures, 1) end
-  it.record.failures = failures
+function tasks.add_failure(q, task, started, kind, message)
+  local failures = task.record.failures or {}
+  failures[#failures + 1] = { task.attempt, started, q.now, kind, message }
+  if #failures > tasks.FAILURES then table.remove(failures, 1) end
+  task.record.failures = failures
 end
 
 -- Options that belong to one entry of a task, and to no later one.
 local OF_ENTRY = { id = true, attempt = true, reclaimed = true, suspect = true, checkpoint = true, ready = true }
 
 -- Returns the options of a task without an entry; nil if all have their default values.
-local function own_options(it)
-  local own = it.attempt ~= 1 and { attempt = it.attempt } or nil
-  for name, value in pairs(it.options) do
+local function own_options(task)
+  local own = task.attempt ~= 1 and { attempt = task.attempt } or nil
+  for name, value in pairs(task.options) do
     if not OF_ENTRY[name] then
       own = own or {}
       own[name] = value
@@ -643,77 +668,111 @@ local function own_options(it)
   return own
 end
 
--- Writes the record of a task that is delayed or waits for a retry.
-function task.write_delayed(q, it, status, time, delay)
-  local record = it.record
-  task.write(q, it.id, {
-    status = status, name = it.name, options = own_options(it) or {}, due = time, delay = delay, from = it.from,
-    failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = it.suspended,
-  }, it.payload)
+-- Writes the record of a task that is delayed, retrying or waiting.
+function tasks.write_delayed(q, task, status, time, delay)
+  local record = task.record
+  tasks.write(q, task.id, {
+    status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now,
+    from = task.from,
+    failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = task.suspended,
+  }, task.payload)
+end
+
+-- Adds an entry for a task, and returns its name. `text`: the options as JSON, or nil. If the clock was set back, the name has
+-- a later time than now, and the options record the true one.
+function tasks.add_entry(q, priority, name, payload, options, text)
+  local entry = ready.add(q, priority, name, payload, text)
+  if options.ready or not ready.is_ahead(q, entry) then return entry end
+
+  redis.call('XDEL', ready.locate(q, entry))
+  options.ready = q.now
+  if not options.id then options.enqueued = q.now end
+  return ready.add(q, priority, name, payload, cjson.encode(options))
 end
 
 -- Adds a task to the end of a stream, and returns the name of its entry. `time`: when the task had become ready, if it
 -- was released.
-function task.make_ready(q, it, priority, time)
-  local options, record = own_options(it) or {}, it.record
-  options.id, options.ready, options.reclaimed = it.id, time, it.is_reclaimed
+function tasks.make_ready(q, task, priority, time)
+  local options = own_options(task) or {}
+  local record = task.record
+  options.id, options.ready, options.reclaimed = task.id, time, task.is_reclaimed
   options.suspect = priority == ready.SUSPECTS or nil
-  options.checkpoint = reports.has(it, 'c') or nil
-  local entry = ready.add(q, priority, it.name, it.payload, cjson.encode(options))
-  task.write(q, it.id, {
-    entry = entry, from = it.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
+  options.checkpoint = reports.has(task, 'c') or nil
+  local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
+  tasks.write(q, task.id, {
+    entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
   })
   queue.notify(q)
   return entry
 end
 
--- Adds a dead letter to the list, and returns the id of its entry there.
-local function bury(q, it)
-  local latest = cjson.encode(it.record.failures[#it.record.failures])
-  return redis.call('XADD', q.root .. 'dead', '*', 'id', it.id, 'name', it.name, 'failure', latest)
+-- Returns a task as listings show it: JSON with its status, name, options and record, of whose failures only the latest is
+-- kept, and the time at which it got its status. Then follow a line break and the start of the payload.
+function tasks.summary(task)
+  local record = task.record
+  local failures = record.failures
+  return cjson.encode({
+    status = task.status, name = task.name, options = task.options,
+    is_step = (task.options.step or task.options.was_step) and true,
+    since = task.status == 'queued' and tasks.ready_since(task) or record.since or record.ended,
+    record = {
+      due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended,
+      failures = failures and { failures[#failures] },
+    },
+  }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
+end
+
+-- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing reads
+-- no payloads.
+local function add_dead_letter(q, task)
+  local summary = tasks.summary({
+    status = 'dead_lettered', name = task.name, options = own_options(task) or {}, payload = task.payload,
+    record = { ended = q.now, failures = task.record.failures },
+  })
+  return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
-function task.write_finished(q, it, status, result)
-  local record = it.record
-  local retention = retention_of(status, it.options, record)
-  if it.has_record then redis.call('HDEL', q.root .. 'tasks', it.id) end
+function tasks.write_finished(q, task, status, result)
+  local record = task.record
+  local retention = retention_of(status, task.options, record)
+  if task.has_record then redis.call('HDEL', q.root .. 'tasks', task.id) end
   if retention == 0 then return 0, 0 end
   local text = cjson.encode({
-    status = status, name = it.name, options = own_options(it), ended = q.now, from = it.from,
+    status = status, name = task.name, options = own_options(task), ended = q.now, from = task.from,
     failures = record.failures, reports = record.reports, cancel = status ~= 'succeeded' and record.cancel or nil,
-    dead = status == 'dead_lettered' and bury(q, it) or nil, result = result and #result,
-  }) .. '\n' .. it.payload .. (result or '')
-  if retention ~= task.RETENTION then
-    redis.call('SET', q.root .. 'done:' .. it.id, text, 'PX', retention)
+    dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil, result = result and #result,
+  }) .. '\n' .. task.payload .. (result or '')
+  if retention ~= tasks.RETENTION then
+    redis.call('SET', q.root .. 'done:' .. task.id, text, 'PX', retention)
     return retention, #text
   end
-  local key = finished_key(q, it.id)
+  local key = finished_key(q, task.id)
   local fields = q.finished[key] or {}
-  fields[#fields + 1] = it.id
+  fields[#fields + 1] = task.id
   fields[#fields + 1] = text
   q.finished[key], q.finished_retention = fields, retention
   return retention, #text
 end
 
 -- Updates the record of a finished task, which keeps its retention.
-function task.rewrite_finished(q, it)
-  local text = cjson.encode(it.record) .. '\n' .. it.payload .. (it.result or '')
-  local key = finished_key(q, it.id)
-  if redis.call('HEXISTS', key, it.id) == 1 then
-    redis.call('HSET', key, it.id, text)
+function tasks.rewrite_finished(q, task)
+  local text = cjson.encode(task.record) .. '\n' .. task.payload .. (task.result or '')
+  local key = finished_key(q, task.id)
+  if redis.call('HEXISTS', key, task.id) == 1 then
+    redis.call('HSET', key, task.id, text)
   else
-    redis.call('SET', q.root .. 'done:' .. it.id, text, 'KEEPTTL')
+    redis.call('SET', q.root .. 'done:' .. task.id, text, 'KEEPTTL')
   end
 end
 
 -- Deletes the record of a finished task.
-function task.forget(q, it)
-  redis.call('HDEL', finished_key(q, it.id), it.id)
-  redis.call('DEL', q.root .. 'done:' .. it.id)
+function tasks.delete_finished(q, task)
+  redis.call('HDEL', finished_key(q, task.id), task.id)
+  redis.call('DEL', q.root .. 'done:' .. task.id)
 end
 
-return task
+return tasks
 end)()
 modules['retained'] = (function(...)
 -- retained.lua: the records of succeeded tasks that may be pruned before their retention ends. Pruning deletes a record.
@@ -724,10 +783,11 @@ modules['retained'] = (function(...)
 
 local queue = require('queue')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
 
 -- The approximate number of tasks and of bytes after which a call stops pruning.
-local MOST_TASKS, MOST_BYTES = 1024, 4194304
+local MAX_TASKS = 1024
+local MAX_BYTES = 4194304
 
 -- The storage overhead of a record, in bytes.
 local OVERHEAD = 64
@@ -737,11 +797,11 @@ local SMALL_PAYLOAD = 256
 
 local retained = {}
 
-local function has_key(it) return it.options.idempotency_key or it.options.unique_key end
+local function has_key(task) return task.options.idempotency_key or task.options.unique_key end
 
 -- A workflow may need the record of a task that was requeued.
-local function is_prunable(it, status)
-  return status == 'succeeded' and not it.options.requeued and (not has_key(it) or #it.payload > SMALL_PAYLOAD)
+local function is_prunable(task, status)
+  return status == 'succeeded' and not task.options.requeued and (not has_key(task) or #task.payload > SMALL_PAYLOAD)
 end
 
 local function write(q)
@@ -753,15 +813,15 @@ local function write(q)
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
-function retained.add(q, it, status, retention, size)
-  if retention == 0 or not is_prunable(it, status) then return end
+function retained.add(q, task, status, retention, size)
+  if retention == 0 or not is_prunable(task, status) then return end
   if not q.retained then
     q.retained = {}
-    queue.afterwards(q, function() write(q) end)
+    queue.defer(q, function() write(q) end)
   end
   local batch = q.retained[retention] or { bytes = 0 }
-  local bytes = has_key(it) and #it.payload or size + OVERHEAD
-  batch[#batch + 1], batch.bytes = it.id, batch.bytes + bytes
+  local bytes = has_key(task) and #task.payload or size + OVERHEAD
+  batch[#batch + 1], batch.bytes = task.id, batch.bytes + bytes
   q.retained[retention] = batch
   queue.count(q, 'retained', bytes)
 end
@@ -775,19 +835,20 @@ local function remove(q, member)
 end
 
 -- Removes some members whose records have expired by themselves. Returns their size in bytes, and whether more are left.
-function retained.forget_expired(q)
-  local expired, bytes = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MOST_TASKS), 0
+function retained.remove_expired(q)
+  local expired = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
+  local bytes = 0
   for _, member in ipairs(expired) do bytes = bytes + remove(q, member) end
-  return bytes, #expired == MOST_TASKS
+  return bytes, #expired == MAX_TASKS
 end
 
-local function prune_record(q, it)
-  if has_key(it) then
-    it.payload = task.pruned_payload(it.payload)
-    task.rewrite_finished(q, it)
+local function prune_record(q, task)
+  if has_key(task) then
+    task.payload = tasks.pruned_payload(task.payload)
+    tasks.rewrite_finished(q, task)
   else
-    task.forget(q, it)
-    reports.delete(q, it)
+    tasks.delete_finished(q, task)
+    reports.delete(q, task)
   end
 end
 
@@ -795,9 +856,9 @@ end
 local function prune_member(q, member)
   local count = 0
   for id in string.gmatch(member, ' (%S+)') do
-    local it = task.find_finished(q, id)
-    if it and is_prunable(it, it.status) then
-      prune_record(q, it)
+    local task = tasks.find_finished(q, id)
+    if task and is_prunable(task, task.status) then
+      prune_record(q, task)
       count = count + 1
     end
   end
@@ -808,24 +869,26 @@ end
 -- their size, and the size of the others.
 function retained.prune(q, keep, min_age)
   local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0)
-  local expired, has_more = retained.forget_expired(q)
-  local tasks, freed, skipped = 0, 0, 0
-  while not has_more and total - expired - freed > keep and tasks < MOST_TASKS and freed < MOST_BYTES do
+  local expired, has_more = retained.remove_expired(q)
+  local count = 0
+  local freed = 0
+  local skipped = 0
+  while not has_more and total - expired - freed > keep and count < MAX_TASKS and freed < MAX_BYTES do
     local member = redis.call('ZRANGE', q.root .. 'retained', skipped, skipped)[1]
     if not member and skipped == 0 then
       -- Another program has deleted the set.
       queue.count(q, 'retained', expired + freed - total)
-      return tasks, expired + freed, 0
+      return count, expired + freed, 0
     end
     if not member then break end
     local age = q.now - string.match(member, '@(%d+)') -- It is negative after the clock was set back.
     if age >= 0 and age < min_age then
       skipped = skipped + 1
     else
-      tasks, freed = tasks + prune_member(q, member), freed + remove(q, member)
+      count, freed = count + prune_member(q, member), freed + remove(q, member)
     end
   end
-  return tasks, expired + freed, math.max(0, total - expired - freed)
+  return count, expired + freed, math.max(0, total - expired - freed)
 end
 
 return retained
@@ -842,9 +905,10 @@ modules['suspects'] = (function(...)
 
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
-local CURSOR_RETENTION, PRECEDENCE = 60000, 60000
+local CURSOR_RETENTION = 60000
+local PRECEDENCE = 60000
 
 local suspects = {}
 
@@ -862,7 +926,7 @@ function suspects.any_waiting(q)
 end
 
 -- Called when a task is reclaimed that is no suspect.
-function suspects.note_reclaimed(q)
+function suspects.record_reclaim(q)
   redis.call('SET', q.root .. 'reclaimed', 1, 'PX', PRECEDENCE)
 end
 
@@ -877,18 +941,20 @@ end
 function suspects.take(q, consumer, may_start)
   if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
   local cursor = q.root .. 'suspects_from'
-  local from, left, bytes = redis.call('GETDEL', cursor) or '-', queue.BATCH, ready.BYTES
+  local from = redis.call('GETDEL', cursor) or '-'
+  local left = queue.BATCH
+  local bytes = ready.BYTES
   while left > 0 and bytes > 0 do
     local found = redis.call('XRANGE', stream(q), from, '+', 'COUNT', 1)[1]
     if not found then return nil end
     local id, fields = unpack(found)
-    local it = task.open(ready.SUSPECTS .. '-' .. id, fields)
-    if not ready.holder(q, it.entry) then
-      if may_start(it) then
+    local task = tasks.open(ready.SUSPECTS .. '-' .. id, fields)
+    if not ready.holder(q, task.entry) then
+      if may_start(task) then
         redis.call('XCLAIM', stream(q), ready.GROUP, consumer, '0', id, 'FORCE', 'JUSTID')
-        return it, fields
+        return task, fields
       end
-      left, bytes = left - 1, bytes - #it.payload
+      left, bytes = left - 1, bytes - #task.payload
     end
     from = '(' .. id
   end
@@ -908,7 +974,8 @@ modules['workers'] = (function(...)
 
 local queue = require('queue')
 
-local ALERT_PERIOD, MOST_ALERTED = 500, 100
+local ALERT_PERIOD = 500
+local MAX_ALERTED = 100
 
 local workers = {}
 
@@ -920,7 +987,7 @@ end
 
 -- Restarts the heartbeat timeout of a worker. `current`: the present end of the timeout, if known. Does nothing if the
 -- timeout has just begun.
-function workers.beat(q, worker, timeout, current)
+function workers.heartbeat(q, worker, timeout, current)
   if current and current > q.now + timeout * 0.95 then return end
   queue.record_time(q)
   local is_new = redis.call('ZADD', q.root .. 'owners', q.now + timeout, worker) == 1
@@ -940,8 +1007,9 @@ function workers.restart_timeouts(q)
 end
 
 -- Returns the workers whose timeout has ended, except for one: as a list and as a set.
-function workers.silent(q, except)
-  local list, set = {}, {}
+function workers.timed_out(q, except)
+  local list = {}
+  local set = {}
   for _, worker in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'owners', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
     if worker ~= except then
       list[#list + 1] = worker
@@ -953,7 +1021,7 @@ end
 
 -- Returns the ms until the timeout of another worker ends; nil if there is none. Also returns the end of this worker's
 -- timeout if it is one of the first two.
-function workers.next_silent(q, worker)
+function workers.next_timeout(q, worker)
   local first = redis.call('ZRANGE', q.root .. 'owners', 0, 1, 'WITHSCORES')
   local other = first[1] == worker and 4 or 2
   local own = first[1] == worker and first[2] or first[3] == worker and first[4]
@@ -962,26 +1030,26 @@ end
 
 -- Returns whether an idle worker claims again when a timeout ends in `left` ms. In a large fleet one is always about to end,
 -- because a worker stays in `owners` after its last task. Only some of the idle workers claim then.
-function workers.alert(q, left, timeout)
+function workers.should_watch(q, left, timeout)
   if left > timeout / 2 then return true end
   local alerted = redis.call('INCR', q.root .. 'alerted')
   if alerted == 1 then redis.call('PEXPIRE', q.root .. 'alerted', ALERT_PERIOD) end
-  return alerted <= MOST_ALERTED
+  return alerted <= MAX_ALERTED
 end
 
 return workers
 end)()
 modules['due'] = (function(...)
--- due.lua: delayed and retrying tasks, and the times of schedules and rates.
+-- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
 --
 --   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
---          that wait for a time, or `~` for a queue that does (see limits.lua)
+--          that wait for a time, or `~` for a queue that does (see limits/eligible.lua)
 --   next   the first of these times. A claim reads only this string while nothing is due.
 
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
 
 local due = {}
 
@@ -1001,14 +1069,24 @@ function due.set(q, member, time)
   if not q.due then
     q.due = {}
     queue.record_time(q)
-    queue.afterwards(q, function()
-      redis.call('ZADD', q.root .. 'due', unpack(q.due))
-      q.due = nil -- A later step may set other times.
+    queue.defer(q, function()
+      if q.due[1] then redis.call('ZADD', q.root .. 'due', unpack(q.due)) end
+      q.due = nil -- A later deferred function may set other times.
       due.refresh(q)
     end)
   end
   q.due[#q.due + 1] = time
   q.due[#q.due + 1] = member
+end
+
+-- Takes back the times that this call has set for a member.
+local function unset(q, member)
+  for i = #(q.due or {}), 2, -2 do
+    if q.due[i] == member then
+      table.remove(q.due, i)
+      table.remove(q.due, i - 1)
+    end
+  end
 end
 
 -- Returns the first of a time and of those that this call sets.
@@ -1019,46 +1097,62 @@ end
 
 -- Removes tasks or schedules, at the end of the call.
 function due.remove(q, member)
-  queue.afterwards(q, function()
+  queue.defer(q, function()
     redis.call('ZREM', q.root .. 'due', member)
     due.refresh(q)
   end)
 end
 
--- Stores a delayed or retrying task. A task that expires before it is due is checked when it expires.
--- status: `pending` or `retrying`. delay: the length of the wait in ms, or nil if the task waits for an instant.
-function due.add(q, it, status, time, delay)
-  time = math.min(time, task.deadline(it) or time)
-  task.write_delayed(q, it, status, time, delay)
-  due.set(q, it.id, time)
+-- Stores a task until it is due. A task that expires before it is due is checked when it expires.
+-- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an instant.
+function due.add(q, task, status, time, delay)
+  time = math.min(time, tasks.deadline(task) or time)
+  tasks.write_delayed(q, task, status, time, delay)
+  due.set(q, task.id, time)
   queue.count(q, status, 1)
 end
 
--- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(it)` for tasks whose time to live has
+-- Makes a task ready, or calls `expire(task)` if its time to live has ended. The caller removes the task from `due`.
+-- Returns whether it is ready.
+function due.promote_task(q, task, expire)
+  queue.count(q, task.status, -1)
+  if (tasks.deadline(task) or math.huge) <= q.now then
+    expire(task)
+    return false
+  end
+
+  local is_retry = task.status == 'retrying'
+  if is_retry then task.attempt = task.attempt + 1 end
+  if task.record.suspended then redis.call('RPUSH', q.root .. 'messages:' .. task.id, q.now .. ' "timer"') end
+  if is_retry or reports.has(task, 'f') then task.from = task.record.from end
+  tasks.make_ready(q, task, tasks.priority(task))
+  queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
+  return true
+end
+
+-- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
 -- ended, `schedule(name)` for schedules, and `reached(name)` for task names.
 function due.promote(q, expire, schedule, reached)
+  -- All tasks are read first, because the expiry of a step changes the record of its workflow.
+  local found = {}
   local bytes = 0
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
     local kind, name = string.match(member, '^([@~])(.*)$')
-    local it = not name and task.find_unfinished(q, member)
+    local task = not name and tasks.find_unfinished(q, member)
     if kind ~= '@' then redis.call('ZREM', q.root .. 'due', member) end
     if kind == '@' then schedule(name) elseif kind == '~' then reached(name) end
-    if it and it.record.due then
-      queue.count(q, it.status, -1)
-      if (task.deadline(it) or math.huge) <= q.now then
-        expire(it)
-      else
-        if it.status == 'retrying' then it.attempt = it.attempt + 1 end
-        if it.record.suspended then redis.call('RPUSH', q.root .. 'messages:' .. it.id, q.now .. ' "timer"') end
-        if it.status == 'retrying' or reports.has(it, 'f') then it.from = it.record.from end
-        task.make_ready(q, it, task.priority(it))
-        queue.event(q, it.status == 'retrying' and 'retried' or 'queued', it.id, it.attempt)
-      end
-      bytes = bytes + #it.payload
+    if task and task.record.due then
+      found[#found + 1] = task
+      bytes = bytes + #task.payload
       if bytes >= ready.BYTES then break end
     elseif not name then
-      queue.event(q, 'duplicate_absorbed', member, it and it.attempt or 1)
+      queue.event(q, 'duplicate_absorbed', member, task and task.attempt or 1)
     end
+  end
+
+  for _, task in ipairs(found) do
+    if task.status == 'waiting' then unset(q, task.id) end -- Such an expiry may have resumed it.
+    due.promote_task(q, task, expire)
   end
   due.refresh(q)
 end
@@ -1078,7 +1172,7 @@ modules['keys'] = (function(...)
 -- that hold its own id.
 
 local queue = require('queue')
-local task = require('task')
+local tasks = require('tasks')
 
 local keys = {}
 
@@ -1093,15 +1187,15 @@ local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' ..
 function keys.find(q, name, key)
   local stored = idempotency(q, name, key)
   local id = redis.call('GET', stored)
-  local it = id and task.find(q, id)
-  if it and (it.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return it end
+  local task = id and tasks.find(q, id)
+  if task and (task.options.idempotency_key == key or redis.call('PTTL', stored) > 0) then return task end
 end
 
 -- Returns the task with the idempotency key of these options; nil if the key is free.
 function keys.owner(q, name, options)
   for _, one in ipairs(names_of(name, options)) do
-    local it = keys.find(q, one, options.idempotency_key)
-    if it then return it end
+    local task = keys.find(q, one, options.idempotency_key)
+    if task then return task end
   end
 end
 
@@ -1111,8 +1205,8 @@ function keys.holder(q, name, options)
   for _, one in ipairs(names_of(name, options)) do
     local key = unique(q, one, options.unique_key)
     local id = redis.call('GET', key)
-    local it = id and task.find_unfinished(q, id)
-    if it and it.options.unique_key == options.unique_key then return it, id end
+    local task = id and tasks.find_unfinished(q, id)
+    if task and task.options.unique_key == options.unique_key then return task, id end
     if id and redis.call('PTTL', key) > 0 then return nil, id end
   end
 end
@@ -1142,772 +1236,1152 @@ function keys.merge(q, id, name, options)
   take_idempotency(q, id, name, options, 'PX', options.key_retention)
 end
 
-local function release_unique(q, it)
-  for _, name in ipairs(names_of(it.name, it.options)) do
-    local key = unique(q, name, it.options.unique_key)
-    if redis.call('GET', key) == it.id then redis.call('DEL', key) end
+local function release_unique(q, task)
+  for _, name in ipairs(names_of(task.name, task.options)) do
+    local key = unique(q, name, task.options.unique_key)
+    if redis.call('GET', key) == task.id then redis.call('DEL', key) end
   end
 end
 
-local function expire_idempotency(q, it, retention)
-  for _, name in ipairs(names_of(it.name, it.options)) do
-    local key = idempotency(q, name, it.options.idempotency_key)
-    if redis.call('GET', key) == it.id then
-      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, it.options.key_retention) end
+local function expire_idempotency(q, task, retention)
+  for _, name in ipairs(names_of(task.name, task.options)) do
+    local key = idempotency(q, name, task.options.idempotency_key)
+    if redis.call('GET', key) == task.id then
+      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, task.options.key_retention) end
     end
   end
 end
 
 -- Called when a task starts.
-function keys.start(q, it)
-  if it.options.unique_until == 'started' then release_unique(q, it) end
+function keys.start(q, task)
+  if task.options.unique_until == 'started' then release_unique(q, task) end
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept.
-function keys.finish(q, it, status, retention)
-  local options = it.options
+function keys.finish(q, task, status, retention)
+  local options = task.options
   if not options.idempotency_key and not options.unique_key then return end
-  queue.afterwards(q, function()
-    if options.unique_key and not (options.unique_period and status == 'succeeded') then release_unique(q, it) end
-    if options.idempotency_key then expire_idempotency(q, it, retention) end
+  queue.defer(q, function()
+    if options.unique_key and not (options.unique_period and status == 'succeeded') then release_unique(q, task) end
+    if options.idempotency_key then expire_idempotency(q, task, retention) end
   end)
 end
 
 return keys
 end)()
-modules['limits'] = (function(...)
--- limits.lua: pauses, depth limits, concurrency limits and rates of a queue, and the turns of groups.
+modules['limits/config'] = (function(...)
+-- limits/config.lua: the configured limits of a queue.
 --
---   limits           string, exists while anything does. JSON: `paused` (`[time, actor, reason]`), `depth`,
---                    `concurrency`, `rate` (`[starts, seconds, burst]`), `declared` and `set` (limits of tasks by name; -1
---                    means none), `declared_rate` and `set_rate` (the same for rates), `held` (by name, until when no task
---                    starts, since a service refused a call), `groups` (by name, the limits of each of its groups:
---                    `[concurrency, starts, seconds, burst]`, 0 for none), `adopt` (see below), `freed` (tasks are
---                    waiting that need no permit: their name has no limit any more, or a worker did not know them)
---   permits:<lane>   set: entries of the running tasks of a limited lane
---   waiting:<lane>   sorted set: ready tasks that were passed over, since no permit was free or the worker does not
---                    know them. Their entries stay in the stream and are acknowledged. Each member begins with a text
---                    that sorts them in the order in which they start.
---   rate:<lane>      string: the time until which the starts so far use up the rate of the lane, in ms; `rate:` is that of
---                    the queue. A burst lets tasks start earlier.
---   groups:<name>    sorted set: groups of the name with waiting tasks, by the number of these tasks
---   turns:<name>     sorted set: those of them that may have a free permit, by the time from which the next task may start.
---                    A group that started a task goes to the end. A group without a free permit is removed at its
---                    turn, and added again when one of its tasks ends.
---   held:<name>      sorted set: groups for which a service refused a call, by the time until which none starts
---   hold:<lane>      string: the length of the hold of a name or group, in ms; expires with the hold
---   free             sorted set: names with waiting tasks and a free permit, by the time of the first of these tasks
+--   limits   string, exists while any of these JSON fields does:
+--              paused                    `[time, actor, reason]`
+--              depth, concurrency, rate  of the queue. A rate is `[starts, seconds, burst]`.
+--              declared, declared_rate   by task name: the concurrency limit and the rate in the code of workers
+--              set, set_rate             the same, set by hand. They take precedence, and -1 means no limit.
+--              groups                    by task name, the limits of each of its groups: `[concurrency, starts, seconds,
+--                                        burst]`, with 0 for no limit
+--              held                      see holds.lua
+--              backfill                  see permits.lua
+--              has_parked                tasks may be parked although their name has no limit: it had one, or a worker
+--                                        did not know them
 --
--- A lane is the name of a task, or for a task with a group the name, a space and the group. In a queue with groups, each
--- claim first reads all ready tasks into the sets of waiting tasks.
---
--- A name that waits for a time is also in the set of due times, as `~<name>` (see due.lua); `~` waits for the rate of the
--- queue.
---
--- A running task has a `permit` in its record if its end may let another task start: the lane, or an empty text if
--- only the queue has a limit. Tasks that run already when their name gets its first limit are given permits step by
--- step (`adopt`: where the next step begins). No limited task starts meanwhile.
---
--- Commands that run for each task get their numbers as text: the server is slow to format a number.
+-- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
 
-local due = require('due')
-local queue = require('queue')
-local ready = require('ready')
-local task = require('task')
+-- BY_NAME: the fields with a value for each task name.
+local config = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'held', 'groups' } }
 
--- The fields with a value for each task name.
-local limits = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'held', 'groups' } }
-
-function limits.decode(text)
-  return text and cjson.decode(text) or {}
+-- Decodes the value of `limits`, for a call that has read it together with other keys. Returns the configuration.
+function config.load(q, text)
+  q.config = text and cjson.decode(text) or {}
+  return q.config
 end
 
--- Returns the limits. A call reads them once.
-function limits.read(q)
-  q.limits = q.limits or limits.decode(redis.call('GET', q.root .. 'limits'))
-  return q.limits
+-- Returns the configuration. A call reads it once.
+function config.read(q)
+  return q.config or config.load(q, redis.call('GET', q.root .. 'limits'))
 end
 
--- Stores the changed limits.
-function limits.write(q)
-  local all = q.limits
-  for _, field in ipairs(limits.BY_NAME) do
+-- Stores the configuration after the caller has changed it.
+function config.write(q)
+  local all = q.config
+  for _, field in ipairs(config.BY_NAME) do
     if all[field] and not next(all[field]) then all[field] = nil end
   end
   if not next(all) then return redis.call('DEL', q.root .. 'limits') end
   redis.call('SET', q.root .. 'limits', cjson.encode(all))
 end
 
--- Returns the concurrency limit of a task name; nil if there is none.
-function limits.of(q, name)
-  local all = limits.read(q)
-  local limit = all.set and all.set[name] or all.declared and all.declared[name]
-  return limit ~= -1 and limit or nil
-end
-
--- Returns the rate of a task name, or of the queue if the name is empty; nil if there is none.
-local function rate_of(q, name)
-  local all = limits.read(q)
-  if name == '' then return all.rate end
-  local rate = all.set_rate and all.set_rate[name] or all.declared_rate and all.declared_rate[name]
-  return rate ~= -1 and rate or nil
+-- Returns the set of task names that have a limit or a hold.
+function config.names(q)
+  local names = {}
+  for _, field in ipairs(config.BY_NAME) do
+    for name in pairs(config.read(q)[field] or {}) do names[name] = true end
+  end
+  return names
 end
 
 -- Returns whether claims must check task names.
-function limits.is_by_name(q)
-  local all = limits.read(q)
-  return all.declared or all.set or all.declared_rate or all.set_rate or all.held or all.groups or all.freed
+function config.is_by_name(q)
+  local all = config.read(q)
+  return all.declared or all.set or all.declared_rate or all.set_rate or all.held or all.groups or all.has_parked
 end
 
--- Returns the limits of a task name and of each of its groups. A call computes them once, so it must change limits before.
-local function rules_of(q, name)
+-- Sets `has_parked` to true or nil.
+function config.set_has_parked(q, has_parked)
+  if config.read(q).has_parked == has_parked then return end
+  q.config.has_parked = has_parked
+  config.write(q)
+end
+
+local function effective(set, declared, name)
+  local limit = set and set[name] or declared and declared[name]
+  return limit ~= -1 and limit or nil
+end
+
+-- Returns the concurrency limit of a task name; nil if there is none.
+function config.concurrency_of(q, name)
+  local all = config.read(q)
+  return effective(all.set, all.declared, name)
+end
+
+-- Returns the effective limits of a task name and of each of its groups. They are cached, so a call must change the
+-- configuration before it asks for them.
+function config.rules(q, name)
   local rules = q.rules and q.rules[name]
   if rules then return rules end
-  local of_groups = (limits.read(q).groups or {})[name]
-  local limit, starts, seconds, burst = unpack(of_groups or { 0, 0 })
+
+  local all = config.read(q)
+  local of_groups = all.groups and all.groups[name]
+  local concurrency, starts, seconds, burst = unpack(of_groups or { 0, 0 })
   rules = {
-    limit = limits.of(q, name), rate = rate_of(q, name), has_groups = of_groups and true,
-    group_limit = limit > 0 and limit, group_rate = starts > 0 and { starts, seconds, burst },
+    concurrency = config.concurrency_of(q, name),
+    rate = effective(all.set_rate, all.declared_rate, name),
+    has_groups = of_groups and true,
+    group_concurrency = concurrency > 0 and concurrency,
+    group_rate = starts > 0 and { starts, seconds, burst },
   }
   q.rules = q.rules or {}
   q.rules[name] = rules
   return rules
 end
 
--- The longest time to live of a key in ms.
-local MAX_TTL = 1e13
-
--- Returns the time between two starts at a rate.
-local function interval(rate)
-  return rate[2] * 1000 / rate[1]
+-- Returns the lane of a group.
+function config.lane(name, group)
+  return name .. ' ' .. group
 end
 
--- Returns how much earlier the last task of a burst starts.
-local function ahead(rate)
-  return rate and (rate[3] - 1) * interval(rate) or 0
+-- Returns the lane of a task, and its group. The group is nil unless the task's name has groups.
+function config.lane_of(q, task)
+  local group = config.rules(q, task.name).has_groups and task.options.group
+  return group and config.lane(task.name, group) or task.name, group
 end
 
--- Returns the time until which the starts so far use up a rate. If no starts at this rate lead to the stored time, the rate
--- was slower before, or the clock was set back. Such starts do not count.
-local function used_until(q, lane, rate)
-  local time = tonumber(redis.call('GET', q.root .. 'rate:' .. lane) or 0)
-  return time > q.now + ahead(rate) + interval(rate) + 1 and 0 or time
-end
-
-local function write_used_until(q, lane, time)
-  local ttl = math.min(math.max(0, math.ceil(time - q.now)) + 1, MAX_TTL)
-  redis.call('SET', q.root .. 'rate:' .. lane, string.format('%.3f', time), 'PX', string.format('%.0f', ttl))
-end
-
--- Counts starts towards a rate.
-local function count_starts(q, rate, lane, count)
-  if rate then write_used_until(q, lane, math.max(q.now, used_until(q, lane, rate)) + count * interval(rate)) end
-end
-
--- Returns when the rate of a name permits the next start and the name is no longer held; nil if that is now.
-local function wait_of(q, name)
-  local held, rate = limits.read(q).held, rules_of(q, name).rate
-  if not held and not rate then return nil end
-  local time = math.max(held and held[name] or 0, rate and used_until(q, name, rate) - ahead(rate) or 0)
-  return time > q.now and math.ceil(time) or nil
-end
-
--- Returns how many tasks may start now by the rate of the queue.
-function limits.permitted(q)
-  local rate = rate_of(q, '')
-  if not rate then return math.huge end
-  local left = q.now + ahead(rate) - math.max(q.now, used_until(q, '', rate))
-  return math.max(0, math.floor((left + 0.001) / interval(rate)) + 1) -- Stored times have three decimals.
-end
-
--- Counts the tasks that a claim starts towards the rate of the queue.
-function limits.count_claimed(q, count)
-  if count > 0 then count_starts(q, rate_of(q, ''), '', count) end
-end
-
--- Lets a worker claim again when the rate of the queue permits the next start.
-function limits.wait_for_rate(q)
-  local time = wait_of(q, '')
-  if time then due.set(q, '~', time) end
-end
-
--- Called when no waiting task may start any more.
-function limits.settle_freed(q)
-  if not limits.read(q).freed then return end
-  q.limits.freed = nil
-  limits.write(q)
-end
-
-local function permits(q, lane) return q.root .. 'permits:' .. lane end
-local function waiting(q, lane) return q.root .. 'waiting:' .. lane end
-local function groups(q, name) return q.root .. 'groups:' .. name end
-local function turns(q, name) return q.root .. 'turns:' .. name end
-local function held(q, name) return q.root .. 'held:' .. name end
-
--- Returns the lane of a task, and its group.
-local function lane_of(q, it)
-  local group = rules_of(q, it.name).has_groups and it.options.group
-  return group and it.name .. ' ' .. group or it.name, group
-end
-
--- Returns whether a waiting task belongs to a lane.
-function limits.is_in_lane(q, it, lane)
-  return lane_of(q, it) == lane
-end
-
--- Returns the name and the group of a lane; nil without a group.
-local function parse(lane)
+-- Returns the task name of a lane, and its group if it has one.
+function config.parse_lane(lane)
   local name, group = string.match(lane, '^([^ ]+) (.*)$')
   return name or lane, group
 end
 
--- Returns the member for an entry in the set of waiting tasks. Members sort in the order in which tasks start.
-local function place(entry)
-  local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
-  return string.format('%02d%015.0f%020.0f %s', ready.FRONT - priority, time, number, entry)
+return config
+end)()
+modules['limits/rate'] = (function(...)
+-- limits/rate.lua: rate limits, with the generic cell rate algorithm (GCRA).
+--
+-- A rate is `[starts, seconds, burst]`. GCRA stores one number for each lane, its theoretical arrival time (TAT): when the
+-- next task would start if all starts were evenly spaced. Each start moves it by one interval. A task may start earlier than
+-- the TAT by the burst tolerance, which is `burst - 1` intervals.
+--
+--   rate:<lane>   string: the TAT in ms. It expires when that time has passed. `rate:` is that of the whole queue.
+--
+-- A call keeps no state. The argument `limit` is the rate of the lane, or nil if it has none.
+
+local queue = require('queue')
+
+-- QUEUE: the lane that stands for the whole queue.
+local rate = { QUEUE = '' }
+
+local function key(q, lane) return q.root .. 'rate:' .. lane end
+
+local function interval(limit)
+  return limit[2] * 1000 / limit[1]
 end
 
--- Returns the place of a task among the waiting tasks of all names. `rank`: 0 for the highest priority.
-local function position(rank, time)
-  return rank * 1e13 + time
+local function tolerance(limit)
+  return (limit[3] - 1) * interval(limit)
 end
 
--- Compares two results of `next_of`. Within one ms, the number of the entry decides.
-local function is_before(a, b)
-  if a.at ~= b.at then return a.at < b.at end
-  return string.sub(a.member, 18) < string.sub(b.member, 18)
+-- Returns the TAT. If no starts at this rate can lead to the stored one, the rate was lower before or the clock was set back.
+-- Such starts do not count.
+local function read_tat(q, lane, limit)
+  local tat = tonumber(redis.call('GET', key(q, lane)) or 0)
+  return tat > q.now + tolerance(limit) + interval(limit) + 1 and 0 or tat
 end
 
--- A group that started a task comes after all tasks that became ready in the same ms.
-local AFTER = 0.5
-
--- The distance between two turns in the same ms.
-local STEP = 1 / 4096
-
--- Adds a small amount to a time. It grows with each use in this call, so that equal times keep their order. It stays below
--- AFTER for the first 2,047 uses.
-local function in_order(q, time)
-  q.order = (q.order or 0) + 1
-  return time + q.order * STEP
+local function write_tat(q, lane, tat)
+  local ttl = math.min(math.max(0, math.ceil(tat - q.now)) + 1, queue.MAX_TTL)
+  redis.call('SET', key(q, lane), string.format('%.3f', tat), 'PX', string.format('%.0f', ttl))
 end
 
--- Returns the time that puts a group behind all that started a task before, also in another call of the same ms.
-local function last_turn(q, name)
-  q.last_turns = q.last_turns or {}
-  local first = q.now + AFTER
-  local last = q.last_turns[name]
-    or redis.call('ZRANGE', turns(q, name), first + AFTER / 2, first, 'BYSCORE', 'REV', 'LIMIT', 0, 1, 'WITHSCORES')[2]
-  q.last_turns[name] = (last or first) + STEP
-  return q.last_turns[name]
+-- Returns the time from which the next task may start.
+function rate.next_start(q, lane, limit)
+  return limit and read_tat(q, lane, limit) - tolerance(limit) or 0
 end
 
--- Returns the place of a group in the turns: `time`, or later if its rate or a refused call requires it.
--- `held_until`: its score in `held` or false, if the caller has read it.
-local function turn(q, name, group, time, held_until)
-  local rate = rules_of(q, name).group_rate
-  if held_until == nil then held_until = redis.call('ZSCORE', held(q, name), group) end
-  local by_rate = rate and used_until(q, name .. ' ' .. group, rate) - ahead(rate) or 0
-  return string.format('%.4f', math.max(time, tonumber(held_until or 0), by_rate))
+-- Returns how many tasks may start now.
+function rate.available(q, lane, limit)
+  if not limit then return math.huge end
+  local slack = q.now + tolerance(limit) - math.max(q.now, read_tat(q, lane, limit))
+  return math.max(0, math.floor((slack + 0.001) / interval(limit)) + 1) -- Stored times have three decimals.
 end
 
--- Returns the changes of this call to the waiting tasks of a lane.
-local function changes_of(q, lane)
-  q.lanes = q.lanes or {}
-  local changes = q.lanes[lane]
-  if not changes then
-    local name, group = parse(lane)
-    changes = { name = name, group = group, added = {}, growth = 0 }
-    q.lanes[lane] = changes
-    limits.touch(q, name)
-  end
-  return changes
+-- Counts tasks that start now.
+function rate.count_starts(q, lane, limit, count)
+  if not limit or count == 0 then return end
+  write_tat(q, lane, math.max(q.now, read_tat(q, lane, limit)) + count * interval(limit))
 end
 
--- A page is the first waiting tasks of a group, as this call has read them. Those that are `taken` stay in the set until the
--- page is closed.
-local function close_page(q, lane)
-  local page = q.pages and q.pages[lane]
-  if not page then return end
-  if page.taken > 0 then redis.call('ZREM', waiting(q, lane), unpack(page, 1, page.taken)) end
-  q.pages[lane] = nil
+-- Lets no task start before a time, and no burst follow it.
+function rate.defer(q, lane, limit, time)
+  if limit then write_tat(q, lane, math.max(read_tat(q, lane, limit), time + tolerance(limit))) end
 end
 
--- Returns the first waiting task of a group. `more`: how many others of it this call will probably need.
-local function first_waiting(q, lane, more)
-  local page = q.pages[lane]
-  if not page or page.taken == #page then
-    close_page(q, lane)
-    page = redis.call('ZRANGE', waiting(q, lane), '0', string.format('%d', more))
-    q.pages[lane], page.taken = page, 0
-  end
-  return page[page.taken + 1]
+-- Forgets all earlier starts.
+function rate.reset(q, lane)
+  redis.call('DEL', key(q, lane))
 end
 
--- Removes a waiting task. Returns false if it did not wait in the lane.
-local function remove_waiting(q, lane, member)
-  local page = q.pages and q.pages[lane]
-  if page and page[page.taken + 1] == member then
-    page.taken = page.taken + 1
-    return true
-  end
-  close_page(q, lane)
-  return redis.call('ZREM', waiting(q, lane), member) == 1
+return rate
+end)()
+modules['limits/holds'] = (function(...)
+-- limits/holds.lua: holds. When a task reports that a service has rate-limited it, no task of its lane starts for a while.
+-- Of several holds, the latest end applies.
+--
+--   held:<name>   sorted set: the held groups of a task name, by the end of their hold
+--   hold:<lane>   string: the length of a hold in ms, to restart it if the clock is set back. It expires with the hold.
+--
+-- The end of a task name's hold is in the `held` field of the configuration, and in `due` as `~<name>`. A call keeps no state.
+
+local config = require('limits/config')
+local due = require('due')
+local queue = require('queue')
+
+local holds = {}
+
+local function groups_key(q, name) return q.root .. 'held:' .. name end
+local function length_key(q, lane) return q.root .. 'hold:' .. lane end
+
+-- Returns the end of a task name's hold, or 0.
+function holds.name_until(q, name)
+  local held = config.read(q).held
+  return held and held[name] or 0
 end
 
--- Adds to the arguments of a ZADD.
-local function add_scored(list, score, member)
-  local last = #list
-  list[last + 1], list[last + 2] = score, member
+-- Returns the end of a group's hold, or 0.
+function holds.group_until(q, name, group)
+  return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
 end
 
--- Writes the sizes and turns of the changed groups of a name.
-local function write_groups(q, name, changed)
-  local members, new_sizes, new_turns, gone = {}, {}, {}, {}
-  for i, it in ipairs(changed) do members[i] = it.group end
-  local sizes = redis.call('ZMSCORE', groups(q, name), unpack(members))
-  local held_until = redis.call('ZMSCORE', held(q, name), unpack(members))
-  for i, it in ipairs(changed) do
-    local size, time = (sizes[i] or 0) + it.growth, it.started or not sizes[i] and it.joined
-    if size < 1 then
-      gone[#gone + 1] = it.group
-    else
-      add_scored(new_sizes, string.format('%d', size), it.group)
-      if time then add_scored(new_turns, turn(q, name, it.group, time, held_until[i]), it.group) end
-    end
-  end
-  if new_sizes[1] then redis.call('ZADD', groups(q, name), unpack(new_sizes)) end
-  if new_turns[1] then redis.call('ZADD', turns(q, name), unpack(new_turns)) end
-  if gone[1] then
-    redis.call('ZREM', groups(q, name), unpack(gone))
-    redis.call('ZREM', turns(q, name), unpack(gone))
-  end
+-- Returns `group_until` for each group of a list.
+function holds.groups_until(q, name, groups)
+  local ends = redis.call('ZMSCORE', groups_key(q, name), unpack(groups))
+  for i = 1, #groups do ends[i] = tonumber(ends[i] or 0) end
+  return ends
 end
 
--- Writes the changes to waiting tasks.
-local function write_lanes(q)
-  local by_name = {}
-  for lane, it in pairs(q.lanes or {}) do
-    close_page(q, lane)
-    if it.added[1] then it.growth = it.growth + redis.call('ZADD', waiting(q, lane), unpack(it.added)) end
-    if it.group then
-      by_name[it.name] = by_name[it.name] or {}
-      table.insert(by_name[it.name], it)
-    end
-  end
-  for name, changed in pairs(by_name) do write_groups(q, name, changed) end
-  q.lanes, q.upcoming, q.empty, q.pages = nil, {}, {}, {}
-end
-
--- A call reads a turn for each task that it may still start (`q.slots`), and so many more.
-local SPARE_TURNS = 4
-
--- Returns the group whose turn it is, the time from which it may start a task, and how many groups were read with it.
-local function next_group(q, name)
-  local list = q.upcoming and q.upcoming[name]
-  local time = list and tonumber(list[list.at + 1])
-  -- Groups that started a task in this call may do so again.
-  local is_outdated = q.lanes and (not time or math.floor(time) > q.now)
-  if not list or is_outdated or not time and not list.has_all then
-    write_lanes(q)
-    local count = q.slots + SPARE_TURNS
-    list = redis.call('ZRANGE', turns(q, name), 0, count - 1, 'WITHSCORES')
-    list.at, list.groups, list.has_all = 1, #list / 2, #list < 2 * count
-    q.upcoming[name], time = list, tonumber(list[2])
-  end
-  return list[list.at], time, list.groups
-end
-
--- Continues with the group after the one whose turn it is. `started`: its next time, if it started a task.
-local function end_turn(q, name, started)
-  local list = q.upcoming and q.upcoming[name]
-  if not list then return end
-  local last = #list
-  -- If the list has all groups, this one comes after them, and `turns` need not be read again.
-  if started and list.has_all and tonumber(list[last]) <= started and not rules_of(q, name).group_rate then
-    list[last + 1], list[last + 2] = list[list.at], started
-  end
-  list.at = list.at + 2
-end
-
--- Returns the first task of the group whose turn it is, in the form of `next_of`. `limit`: of each group.
-local function next_turn(q, name, limit)
-  while true do
-    local group, time, count = next_group(q, name)
-    if not group then return nil end
-    local lane = name .. ' ' .. group
-    local has_permit = not limit or redis.call('SCARD', permits(q, lane)) < limit
-    local first = has_permit and first_waiting(q, lane, math.floor(q.slots / count))
-    if first then
-      -- Its place is that of a task with the default priority which became ready at that time. With the priority of its first
-      -- task, one group could delay the others.
-      local at = position(5, math.floor(time + 0.5))
-      return { name = name, lane = lane, member = first, at = at, time = math.floor(time) }
-    end
-    redis.call('ZREM', turns(q, name), group)
-    end_turn(q, name)
-  end
-end
-
--- Returns the next task of a name, with or without a group: its `name`, `lane`, `member` in the set of waiting tasks, position
--- (`at`), and the `time` from which it may start.
-local function next_of(q, name, rules)
-  local empty = q.empty
-  local first = not empty[name] and redis.call('ZRANGE', waiting(q, name), 0, 0)[1]
-  empty[name] = not first
-  local grouped = rules.has_groups and next_turn(q, name, rules.group_limit)
-  if not first then return grouped end
-  local at = position(string.sub(first, 1, 2), string.sub(first, 3, 17))
-  local own = { name = name, lane = name, member = first, at = at, time = 0 }
-  return grouped and grouped.time <= q.now and is_before(grouped, own) and grouped or own
-end
-
--- Returns the result of `next_of` if that task may start now. Else nil, and a time if the task waits only for that.
-local function next_permitted(q, name)
-  local all, rules = limits.read(q), rules_of(q, name)
-  if all.adopt and (rules.limit or all.groups) then return nil end
-  if rules.limit and redis.call('SCARD', permits(q, name)) >= rules.limit then return nil end
-  local found = next_of(q, name, rules)
-  if not found then return nil end
-  local time = math.max(wait_of(q, name) or 0, found.time)
-  if time > q.now then return nil, time end
-  return found
-end
-
--- Updates `free` for a task name.
-local function refresh(q, name)
-  local found, time = next_permitted(q, name)
-  if time then due.set(q, '~' .. name, time) end
-  if found then
-    redis.call('ZADD', q.root .. 'free', found.at, name)
-  else
-    redis.call('ZREM', q.root .. 'free', name)
-  end
-end
-
--- Writes the changes to waiting tasks, and updates `free` for the names whose tasks, permits or times changed in this call.
-function limits.update(q)
-  q.slots = 0
-  write_lanes(q)
-  local names = q.touched or {}
-  q.touched = q.touched and {}
-  for name in pairs(names) do refresh(q, name) end
-end
-
--- Called when tasks, permits or times of a name change.
-function limits.touch(q, name)
-  if not q.touched then
-    q.touched = {}
-    queue.afterwards(q, function() limits.update(q) end)
-  end
-  q.touched[name] = true
-end
-
--- Stores the length of a lane's hold, which `limits.restart_waits` needs.
-local function record_hold(q, lane, delay)
+local function write_length(q, lane, delay)
   queue.record_time(q)
-  redis.call('SET', q.root .. 'hold:' .. lane, delay, 'PX', string.format('%.0f', math.min(delay + 1, MAX_TTL)))
+  redis.call('SET', length_key(q, lane), delay, 'PX', string.format('%.0f', math.min(delay + 1, queue.MAX_TTL)))
 end
 
--- Lets the set of the held groups of a name expire with its last hold.
-local function expire_held(q, name)
-  local last = redis.call('ZRANGE', held(q, name), -1, -1, 'WITHSCORES')[2]
-  if last then redis.call('PEXPIREAT', held(q, name), last) end
+-- Lets the set of held groups expire with its last hold.
+local function expire_groups(q, name)
+  local last = redis.call('ZRANGE', groups_key(q, name), -1, -1, 'WITHSCORES')[2]
+  if last then redis.call('PEXPIREAT', groups_key(q, name), last) end
 end
 
--- Lets no task of the same group start for `delay` ms, or no task of the same name if the task has no group. The latest end
--- of several holds applies.
-function limits.hold(q, it, delay)
-  local all, lane, group = limits.read(q), lane_of(q, it)
-  local time = q.now + delay
-  limits.touch(q, it.name)
-  if not group then
+-- Holds a task name for `delay` ms.
+function holds.hold_name(q, name, delay)
+  local all = config.read(q)
+  if q.now + delay > holds.name_until(q, name) then
+    write_length(q, name, delay)
     all.held = all.held or {}
-    if time > (all.held[it.name] or 0) then record_hold(q, lane, delay) end
-    all.held[it.name] = math.max(time, all.held[it.name] or 0)
-    due.set(q, '~' .. it.name, all.held[it.name])
-    return limits.write(q)
+    all.held[name] = q.now + delay
   end
-  local key, rate = held(q, it.name), rules_of(q, it.name).group_rate
-  if time <= tonumber(redis.call('ZSCORE', key, group) or 0) then return end
-  record_hold(q, lane, delay)
-  -- After that, its tasks start at the even rate.
-  if rate then write_used_until(q, lane, math.max(used_until(q, lane, rate), time + ahead(rate))) end
-  redis.call('ZREMRANGEBYSCORE', key, '-inf', q.now)
-  redis.call('ZADD', key, time, group)
-  expire_held(q, it.name)
-  redis.call('ZADD', turns(q, it.name), 'XX', turn(q, it.name, group, q.now), group)
+  due.set(q, '~' .. name, all.held[name])
+  config.write(q)
 end
 
--- Computes the turns of the groups that wait for a time or a permit again, because their limits changed or the clock was
--- set back. The other groups keep their turns.
-function limits.update_turns(q, name)
-  local key = turns(q, name)
-  local without_permit = redis.call('ZDIFF', 2, groups(q, name), key)
-  local later = redis.call('ZRANGE', key, q.now + 1, '+inf', 'BYSCORE')
-  for _, list in ipairs({ without_permit, later }) do
-    for _, group in ipairs(list) do redis.call('ZADD', key, turn(q, name, group, in_order(q, q.now)), group) end
-  end
-  limits.touch(q, name)
+-- Holds a group for `delay` ms. Returns false if it is already held for that long.
+function holds.hold_group(q, name, group, delay)
+  if q.now + delay <= holds.group_until(q, name, group) then return false end
+  write_length(q, config.lane(name, group), delay)
+  redis.call('ZREMRANGEBYSCORE', groups_key(q, name), '-inf', q.now)
+  redis.call('ZADD', groups_key(q, name), q.now + delay, group)
+  expire_groups(q, name)
+  return true
 end
 
--- Returns the end of a lane's hold, which begins again if it began in the future.
-local function restarted_hold(q, lane, time)
-  local delay = redis.call('GET', q.root .. 'hold:' .. lane)
-  return delay and math.min(time, q.now + delay) or time
-end
-
--- Restarts the holds after the clock was set back, and computes again when each name and group may start a task.
-function limits.restart_waits(q)
-  local all = limits.read(q)
-  for name, time in pairs(all.held or {}) do
-    all.held[name] = restarted_hold(q, name, time)
-    due.set(q, '~' .. name, all.held[name])
-  end
-  limits.write(q)
-
-  for name in pairs(all.groups or {}) do
-    local holds = redis.call('ZRANGE', held(q, name), 0, -1, 'WITHSCORES')
-    for i = 1, #holds, 2 do
-      redis.call('ZADD', held(q, name), restarted_hold(q, name .. ' ' .. holds[i], tonumber(holds[i + 1])), holds[i])
-    end
-    expire_held(q, name)
-    limits.update_turns(q, name)
-  end
-
-  for _, field in ipairs(limits.BY_NAME) do
-    for name in pairs(all[field] or {}) do limits.touch(q, name) end
-  end
-end
-
--- Called at the time for which a name waited.
-function limits.reached(q, name)
-  local all = limits.read(q)
+-- Removes the hold of a task name if it has ended. Otherwise sets its due time again, and returns false.
+function holds.expire_name(q, name)
+  local all = config.read(q)
   local time = all.held and all.held[name]
-  if time and time > q.now then return due.set(q, '~' .. name, time) end
-  if time then
-    all.held[name], all.freed = nil, true
-    limits.write(q)
+  if not time then return true end
+  if time > q.now then
+    due.set(q, '~' .. name, time)
+    return false
   end
-  limits.touch(q, name)
+
+  all.held[name] = nil
+  all.has_parked = true
+  config.write(q)
+  return true
 end
 
--- Removes the names that are held no more. Returns whether other names, or groups, are held.
-function limits.is_held(q)
-  local all = limits.read(q)
-  for name, time in pairs(all.held or {}) do
-    if time <= q.now then all.held[name] = nil end
+-- Drops the holds of task names that have ended from the call's copy of the configuration.
+function holds.drop_ended(q)
+  local held = config.read(q).held or {}
+  for name, time in pairs(held) do
+    if time <= q.now then held[name] = nil end
   end
+end
+
+-- Returns whether any task name or group is held.
+function holds.any(q)
+  holds.drop_ended(q)
+  local all = config.read(q)
   for name in pairs(all.groups or {}) do
-    if redis.call('EXISTS', held(q, name)) == 1 then return true end
+    if redis.call('EXISTS', groups_key(q, name)) == 1 then return true end
   end
   return all.held and next(all.held) ~= nil
 end
 
--- Releases all names and groups that are held. The caller writes the limits.
-function limits.release_held(q)
-  local all = limits.read(q)
-  for name in pairs(all.groups or {}) do
-    local released = redis.call('ZRANGE', held(q, name), 0, -1)
-    redis.call('DEL', held(q, name))
-    for _, group in ipairs(released) do
-      redis.call('DEL', q.root .. 'rate:' .. name .. ' ' .. group)
-      redis.call('ZADD', turns(q, name), 'XX', turn(q, name, group, q.now), group)
-    end
-    limits.touch(q, name)
-  end
-  for name in pairs(all.held or {}) do
+-- Releases all held task names, and returns them as the keys of a table. The caller writes the configuration.
+function holds.release_names(q)
+  local all = config.read(q)
+  local released = all.held or {}
+  for name in pairs(released) do
     due.remove(q, '~' .. name)
-    limits.touch(q, name)
-    all.freed = true
+    all.has_parked = true
   end
   all.held = nil
+  return released
 end
 
--- Returns whether a task may start now. It may already have a permit: if a consumer group was deleted, the new group
--- delivers running tasks again.
-function limits.may_start(q, it)
-  local all, limit, key = limits.read(q), limits.of(q, it.name), permits(q, it.name)
-  if limit and redis.call('SISMEMBER', key, it.entry) == 1 then return true end
-  return (not limit or not all.adopt and redis.call('SCARD', key) < limit) and not wait_of(q, it.name)
+-- Releases the held groups of a task name, and returns them as a list.
+function holds.release_groups(q, name)
+  local released = redis.call('ZRANGE', groups_key(q, name), 0, -1)
+  redis.call('DEL', groups_key(q, name))
+  return released
 end
 
--- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
-function limits.is_stopped(q, it)
-  local all, _, group = limits.read(q), lane_of(q, it)
-  if all.paused or all.concurrency == 0 or limits.of(q, it.name) == 0 then return true end
-  if (all.held and all.held[it.name] or 0) > q.now then return true end
-  return group and tonumber(redis.call('ZSCORE', held(q, it.name), group) or 0) > q.now
+-- Returns the end of a lane's hold, which begins again if it began in the future.
+local function restarted(q, lane, time)
+  local delay = redis.call('GET', length_key(q, lane))
+  return delay and math.min(time, q.now + delay) or time
 end
 
--- Returns when a task that does not wait in its lane may start, by the limits of its name and its group; nil if it needs a
--- permit first.
-function limits.start_time_out_of_turn(q, it)
-  local rules, lane, group = rules_of(q, it.name), lane_of(q, it)
-  local function is_full(key, limit) return limit and (limits.read(q).adopt or redis.call('SCARD', key) >= limit) end
-  if is_full(permits(q, it.name), rules.limit) or group and is_full(permits(q, lane), rules.group_limit) then return nil end
-  return math.max(wait_of(q, it.name) or q.now, group and math.ceil(turn(q, it.name, group, q.now)) or q.now)
-end
-
--- Called after such a task has started. The next task of its group may have to wait longer.
-function limits.started_out_of_turn(q, it)
-  local _, group = lane_of(q, it)
-  if group then redis.call('ZADD', turns(q, it.name), 'XX', turn(q, it.name, group, q.now), group) end
-  limits.touch(q, it.name)
-end
-
--- Assigns permits to a running task.
-local function take_permits(q, it, lane, group)
-  local rules = rules_of(q, it.name)
-  local is_limited, has_limited_group = rules.limit, group and rules.group_limit
-  if is_limited then redis.call('SADD', permits(q, it.name), it.entry) end
-  if has_limited_group then redis.call('SADD', permits(q, lane), it.entry) end
-  if not is_limited and not has_limited_group and not limits.read(q).concurrency then return end
-  if not it.has_record then task.attach(it, task.text(q, it.id)) end
-  it.record.permit = (is_limited or has_limited_group) and lane or ''
-  task.update(q, it)
-end
-
--- Called when a waiting task starts, or is not ready any more. Returns false if it did not wait in the lane.
-function limits.stop_waiting(q, lane, member, has_started)
-  if not remove_waiting(q, lane, member) then return false end
-  local changes = changes_of(q, lane)
-  changes.growth = changes.growth - 1
-  if has_started and changes.group then
-    changes.started = last_turn(q, changes.name)
-    end_turn(q, changes.name, changes.started)
+-- Restarts all holds after the clock was set back.
+function holds.restart(q)
+  local all = config.read(q)
+  for name, time in pairs(all.held or {}) do
+    all.held[name] = restarted(q, name, time)
+    due.set(q, '~' .. name, all.held[name])
   end
-  return true
-end
+  config.write(q)
 
--- Called for each task that starts. `found`: what `limits.first_free` returned, if it waited.
-function limits.start(q, it, found)
-  local own, group = lane_of(q, it)
-  local rules = rules_of(q, it.name)
-  count_starts(q, rules.rate, it.name, 1)
-  if group then count_starts(q, rules.group_rate, own, 1) end
-  take_permits(q, it, own, group)
-  q.slots = q.slots and math.max(0, q.slots - 1)
-  if found then return limits.stop_waiting(q, found.lane, found.member, true) end
-  if rules.rate or rules.limit then limits.stop_waiting(q, own, place(it.entry), true) end
-end
-
--- Releases the permit of an attempt that ends.
-function limits.release(q, it)
-  local lane = it.record.permit
-  if not lane then return end
-  if lane ~= '' then
-    local name, group = parse(lane)
-    redis.call('SREM', permits(q, name), it.entry)
-    if group then
-      redis.call('SREM', permits(q, lane), it.entry)
-      if redis.call('ZSCORE', groups(q, name), group) then
-        redis.call('ZADD', turns(q, name), 'NX', turn(q, name, group, q.now), group)
-      end
+  for name in pairs(all.groups or {}) do
+    local held = redis.call('ZRANGE', groups_key(q, name), 0, -1, 'WITHSCORES')
+    for i = 1, #held, 2 do
+      local group = held[i]
+      redis.call('ZADD', groups_key(q, name), restarted(q, config.lane(name, group), tonumber(held[i + 1])), group)
     end
-    limits.touch(q, name)
-  end
-  queue.notify(q)
-end
-
--- Adds a ready task to the waiting ones of its lane. The caller acknowledges its entry.
-function limits.park(q, it)
-  local changes = changes_of(q, (lane_of(q, it)))
-  add_scored(changes.added, '0', place(it.entry))
-  -- An entry that this call added may be later than `now`.
-  changes.joined = changes.joined or in_order(q, math.min(q.now, ready.time(it.entry)))
-end
-
--- Skips a ready task that was delivered. `is_unknown`: the worker does not know the task, so other workers may start
--- it.
-function limits.pass_over(q, it, is_unknown)
-  limits.park(q, it)
-  local stream, id = ready.locate(q, it.entry)
-  redis.call('XACK', stream, ready.GROUP, id)
-  if is_unknown and not limits.read(q).freed then
-    q.limits.freed = true
-    limits.write(q)
+    expire_groups(q, name)
   end
 end
 
--- Removes the permits of a task that is delivered again, because its consumer group was deleted.
-function limits.revoke(q, it)
-  local lane, group = lane_of(q, it)
-  redis.call('SREM', permits(q, it.name), it.entry)
-  if group and redis.call('SREM', permits(q, lane), it.entry) == 1 then
-    redis.call('ZADD', turns(q, it.name), 'NX', turn(q, it.name, group, q.now), group)
-  end
+return holds
+end)()
+modules['limits/permits'] = (function(...)
+-- limits/permits.lua: concurrency limits of task names and groups. A running task has a permit of each limit that applies.
+--
+--   permits:<lane>   set: the entries of the running tasks of a limited task name or group
+--
+-- The record of a running task has a `permit` if its end may let another task start. It is the lane, or an empty text if only
+-- the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its streams.
+--
+-- Tasks that are already running when a limit is added get their permits in batches. Meanwhile the `backfill` field of the
+-- configuration is the priority and the entry at which the next batch begins, and no limited task starts.
+--
+-- A call keeps no state.
+
+local config = require('limits/config')
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+local permits = {}
+
+local function key(q, lane) return q.root .. 'permits:' .. lane end
+
+-- Returns the number of permits in use.
+function permits.count(q, lane)
+  return redis.call('SCARD', key(q, lane))
 end
 
--- Called when a ready task is not ready any more.
-function limits.withdraw(q, it)
-  local group, member = it.options.group, place(it.entry)
-  if group and limits.stop_waiting(q, it.name .. ' ' .. group, member) then return end
-  limits.stop_waiting(q, it.name, member)
+-- Returns whether a lane has a free permit. `limit`: its concurrency limit, or nil.
+function permits.is_available(q, lane, limit)
+  return not limit or not config.read(q).backfill and permits.count(q, lane) < limit
 end
 
--- Returns whether a waiting task may start now.
-function limits.has_free(q)
-  limits.update(q)
-  return redis.call('EXISTS', q.root .. 'free') == 1
+-- Returns whether a task has a permit of its name.
+function permits.has(q, task)
+  return redis.call('SISMEMBER', key(q, task.name), task.entry) == 1
 end
 
--- Updates the waiting task of a name that may start now, in a table of such tasks by name.
-function limits.find_free(q, free, name)
-  free[name] = next_permitted(q, name)
+-- Gives a running task its permits. `lane` and `group`: see `config.lane_of`.
+function permits.acquire(q, task, lane, group)
+  local rules = config.rules(q, task.name)
+  local is_group_limited = group and rules.group_concurrency
+  if rules.concurrency then redis.call('SADD', key(q, task.name), task.entry) end
+  if is_group_limited then redis.call('SADD', key(q, lane), task.entry) end
+
+  local is_lane_limited = rules.concurrency or is_group_limited
+  if not is_lane_limited and not config.read(q).concurrency then return end
+  if not task.has_record then tasks.attach(task, tasks.text(q, task.id)) end
+  task.record.permit = is_lane_limited and lane or ''
+  tasks.update(q, task)
 end
 
--- Returns the waiting tasks that may start now: the first of each name. `unknown`: a set of task names to skip.
--- `slots`: how many tasks the caller wants to start.
-function limits.free(q, unknown, slots)
-  limits.update(q)
-  q.slots = math.min(slots, queue.BATCH)
-  local free = {}
-  for _, name in ipairs(redis.call('ZRANGE', q.root .. 'free', 0, -1)) do
-    if not unknown[name] then limits.find_free(q, free, name) end
-  end
-  return free
+-- Releases the permits of an entry. Returns whether it had one of the group.
+function permits.release(q, entry, name, group)
+  redis.call('SREM', key(q, name), entry)
+  return group and redis.call('SREM', key(q, config.lane(name, group)), entry) == 1
 end
 
--- Returns the first of these tasks, and its entry; nil if there is none.
-function limits.first_free(free)
-  local best
-  for _, found in pairs(free) do
-    if not best or is_before(found, best) then best = found end
-  end
-  return best, best and string.sub(best.member, 39)
+-- Deletes the permits of a task name that has no concurrency limit any more.
+function permits.clear(q, name)
+  redis.call('DEL', key(q, name))
 end
 
--- Assigns permits to running tasks, BATCH at most.
-function limits.adopt(q)
-  local all = limits.read(q)
-  local first, from = string.match(all.adopt, '^(%d+) (.+)$')
-  local left = queue.BATCH
-  for priority = tonumber(first), 0, -1 do
-    local stream = q.root .. 'p' .. priority
+-- Starts a backfill at the first stream. The caller writes the configuration.
+function permits.begin_backfill(q)
+  config.read(q).backfill = ready.SUSPECTS .. ' -'
+end
+
+-- Gives permits to BATCH running tasks from a position. Returns the next position, or nil after the last task.
+local function backfill_from(q, first_priority, from)
+  local budget = queue.BATCH
+  for priority = first_priority, 0, -1 do
     while true do
-      local page = redis.pcall('XPENDING', stream, ready.GROUP, from, '+', left)
+      local page = redis.pcall('XPENDING', q.root .. 'p' .. priority, ready.GROUP, from, '+', budget)
       if page.err or not page[1] then break end
       for _, pending in ipairs(page) do
         local entry = priority .. '-' .. pending[1]
         local fields = ready.read(q, entry)
         if fields then
-          local it = task.load(q, entry, fields)
-          take_permits(q, it, lane_of(q, it))
+          local task = tasks.load(q, entry, fields)
+          permits.acquire(q, task, config.lane_of(q, task))
         end
       end
-      from, left = '(' .. page[#page][1], left - #page
-      if left <= 0 then
-        all.adopt = priority .. ' ' .. from
-        return limits.write(q)
-      end
+
+      from = '(' .. page[#page][1]
+      budget = budget - #page
+      if budget <= 0 then return priority .. ' ' .. from end
     end
     from = '-'
   end
-  all.adopt = nil
-  limits.write(q)
-  for _, field in ipairs(limits.BY_NAME) do
-    for name in pairs(all[field] or {}) do limits.touch(q, name) end
+  return nil
+end
+
+-- Continues the backfill with one batch. Returns whether it is complete.
+function permits.backfill(q)
+  local all = config.read(q)
+  local priority, from = string.match(all.backfill, '^(%d+) (.+)$')
+  all.backfill = backfill_from(q, tonumber(priority), from)
+  config.write(q)
+  return not all.backfill
+end
+
+return permits
+end)()
+modules['limits/parked'] = (function(...)
+-- limits/parked.lua: the parked tasks of each lane. They wait for a limit, for their group to be served, or for a worker
+-- that knows them. Their status is `queued`.
+--
+--   parked:<lane>    sorted set: a member for each parked task. All scores are 0, and the members sort in the order in which
+--                    the tasks start. Their entries stay in the stream, but are not in its pending list.
+--
+-- State of a call, in `q.parked`. Writes are buffered until `parked.flush`, so that a lane costs a few commands for all of
+-- its tasks. These commands get their numbers as text, because the server is slow to format a number.
+--
+--   changes   by lane: `added`, the arguments of a ZADD, and `removed`, the number of removed tasks
+--   pages     by lane: its first members as the call has read them, and how many of them are `taken` but not yet deleted
+--   empty     the set of task names that have no parked task without a group
+
+local ready = require('ready')
+
+local parked = {}
+
+local function key(q, lane) return q.root .. 'parked:' .. lane end
+
+local function state(q)
+  q.parked = q.parked or { changes = {}, pages = {}, empty = {} }
+  return q.parked
+end
+
+local function changes_of(q, lane)
+  local changes = state(q).changes
+  changes[lane] = changes[lane] or { added = {}, removed = 0 }
+  return changes[lane]
+end
+
+-- Returns the member for an entry: 2 digits of rank (0 for the highest priority), 15 of time, 20 of the entry's sequence
+-- number, a space, and the entry.
+function parked.member(entry)
+  local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
+  return string.format('%02d%015.0f%020.0f %s', ready.FRONT - priority, time, number, entry)
+end
+
+-- Returns the rank and the time of a member.
+function parked.rank_and_time(member)
+  return string.sub(member, 1, 2), string.sub(member, 3, 17)
+end
+
+-- Returns the part of a member that orders the tasks of the same ms.
+function parked.sequence(member)
+  return string.sub(member, 18)
+end
+
+-- Returns the entry of a member.
+function parked.entry(member)
+  return string.sub(member, 39)
+end
+
+-- Returns the stored number of parked tasks.
+function parked.count(q, lane)
+  return redis.call('ZCARD', key(q, lane))
+end
+
+-- Deletes the members that were taken from a lane's page, and drops the page.
+local function close_page(q, lane)
+  local pages = state(q).pages
+  local page = pages[lane]
+  if page and page.taken > 0 then redis.call('ZREM', key(q, lane), unpack(page, 1, page.taken)) end
+  pages[lane] = nil
+end
+
+-- Returns the first member of a task name's own lane, if it has one.
+function parked.first_of_name(q, name)
+  local empty = state(q).empty
+  local first = not empty[name] and redis.call('ZRANGE', key(q, name), 0, 0)[1]
+  empty[name] = not first
+  return first
+end
+
+-- Returns the first member of a group's lane, if it has one. `prefetch`: how many more the call will probably need.
+function parked.first_of_group(q, lane, prefetch)
+  local pages = state(q).pages
+  local page = pages[lane]
+  if not page or page.taken == #page then
+    close_page(q, lane)
+    page = redis.call('ZRANGE', key(q, lane), '0', string.format('%d', prefetch))
+    page.taken = 0
+    pages[lane] = page
   end
+  return page[page.taken + 1]
+end
+
+-- Adds an entry to a lane.
+function parked.add(q, lane, entry)
+  local added = changes_of(q, lane).added
+  added[#added + 1] = '0'
+  added[#added + 1] = parked.member(entry)
+end
+
+-- Removes a member. Returns false if it was not in the lane.
+function parked.remove(q, lane, member)
+  local page = state(q).pages[lane]
+  if page and page[page.taken + 1] == member then
+    page.taken = page.taken + 1
+  else
+    close_page(q, lane)
+    if redis.call('ZREM', key(q, lane), member) == 0 then return false end
+  end
+
+  local changes = changes_of(q, lane)
+  changes.removed = changes.removed + 1
+  return true
+end
+
+-- Returns whether any lane has changed since the last flush.
+function parked.has_changes(q)
+  return next(state(q).changes) ~= nil
+end
+
+-- Writes the changes and drops the state. Returns by how many tasks each changed lane has grown.
+function parked.flush(q)
+  local growth = {}
+  for lane, changes in pairs(state(q).changes) do
+    close_page(q, lane)
+    local added = changes.added[1] and redis.call('ZADD', key(q, lane), unpack(changes.added)) or 0
+    growth[lane] = added - changes.removed
+  end
+  q.parked = nil
+  return growth
+end
+
+return parked
+end)()
+modules['limits/round_robin'] = (function(...)
+-- limits/round_robin.lua: serves the groups of a task name round-robin, so that one group's backlog cannot starve the others.
+--
+--   groups:<name>        sorted set: the groups with parked tasks, by the number of these tasks
+--   round_robin:<name>   sorted set: the rotation. It has the same groups, by the time from which their next task may start.
+--
+-- The first group of the rotation is served next. A group that has started a task moves to the back: its score becomes the
+-- current time, or a later one if its rate or a hold requires that. A group without a free permit leaves the rotation when it
+-- gets to the front, and returns when one of its tasks ends. The fraction of a score orders the groups within one ms.
+--
+-- State of a call, in `q.round_robin`:
+--
+--   slots     how many tasks the call may still start, which determines how far it reads ahead
+--   windows   by task name: the front of its rotation as the call has read it, see `front`
+--   joined    by lane: the score of a group that gets a task, if that is its first one
+--   served    by lane: the score of a group that has started a task. `round_robin.flush` writes both.
+--   back      by task name: the latest score in `served`
+--   joins     the number of scores that `join_score` has returned
+
+local config = require('limits/config')
+local holds = require('limits/holds')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
+local rate = require('limits/rate')
+
+-- Groups that join have a fraction below SERVED, and groups that were served have one above it. STEP separates two groups.
+local SERVED = 0.5
+local STEP = 1 / 4096
+
+-- A window has one group for each slot, and this many more.
+local SPARE_GROUPS = 4
+
+local round_robin = {}
+
+local function sizes_key(q, name) return q.root .. 'groups:' .. name end
+local function rotation_key(q, name) return q.root .. 'round_robin:' .. name end
+
+local function state(q)
+  q.round_robin = q.round_robin or { slots = 0, windows = {}, joined = {}, served = {}, back = {}, joins = 0 }
+  return q.round_robin
+end
+
+-- Returns the score of a group that joins at a time. Its fraction stays below SERVED for the first 2,047 groups of a call.
+local function join_score(q, time)
+  local own = state(q)
+  own.joins = own.joins + 1
+  return time + own.joins * STEP
+end
+
+-- Returns a score behind all groups that were served before, even by another call in the same ms.
+local function back_score(q, name)
+  local back = state(q).back
+  local low = q.now + SERVED
+  local last = back[name]
+    or redis.call('ZRANGE', rotation_key(q, name), low + SERVED / 2, low, 'BYSCORE', 'REV', 'LIMIT', 0, 1, 'WITHSCORES')[2]
+  back[name] = (last or low) + STEP
+  return back[name]
+end
+
+-- Returns a group's score as text: `time`, or later if its rate or a hold requires that. `held_until`: the end of its hold,
+-- if the caller has read it.
+function round_robin.score(q, name, group, time, held_until)
+  held_until = held_until or holds.group_until(q, name, group)
+  local by_rate = rate.next_start(q, config.lane(name, group), config.rules(q, name).group_rate)
+  return string.format('%.4f', math.max(time, held_until, by_rate))
+end
+
+-- Writes the sizes and scores of the changed groups of a task name. `growth`: see `parked.flush`.
+local function write_groups(q, name, groups, growth)
+  local own = state(q)
+  local old_sizes = redis.call('ZMSCORE', sizes_key(q, name), unpack(groups))
+  local held_until = holds.groups_until(q, name, groups)
+
+  local sizes, scores, emptied = {}, {}, {}
+  for i, group in ipairs(groups) do
+    local lane = config.lane(name, group)
+    local size = (old_sizes[i] or 0) + growth[lane]
+    local time = own.served[lane] or not old_sizes[i] and own.joined[lane]
+    if size < 1 then
+      emptied[#emptied + 1] = group
+    else
+      sizes[#sizes + 1] = string.format('%d', size)
+      sizes[#sizes + 1] = group
+      if time then
+        scores[#scores + 1] = round_robin.score(q, name, group, time, held_until[i])
+        scores[#scores + 1] = group
+      end
+    end
+  end
+
+  if sizes[1] then redis.call('ZADD', sizes_key(q, name), unpack(sizes)) end
+  if scores[1] then redis.call('ZADD', rotation_key(q, name), unpack(scores)) end
+  if emptied[1] then
+    redis.call('ZREM', sizes_key(q, name), unpack(emptied))
+    redis.call('ZREM', rotation_key(q, name), unpack(emptied))
+  end
+end
+
+-- Writes the changes to parked tasks, and the resulting changes to their groups.
+function round_robin.flush(q)
+  local growth = parked.flush(q)
+  local changed = {}
+  for lane in pairs(growth) do
+    local name, group = config.parse_lane(lane)
+    if group then
+      changed[name] = changed[name] or {}
+      table.insert(changed[name], group)
+    end
+  end
+  for name, groups in pairs(changed) do write_groups(q, name, groups, growth) end
+
+  local own = state(q)
+  own.windows, own.joined, own.served = {}, {}, {}
+end
+
+-- Sets how many tasks the call may still start.
+function round_robin.set_slots(q, slots)
+  state(q).slots = slots
+end
+
+-- Called for each task that starts, with or without a group.
+function round_robin.use_slot(q)
+  local own = q.round_robin
+  if own and own.slots > 0 then own.slots = own.slots - 1 end
+end
+
+-- Returns the group at the front of the rotation, its score, and the size of the window.
+--
+-- A window is a list of groups and scores, with the fields `at` (the index of the front), `size` (the number of groups that
+-- were read) and `is_complete` (the rotation has no others).
+local function front(q, name)
+  local own = state(q)
+  local window = own.windows[name]
+  local score = window and tonumber(window[window.at + 1])
+  local is_exhausted = not window or not score and not window.is_complete
+  -- If no group of the window may start now, those that this call has served may do so again.
+  local is_outdated = (not score or math.floor(score) > q.now) and parked.has_changes(q)
+
+  if is_exhausted or is_outdated then
+    round_robin.flush(q)
+    local count = own.slots + SPARE_GROUPS
+    window = redis.call('ZRANGE', rotation_key(q, name), 0, count - 1, 'WITHSCORES')
+    window.at = 1
+    window.size = #window / 2
+    window.is_complete = window.size < count
+    own.windows[name] = window
+    score = tonumber(window[2])
+  end
+  return window[window.at], score, window.size
+end
+
+-- Moves the window on to the next group. `score`: the new score of the front group, if it has started a task.
+local function advance(q, name, score)
+  local window = state(q).windows[name]
+  if not window then return end
+
+  -- If the window has all groups, the served one follows them, and the rotation need not be read again.
+  local last = #window
+  if score and window.is_complete and tonumber(window[last]) <= score and not config.rules(q, name).group_rate then
+    window[last + 1] = window[window.at]
+    window[last + 2] = score
+  end
+  window.at = window.at + 2
+end
+
+-- Returns the lane of the first group with a free permit, its first parked task (see `parked.member`), and its score.
+-- Returns nil if there is no such group.
+function round_robin.peek(q, name)
+  local concurrency = config.rules(q, name).group_concurrency
+  while true do
+    local group, score, window_size = front(q, name)
+    if not group then return nil end
+
+    local lane = config.lane(name, group)
+    if permits.is_available(q, lane, concurrency) then
+      local member = parked.first_of_group(q, lane, math.floor(state(q).slots / window_size))
+      if member then return lane, member, score end
+    end
+    redis.call('ZREM', rotation_key(q, name), group)
+    advance(q, name)
+  end
+end
+
+-- Called when a task of a group is parked. A new group joins the rotation at the time when that task became ready.
+function round_robin.join(q, lane, ready_at)
+  local joined = state(q).joined
+  -- An entry that this call has added may be later than `now`.
+  joined[lane] = joined[lane] or join_score(q, math.min(q.now, ready_at))
+end
+
+-- Moves the front group to the back, because its first parked task has started.
+function round_robin.rotate(q, name, lane)
+  local score = back_score(q, name)
+  state(q).served[lane] = score
+  advance(q, name, score)
+end
+
+-- Returns a group to the rotation if it has left it and has parked tasks. Called when it releases a permit.
+function round_robin.rejoin(q, name, group)
+  if not redis.call('ZSCORE', sizes_key(q, name), group) then return end
+  redis.call('ZADD', rotation_key(q, name), 'NX', round_robin.score(q, name, group, q.now), group)
+end
+
+-- Computes the score of a group in the rotation again, because its TAT or its hold has changed.
+function round_robin.rescore(q, name, group)
+  redis.call('ZADD', rotation_key(q, name), 'XX', round_robin.score(q, name, group, q.now), group)
+end
+
+-- Computes the scores of all groups that wait for a time or a permit again, because their limits have changed or the clock was
+-- set back. The other groups keep their order.
+function round_robin.rescore_blocked(q, name)
+  local key = rotation_key(q, name)
+  local without_permit = redis.call('ZDIFF', 2, sizes_key(q, name), key)
+  local later = redis.call('ZRANGE', key, q.now + 1, '+inf', 'BYSCORE')
+  for _, groups in ipairs({ without_permit, later }) do
+    for _, group in ipairs(groups) do
+      redis.call('ZADD', key, round_robin.score(q, name, group, join_score(q, q.now)), group)
+    end
+  end
+end
+
+-- Returns the stored number of groups with parked tasks.
+function round_robin.count(q, name)
+  return redis.call('ZCARD', sizes_key(q, name))
+end
+
+-- Returns the groups with the most parked tasks, each followed by their number.
+function round_robin.largest(q, name, count)
+  return redis.call('ZREVRANGE', sizes_key(q, name), 0, count - 1, 'WITHSCORES')
+end
+
+return round_robin
+end)()
+modules['limits/eligible'] = (function(...)
+-- limits/eligible.lua: combines all limits to find the parked tasks that may start now.
+--
+--   eligible   sorted set: the task names with such a task, by its position. A claim examines only these names.
+--
+-- A name whose next task waits only for a time is in `due` instead, as `~<name>` (see due.lua).
+--
+-- A *candidate* is the parked task of a name that starts next: its `name`, `lane` and `member` (see parked.lua), its
+-- `position` among the tasks of all names, and the time `not_before` which its group may not start it.
+--
+-- State of a call: `q.stale_names`, the set of names whose parked tasks, permits or times have changed since the last flush.
+
+local config = require('limits/config')
+local due = require('due')
+local holds = require('limits/holds')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
+local queue = require('queue')
+local rate = require('limits/rate')
+local round_robin = require('limits/round_robin')
+
+-- The rank of the default priority, see `parked.member`.
+local DEFAULT_RANK = 5
+
+local eligible = {}
+
+local function key(q) return q.root .. 'eligible' end
+
+local function position(rank, time)
+  return rank * 1e13 + time
+end
+
+local function is_before(candidate, other)
+  if candidate.position ~= other.position then return candidate.position < other.position end
+  return parked.sequence(candidate.member) < parked.sequence(other.member)
+end
+
+-- Returns the candidate of the group that is served next.
+local function grouped_candidate(q, name)
+  local lane, member, score = round_robin.peek(q, name)
+  if not lane then return nil end
+  -- Against other task names, a group always has the default priority. Otherwise one group could delay all others with a
+  -- low-priority task at the front of the rotation. Its ready time is its score. Rounding puts a group that was served in
+  -- this ms (see SERVED in round_robin.lua) behind the tasks that became ready in the same ms.
+  local group_position = position(DEFAULT_RANK, math.floor(score + 0.5))
+  return { name = name, lane = lane, member = member, position = group_position, not_before = math.floor(score) }
+end
+
+-- Returns the candidate of a name, with or without a group.
+local function candidate_of(q, name, rules)
+  local member = parked.first_of_name(q, name)
+  local grouped = rules.has_groups and grouped_candidate(q, name)
+  if not member then return grouped end
+
+  local own_position = position(parked.rank_and_time(member))
+  local ungrouped = { name = name, lane = name, member = member, position = own_position, not_before = 0 }
+  return grouped and grouped.not_before <= q.now and is_before(grouped, ungrouped) and grouped or ungrouped
+end
+
+-- Returns the time from which the rate and the hold of a task name permit a start.
+function eligible.name_start_time(q, name)
+  return math.ceil(math.max(holds.name_until(q, name), rate.next_start(q, name, config.rules(q, name).rate)))
+end
+
+-- Returns the candidate of a name if it may start now. Otherwise returns nil, and a time if it waits only for that.
+function eligible.candidate(q, name)
+  local all = config.read(q)
+  local rules = config.rules(q, name)
+  if all.backfill and all.groups then return nil end
+  if not permits.is_available(q, name, rules.concurrency) then return nil end
+
+  local candidate = candidate_of(q, name, rules)
+  if not candidate then return nil end
+
+  local time = math.max(eligible.name_start_time(q, name), candidate.not_before)
+  if time > q.now then return nil, time end
+  return candidate
+end
+
+local function write_name(q, name)
+  local candidate, time = eligible.candidate(q, name)
+  if time then due.set(q, '~' .. name, time) end
+  if candidate then
+    redis.call('ZADD', key(q), candidate.position, name)
+  else
+    redis.call('ZREM', key(q), name)
+  end
+end
+
+-- Writes all buffered changes to parked tasks and groups, and examines the stale names again.
+function eligible.flush(q)
+  local names = q.stale_names
+  if not names and not q.round_robin then return end -- The call has not used any lane.
+  q.stale_names = names and {}
+
+  round_robin.set_slots(q, 0)
+  round_robin.flush(q)
+  for name in pairs(names or {}) do write_name(q, name) end
+end
+
+-- Marks a name as stale. It is examined at the next flush, or at the end of the call.
+function eligible.invalidate(q, name)
+  if not q.stale_names then
+    q.stale_names = {}
+    queue.defer(q, function() eligible.flush(q) end)
+  end
+  q.stale_names[name] = true
+end
+
+-- Marks all names with limits as stale.
+function eligible.invalidate_all(q)
+  for name in pairs(config.names(q)) do eligible.invalidate(q, name) end
+end
+
+-- Returns the stored names as a list.
+function eligible.names(q)
+  return redis.call('ZRANGE', key(q), 0, -1)
+end
+
+-- Returns whether any parked task may start now.
+function eligible.any(q)
+  eligible.flush(q)
+  return redis.call('EXISTS', key(q)) == 1
+end
+
+-- Returns the candidates that may start now, by name. `skipped`: a set of names to leave out. `slots`: how many tasks the
+-- caller wants to start.
+function eligible.candidates(q, skipped, slots)
+  eligible.flush(q)
+  round_robin.set_slots(q, math.min(slots, queue.BATCH))
+
+  local candidates = {}
+  for _, name in ipairs(eligible.names(q)) do
+    if not skipped[name] then candidates[name] = eligible.candidate(q, name) end
+  end
+  return candidates
+end
+
+-- Returns the one of these candidates that starts first, and its entry; nil if there is none.
+function eligible.first(candidates)
+  local first
+  for _, candidate in pairs(candidates) do
+    if not first or is_before(candidate, first) then first = candidate end
+  end
+  return first, first and parked.entry(first.member)
+end
+
+return eligible
+end)()
+modules['limits'] = (function(...)
+-- limits.lua: keeps the limits of a queue up to date when a task is parked, starts or ends.
+--
+-- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
+-- start is *parked* in its lane, so that it blocks no other task. In a queue with groups, a claim parks all ready tasks first.
+--
+-- Each file in limits/ owns its keys and its part of the call's state, and uses only the files above it in this list:
+--
+--   config.lua        the configured limits, and the pause
+--   rate.lua          rate limits (GCRA)
+--   holds.lua         lanes that a rate-limited task has stopped for a while
+--   permits.lua       concurrency limits
+--   parked.lua        the parked tasks of each lane
+--   round_robin.lua   which group of a task name is served next
+--   eligible.lua      which parked tasks may start now
+
+local config = require('limits/config')
+local due = require('due')
+local eligible = require('limits/eligible')
+local holds = require('limits/holds')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
+local queue = require('queue')
+local rate = require('limits/rate')
+local ready = require('ready')
+local round_robin = require('limits/round_robin')
+
+local limits = {}
+
+-- Parks a ready task. The caller acknowledges its entry.
+function limits.park(q, task)
+  local lane, group = config.lane_of(q, task)
+  parked.add(q, lane, task.entry)
+  if group then round_robin.join(q, lane, ready.time(task.entry)) end
+  eligible.invalidate(q, task.name)
+end
+
+-- Removes a member from a lane of a task name. Returns false if it was not there.
+function limits.unpark(q, name, lane, member)
+  if not parked.remove(q, lane, member) then return false end
+  eligible.invalidate(q, name)
+  return true
+end
+
+-- Unparks a task that is not ready any more, if it is parked.
+function limits.withdraw(q, task)
+  local group = task.options.group
+  local member = parked.member(task.entry)
+  if group and limits.unpark(q, task.name, config.lane(task.name, group), member) then return end
+  -- It is in the lane of its name if that had no groups when it was parked.
+  limits.unpark(q, task.name, task.name, member)
+end
+
+-- Returns whether the limits of its name let a task start that is not parked. It may already have a permit: if a consumer
+-- group was deleted, the new one delivers running tasks again.
+function limits.may_start(q, task)
+  local concurrency = config.rules(q, task.name).concurrency
+  if concurrency and permits.has(q, task) then return true end
+  return permits.is_available(q, task.name, concurrency) and eligible.name_start_time(q, task.name) <= q.now
+end
+
+-- Counts a task that starts towards the limits of its name and its group. `candidate`: see eligible.lua; nil unless the task
+-- was parked.
+function limits.start(q, task, candidate)
+  local name = task.name
+  local lane, group = config.lane_of(q, task)
+  local rules = config.rules(q, name)
+
+  rate.count_starts(q, name, rules.rate, 1)
+  if group then rate.count_starts(q, lane, rules.group_rate, 1) end
+  permits.acquire(q, task, lane, group)
+  round_robin.use_slot(q)
+
+  -- A new consumer group delivers parked tasks, too.
+  local member = candidate and candidate.member or (rules.rate or rules.concurrency) and parked.member(task.entry)
+  if member and limits.unpark(q, name, lane, member) and group then round_robin.rotate(q, name, lane) end
+end
+
+-- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
+function limits.release(q, task)
+  local lane = task.record.permit
+  if not lane then return end
+  if lane ~= '' then
+    local name, group = config.parse_lane(lane)
+    permits.release(q, task.entry, name, group)
+    if group then round_robin.rejoin(q, name, group) end
+    eligible.invalidate(q, name)
+  end
+  queue.notify(q)
+end
+
+-- Releases the permits of a task that is delivered again, because its consumer group was deleted.
+function limits.revoke(q, task)
+  local _, group = config.lane_of(q, task)
+  if permits.release(q, task.entry, task.name, group) then round_robin.rejoin(q, task.name, group) end
+end
+
+-- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
+function limits.is_stopped(q, task)
+  local all = config.read(q)
+  if all.paused or all.concurrency == 0 or config.concurrency_of(q, task.name) == 0 then return true end
+  if holds.name_until(q, task.name) > q.now then return true end
+  local _, group = config.lane_of(q, task)
+  return group and holds.group_until(q, task.name, group) > q.now
+end
+
+-- Returns when a suspect may start by the limits of its name and its group; nil if it needs a permit first. Suspects are
+-- never parked, so they bypass the round-robin.
+function limits.suspect_start_time(q, task)
+  local rules = config.rules(q, task.name)
+  local lane, group = config.lane_of(q, task)
+  if not permits.is_available(q, task.name, rules.concurrency) then return nil end
+  if group and not permits.is_available(q, lane, rules.group_concurrency) then return nil end
+
+  local by_group = group and math.ceil(round_robin.score(q, task.name, group, q.now)) or q.now
+  return math.max(eligible.name_start_time(q, task.name), by_group)
+end
+
+-- Called after a suspect has started. The next task of its group may have to wait longer.
+function limits.suspect_started(q, task)
+  local _, group = config.lane_of(q, task)
+  if group then round_robin.rescore(q, task.name, group) end
+  eligible.invalidate(q, task.name)
+end
+
+-- Lets no task of the same lane start for `delay` ms.
+function limits.hold(q, task, delay)
+  local lane, group = config.lane_of(q, task)
+  eligible.invalidate(q, task.name)
+  if not group then return holds.hold_name(q, task.name, delay) end
+
+  if not holds.hold_group(q, task.name, group, delay) then return end
+  rate.defer(q, lane, config.rules(q, task.name).group_rate, q.now + delay)
+  round_robin.rescore(q, task.name, group)
+end
+
+-- Releases all holds. The caller writes the configuration.
+function limits.release_holds(q)
+  for name in pairs(config.read(q).groups or {}) do
+    for _, group in ipairs(holds.release_groups(q, name)) do
+      rate.reset(q, config.lane(name, group))
+      round_robin.rescore(q, name, group)
+    end
+    eligible.invalidate(q, name)
+  end
+  for name in pairs(holds.release_names(q)) do eligible.invalidate(q, name) end
+end
+
+-- Called when the time has come for which a task name waited in `due`.
+function limits.name_due(q, name)
+  if holds.expire_name(q, name) then eligible.invalidate(q, name) end
+end
+
+-- Lets a worker claim again when the rate of the queue permits the next start. `~` in `due` stands for the queue.
+function limits.await_queue_rate(q)
+  local time = rate.next_start(q, rate.QUEUE, config.read(q).rate)
+  if time > q.now then due.set(q, '~', math.ceil(time)) end
+end
+
+-- Continues a backfill of permits, if one is in progress.
+function limits.backfill(q)
+  if config.read(q).backfill and permits.backfill(q) then eligible.invalidate_all(q) end
+end
+
+-- Restarts the holds after the clock was set back, and computes again when each name and group may start a task.
+function limits.restart_waits(q)
+  holds.restart(q)
+  for name in pairs(config.read(q).groups or {}) do round_robin.rescore_blocked(q, name) end
+  eligible.invalidate_all(q)
 end
 
 return limits
@@ -1921,7 +2395,7 @@ local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
 
 local create = {}
 
@@ -1935,8 +2409,8 @@ end
 local function merge_lifetime(q, holder, options)
   local own = holder.options
   own.ttl, own.merged_at = options.ttl, options.ttl and q.now
-  local retention = math.max(own.retention or task.RETENTION, options.retention or task.RETENTION)
-  own.retention = retention ~= task.RETENTION and retention or nil
+  local retention = math.max(own.retention or tasks.RETENTION, options.retention or tasks.RETENTION)
+  own.retention = retention ~= tasks.RETENTION and retention or nil
 end
 
 -- Merges a call into a waiting task. `changes`: its new `payload` and `group` if `replaces` is set, and if `reschedules`
@@ -1951,22 +2425,22 @@ local function merge(q, holder, options, changes)
 
   merge_lifetime(q, holder, options)
   if changes.replaces then
-    ready.note_size(q, changes.payload)
+    ready.record_size(q, changes.payload)
     holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
   end
 
   if not is_queued then
     local time = changes.reschedules and (changes.time or q.now) or holder.record.due
     if changes.reschedules then holder.record.delay = not changes.time and 0 or changes.delay end
-    holder.record.due = math.min(time, task.deadline(holder) or time)
-    task.write(q, holder.id, holder.record, holder.payload)
+    holder.record.due = math.min(time, tasks.deadline(holder) or time)
+    tasks.write(q, holder.id, holder.record, holder.payload)
     due.set(q, holder.id, holder.record.due)
   elseif changes.time then
-    due.add(q, holder, 'pending', changes.time, changes.delay)
+    due.add(q, holder, 'delayed', changes.time, changes.delay)
   elseif moves then
-    task.make_ready(q, holder, task.priority(holder))
+    tasks.make_ready(q, holder, tasks.priority(holder))
   else
-    task.update_lifetime(q, holder)
+    tasks.update_lifetime(q, holder)
   end
   if changes.reschedules and (changes.time or not is_queued) then
     queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
@@ -1975,14 +2449,14 @@ end
 
 -- Returns the reply for an existing task. `word` is changed if that task has another payload.
 local function existing(word, holder, payload, id)
-  local is_other = holder and not task.has_payload(holder, payload)
+  local is_other = holder and not tasks.has_payload(holder, payload)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
 -- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
 local function resolve(q, name, payload, options, how, holder, id)
   local rule = how.on_conflict
-  if not rule then return existing('existing', holder or task.find(q, id), payload, id) end
+  if not rule then return existing('existing', holder or tasks.find(q, id), payload, id) end
   -- A workflow that has begun is like a running task.
   local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
@@ -1990,10 +2464,10 @@ local function resolve(q, name, payload, options, how, holder, id)
   if options.step or holder.options.step or holder.options.was_step then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.
-  local would_expire = holder.record.due and holder.record.due == task.deadline(holder)
+  local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
   local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
   local time = changes.reschedules and due_time(q, how)
-  if time and rule == 'debounce' then time = math.min(time, ready.time(holder.id) + how.max_wait) end
+  if time and rule == 'debounce' then time = math.min(time, tasks.enqueued_at(holder) + how.max_wait) end
   changes.time, changes.delay = time and time > q.now and time or nil, how.delay
   merge(q, holder, options, changes)
   keys.merge(q, id, name, options)
@@ -2003,8 +2477,8 @@ end
 -- Returns the reply if another task has a key of the new task; nil otherwise.
 local function conflict(q, name, payload, options, how)
   if options.idempotency_key then
-    local it = keys.owner(q, name, options)
-    if it then return existing(it.ended and 'existing' or 'in_progress', it, payload, it.id) end
+    local task = keys.owner(q, name, options)
+    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, task.id) end
   end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
@@ -2015,20 +2489,20 @@ end
 -- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
 -- JSON. Returns the reply; for a new task the reply is its id, followed by `true` and its due time if it is delayed.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  how = task.decode(how)
+  how = tasks.decode(how)
   local answer = conflict(q, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)
   local id
   if time then
     id = ready.reserve(q, priority)
-    -- The delay counts from the time in the id, which readers show as the time of the enqueue. That is much later than
-    -- now if the clock went back.
-    time = due_time(q, how, math.min(ready.time(id), q.now + 1))
-    local it = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
-    due.add(q, it, 'pending', time, how.delay)
+    if ready.is_ahead(q, id) then options.enqueued = q.now end
+    -- The delay counts from the time in the id, which readers show as the time of the enqueue.
+    time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
+    local task = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
+    due.add(q, task, 'delayed', time, how.delay)
   else
-    id = ready.add(q, priority, name, payload, text ~= '' and text or nil)
+    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil)
   end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
@@ -2037,25 +2511,25 @@ end
 
 return create
 end)()
-modules['outbox'] = (function(...)
--- outbox.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
--- stores a *transfer* for the other queue, its *peer*. exchange.rs passes it on, and exchange.lua applies it.
+modules['transfers'] = (function(...)
+-- transfers.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
+-- stores a *transfer* for the other queue, its *peer*. transfers.rs passes it on, and exchange.lua applies it.
 --
 --   outbox:<peer>   stream: the transfers for a peer, each as a line of JSON and a payload
 --   peers           hash, by peer: id of its last transfer that this queue has applied
---   applied:<peer>  list: digests of the last REMEMBERED transfers of a peer that this queue has applied
+--   applied:<peer>  list: digests of the last MAX_DIGESTS transfers of a peer that this queue has applied
 --   failed:<peer>   list: id and text of the transfers of a peer that raised an error, and are repeated
 --   passed          hash, by peer: id of the last transfer that was sent to it
---   trims           hash, by peer: a time, and the last transfer that the peer had applied KEPT ms before it
+--   trims           hash, by peer: a time, and the last transfer that the peer had applied RETENTION ms before it
 --
 -- Transfers are applied once and in order. If a failover loses their effect, it also resets `peers`, so that they are
--- sent again. That is why a transfer stays in the outbox for KEPT ms after it was applied.
+-- sent again. That is why a transfer stays in the outbox for RETENTION ms after it was applied.
 --
 -- A failover can also lose transfers that the peer has applied. If the clock of the new primary is behind, later transfers
 -- then get lower ids than the peer expects. The queue notices that the peer is ahead of `passed`, and sends the transfer
 -- `rewind`, whose id is that of `passed`. The peer continues from there, and skips the transfers in `applied`.
 --
--- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see flow.lua).
+-- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see workflows.lua).
 --
 --   JSON                                     payload             then
 --   enqueue, priority, name, options, how    arguments           `<peer> - <id of this transfer>`
@@ -2068,15 +2542,15 @@ local queue = require('queue')
 local ready = require('ready')
 local trim_before = require('trim_before')
 
-local outbox = { KEPT = 60000, REMEMBERED = 1024, REMEMBERED_FOR = 86400000 }
+local transfers = { RETENTION = 60000, MAX_DIGESTS = 1024, DIGEST_TTL = 86400000 }
 
 -- Returns whether a queue is reached by transfers.
-function outbox.is_peer(q, name)
+function transfers.is_peer(q, name)
   return redis.call('HEXISTS', q.root .. 'peers', name) == 1
 end
 
 -- Stores a transfer and returns its id. Adds the peer to the set `q.peers`.
-function outbox.add(q, peer, transfer, payload)
+function transfers.add(q, peer, transfer, payload)
   q.peers = q.peers or {}
   if not q.peers[peer] then redis.call('HSETNX', q.root .. 'peers', peer, '0-0') end
   q.peers[peer] = true
@@ -2087,10 +2561,11 @@ end
 local function trim(q, peer, applied)
   local at, time, number = string.match(redis.call('HGET', q.root .. 'trims', peer) or '0 0-0', '(%d+) (%d+)-(%d+)')
   if q.now < tonumber(at) then return end
-  local key, last = q.root .. 'outbox:' .. peer, time .. '-' .. number
+  local key = q.root .. 'outbox:' .. peer
+  local last = time .. '-' .. number
   local has_lost_some = redis.call('XRANGE', key, '(' .. applied, last, 'COUNT', 1)[1]
   if not has_lost_some then trim_before(key, time .. '-' .. (number + 1)) end
-  redis.call('HSET', q.root .. 'trims', peer, (q.now + outbox.KEPT) .. ' ' .. applied)
+  redis.call('HSET', q.root .. 'trims', peer, (q.now + transfers.RETENTION) .. ' ' .. applied)
 end
 
 -- Returns whether a stream id is greater than another one.
@@ -2102,7 +2577,7 @@ local function is_after(id, other)
 end
 
 -- Adds the id and the text of the next transfers to `list`. `applied`: the last one that the peer has.
-function outbox.read(q, peer, applied, list)
+function transfers.read(q, peer, applied, list)
   local passed = redis.call('HGET', q.root .. 'passed', peer) or '0-0'
   if is_after(applied, passed) then
     list[#list + 1] = passed
@@ -2110,7 +2585,9 @@ function outbox.read(q, peer, applied, list)
     return
   end
 
-  local key, after, bytes = q.root .. 'outbox:' .. peer, applied, 0
+  local key = q.root .. 'outbox:' .. peer
+  local after = applied
+  local bytes = 0
   trim(q, peer, applied)
   for _ = 1, queue.BATCH do
     local entry = bytes < ready.BYTES and redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
@@ -2123,94 +2600,96 @@ function outbox.read(q, peer, applied, list)
 end
 
 -- Records that this queue has reached a transfer of a peer. Returns false if it has applied the transfer before.
-function outbox.receive(q, peer, id, text)
+function transfers.receive(q, peer, id, text)
   redis.call('HSET', q.root .. 'peers', peer, id)
-  local key, digest = q.root .. 'applied:' .. peer, redis.sha1hex(id .. text)
+  local key = q.root .. 'applied:' .. peer
+  local digest = redis.sha1hex(id .. text)
   if redis.call('LPOS', key, digest) then return false end
   redis.call('LPUSH', key, digest)
-  redis.call('LTRIM', key, 0, outbox.REMEMBERED - 1)
-  redis.call('PEXPIRE', key, outbox.REMEMBERED_FOR)
+  redis.call('LTRIM', key, 0, transfers.MAX_DIGESTS - 1)
+  redis.call('PEXPIRE', key, transfers.DIGEST_TTL)
   return true
 end
 
-return outbox
+return transfers
 end)()
-modules['flow'] = (function(...)
--- flow.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits, it is
--- *suspended*: a `pending` task that a message resumes, or its due time if there is one.
+modules['workflows'] = (function(...)
+-- workflows.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits, it is
+-- *suspended*: a `waiting` task that a message resumes, or its due time if there is one.
 --
 --   flow:<id>       hash, exists once the workflow has started or has a message: `wakes`, how often a message could resume
 --                   it; `<number>`, how many tasks of a call of many have ended
 --   entries:<id>    list: what the workflow has done, such as calls, written by its worker
 --   messages:<id>   list: messages to the workflow, each after its time in ms
 --   steps:<id>      hash: queue and id of each unfinished step, by the number of its call, or `<number>/<position>`.
---                   If a transfer enqueues it (see outbox.lua), the id is `-` at first, and that of the transfer follows.
+--                   If a transfer enqueues it (see transfers.lua), the id is `-` at first, and that of the transfer follows.
 --
 -- The record of the workflow has the letter `f` (see reports.lua). These keys expire if and only if the workflow is
 -- finished. A step has the option `step`: queue and id of the workflow, number of the call; for one of many tasks also its
 -- position and their number.
 
 local due = require('due')
-local outbox = require('outbox')
 local queue = require('queue')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
+local transfers = require('transfers')
 
-local flow = {}
+local workflows = {}
 
 -- Returns whether a task is a workflow that may have steps. Any task may have messages.
-function flow.has_called(q, it)
-  return reports.has(it, 'f') and redis.call('EXISTS', q.root .. 'entries:' .. it.id) == 1
+function workflows.has_history(q, task)
+  return reports.has(task, 'f') and redis.call('EXISTS', q.root .. 'entries:' .. task.id) == 1
 end
 
 -- Writes the changed record of an unfinished task, in any status.
-local function update(q, it)
-  if it.entry then task.update(q, it) else task.write(q, it.id, it.record, it.payload) end
+local function update(q, task)
+  if task.entry then tasks.update(q, task) else tasks.write(q, task.id, task.record, task.payload) end
 end
 
 -- Makes the keys of a workflow.
-function flow.begin(q, it)
-  if redis.call('HSETNX', q.root .. 'flow:' .. it.id, 'wakes', 0) == 0 then return end
-  it.record.reports = (it.record.reports or '') .. 'f'
-  update(q, it)
+function workflows.begin(q, task)
+  if redis.call('HSETNX', q.root .. 'flow:' .. task.id, 'wakes', 0) == 0 then return end
+  task.record.reports = (task.record.reports or '') .. 'f'
+  update(q, task)
 end
 
 -- Makes a waiting workflow ready.
-function flow.resume(q, it)
-  it.record.suspended, it.record.due = nil, q.now
-  it.record.delay = 0
-  update(q, it)
-  due.set(q, it.id, q.now)
+function workflows.resume(q, task)
+  task.record.suspended, task.record.due = nil, q.now
+  task.record.delay = 0
+  update(q, task)
+  due.set(q, task.id, q.now)
 end
 
 -- Sends a message to a workflow. `resumes`: it is a reason to resume.
-function flow.send(q, id, message, resumes)
-  local state, messages = q.root .. 'flow:' .. id, q.root .. 'messages:' .. id
+function workflows.send(q, id, message, resumes)
+  local state = q.root .. 'flow:' .. id
+  local messages = q.root .. 'messages:' .. id
   if redis.call('RPUSH', messages, q.now .. ' ' .. message) == 1 then
     local left = redis.call('PTTL', state)
     if left > 0 then redis.call('PEXPIRE', messages, left) end -- The workflow is finished.
   end
   if not resumes then return end
   redis.call('HINCRBY', state, 'wakes', 1)
-  local text = task.text(q, id)
+  local text = tasks.text(q, id)
   local record, payload = queue.decode(text or '{}')
-  if record.suspended then flow.resume(q, { id = id, record = record, payload = payload }) end
+  if record.suspended then workflows.resume(q, { id = id, record = record, payload = payload }) end
 end
 
 -- Returns whether a workflow has unfinished steps.
-function flow.has_steps(q, it)
-  return reports.has(it, 'f') and redis.call('EXISTS', q.root .. 'steps:' .. it.id) == 1
+function workflows.has_steps(q, task)
+  return reports.has(task, 'f') and redis.call('EXISTS', q.root .. 'steps:' .. task.id) == 1
 end
 
 -- Returns the state of a queue, which is written at the end of the call.
-function flow.queue(q, name)
+function workflows.queue(q, name)
   local root = string.gsub(q.root, '{.*}', '{' .. name .. '}')
   if root == q.root then return q end
   q.others = q.others or {}
   if not q.others[root] then
     local other = queue.open(root, q.max_events)
     q.others[root] = other
-    queue.afterwards(q, function() queue.close(other) end)
+    queue.defer(q, function() queue.close(other) end)
   end
   return q.others[root]
 end
@@ -2221,20 +2700,21 @@ local function field(q, step)
 end
 
 -- Returns where the task of an unfinished step is, or false. `q` is the queue of the workflow.
-function flow.place(q, step)
+function workflows.location(q, step)
   return redis.call('HGET', field(q, step))
 end
 
 -- Stores where the task of an unfinished step is.
-function flow.set_place(q, step, place)
+function workflows.set_location(q, step, place)
   local key, name = field(q, step)
   redis.call('HSET', key, name, place)
 end
 
 -- Returns the message that tells a workflow how its step ended. `task_id`: with its queue. `value`: JSON, the result or the
 -- error message. `is_other`: this is another task, which has a key of the step.
-function flow.end_message(step, task_id, status, value, is_other)
-  local kind, which = 'ended', step[3] .. ',' .. (step[4] or 'null')
+function workflows.end_message(step, task_id, status, value, is_other)
+  local kind = 'ended'
+  local which = step[3] .. ',' .. (step[4] or 'null')
   if status ~= 'succeeded' then
     kind = is_other and 'refused' or 'failed'
     which = which .. ',"' .. task_id .. '","' .. status .. '"'
@@ -2243,41 +2723,41 @@ function flow.end_message(step, task_id, status, value, is_other)
 end
 
 -- Returns the message for a step that ended as a task of this queue did.
-function flow.end_as(q, step, it, status, result, is_other)
-  local failures = it.record.failures
+function workflows.message_from_task(q, step, task, status, result, is_other)
+  local failures = task.record.failures
   if status ~= 'succeeded' then result = cjson.encode(failures and failures[#failures][5] or '') end
-  return flow.end_message(step, queue.name(q) .. ':' .. it.id, status, result or 'null', is_other)
+  return workflows.end_message(step, queue.name(q) .. ':' .. task.id, status, result or 'null', is_other)
 end
 
 -- Ends a step of a workflow in this queue with a message.
-function flow.end_step(q, step, message)
+function workflows.end_step(q, step, message)
   local _, id, number, _, parts = unpack(step)
   local state = q.root .. 'flow:' .. id
   if redis.call('EXISTS', state) == 0 then return end -- The record of the workflow is deleted.
   -- The message is sent first, so that a transfer which fails here can be repeated.
-  flow.send(q, id, message, not parts or (redis.call('HGET', state, number) or 0) + 1 >= parts)
+  workflows.send(q, id, message, not parts or (redis.call('HGET', state, number) or 0) + 1 >= parts)
   if parts then redis.call('HINCRBY', state, number, 1) end
   redis.call('HDEL', field(q, step))
 end
 
 -- Tells a workflow in any queue that the task of its step has ended.
-function flow.task_ended(q, it, status, result)
-  local step = it.options.step
-  local name, message = step[1], flow.end_as(q, step, it, status, result)
-  if name ~= queue.name(q) and outbox.is_peer(q, name) then
-    outbox.add(q, name, { 'ended', step, it.id }, message)
+function workflows.task_ended(q, task, status, result)
+  local step = task.options.step
+  local name = step[1]
+  local message = workflows.message_from_task(q, step, task, status, result)
+  if name ~= queue.name(q) and transfers.is_peer(q, name) then
+    transfers.add(q, name, { 'ended', step, task.id }, message)
   else
-    flow.end_step(flow.queue(q, name), step, message)
+    workflows.end_step(workflows.queue(q, name), step, message)
   end
 end
 
-return flow
+return workflows
 end)()
 modules['attempt'] = (function(...)
 -- attempt.lua: ends attempts, and finishes tasks.
 
 local due = require('due')
-local flow = require('flow')
 local keys = require('keys')
 local limits = require('limits')
 local queue = require('queue')
@@ -2285,50 +2765,51 @@ local ready = require('ready')
 local reports = require('reports')
 local retained = require('retained')
 local suspects = require('suspects')
-local task = require('task')
+local tasks = require('tasks')
+local workflows = require('workflows')
 
 local attempt = { MAX_ATTEMPTS = 5 }
 
 -- Finishes a task that has no entry any more, or whose entry the caller removes.
-function attempt.finish(q, it, status, result)
-  local retention, size = task.write_finished(q, it, status, result)
-  retained.add(q, it, status, retention, size)
-  reports.finish(q, it, retention)
-  keys.finish(q, it, status, retention)
+function attempt.finish(q, task, status, result)
+  local retention, size = tasks.write_finished(q, task, status, result)
+  retained.add(q, task, status, retention, size)
+  reports.finish(q, task, retention)
+  keys.finish(q, task, status, retention)
   queue.count(q, status, 1)
-  queue.event(q, status, it.id, it.attempt)
-  if it.options.step then flow.task_ended(q, it, status, result) end
+  queue.event(q, status, task.id, task.attempt)
+  if task.options.step then workflows.task_ended(q, task, status, result) end
 end
 
 -- Finishes a task whose time to live has ended.
-function attempt.expire(q, it)
-  attempt.finish(q, it, 'expired')
+function attempt.expire(q, task)
+  attempt.finish(q, task, 'expired')
 end
 
 -- Cancels a task that is not running. `started`: when its attempt began, if there was one.
-function attempt.cancel(q, it, reason, started)
-  task.add_failure(q, it, started or q.now, 'cancelled', reason)
-  attempt.finish(q, it, 'cancelled')
+function attempt.cancel(q, task, reason, started)
+  tasks.add_failure(q, task, started or q.now, 'cancelled', reason)
+  attempt.finish(q, task, 'cancelled')
 end
 
--- Finishes a task that failed for good, and returns its status.
-function attempt.fail(q, it)
-  local status = it.options.dead_letter == false and 'failed' or 'dead_lettered'
-  attempt.finish(q, it, status)
+-- Finishes a task that failed permanently, and returns its status.
+function attempt.fail(q, task)
+  local status = task.options.dead_letter == false and 'failed' or 'dead_lettered'
+  attempt.finish(q, task, status)
   return status
 end
 
 -- Suspends a workflow until a time, unless a message came that it has not read. `seen`: the number of messages that could
 -- resume it, as the attempt has read it. `known`: the number of its entries. If a failover has lost some, the workflow
 -- would wait for steps that do not exist.
-local function suspend(q, it, time, seen, known, waits_for)
-  local is_awake = it.record.cancel or redis.call('HGET', q.root .. 'flow:' .. it.id, 'wakes') ~= seen
-    or redis.call('LLEN', q.root .. 'entries:' .. it.id) < tonumber(known)
-  it.suspended, it.options.ttl = not is_awake and waits_for or nil, nil
-  it.attempt = 1 -- It has made progress, so the next failure is the first.
-  due.add(q, it, 'pending', is_awake and q.now or time, is_awake and 0 or nil)
-  queue.event(q, 'retry_scheduled', it.id, it.attempt)
-  return 'pending'
+local function suspend(q, task, time, seen, known, waits_for)
+  local is_awake = task.record.cancel or redis.call('HGET', q.root .. 'flow:' .. task.id, 'wakes') ~= seen
+    or redis.call('LLEN', q.root .. 'entries:' .. task.id) < tonumber(known)
+  task.suspended, task.options.ttl = not is_awake and waits_for or nil, nil
+  task.attempt = 1 -- It has made progress, so the next failure is the first.
+  due.add(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
+  queue.event(q, 'retry_scheduled', task.id, task.attempt)
+  return 'waiting'
 end
 
 -- Ends the attempt of a running task, and returns the new status of the task.
@@ -2337,116 +2818,380 @@ end
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
 --            suspend `<seen> <known> <waits_for>`
-function attempt.close(q, it, outcome, started, delay, kind, text)
-  local entry, reason = it.entry, it.record.cancel
-  it.from = outcome ~= 'lost' and entry or nil -- The settlement of this entry leads to the next state of the task.
-  limits.release(q, it)
+function attempt.close(q, task, outcome, started, delay, kind, text)
+  local entry = task.entry
+  local reason = task.record.cancel
+  task.from = outcome ~= 'lost' and entry or nil -- The settlement of this entry leads to the next state of the task.
+  limits.release(q, task)
   ready.remove(q, entry)
   if outcome == 'succeeded' then
-    attempt.finish(q, it, 'succeeded', text)
+    attempt.finish(q, task, 'succeeded', text)
     return 'succeeded'
   end
-  if outcome == 'suspend' then return suspend(q, it, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
+  if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   -- A workflow cancels its steps before it ends as cancelled.
-  if reason and not flow.has_called(q, it) or outcome == 'cancelled' then
-    attempt.cancel(q, it, reason or text, started)
+  if reason and not workflows.has_history(q, task) or outcome == 'cancelled' then
+    attempt.cancel(q, task, reason or text, started)
     return 'cancelled'
   end
   if outcome == 'release' then
-    it.is_reclaimed = it.options.suspect -- A released suspect has not been cleared.
-    local priority = it.options.suspect and ready.SUSPECTS or task.priority(it)
-    task.make_ready(q, it, priority, it.options.ready or ready.time(entry))
-    queue.event(q, 'released', it.id, it.attempt)
+    task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
+    local priority = task.options.suspect and ready.SUSPECTS or tasks.priority(task)
+    tasks.make_ready(q, task, priority, task.options.ready or ready.time(entry))
+    queue.event(q, 'released', task.id, task.attempt)
     return 'queued'
   end
   if outcome == 'rate_limited' then
-    task.add_failure(q, it, started, kind, text)
-    limits.hold(q, it, delay)
-    task.make_ready(q, it, ready.FRONT)
-    queue.event(q, 'released', it.id, it.attempt)
+    tasks.add_failure(q, task, started, kind, text)
+    limits.hold(q, task, delay)
+    tasks.make_ready(q, task, ready.FRONT)
+    queue.event(q, 'released', task.id, task.attempt)
     return 'queued'
   end
   if outcome == 'snooze' then
-    due.add(q, it, 'pending', q.now + delay, delay)
-    queue.event(q, 'retry_scheduled', it.id, it.attempt)
-    return 'pending'
+    due.add(q, task, 'delayed', q.now + delay, delay)
+    queue.event(q, 'retry_scheduled', task.id, task.attempt)
+    return 'delayed'
   end
 
-  task.add_failure(q, it, started, kind, text)
+  tasks.add_failure(q, task, started, kind, text)
   if outcome == 'retry' then
-    due.add(q, it, 'retrying', q.now + delay, delay)
+    due.add(q, task, 'retrying', q.now + delay, delay)
     queue.count(q, 'retries', 1)
-    queue.event(q, 'retry_scheduled', it.id, it.attempt)
+    queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return 'retrying'
   end
-  local max_attempts = it.options.max_attempts or attempt.MAX_ATTEMPTS
-  if outcome == 'lost' and it.attempt < max_attempts then
-    queue.event(q, 'reclaimed', it.id, it.attempt)
-    it.attempt, it.is_reclaimed = it.attempt + 1, true
-    local is_suspect = it.options.reclaimed or it.attempt == max_attempts
-    task.make_ready(q, it, is_suspect and ready.SUSPECTS or ready.FRONT)
-    if not is_suspect then suspects.note_reclaimed(q) end
+  local max_attempts = task.options.max_attempts or attempt.MAX_ATTEMPTS
+  if outcome == 'lost' and task.attempt < max_attempts then
+    queue.event(q, 'reclaimed', task.id, task.attempt)
+    task.attempt, task.is_reclaimed = task.attempt + 1, true
+    local is_suspect = task.options.reclaimed or task.attempt == max_attempts
+    tasks.make_ready(q, task, is_suspect and ready.SUSPECTS or ready.FRONT)
+    if not is_suspect then suspects.record_reclaim(q) end
     return 'queued'
   end
-  return attempt.fail(q, it)
+  return attempt.fail(q, task)
 end
 
 return attempt
 end)()
+modules['delivery'] = (function(...)
+-- delivery.lua: selects the tasks of a claim, and starts them. operations/claim.lua describes the argument `claim`.
+
+local attempt = require('attempt')
+local config = require('limits/config')
+local due = require('due')
+local eligible = require('limits/eligible')
+local keys = require('keys')
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local reports = require('reports')
+local suspects = require('suspects')
+local tasks = require('tasks')
+
+-- How many ready tasks a claim parks at most in a queue with groups.
+local MAX_READ_AHEAD = 1024
+
+local delivery = {}
+
+-- Sets how many more plain functions a claim may deliver. Without a thread, it skips them like unknown tasks.
+function delivery.set_threads(claim, count)
+  claim.threads = count
+  if count ~= 0 then return end
+  for name in pairs(claim.functions) do
+    claim.unknown[name] = true
+    if claim.candidates then claim.candidates[name] = nil end
+  end
+end
+
+-- Adds a task to the reply.
+local function deliver(claim, entry, fields, payload)
+  local list = claim.deliveries
+  local last = #list
+  list[last + 1], list[last + 2], list[last + 3], list[last + 4] = entry, fields[1], payload, fields[4] or ''
+
+  claim.slots = claim.slots - 1
+  claim.bytes = claim.bytes - #payload
+  if claim.functions[fields[1]] then delivery.set_threads(claim, claim.threads - 1) end
+end
+
+-- Removes an entry that must not run: a duplicate, an invalid one, or one past its time to live. Returns false for all others.
+local function drop_if_unusable(q, task)
+  local is_duplicate = task.options.id and task.record.entry ~= task.entry
+  if not is_duplicate and not task.defect and not tasks.is_expired(q, task) then return false end
+
+  ready.remove(q, task.entry)
+  if is_duplicate then
+    queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
+  elseif task.defect then
+    tasks.add_failure(q, task, q.now, 'undecodable', task.defect)
+    attempt.fail(q, task)
+  else
+    tasks.attach(task, tasks.text(q, task.id))
+    attempt.expire(q, task)
+  end
+  return true
+end
+
+-- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
+local function park_if_blocked(q, claim, task, candidate)
+  local is_unknown = claim.unknown[task.name]
+  if candidate then
+    -- Its limits are checked already. But if it was parked before its name had groups, it moves to its group.
+    if config.lane_of(q, task) == candidate.lane then return false end
+  elseif not is_unknown and limits.may_start(q, task) then
+    return false
+  end
+
+  limits.park(q, task)
+  local stream, id = ready.locate(q, task.entry)
+  redis.call('XACK', stream, ready.GROUP, id)
+  if is_unknown then config.set_has_parked(q, true) end -- Other workers may start it.
+  return true
+end
+
+-- Starts, drops or parks a task whose entry the claim has put on the pending list. `candidate`: see limits/eligible.lua; nil
+-- unless the task was parked. Returns whether it started.
+local function try_start(q, claim, entry, fields, candidate)
+  local task = tasks.open(entry, fields)
+  if task.options.id or task.options.unique_key then tasks.attach(task, tasks.text(q, task.id)) end
+  if drop_if_unusable(q, task) or park_if_blocked(q, claim, task, candidate) then
+    claim.skips = claim.skips - 1
+    return false
+  end
+
+  keys.start(q, task)
+  limits.start(q, task, candidate)
+  if claim.candidates and claim.candidates[task.name] then
+    claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
+  end
+
+  queue.event(q, 'started', task.id, task.attempt)
+  if task.record.lifetime then fields[4] = cjson.encode(task.options) end
+  deliver(claim, entry, fields, task.payload)
+  return true
+end
+
+-- Starts the parked tasks that the limits permit, down to a priority.
+local function start_parked(q, claim, min_priority)
+  claim.candidates = claim.candidates or eligible.candidates(q, claim.unknown, claim.slots)
+  while claim.slots > 0 and claim.skips > 0 and claim.bytes > 0 do
+    local candidate, entry = eligible.first(claim.candidates)
+    if not candidate or min_priority > 0 and tonumber(string.match(entry, '^%d+')) < min_priority then return end
+
+    local stream, id = ready.locate(q, entry)
+    local claimed = redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, '0', id, 'FORCE')[1]
+    if not claimed then ready.remove(q, entry) end
+    if not claimed or not try_start(q, claim, entry, claimed[2], candidate) then
+      limits.unpark(q, candidate.name, candidate.lane, candidate.member)
+      claim.candidates[candidate.name] = eligible.candidate(q, candidate.name)
+    end
+  end
+end
+
+-- Reads entries that were never delivered. If the consumer group was deleted, a new one starts with all entries.
+local function read_new(claim, stream, count)
+  local found = redis.pcall('XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', count, 'STREAMS', stream, '>')
+  if found and found.err then
+    claim.is_consumer_group_new = true
+    redis.pcall('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
+    found = redis.call('XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', count, 'STREAMS', stream, '>')
+  end
+  return found and found[1][2] or {}
+end
+
+-- Parks all new tasks, so that the round-robin knows every group. Returns false if there are more than one call may read.
+local function park_new(q, claim, priorities)
+  local count = MAX_READ_AHEAD
+  local bytes = ready.BYTES
+  for priority in string.gmatch(priorities, '%d+') do
+    local stream = q.root .. 'p' .. priority
+    repeat
+      if count <= 0 or bytes <= 0 then return false end
+      local wanted = math.min(count, claim.page_size)
+      local ids = {}
+      for i, found in ipairs(read_new(claim, stream, wanted)) do
+        local task = tasks.open(priority .. '-' .. found[1], found[2])
+        if claim.is_consumer_group_new then limits.revoke(q, task) end
+        limits.park(q, task)
+        ids[i] = found[1]
+        bytes = bytes - #task.payload
+      end
+
+      count = count - #ids
+      if ids[1] then redis.call('XACK', stream, ready.GROUP, unpack(ids)) end
+    until #ids < wanted
+  end
+  return true
+end
+
+-- Starts new tasks in the order of the streams. Returns false if the claim is full before it has read them all.
+local function start_new(q, claim, priorities)
+  local is_by_name = config.is_by_name(q)
+  local needs_no_permit = not is_by_name and not config.read(q).concurrency
+  for priority in string.gmatch(priorities, '%d+') do
+    -- Parked tasks are older than the new tasks of their priority.
+    if is_by_name then start_parked(q, claim, tonumber(priority)) end
+    repeat
+      local wanted = math.min(claim.slots, claim.skips, claim.page_size)
+      if wanted <= 0 or claim.bytes <= 0 then return false end
+      local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
+      for _, found in ipairs(entries) do
+        local entry = priority .. '-' .. found[1]
+        local fields = found[2]
+        if needs_no_permit and not fields[4] and not claim.unknown[fields[1]] and tasks.is_name(fields[1]) then
+          -- The fast path, for a task without options and limits.
+          queue.event(q, 'started', entry, 1)
+          deliver(claim, entry, fields, fields[2])
+        else
+          try_start(q, claim, entry, fields)
+        end
+      end
+    until #entries < wanted
+  end
+  return true
+end
+
+-- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
+function delivery.start_ready(q, claim, priorities)
+  if config.read(q).groups then
+    if claim.slots == 0 or not park_new(q, claim, priorities) then return false end
+  elseif not start_new(q, claim, priorities) then
+    return false
+  end
+  if not config.is_by_name(q) then return true end
+
+  start_parked(q, claim, 0)
+  if eligible.any(q) then return false end
+  config.set_has_parked(q, nil)
+  return true
+end
+
+-- Returns whether the worker could start another task now if it had a slot.
+function delivery.has_ready(q, claim, priorities)
+  if ready.has_unread(q, priorities) then return true end
+  return config.is_by_name(q) and next(eligible.candidates(q, claim.unknown, 0)) ~= nil
+end
+
+-- Returns whether a plain function could start if the worker had another thread.
+function delivery.needs_threads(q, claim)
+  if claim.threads > 0 or not config.is_by_name(q) then return false end
+  for _, name in ipairs(eligible.names(q)) do
+    if claim.functions[name] then return true end
+  end
+  return false
+end
+
+-- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
+-- then.
+local function start_first_suspect(q, claim)
+  local earliest = math.huge
+  local task, fields = suspects.take(q, claim.consumer, function(suspect)
+    local time = not claim.unknown[suspect.name] and limits.suspect_start_time(q, suspect) or math.huge
+    earliest = math.min(earliest, time)
+    return time <= q.now
+  end)
+
+  if task then
+    if try_start(q, claim, task.entry, fields) then limits.suspect_started(q, task) end
+  elseif earliest < math.huge then
+    due.set(q, '~', earliest)
+  end
+end
+
+-- Starts a suspect if the worker accepts one. Returns whether suspects are waiting afterwards, and whether one has started.
+function delivery.start_suspect(q, claim)
+  if not suspects.any_waiting(q) then return false, false end
+  local slots = claim.slots
+  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q) then start_first_suspect(q, claim) end
+  return suspects.any_waiting(q), claim.slots < slots
+end
+
+-- Redelivers the tasks that the worker owns but does not know of. Returns false if the claim is full before that is done.
+function delivery.redeliver(q, claim, priorities)
+  for priority in string.gmatch(priorities, '%d+') do
+    local stream = q.root .. 'p' .. priority
+    local from = '-'
+    repeat
+      local page = redis.pcall('XPENDING', stream, ready.GROUP, from, '+', queue.BATCH, claim.consumer)
+      if page.err then break end
+      for _, pending in ipairs(page) do
+        local entry = priority .. '-' .. pending[1]
+        local fields = not claim.running[entry] and ready.read(q, entry)
+        if fields then
+          if claim.slots == 0 or claim.bytes <= 0 then return false end
+          redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
+          local task = tasks.load(q, entry, fields)
+          task.options.checkpoint = reports.has(task, 'c') or nil
+          if task.options.checkpoint or task.record.lifetime then fields[4] = cjson.encode(task.options) end
+          deliver(claim, entry, fields, task.payload)
+        end
+        from = '(' .. pending[1]
+      end
+    until #page < queue.BATCH
+  end
+  return true
+end
+
+return delivery
+end)()
 modules['reclaim'] = (function(...)
 -- reclaim.lua: reclaims tasks of workers that are gone, and removes old data.
 --
---   sweep   when a claim checks for lost attempts next
---   tidy    when a claim removes old dead letters and the names of old workers next
+--   sweep     when a claim checks for lost attempts next
+--   cleanup   when a claim removes old dead letters and the names of old workers next
 
 local attempt = require('attempt')
 local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local retained = require('retained')
-local task = require('task')
+local tasks = require('tasks')
 local trim_before = require('trim_before')
 local workers = require('workers')
 
 local DELETED = 'payload missing: the entry of the task was deleted from its stream'
 
-local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, TIDY_INTERVAL = 60000 }
+local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, CLEANUP_INTERVAL = 60000 }
 
 -- Ends a lost attempt, and adds it to `lost`. Returns the size of the payload.
 local function close(q, entry, reason, idle, lost)
   local fields = ready.read(q, entry)
-  local it = task.load(q, entry, fields or { '', '' })
-  local number, status = it.attempt, nil
+  local task = tasks.load(q, entry, fields or { '', '' })
+  local number = task.attempt
+  local status
   if not fields then
-    limits.release(q, it)
+    limits.release(q, task)
     ready.remove(q, entry)
-    task.add_failure(q, it, q.now - idle, 'undecodable', DELETED)
-    status, reason = attempt.fail(q, it), DELETED
-  elseif it.options.id and it.record.entry ~= entry then
+    tasks.add_failure(q, task, q.now - idle, 'undecodable', DELETED)
+    status, reason = attempt.fail(q, task), DELETED
+  elseif task.options.id and task.record.entry ~= entry then
     ready.remove(q, entry)
-    queue.event(q, 'duplicate_absorbed', it.id, it.attempt)
+    queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   else
-    status = attempt.close(q, it, 'lost', it.record.started or q.now - idle, nil, 'worker_lost', reason)
+    status = attempt.close(q, task, 'lost', task.record.started or q.now - idle, nil, 'worker_lost', reason)
   end
   if status then
-    for _, value in ipairs({ it.id, it.name, number, status, reason }) do lost[#lost + 1] = value end
+    for _, value in ipairs({ task.id, task.name, number, status, reason }) do lost[#lost + 1] = value end
   end
-  return #it.payload
+  return #task.payload
 end
 
 -- Ends the lost attempts of one stream. `budget`: remaining tasks and bytes.
-local function sweep_stream(q, priority, lease, silent, budget, lost)
+local function sweep_stream(q, priority, lease, timed_out, budget, lost)
   local stream = q.root .. 'p' .. priority
   local summary = redis.pcall('XPENDING', stream, ready.GROUP)
   for _, consumer in ipairs(not summary.err and summary[4] or {}) do
     local worker, own_lease = workers.parse(consumer[1])
-    local idle, why = own_lease or lease, 'died or was paused longer than its lease'
-    if silent[worker] then idle, why = 0, 'died or was cut off: its heartbeats stopped' end
+    local idle = own_lease or lease
+    local cause = 'died or was paused longer than its lease'
+    if timed_out[worker] then idle, cause = 0, 'died or was cut off: its heartbeats stopped' end
     if budget.tasks == 0 then return end
     local page = redis.call('XPENDING', stream, ready.GROUP, 'IDLE', idle, '-', '+', budget.tasks, consumer[1])
     for _, pending in ipairs(page) do
       if budget.bytes <= 0 then return end
-      local reason = 'worker ' .. worker .. ' ' .. why
+      local reason = 'worker ' .. worker .. ' ' .. cause
       budget.bytes = budget.bytes - close(q, priority .. '-' .. pending[1], reason, pending[3], lost)
       budget.tasks = budget.tasks - 1
     end
@@ -2455,37 +3200,37 @@ end
 
 -- Removes old dead letters, the sizes of expired records, and the names of workers that own nothing and have been gone for
 -- long. Their names are never used again.
-local function tidy(q, priorities, consumer)
-  trim_before(q.root .. 'dead', (q.now - task.DEAD_LETTER_RETENTION) .. '-0')
-  local _, has_more = retained.forget_expired(q)
+local function clean_up(q, priorities, consumer)
+  trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
+  local _, has_more = retained.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
     for _, fields in ipairs(found.err and {} or found) do
-      local it = {}
-      for i = 1, #fields, 2 do it[fields[i]] = fields[i + 1] end
-      if it.pending == 0 and it.idle > reclaim.CONSUMER_RETENTION and it.name ~= consumer then
-        redis.call('XGROUP', 'DELCONSUMER', stream, ready.GROUP, it.name)
+      local info = {}
+      for i = 1, #fields, 2 do info[fields[i]] = fields[i + 1] end
+      if info.pending == 0 and info.idle > reclaim.CONSUMER_RETENTION and info.name ~= consumer then
+        redis.call('XGROUP', 'DELCONSUMER', stream, ready.GROUP, info.name)
       end
     end
   end
-  redis.call('SET', q.root .. 'tidy', has_more and q.now or q.now + reclaim.TIDY_INTERVAL)
+  redis.call('SET', q.root .. 'cleanup', has_more and q.now or q.now + reclaim.CLEANUP_INTERVAL)
 end
 
 -- Ends lost attempts. Their tasks are ready or finished afterwards. Adds to `lost`, for each: task id, task name, attempt,
 -- new status, reason. Returns when a claim must check next, and whether this one changed anything.
-function reclaim.run(q, consumer, priorities, tidy_at, lost)
+function reclaim.run(q, consumer, priorities, cleanup_at, lost)
   local worker, lease = workers.parse(consumer)
-  local list, silent = workers.silent(q, worker)
+  local list, timed_out = workers.timed_out(q, worker)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }
-  for priority in string.gmatch(priorities, '%d+') do sweep_stream(q, priority, lease, silent, budget, lost) end
+  for priority in string.gmatch(priorities, '%d+') do sweep_stream(q, priority, lease, timed_out, budget, lost) end
   local is_complete = budget.tasks > 0 and budget.bytes > 0
   if is_complete and list[1] then workers.remove(q, list) end
   local pause = is_complete and reclaim.INTERVAL or 0
   redis.call('SET', q.root .. 'sweep', q.now + pause)
-  local is_untidy = q.now >= tonumber(tidy_at or 0)
-  if is_untidy then tidy(q, ready.refresh(q), consumer) end
-  return q.now + pause, is_untidy or budget.tasks < queue.BATCH
+  local is_cleanup_due = q.now >= tonumber(cleanup_at or 0)
+  if is_cleanup_due then clean_up(q, ready.refresh(q), consumer) end
+  return q.now + pause, is_cleanup_due or budget.tasks < queue.BATCH
 end
 
 return reclaim
@@ -2509,22 +3254,22 @@ modules['schedules'] = (function(...)
 local due = require('due')
 local queue = require('queue')
 
-local schedules = { MAX = 1000, DECLARED_FOR = 60000, LEFT_RETENTION = 30 * 86400000, CLAIMED_FOR = 2000 }
+local schedules = { MAX = 1000, DECLARATION_TTL = 60000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
 
 -- Returns a schedule, and its text; nil if there is none of this name.
 function schedules.read(q, name)
   local text = redis.call('HGET', q.root .. 'schedules', name)
   if not text then return nil end
-  local it, definition = queue.decode(text)
-  it.definition = definition
-  return it, text
+  local schedule, definition = queue.decode(text)
+  schedule.definition = definition
+  return schedule, text
 end
 
-function schedules.write(q, name, it)
-  local definition = it.definition
-  it.definition = nil
-  redis.call('HSET', q.root .. 'schedules', name, cjson.encode(it) .. '\n' .. definition)
-  it.definition = definition
+function schedules.write(q, name, schedule)
+  local definition = schedule.definition
+  schedule.definition = nil
+  redis.call('HSET', q.root .. 'schedules', name, cjson.encode(schedule) .. '\n' .. definition)
+  schedule.definition = definition
 end
 
 function schedules.remove(q, name)
@@ -2537,7 +3282,7 @@ function schedules.is_full(q)
 end
 
 -- Sets when a worker checks the schedule next, or never if `time` is nil.
-function schedules.look_at(q, name, time)
+function schedules.set_next_check(q, name, time)
   if time then due.set(q, '@' .. name, time) else due.remove(q, '@' .. name) end
 end
 
@@ -2551,25 +3296,25 @@ function schedules.new(q, origin, skips_overlaps, definition)
 end
 
 -- Makes the next claim compute the next run.
-function schedules.restart(q, name, it)
-  it.revision, it.since, it.next = it.revision + 1, q.now, nil
-  schedules.look_at(q, name, not it.paused and q.now or nil)
+function schedules.restart(q, name, schedule)
+  schedule.revision, schedule.since, schedule.next = schedule.revision + 1, q.now, nil
+  schedules.set_next_check(q, name, not schedule.paused and q.now or nil)
 end
 
 -- Checks a schedule that is due. Adds its name and text to `found` if a worker must compute its next run.
 function schedules.claim(q, name, found)
-  local it, text = schedules.read(q, name)
-  if not it or it.paused and not it.left then
+  local schedule, text = schedules.read(q, name)
+  if not schedule or schedule.paused and not schedule.left then
     redis.call('ZREM', q.root .. 'due', '@' .. name)
-  elseif it.origin == 'client' or q.now < it.declared_until then
+  elseif schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
     found[#found + 1] = text
     -- Hidden from other workers in the meantime.
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.CLAIMED_FOR, '@' .. name)
-  elseif not it.left then
-    it.left = true
-    schedules.write(q, name, it)
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.LEFT_RETENTION, '@' .. name)
+    redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, '@' .. name)
+  elseif not schedule.left then
+    schedule.left = true
+    schedules.write(q, name, schedule)
+    redis.call('ZADD', q.root .. 'due', q.now + schedules.UNDECLARED_RETENTION, '@' .. name)
   else
     redis.call('HDEL', q.root .. 'schedules', name)
     redis.call('ZREM', q.root .. 'due', '@' .. name)
@@ -2592,13 +3337,13 @@ local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local schedules = require('schedules')
-local task = require('task')
+local tasks = require('tasks')
 local workers = require('workers')
 
 local clock_steps = {}
 
 -- Keys that only space out periodic work. Without them, that work is due.
-local TIMERS = { 'sweep', 'tidy', 'watch', 'alerted', 'exchanged', 'reclaimed' }
+local TIMERS = { 'sweep', 'cleanup', 'watch', 'alerted', 'exchanged', 'reclaimed' }
 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16
@@ -2626,7 +3371,7 @@ local function restart_schedules(q)
   for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do
     local schedule = schedules.read(q, name)
     schedule.revision = schedule.revision + 1
-    schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARED_FOR)
+    schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARATION_TTL)
     -- A suspended schedule gets its next run when a worker declares it again.
     if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
     schedules.write(q, name, schedule)
@@ -2636,12 +3381,12 @@ end
 
 -- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
 local function restart_delay(q, id)
-  local text = task.text(q, id)
+  local text = tasks.text(q, id)
   if not text then return 0 end
   local record, payload = queue.decode(text)
   if record.delay and record.due > q.now + record.delay then
     record.due = q.now + record.delay
-    task.write(q, id, record, payload)
+    tasks.write(q, id, record, payload)
     redis.call('ZADD', q.root .. 'due', record.due, id)
   end
   return #text
@@ -2697,7 +3442,7 @@ local queue = require('queue')
 local ready = require('ready')
 local workers = require('workers')
 
-local once = { IN_PROGRESS = 7 * 86400000 }
+local once = { IN_PROGRESS_TTL = 7 * 86400000 }
 
 -- Returns the record of a key and its result; nil if there is none.
 function once.read(q, key)
@@ -2708,7 +3453,7 @@ end
 
 function once.write(q, key, entry, run, result, retention)
   local line = cjson.encode({ entry = entry, run = run, done = result and true })
-  redis.call('SET', q.root .. 'once:' .. key, line .. '\n' .. (result or ''), 'PX', retention or once.IN_PROGRESS)
+  redis.call('SET', q.root .. 'once:' .. key, line .. '\n' .. (result or ''), 'PX', retention or once.IN_PROGRESS_TTL)
 end
 
 -- Returns whether an attempt holds its lease. `worker`: the worker of the attempt, if it is known. After a server lost
@@ -2720,86 +3465,106 @@ end
 
 return once
 end)()
+modules['actions'] = (function(...)
+-- actions.lua: the loop that all manual actions on tasks share.
+--
+-- The ARGV of each action begins with 1 the bound of the event stream, and 2 the target, 3 the actor and 4 the reason for
+-- the audit log. It ends with a pair for each task: its id, and the time at which the caller saw it finish, or empty.
+
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+local actions = {}
+
+-- Returns the reply for one task.
+local function apply_to(task, finished, act)
+  if not task then return 'not_found' end
+  if task.ended and finished ~= '' and tonumber(finished) ~= task.ended then return 'changed' end
+  return act(task)
+end
+
+-- Calls `act(task)` for the tasks from `ARGV[first]` on, writes the audit log, and returns the replies of `act`. A task has
+-- changed if its reply is `done` or `requested`. Returns fewer replies than tasks if the payloads are large.
+function actions.apply(q, name, ARGV, first, act)
+  local reply = {}
+  local changed = 0
+  local bytes = 0
+  for i = first, #ARGV, 2 do
+    local task = tasks.find(q, ARGV[i])
+    local outcome = apply_to(task, ARGV[i + 1], act)
+    if outcome == 'done' or outcome == 'requested' then changed = changed + 1 end
+    reply[#reply + 1] = outcome
+    bytes = bytes + (task and #task.payload or 0)
+    if bytes >= ready.BYTES then break end
+  end
+
+  -- Workflows cancel their steps without an actor.
+  if changed > 0 and ARGV[3] ~= '' then queue.audit(q, name, ARGV[2], changed, { ARGV[3], ARGV[4] }) end
+  queue.close(q)
+  return reply
+end
+
+return actions
+end)()
 modules['dead'] = (function(...)
 -- dead.lua: manual actions on finished tasks, mainly on dead letters.
 --
---   dead   stream: an entry for each dead letter, with `id`, `name` and `failure`. The record of the task contains
---          the id of the entry.
+--   dead   stream: an entry for each dead letter, with `id` and `summary` (see tasks.lua). The record of the task
+--          contains the id of the entry.
 
-local flow = require('flow')
 local keys = require('keys')
 local queue = require('queue')
-local ready = require('ready')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
+local workflows = require('workflows')
 
 local dead = {}
 
 -- Removes a dead letter from the list.
-function dead.unlist(q, it)
-  if it.record.dead then redis.call('XDEL', q.root .. 'dead', it.record.dead) end
-  it.record.dead = nil
+function dead.unlist(q, task)
+  if task.record.dead then redis.call('XDEL', q.root .. 'dead', task.record.dead) end
+  task.record.dead = nil
 end
 
 -- Deletes a finished task with its keys, reports and record.
-function dead.delete(q, it)
-  task.forget(q, it)
-  reports.delete(q, it)
-  keys.finish(q, it, it.status, 0)
+function dead.delete(q, task)
+  tasks.delete_finished(q, task)
+  reports.delete(q, task)
+  keys.finish(q, task, task.status, 0)
 end
 
 -- Runs a finished task again. It keeps its id, and its attempts begin at 1. `payload`: new arguments, or nil. `step`: the step
 -- of a workflow that it performs, or nil. Returns `done`, `unique <id>` if another task holds its unique key, `steps` if it
 -- has steps that have not ended, or `pruned` if its payload is gone.
-function dead.requeue(q, it, payload, step)
-  local options = it.options
-  if task.is_pruned(it) then return 'pruned' end
-  if flow.has_steps(q, it) then return 'steps' end
+function dead.requeue(q, task, payload, step)
+  local options = task.options
+  if tasks.is_pruned(task) then return 'pruned' end
+  if workflows.has_steps(q, task) then return 'steps' end
   if options.unique_key then
-    local _, other = keys.holder(q, it.name, options)
-    if other and other ~= it.id then return 'unique ' .. other end
+    local _, other = keys.holder(q, task.name, options)
+    if other and other ~= task.id then return 'unique ' .. other end
   end
-  local owner = options.idempotency_key and keys.owner(q, it.name, options)
+  local owner = options.idempotency_key and keys.owner(q, task.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })
-  options.requeued = { times + 1, attempts + it.attempt, q.now }
+  options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.was_step or options.step ~= nil or nil
-  it.record.cancel, options.merged_at, options.step = nil, nil, step
-  it.attempt, it.payload = 1, payload or it.payload
-  task.forget(q, it)
-  dead.unlist(q, it)
-  reports.keep(q, it)
-  if flow.has_called(q, it) then flow.send(q, it.id, '"requeued"', false) end
-  task.make_ready(q, it, task.priority(it))
-  keys.take(q, it.id, it.name, options, owner and owner.id ~= it.id)
-  queue.event(q, 'requeued', it.id, 1)
+  task.record.cancel, options.merged_at, options.step = nil, nil, step
+  task.attempt, task.payload = 1, payload or task.payload
+  tasks.delete_finished(q, task)
+  dead.unlist(q, task)
+  reports.keep(q, task)
+  if workflows.has_history(q, task) then workflows.send(q, task.id, '"requeued"', false) end
+  tasks.make_ready(q, task, tasks.priority(task))
+  keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
+  queue.event(q, 'requeued', task.id, 1)
   return 'done'
 end
 
--- Returns why an action does not apply to a task, or nil if it applies. `finished`: when the task finished, as the
--- caller saw it, or empty.
-local function refusal(it, finished, statuses, may_be_discarded)
-  if not it then return 'not_found' end
-  if not it.ended then return it.status end
-  if finished ~= '' and tonumber(finished) ~= it.ended then return 'changed' end
-  if not string.find(statuses, it.status .. ' ', 1, true) then return it.status end
-  if it.record.discarded and not may_be_discarded then return 'discarded' end
-end
-
--- Applies an action to tasks and writes the audit log. ARGV contains pairs of an id and a time, starting at `first`.
--- Returns fewer replies than tasks if the payloads are large. The caller calls again for the others.
-function dead.each(q, ARGV, first, action, statuses, may_be_discarded, act)
-  local reply, reached, bytes = {}, 0, 0
-  for i = first, #ARGV, 2 do
-    local it = task.find(q, ARGV[i])
-    local answer = refusal(it, ARGV[i + 1], statuses, may_be_discarded) or act(it)
-    if answer == 'done' then reached = reached + 1 end
-    reply[#reply + 1] = answer
-    bytes = bytes + (it and #it.payload or 0)
-    if bytes >= ready.BYTES then break end
-  end
-  if reached > 0 then queue.audit(q, action, ARGV[2], reached, { ARGV[3], ARGV[4] }) end
-  queue.close(q)
-  return reply
+-- Returns why an action does not apply to a task, or nil if it applies. `statuses`: with a space after each.
+function dead.refusal(task, statuses, may_be_discarded)
+  if not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
+  if task.record.discarded and not may_be_discarded then return 'discarded' end
 end
 
 return dead
@@ -2809,70 +3574,77 @@ modules['steps'] = (function(...)
 
 local create = require('create')
 local dead = require('dead')
-local flow = require('flow')
 local queue = require('queue')
-local task = require('task')
+local tasks = require('tasks')
+local workflows = require('workflows')
 
 local steps = {}
 
 -- Why the end of another task is not the end of a step, by the last word of the reply.
-local WHY = { other = 'has its key and other arguments', steps = 'has steps that have not ended' }
+local REASONS = { other = 'has its key and other arguments', steps = 'has steps that have not ended' }
 
--- Returns the end of a step that another task does. `why`: why its end would not count, or nil.
-local function end_by_other(q, step, id, why)
-  local it, task_id = task.find(q, id), queue.name(q) .. ':' .. id
-  local has_ended = it and it.ended
-  if has_ended and not why then return flow.end_as(q, step, it, it.status, it.result, true) end
-  local message = 'not enqueued, because task ' .. task_id .. ' ' .. (has_ended and why or 'has not ended')
-  return flow.end_message(step, task_id, 'failed', cjson.encode(message), true)
+-- Returns the end of a step that another task does. `reason`: reason its end would not count, or nil.
+local function end_by_other(q, step, id, reason)
+  local task = tasks.find(q, id)
+  local task_id = queue.name(q) .. ':' .. id
+  local has_ended = task and task.ended
+  if has_ended and not reason then return workflows.message_from_task(q, step, task, task.status, task.result, true) end
+  local message = 'not enqueued, because task ' .. task_id .. ' ' .. (has_ended and reason or 'has not ended')
+  return workflows.end_message(step, task_id, 'failed', cjson.encode(message), true)
 end
 
 -- Returns whether a task has ended without success.
-local function has_failed(it) return it and it.ended and it.status ~= 'succeeded' end
+local function has_failed(task) return task and task.ended and task.status ~= 'succeeded' end
 
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
-local function fits(it, payload, options)
-  local own = it.options
-  return it.payload == payload
+local function accepts_arguments(task, payload, options)
+  local own = task.options
+  return task.payload == payload
     or own.group == options.group and own.idempotency_key == options.idempotency_key and own.unique_key == options.unique_key
 end
 
 -- Runs a failed task again as a step, unless it runs already. Returns the reply of an enqueue (see enqueue.lua), and whether
 -- it runs again.
-local function run_again(q, it, payload, step)
-  local answer = has_failed(it) and dead.requeue(q, it, payload, step)
-  if answer == 'done' then return it.id, true end
-  return answer == 'steps' and 'steps ' .. it.id or answer or 'existing ' .. it.id
+local function run_again(q, task, payload, step)
+  local answer = has_failed(task) and dead.requeue(q, task, payload, step)
+  if answer == 'done' then return task.id, true end
+  return answer == 'steps' and 'steps ' .. task.id or answer or 'existing ' .. task.id
 end
 
 -- Returns whether an unfinished task is this step. It is if a failover lost the call, but not the task.
-local function is_same(it, step, payload)
-  local own = it and not it.ended and it.options.step
-  return own and it.payload == payload and cjson.encode(own) == cjson.encode(step)
+local function is_same(task, step, payload)
+  local own = task and not task.ended and task.options.step
+  return own and task.payload == payload and cjson.encode(own) == cjson.encode(step)
 end
 
 -- Enqueues a task in the queue `name`. For the other arguments see enqueue.lua. Returns its option `step`, which is nil if
 -- the workflow does not wait for it; then `<queue> <id>`, or nil and the message of its end if no task was enqueued.
 function steps.enqueue(q, name, priority, task_name, payload, text, how)
-  local options, repeats = task.decode(text), task.decode(how).repeats
-  local step, to = options.step, repeats and flow.queue(q, repeats[1])
+  local options = tasks.decode(text)
+  local repeats = tasks.decode(how).repeats
+  local step = options.step
+  local to = repeats and workflows.queue(q, repeats[1])
   local answer, is_new
-  local failed = repeats and task.find(to, repeats[2])
+  local failed = repeats and tasks.find(to, repeats[2])
   -- A task with corrected arguments may have another key. A workflow keeps its history.
-  if failed and (failed.payload == payload or flow.has_called(to, failed) and fits(failed, payload, options)) then
+  local is_repeatable = failed
+    and (failed.payload == payload or workflows.has_history(to, failed) and accepts_arguments(failed, payload, options))
+  if is_repeatable then
     answer, is_new = run_again(to, failed, payload, step)
   else
-    to = flow.queue(q, name)
+    to = workflows.queue(q, name)
     answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
-    local other = not is_new and step and task.find(to, string.match(answer, '%S+$'))
+    local other = not is_new and step and tasks.find(to, string.match(answer, '%S+$'))
     if is_same(other, step, payload) then return step, name .. ' ' .. other.id end
-    if has_failed(other) and fits(other, payload, options) then answer, is_new = run_again(to, other, payload, step) end
+    if has_failed(other) and accepts_arguments(other, payload, options) then
+      answer, is_new = run_again(to, other, payload, step)
+    end
   end
   if is_new then queue.notify(to) end
   if not step then return end
   if is_new then return step, queue.name(to) .. ' ' .. answer end
   local word, other = string.match(answer, '^(%S+) (%S+)$')
-  return step, nil, end_by_other(to, step, other, WHY[string.match(word, '[^_]+$')])
+  return step, nil, end_by_other(to, step, other, REASONS[string.match(word, '[^_]+$')])
 end
 
 return steps
@@ -2901,39 +3673,17 @@ end
 
 return series
 end)()
-modules['summary'] = (function(...)
--- summary.lua: the fields of a task in a list.
-
-local task = require('task')
-
--- As `TaskSummary::PAYLOAD_START`.
-local PAYLOAD_START = 160
-
--- Returns JSON: status, name, options and record (see task.lua), with the latest failure only, and since when the task is
--- ready. Then follow a line break and the start of the payload.
-return function(it)
-  local record = it.record
-  local failures = record.failures
-  return cjson.encode({
-    status = it.status, name = it.name, options = it.options, ready = it.status == 'queued' and task.ready_since(it) or nil,
-    record = {
-      due = record.due, ended = record.ended, cancel = record.cancel, discarded = record.discarded,
-      suspended = record.suspended, failures = failures and { failures[#failures] },
-    },
-  }) .. '\n' .. string.sub(it.payload, 1, PAYLOAD_START)
-end
-end)()
 modules['operations/enqueue'] = (function(...)
 -- enqueue.lua: stores tasks.
 -- KEYS   1 root, `dtq:{queue}:`
 -- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each task: priority, name, payload,
---        options (JSON, see task.lua; or empty), and how it is enqueued (JSON, or empty):
+--        options (JSON, see tasks.lua; or empty), and how it is enqueued (JSON, or empty):
 --          delay or at   ms, or the time at which it becomes ready
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
 --          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most
 --          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
---          transfer      for a step: its queue may be on another node (see outbox.lua)
+--          transfer      for a step: its queue may be on another node (see transfers.lua)
 -- Reply  whether the queue is new (0 or 1), then for each task its id, or:
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
@@ -2945,45 +3695,47 @@ modules['operations/enqueue'] = (function(...)
 --
 --   sent:<sender>   number of the last call, and the reply to it. Expires after ten minutes.
 
+local config = require('limits/config')
 local create = require('create')
-local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
-local REMEMBERED = 600000
+local DEDUPLICATION_TTL = 600000
 
 -- Returns how many tasks the depth limit still permits, and the depth.
-local function room(q, priorities, limit)
-  local counters = redis.call('HMGET', q.root .. 'counters', 'pending', 'retrying')
-  local depth = ready.count(q, priorities) + (counters[1] or 0) + (counters[2] or 0)
+local function free_depth(q, priorities, limit)
+  local counters = redis.call('HMGET', q.root .. 'counters', 'delayed', 'retrying', 'waiting')
+  local depth = ready.count(q, priorities) + (counters[1] or 0) + (counters[2] or 0) + (counters[3] or 0)
   return math.max(0, limit - depth), depth
 end
 
 return function(KEYS, ARGV)
-  local q, sender, number = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3]
+  local q = queue.open(KEYS[1], ARGV[1])
+  local sender = ARGV[2]
+  local number = ARGV[3]
   local names = { q.root .. 'sent:' .. sender, q.root .. 'limits', q.root .. 'backlog', q.root .. 'priorities' }
   local sent, limits_text, backlog, priorities = unpack(redis.call('MGET', unpack(names)))
   local reply = { priorities and '0' or '1' }
   if sent and string.match(sent, '^%d+') == number then
-    redis.call('PEXPIRE', names[1], REMEMBERED) -- WAIT covers the first call only if this one writes, too.
+    redis.call('PEXPIRE', names[1], DEDUPLICATION_TTL) -- WAIT covers the first call only if this one writes, too.
     for answer in string.gmatch(sent, '\n([^\n]+)') do reply[#reply + 1] = answer end
     return reply
   end
 
-  local all = limits.decode(limits_text)
-  q.limits = all
-  local left, depth = math.huge, 0
-  if all.depth then left, depth = room(q, priorities or '', all.depth) end
+  local all = config.load(q, limits_text)
+  local left = math.huge
+  local depth = 0
+  if all.depth then left, depth = free_depth(q, priorities or '', all.depth) end
   local is_ready = false
   for i = 4, #ARGV, 5 do
     local priority, name, payload, text, how = ARGV[i], ARGV[i + 1], ARGV[i + 2], ARGV[i + 3], ARGV[i + 4]
     local full = left == 0 and 'full ' .. depth .. ' ' .. all.depth
-    local answer, is_new, time = create.enqueue(q, priority, name, payload, task.decode(text), text, how, full)
+    local answer, is_new, time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how, full)
     if is_new then left, depth, is_ready = left - 1, depth + 1, is_ready or not time end
     reply[#reply + 1] = answer
   end
-  redis.call('SET', q.root .. 'sent:' .. sender, number .. '\n' .. table.concat(reply, '\n', 2), 'PX', REMEMBERED)
+  redis.call('SET', q.root .. 'sent:' .. sender, number .. '\n' .. table.concat(reply, '\n', 2), 'PX', DEDUPLICATION_TTL)
   if is_ready and not backlog and not all.paused then queue.notify(q) end
   -- One notification is enough until a worker takes it.
   if queue.close(q) then redis.call('SET', q.root .. 'backlog', 1) end
@@ -2991,19 +3743,26 @@ return function(KEYS, ARGV)
 end
 end)()
 modules['operations/claim'] = (function(...)
--- claim.lua: promotes due tasks, reclaims lost ones, and delivers ready ones to a worker.
+-- claim.lua: promotes due tasks, reclaims lost ones, and delivers ready ones to a worker. The main function is at the end.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 name of the worker in the consumer groups (see workers.lua), 3 number of
---        tasks at most, 4 heartbeat timeout of the worker in ms, 5 time until which it may reclaim tasks, or 0,
---        6 `sweep` to look for lost tasks now, or empty, 7 names of tasks that the worker does not know, one on each
---        line, 8 empty, or the number of threads for plain functions and then their names, one on each line, 9 `suspect`
---        if the worker accepts one (see suspects.lua), or empty. If a reply to this worker may have been lost:
---        10 `redeliver`, then the entries of all tasks that it runs
--- Reply  1 time of the store, 2 `more` if other tasks are ready, `others` if only tasks are that the worker does not
---        know, `paused`, or empty, 3 ms until the next task or schedule is due, or -1, 4 ms until another worker may be
---        found gone, or -1, 5 name and text of each schedule that is due, 6 lost attempts that ended (see reclaim.lua),
---        7 a list with `suspects` if suspects are waiting, and `functions` if plain functions wait for a thread, then for
---        each task: its entry, name, payload, options (JSON, or empty)
+-- ARGV   1 bound of the event stream
+--        2 name of the worker in the consumer groups (see workers.lua)
+--        3 maximum number of tasks
+--        4 heartbeat timeout of the worker in ms
+--        5 time until which it may reclaim tasks, or 0
+--        6 `sweep` to look for lost tasks now, or empty
+--        7 names of the tasks that the worker does not know, one on each line
+--        8 empty, or the number of threads for plain functions and then their names, one on each line
+--        9 `suspect` if the worker accepts one (see suspects.lua), or empty
+--        10 if a reply to this worker may have been lost: `redeliver`, then the entries of all tasks that it runs
+-- Reply  1 time of the store
+--        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
+--        3 ms until the next task or schedule is due, or -1
+--        4 ms until the heartbeat timeout of another worker may end, or -1
+--        5 name and text of each schedule that is due
+--        6 lost attempts that ended (see reclaim.lua)
+--        7 a list with `suspects` if suspects are waiting, and `functions` if plain functions wait for a thread
+--        then for each task: its entry, name, payload, and options (JSON, or empty)
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
@@ -3016,359 +3775,244 @@ modules['operations/claim'] = (function(...)
 
 local attempt = require('attempt')
 local clock_steps = require('clock_steps')
+local config = require('limits/config')
+local delivery = require('delivery')
 local due = require('due')
-local keys = require('keys')
+local eligible = require('limits/eligible')
 local limits = require('limits')
 local queue = require('queue')
+local rate = require('limits/rate')
 local ready = require('ready')
 local reclaim = require('reclaim')
-local reports = require('reports')
 local schedules = require('schedules')
 local suspects = require('suspects')
-local task = require('task')
 local workers = require('workers')
 
--- A worker that may not reclaim yet checks again after RECLAIM_PAUSE.
-local WATCH_GRACE, RECLAIM_PAUSE = 1000, 500
+local WATCH_GRACE = 1000
 
--- How many tasks a claim reads so that groups can take turns.
-local AHEAD = 1024
+-- A worker that may not reclaim yet checks again after this many ms.
+local RECLAIM_PAUSE = 500
 
--- Sets how many more plain functions a claim may deliver. Without a thread, it skips them like unknown tasks. `c` is the
--- state of a claim, see below.
-local function set_threads(c, count)
-  c.threads = count
-  if count ~= 0 then return end
-  for name in pairs(c.functions) do
-    c.unknown[name] = true
-    if c.free then c.free[name] = nil end
+local function set_of(text, pattern)
+  local set = {}
+  for member in string.gmatch(text, pattern) do set[member] = true end
+  return set
+end
+
+-- Returns a claim: the request, what is left of its budget, and the reply so far.
+local function new_claim(q, ARGV)
+  local claim = {
+    -- The request.
+    consumer = ARGV[2],
+    worker = workers.parse(ARGV[2]),
+    heartbeat_timeout = tonumber(ARGV[4]),
+    may_reclaim = q.now <= tonumber(ARGV[5]),
+    forces_sweep = ARGV[6] == 'sweep',
+    unknown = set_of(ARGV[7], '[^\n]+'),
+    functions = set_of(ARGV[8], '\n([^\n]+)'),
+    accepts_suspect = ARGV[9] == 'suspect',
+    redelivers = ARGV[10] == 'redeliver',
+    running = {}, -- the set of entries that the worker has received
+
+    -- The budget.
+    slots = tonumber(ARGV[3]),
+    skips = queue.BATCH, -- tasks to park or drop
+    bytes = ready.BYTES,
+    threads = 0, -- see `delivery.set_threads`
+    page_size = 0, -- entries to read at once, see `read_state`
+
+    -- What one phase tells the later ones.
+    is_limited = false, -- the limits of the queue permit fewer starts than the worker has slots
+    is_at_limit = false, -- the claim has used all of these starts
+    has_more = false, -- the worker should claim again at once
+    has_suspect_for_others = false, -- a suspect is left for another worker
+
+    -- The reply.
+    status = '',
+    next_due = -1,
+    next_timeout = -1,
+    schedules = {},
+    lost = {},
+    hints = {},
+    deliveries = {},
+  }
+  for i = 11, #ARGV do claim.running[ARGV[i]] = true end
+  delivery.set_threads(claim, tonumber(string.match(ARGV[8], '^%d+') or '') or math.huge)
+  return claim
+end
+
+local function reply(q, claim)
+  return {
+    q.now, claim.status, claim.next_due, claim.next_timeout, claim.schedules, claim.lost, claim.hints, unpack(claim.deliveries),
+  }
+end
+
+-- Reads the state of the queue with one command.
+local function read_state(q, claim)
+  local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'cleanup', 'large', 'watch', 'clock', 'restarting' }
+  for i, name in ipairs(names) do names[i] = q.root .. name end
+  local config_text, next_due, priorities, backlog, sweep, cleanup, large, watch, clock, restarting =
+    unpack(redis.call('MGET', unpack(names)))
+
+  config.load(q, config_text)
+  q.clock = tonumber(clock or 0)
+  claim.page_size = large and 1 or queue.BATCH
+  return {
+    next_due = tonumber(next_due or math.huge), priorities = priorities or '', sweep = tonumber(sweep or 0),
+    backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
+  }
+end
+
+-- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
+local function promote_and_reclaim(q, claim, state)
+  local is_sweep = claim.may_reclaim and (claim.forces_sweep or q.now >= state.sweep)
+  if clock_steps.recover(q, state.priorities, state.restarting) then state = read_state(q, claim) end
+  limits.backfill(q)
+
+  local is_due = state.next_due <= q.now
+  if is_due then
+    due.promote(q,
+      function(task) attempt.expire(q, task) end,
+      function(name) schedules.claim(q, name, claim.schedules) end,
+      function(name) limits.name_due(q, name) end)
   end
-end
 
-local function limit_functions(c, text)
-  c.functions = {}
-  for name in string.gmatch(text, '\n([^\n]+)') do c.functions[name] = true end
-  set_threads(c, tonumber(string.match(text, '^%d+') or '') or math.huge)
-end
-
--- Returns whether a plain function could start if the worker had another thread.
-local function needs_threads(q, c)
-  if c.threads > 0 or not limits.is_by_name(q) then return false end
-  for _, name in ipairs(redis.call('ZRANGE', q.root .. 'free', 0, -1)) do
-    if c.functions[name] then return true end
+  local has_reclaimed = false
+  if is_sweep then
+    state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, state.priorities, state.cleanup, claim.lost)
   end
-  return false
-end
-
--- Adds a task to the reply.
-local function deliver(c, entry, fields, payload)
-  local reply, at = c.reply, #c.reply
-  reply[at + 1], reply[at + 2], reply[at + 3], reply[at + 4] = entry, fields[1], payload, fields[4] or ''
-  c.left, c.bytes = c.left - 1, c.bytes - #payload
-  if c.functions[fields[1]] then set_threads(c, c.threads - 1) end
-end
-
--- Starts a task that has options, or to which a limit may apply. May also finish or skip it. `waited`: what
--- `limits.first_free` returned, if it waited. Returns whether it started.
-local function start(q, c, entry, fields, waited)
-  local it = task.open(entry, fields)
-  if it.options.id or it.options.unique_key then task.attach(it, task.text(q, it.id)) end
-  local is_duplicate = it.options.id and it.record.entry ~= entry
-  if not it.defect and not is_duplicate and not task.is_late(q, it) then
-    local is_unknown = c.unknown[it.name]
-    -- A task that waited before its name had groups moves to its group.
-    if waited and limits.is_in_lane(q, it, waited.lane) or not waited and not is_unknown and limits.may_start(q, it) then
-      keys.start(q, it)
-      limits.start(q, it, waited)
-      if c.free and c.free[it.name] then limits.find_free(q, c.free, it.name) end -- It may have taken the last permit.
-      queue.event(q, 'started', it.id, it.attempt)
-      if it.record.lifetime then fields[4] = cjson.encode(it.options) end
-      deliver(c, entry, fields, it.payload)
-      return true
-    end
-    c.skips = c.skips - 1
-    limits.pass_over(q, it, is_unknown)
-    return false
-  end
-  c.skips = c.skips - 1
-  ready.remove(q, entry)
-  if is_duplicate then
-    queue.event(q, 'duplicate_absorbed', it.id, it.attempt)
-  elseif it.defect then
-    task.add_failure(q, it, q.now, 'undecodable', it.defect)
-    attempt.fail(q, it)
-  else
-    task.attach(it, task.text(q, it.id))
-    attempt.expire(q, it)
-  end
-  return false
-end
-
--- Starts skipped tasks that may start now, down to a priority. They are older than all tasks that were never delivered.
-local function start_waiting(q, c, least)
-  c.free = c.free or limits.free(q, c.unknown, c.left)
-  while c.left > 0 and c.skips > 0 and c.bytes > 0 do
-    local found, entry = limits.first_free(c.free)
-    if not found or least > 0 and tonumber(string.match(entry, '^%d+')) < least then return end
-    local stream, id = ready.locate(q, entry)
-    local claimed = redis.call('XCLAIM', stream, ready.GROUP, c.consumer, '0', id, 'FORCE')[1]
-    if not claimed then ready.remove(q, entry) end
-    if not claimed or not start(q, c, entry, claimed[2], found) then
-      limits.stop_waiting(q, found.lane, found.member)
-      limits.find_free(q, c.free, found.name)
-    end
-  end
-end
-
--- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims
--- again then.
-local function start_suspect(q, c)
-  local earliest = math.huge
-  local it, fields = suspects.take(q, c.consumer, function(it)
-    local time = not c.unknown[it.name] and limits.start_time_out_of_turn(q, it) or math.huge
-    earliest = math.min(earliest, time)
-    return time <= q.now
-  end)
-  if it then
-    if start(q, c, it.entry, fields) then limits.started_out_of_turn(q, it) end
-  elseif earliest < math.huge then
-    due.set(q, '~', earliest)
-  end
-end
-
--- Delivers a suspect if the worker accepts one. Returns whether suspects are waiting afterwards.
-local function read_suspects(q, c, accepts_suspect)
-  if not suspects.any_waiting(q) then return false end
-  local before = c.left
-  if accepts_suspect and c.left > 0 and not suspects.others_start_first(q) then start_suspect(q, c) end
-  local has_more = suspects.any_waiting(q)
-  -- Another worker can run the next suspect.
-  c.passes_suspects = has_more and (c.left < before or c.reply[6][1] ~= nil)
-  if has_more then table.insert(c.reply[7], 'suspects') end
-  return has_more
-end
-
--- Reads tasks that were never delivered. If the consumer group was deleted, a new one starts with all entries.
-local function read(c, stream, count)
-  local found = redis.pcall('XREADGROUP', 'GROUP', ready.GROUP, c.consumer, 'COUNT', count, 'STREAMS', stream, '>')
-  if found and found.err then
-    c.is_group_new = true
-    redis.pcall('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
-    found = redis.call('XREADGROUP', 'GROUP', ready.GROUP, c.consumer, 'COUNT', count, 'STREAMS', stream, '>')
-  end
-  return found and found[1][2] or {}
-end
-
--- Reads all tasks that were never delivered into the sets of waiting tasks, so that groups can take turns. Returns false if
--- there are more.
-local function read_ahead(q, c, priorities)
-  local left, bytes = AHEAD, ready.BYTES
-  for priority in string.gmatch(priorities, '%d+') do
-    repeat
-      if left <= 0 or bytes <= 0 then return false end
-      local stream, wanted = q.root .. 'p' .. priority, math.min(left, c.is_large and 1 or queue.BATCH)
-      local entries, ids = read(c, stream, wanted), {}
-      for i, found in ipairs(entries) do
-        local it = task.open(priority .. '-' .. found[1], found[2])
-        if c.is_group_new then limits.revoke(q, it) end
-        limits.park(q, it)
-        ids[i], left, bytes = found[1], left - 1, bytes - #it.payload
-      end
-      if ids[1] then redis.call('XACK', stream, ready.GROUP, unpack(ids)) end
-    until #entries < wanted
-  end
-  return true
-end
-
--- Delivers ready tasks. Returns false if others may be ready.
-local function read_all(q, c, priorities)
-  local is_by_name = limits.is_by_name(q)
-  if q.limits.groups and (c.left == 0 or not read_ahead(q, c, priorities)) then return false end
-  local is_plain = not is_by_name and not q.limits.concurrency
-  for priority in string.gmatch(q.limits.groups and '' or priorities, '%d+') do
-    local stream = q.root .. 'p' .. priority
-    if is_by_name then start_waiting(q, c, tonumber(priority)) end
-    repeat
-      local wanted = math.min(c.left, c.skips, c.is_large and 1 or queue.BATCH)
-      if wanted <= 0 or c.bytes <= 0 then return false end
-      local entries = read(c, stream, wanted)
-      for _, found in ipairs(entries) do
-        local entry, fields = priority .. '-' .. found[1], found[2]
-        if is_plain and not fields[4] and not c.unknown[fields[1]] and task.is_name(fields[1]) then
-          queue.event(q, 'started', entry, 1)
-          deliver(c, entry, fields, fields[2])
-        else
-          start(q, c, entry, fields)
-        end
-      end
-    until #entries < wanted
-  end
-  if not limits.is_by_name(q) then return true end
-  start_waiting(q, c, 0)
-  if limits.has_free(q) then return false end
-  limits.settle_freed(q)
-  return true
-end
-
--- Redelivers tasks that this worker owns but does not know of.
-local function redeliver(q, c, priorities, ARGV)
-  local is_known = {}
-  for i = 11, #ARGV do is_known[ARGV[i]] = true end
-  for priority in string.gmatch(priorities, '%d+') do
-    local stream, from = q.root .. 'p' .. priority, '-'
-    repeat
-      local page = redis.pcall('XPENDING', stream, ready.GROUP, from, '+', queue.BATCH, c.consumer)
-      if page.err then break end
-      for _, pending in ipairs(page) do
-        local entry = priority .. '-' .. pending[1]
-        local fields = not is_known[entry] and ready.read(q, entry)
-        if fields then
-          if c.left == 0 or c.bytes <= 0 then return false end
-          redis.call('XCLAIM', stream, ready.GROUP, c.consumer, 0, pending[1], 'JUSTID')
-          local it = task.load(q, entry, fields)
-          it.options.checkpoint = reports.has(it, 'c') or nil
-          if it.options.checkpoint or it.record.lifetime then fields[4] = cjson.encode(it.options) end
-          deliver(c, entry, fields, it.payload)
-        end
-        from = '(' .. pending[1]
-      end
-    until #page < queue.BATCH
-  end
-  return true
-end
-
--- Returns whether a task could start now.
-local function has_ready(q, c, priorities)
-  return ready.has_unread(q, priorities) or limits.is_by_name(q) and next(limits.free(q, c.unknown, 0)) ~= nil
+  return (is_due or has_reclaimed) and read_state(q, claim) or state
 end
 
 -- Returns the number of running tasks in the queue, without those that end in this call.
-local function running(q, priorities)
+local function count_running(q, priorities)
   local _, count = ready.count(q, priorities)
   for _, ids in pairs(q.ended) do count = count - #ids end
   return count
 end
 
-local function read_state(q)
-  local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'tidy', 'large', 'watch', 'clock', 'restarting' }
-  for i, name in ipairs(names) do names[i] = q.root .. name end
-  local limits_text, next_due, priorities, backlog, sweep, tidy, large, watch, clock, restarting =
-    unpack(redis.call('MGET', unpack(names)))
-  sweep = tonumber(sweep or 0)
-  q.limits = limits.decode(limits_text)
-  q.clock = tonumber(clock or 0)
-  return {
-    next_due = tonumber(next_due or math.huge), priorities = priorities or '',
-    backlog = backlog, sweep = sweep, tidy = tidy, large = large, watch = watch, restarting = restarting,
-  }
+-- Reduces the slots to what the rate and the concurrency limit of the whole queue permit.
+local function apply_queue_limits(q, claim, state)
+  local all = config.read(q)
+  local permitted = rate.available(q, rate.QUEUE, all.rate)
+  if all.concurrency then
+    permitted = math.min(permitted, math.max(0, all.concurrency - count_running(q, state.priorities)))
+  end
+  claim.is_limited = permitted < claim.slots
+  claim.slots = math.min(claim.slots, permitted)
 end
 
--- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
-local function prepare(q, c, state, is_sweep)
-  if clock_steps.recover(q, state.priorities, state.restarting) then state = read_state(q) end
-  local is_due = state.next_due <= q.now
-  if q.limits.adopt then limits.adopt(q) end
-  if is_due then
-    local function expire(it) attempt.expire(q, it) end
-    local function schedule(name) schedules.claim(q, name, c.schedules) end
-    due.promote(q, expire, schedule, function(name) limits.reached(q, name) end)
+-- Starts a suspect, then other ready tasks.
+local function start_tasks(q, claim, state)
+  local slots = claim.slots
+  local priorities, has_suspect_stream = suspects.split(state.priorities)
+  local has_suspects, has_started_suspect = false, false
+  if has_suspect_stream then has_suspects, has_started_suspect = delivery.start_suspect(q, claim) end
+  if has_suspects then
+    table.insert(claim.hints, 'suspects')
+    claim.has_suspect_for_others = has_started_suspect or claim.lost[1] ~= nil
   end
-  local has_changed = is_due
-  if is_sweep then
-    local has_reclaimed
-    state.sweep, has_reclaimed = reclaim.run(q, c.consumer, state.priorities, state.tidy, c.reply[6])
-    has_changed = has_changed or has_reclaimed
+
+  local is_drained = delivery.start_ready(q, claim, priorities)
+  if not is_drained and delivery.has_ready(q, claim, priorities) then claim.has_more = true end
+  rate.count_starts(q, rate.QUEUE, config.read(q).rate, slots - claim.slots)
+
+  claim.is_at_limit = claim.is_limited and claim.slots == 0
+  if claim.is_at_limit and (claim.has_more or has_suspects or config.is_by_name(q) and eligible.any(q)) then
+    -- The next start follows the end of a running task, which notifies a worker, or a due time.
+    limits.await_queue_rate(q)
+    claim.has_more = false
   end
-  return has_changed and read_state(q) or state
+  if config.read(q).backfill or state.restarting then claim.has_more = true end -- Both continue with each claim.
+  eligible.flush(q)
 end
 
--- Returns the ms until a worker must claim again, because a task or schedule is due.
-local function watch(q, worker, state, is_idle)
-  local due_time, watcher = string.match(state.watch or '', '^(%d+) (.*)$')
-  local left = math.max(0, state.next_due - q.now)
-  local is_watched = due_time and tonumber(due_time) <= state.next_due
-  if is_idle and is_watched and watcher ~= worker then return left + WATCH_GRACE end
-  if is_idle and due_time ~= tostring(state.next_due) then
-    redis.call('SET', q.root .. 'watch', state.next_due .. ' ' .. worker, 'PX', left + WATCH_GRACE)
-  elseif not is_idle and (watcher == worker or not is_watched) then
-    -- If there is an idle worker, it waits for the due time instead.
-    if watcher == worker then redis.call('DEL', q.root .. 'watch') end
-    queue.notify(q)
-  end
-  return left
+-- Returns whether the worker waits for work after this claim.
+local function is_idle(claim)
+  return claim.slots > 0 or claim.is_limited
 end
 
-return function(KEYS, ARGV)
-  local q, consumer, timeout = queue.open(KEYS[1], ARGV[1]), ARGV[2], tonumber(ARGV[4])
-  local worker, state = workers.parse(consumer), read_state(q)
-  local reply = { q.now, '', -1, -1, {}, {}, {} }
-  local c = {
-    consumer = consumer, reply = reply, schedules = reply[5], is_large = state.large, left = tonumber(ARGV[3]),
-    skips = queue.BATCH, bytes = ready.BYTES, unknown = {},
-  }
-  for name in string.gmatch(ARGV[7], '[^\n]+') do c.unknown[name] = true end
-  limit_functions(c, ARGV[8])
-  local has_more = ARGV[10] == 'redeliver' and not redeliver(q, c, state.priorities, ARGV)
-  if q.limits.paused then
-    reply[2] = 'paused'
-    redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
-    if reply[8] then workers.beat(q, worker, timeout) end
-    return reply
+-- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
+local function watch_due_time(q, claim, state)
+  local next_due = due.first(q, state.next_due)
+  if next_due == math.huge then
+    if state.watch then redis.call('DEL', q.root .. 'watch') end
+    return
   end
 
-  local may_reclaim = q.now <= tonumber(ARGV[5])
-  state = prepare(q, c, state, may_reclaim and (ARGV[6] == 'sweep' or q.now >= state.sweep))
-  c.is_large = state.large
-  local most, limit = limits.permitted(q), q.limits.concurrency
-  if limit then most = math.min(most, math.max(0, limit - running(q, state.priorities))) end
-  local is_capped = most < c.left
-  c.left = math.min(c.left, most)
-  local before = c.left
-  local priorities, has_suspects = suspects.split(state.priorities)
-  has_suspects = has_suspects and read_suspects(q, c, ARGV[9] == 'suspect')
-  has_more = not read_all(q, c, priorities) and has_ready(q, c, priorities) or has_more
-  -- The end of a running task lets another one start, and notifies a worker; or a time does.
-  local is_full = is_capped and c.left == 0
-  limits.count_claimed(q, before - c.left)
-  if is_full and (has_more or has_suspects or limits.is_by_name(q) and limits.has_free(q)) then
-    limits.wait_for_rate(q)
-    has_more = false
-  end
-  has_more = has_more or q.limits.adopt ~= nil or state.restarting ~= false
+  q.is_watched = true
+  claim.next_due = math.max(0, next_due - q.now)
+  local watched_time, watcher = string.match(state.watch or '', '^(%d+) (.*)$')
+  local is_watched = watched_time and tonumber(watched_time) <= next_due
+  local is_watcher = watcher == claim.worker
 
-  limits.update(q)
-  state.next_due = due.first(q, state.next_due)
-  -- Tasks that became ready in this call are delivered, or counted as more.
-  q.notified = has_more or c.passes_suspects
-  local is_idle = c.left > 0 or is_capped
-  if state.next_due < math.huge then
-    q.is_watched = true
-    reply[3] = watch(q, worker, state, is_idle)
-  elseif state.watch then
-    redis.call('DEL', q.root .. 'watch') -- No worker waits for a due time any more.
+  if not is_idle(claim) then
+    -- If there is an idle worker, it takes over.
+    if is_watcher then redis.call('DEL', q.root .. 'watch') end
+    if is_watcher or not is_watched then queue.notify(q) end
+  elseif is_watched and not is_watcher then
+    claim.next_due = claim.next_due + WATCH_GRACE
+  elseif watched_time ~= tostring(next_due) then
+    redis.call('SET', q.root .. 'watch', next_due .. ' ' .. claim.worker, 'PX', claim.next_due + WATCH_GRACE)
   end
-  local next_silent, own_timeout
-  if is_idle then next_silent, own_timeout = workers.next_silent(q, worker) end
-  if reply[8] then workers.beat(q, worker, timeout, own_timeout) end -- It owns tasks now.
-  if next_silent and workers.alert(q, next_silent, timeout) then
-    reply[4] = math.max(next_silent, state.sweep - q.now, may_reclaim and 0 or RECLAIM_PAUSE)
-  end
-  if has_more then
-    reply[2] = 'more'
+end
+
+-- Tells this worker and the idle ones about the tasks that are left.
+local function announce_backlog(q, claim, state)
+  -- This replaces the notifications for tasks that became ready in this call: they are delivered, or count as more.
+  q.notified = claim.has_more or claim.has_suspect_for_others
+  if claim.has_more then
+    claim.status = 'more'
     if not state.backlog then redis.call('SET', q.root .. 'backlog', 1) end
   else
     if state.backlog then redis.call('DEL', q.root .. 'backlog') end
-    if state.large and not is_full then redis.call('DEL', q.root .. 'large') end
+    if state.large and not claim.is_at_limit then redis.call('DEL', q.root .. 'large') end
     -- The ready tasks wait for a limit, so the last notification is not needed.
-    if is_capped or limits.is_by_name(q) then redis.call('DEL', q.root .. 'wake') end
-    if not is_full and limits.is_by_name(q) and limits.has_free(q) then
-      reply[2] = 'others'
+    if claim.is_limited or config.is_by_name(q) then redis.call('DEL', q.root .. 'wake') end
+    if not claim.is_at_limit and config.is_by_name(q) and eligible.any(q) then
+      claim.status = 'others'
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
-  if needs_threads(q, c) then table.insert(reply[7], 'functions') end
+  if delivery.needs_threads(q, claim) then table.insert(claim.hints, 'functions') end
+end
+
+-- Counts a claim that delivers tasks as a heartbeat. Tells an idle worker when to look for the tasks of a dead one.
+local function watch_heartbeats(q, claim, state)
+  local until_other_timeout, own_timeout
+  if is_idle(claim) then until_other_timeout, own_timeout = workers.next_timeout(q, claim.worker) end
+  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout, own_timeout) end
+  if until_other_timeout and workers.should_watch(q, until_other_timeout, claim.heartbeat_timeout) then
+    claim.next_timeout = math.max(until_other_timeout, state.sweep - q.now, claim.may_reclaim and 0 or RECLAIM_PAUSE)
+  end
+end
+
+-- Ends the claim of a paused queue, which starts no task and needs no notifications.
+local function finish_paused(q, claim)
+  claim.status = 'paused'
+  redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
+  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
+  return reply(q, claim)
+end
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1], ARGV[1])
+  local claim = new_claim(q, ARGV)
+  local state = read_state(q, claim)
+
+  if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
+  if config.read(q).paused then return finish_paused(q, claim) end
+
+  state = promote_and_reclaim(q, claim, state)
+  apply_queue_limits(q, claim, state)
+  start_tasks(q, claim, state)
+
+  announce_backlog(q, claim, state)
+  watch_due_time(q, claim, state)
+  watch_heartbeats(q, claim, state)
+
   queue.close(q)
-  return reply
+  return reply(q, claim)
 end
 end)()
 modules['operations/may_start'] = (function(...)
@@ -3380,20 +4024,24 @@ modules['operations/may_start'] = (function(...)
 local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
-  local q, entries, ids, reply = queue.open(KEYS[1]), {}, {}, {}
+  local q = queue.open(KEYS[1])
+  local entries = {}
+  local ids = {}
+  local reply = {}
   for i = 1, #ARGV, 2 do
     entries[#entries + 1] = ARGV[i]
     ids[#ids + 1] = ARGV[i + 1]
   end
-  local found, records = ready.read_many(q, entries), task.records(q, ids)
+  local found = ready.read_many(q, entries)
+  local records = tasks.records(q, ids)
   for n, entry in ipairs(entries) do
     -- A lease is current as long as its entry exists, see settle.lua.
-    local it = found[n] and task.open(entry, found[n])
-    if it then task.attach(it, records[n]) end
-    local is_refused = not it or it.record.cancel or task.is_late(q, it) or limits.is_stopped(q, it)
+    local task = found[n] and tasks.open(entry, found[n])
+    if task then tasks.attach(task, records[n]) end
+    local is_refused = not task or task.record.cancel or tasks.is_expired(q, task) or limits.is_stopped(q, task)
     reply[n] = is_refused and 'no' or 'yes'
   end
   return reply
@@ -3407,7 +4055,7 @@ modules['operations/settle'] = (function(...)
 --        or `=` and the result, or empty
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
 --        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
---        transfers (see outbox.lua).
+--        transfers (see transfers.lua).
 --
 -- Each attempt has an entry of its own, so a lease is current as long as the entry exists. No two attempts are of one
 -- task. After a server lost its last writes, it may have delivered an entry again, to another worker. Then the first
@@ -3416,17 +4064,17 @@ modules['operations/settle'] = (function(...)
 local attempt = require('attempt')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
-local WIDTH = 8
+local ARGS_PER_ATTEMPT = 8
 
 -- The statuses that an outcome can lead to, each with the number of attempts that are added by then.
 local LEADS_TO = {
   succeeded = { succeeded = 0 },
   retry = { retrying = 0, queued = 1, running = 1 },
-  snooze = { pending = 0 },
+  snooze = { delayed = 0 },
   rate_limited = { queued = 0, running = 0 },
-  suspend = { pending = 0, queued = 0, running = 0 }, -- Its attempts count from 1 again.
+  suspend = { waiting = 0, queued = 0, running = 0 }, -- Its attempts count from 1 again.
   release = { queued = 0, running = 0 },
   failed = { failed = 0, dead_lettered = 0 },
   cancelled = { cancelled = 0 },
@@ -3434,33 +4082,36 @@ local LEADS_TO = {
 
 -- Returns the reply for an attempt that has already ended: nil if an earlier copy of this call ended it.
 local function ended_before(q, entry, id, number, outcome)
-  local it = task.find(q, id)
-  if it and it.record.from == entry then
-    local added = LEADS_TO[outcome][it.status]
-    if added and (outcome == 'suspend' or added == it.attempt - number) then return nil end
-    if it.record.cancel and it.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
+  local task = tasks.find(q, id)
+  if task and task.record.from == entry then
+    local added = LEADS_TO[outcome][task.status]
+    if added and (outcome == 'suspend' or added == task.attempt - number) then return nil end
+    if task.record.cancel and task.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
   end
-  if it then queue.event(q, 'duplicate_absorbed', id, number) end
+  if task then queue.event(q, 'duplicate_absorbed', id, number) end
   return 'stale'
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local entries, ids = {}, {}
-  for i = 2, #ARGV, WIDTH do
+  local entries = {}
+  local ids = {}
+  for i = 2, #ARGV, ARGS_PER_ATTEMPT do
     entries[#entries + 1] = ARGV[i]
     ids[#ids + 1] = ARGV[i + 1]
   end
-  local found, records, reply = ready.read_many(q, entries), task.records(q, ids), {}
+  local found = ready.read_many(q, entries)
+  local records = tasks.records(q, ids)
+  local reply = {}
   for n, entry in ipairs(entries) do
-    local number, outcome, started, delay, kind, text = unpack(ARGV, WIDTH * n - 4, WIDTH * n + 1)
+    local number, outcome, started, delay, kind, text = unpack(ARGV, ARGS_PER_ATTEMPT * n - 4, ARGS_PER_ATTEMPT * n + 1)
     local status
     if found[n] then
-      local it = task.open(entry, found[n])
-      task.attach(it, records[n])
-      local is_requested = it.record.cancel and outcome ~= 'succeeded'
+      local task = tasks.open(entry, found[n])
+      tasks.attach(task, records[n])
+      local is_requested = task.record.cancel and outcome ~= 'succeeded'
       if outcome == 'succeeded' then text = text ~= '' and string.sub(text, 2) or nil end
-      status = attempt.close(q, it, outcome, tonumber(started), tonumber(delay), kind, text)
+      status = attempt.close(q, task, outcome, tonumber(started), tonumber(delay), kind, text)
       if not is_requested then status = nil end
     else
       status = ended_before(q, entry, ids[n], tonumber(number), outcome)
@@ -3486,11 +4137,15 @@ modules['operations/renew'] = (function(...)
 
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 local workers = require('workers')
 
 return function(KEYS, ARGV)
-  local q, ids, streams, held, reply = queue.open(KEYS[1]), {}, {}, {}, {}
+  local q = queue.open(KEYS[1])
+  local ids = {}
+  local streams = {}
+  local held = {}
+  local reply = {}
   local worker = workers.parse(ARGV[1])
   for i = 2, #ARGV, 3 do
     -- After a server lost its last writes, it may have delivered the entry again, to another worker.
@@ -3509,12 +4164,12 @@ return function(KEYS, ARGV)
     local claimed = redis.pcall('XCLAIM', stream, ready.GROUP, ARGV[1], 0, unpack(wanted))
     for _, id in ipairs(claimed.err and {} or claimed) do held[stream .. id] = true end
   end
-  for n, text in ipairs(task.records(q, ids)) do
+  for n, text in ipairs(tasks.records(q, ids)) do
     local entry, id, started = unpack(ARGV, 3 * n - 1, 3 * n + 1)
     local stream, position = ready.locate(q, entry)
     if held[stream .. position] then
-      local reason = task.cancellation(text)
-      task.note_start(q, id, entry, text, tonumber(started))
+      local reason = tasks.cancellation(text)
+      tasks.record_start(q, id, entry, text, tonumber(started))
       reply[n] = reason and 'cancel ' .. reason or 'held'
     else
       reply[n] = 'lost'
@@ -3533,11 +4188,12 @@ modules['operations/report'] = (function(...)
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
-local task = require('task')
+local tasks = require('tasks')
 
 -- Adds log lines. An earlier copy of this call may have added some.
 local function add_lines(q, id, entry, number, first, lines)
-  local key, log = q.root .. 'reports:' .. id, q.root .. 'log:' .. id
+  local key = q.root .. 'reports:' .. id
+  local log = q.root .. 'log:' .. id
   local writer, count = string.match(redis.call('HGET', key, 'lines') or '', '^(.*) (%d+)$')
   count = writer == entry and tonumber(count) or 0
   for i = math.max(0, count - first) + 1, #lines do
@@ -3548,27 +4204,29 @@ local function add_lines(q, id, entry, number, first, lines)
 end
 
 -- Updates the letters in the record of a task, see reports.lua.
-local function note_letters(q, it, letters)
-  local before = it.record.reports or ''
+local function record_flags(q, task, letters)
+  local before = task.record.reports or ''
   local after = before
   for letter in string.gmatch(letters, '%l') do
     if not string.find(after, letter, 1, true) then after = after .. letter end
   end
   if after == before then return end
-  it.record.reports = after
-  task.update(q, it)
+  task.record.reports = after
+  tasks.update(q, task)
 end
 
 return function(KEYS, ARGV)
-  local q, reply, at = queue.open(KEYS[1]), {}, 1
+  local q = queue.open(KEYS[1])
+  local reply = {}
+  local at = 1
   while at <= #ARGV do
     local entry, id, number, progress, checkpoint, first, count = unpack(ARGV, at, at + 6)
     local lines = { unpack(ARGV, at + 7, at + 6 + count) }
     at = at + 7 + count
     if ready.holder(q, entry) then
-      local it = { id = id, entry = entry, record = {} }
-      task.attach(it, task.text(q, id))
-      note_letters(q, it, 'p' .. (checkpoint ~= '' and 'c' or '') .. (lines[1] and 'l' or ''))
+      local task = { id = id, entry = entry, record = {} }
+      tasks.attach(task, tasks.text(q, id))
+      record_flags(q, task, 'p' .. (checkpoint ~= '' and 'c' or '') .. (lines[1] and 'l' or ''))
       local key = q.root .. 'reports:' .. id
       if progress ~= '' then redis.call('HSET', key, 'progress', number .. ' ' .. q.now .. ' ' .. progress) end
       if checkpoint ~= '' then redis.call('HSET', key, 'checkpoint', string.sub(checkpoint, 2)) end
@@ -3582,64 +4240,53 @@ return function(KEYS, ARGV)
 end
 end)()
 modules['operations/cancel'] = (function(...)
--- cancel.lua: cancels waiting tasks, and requests the cancellation of running ones.
+-- cancel.lua: cancels tasks in the backlog, and requests the cancellation of running ones.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 reason for the records,
---        6 statuses that are meant, with a space after each (empty: all unfinished ones), then task ids
+--        6 statuses that are meant, with a space after each (empty: all unfinished ones), then the tasks (see ../actions.lua)
 -- Reply  for each task, or for the first ones if the payloads are large: `done`, `requested`, `requested_before`,
 --        `not_found`, or its status if nothing changed
 --
 --   cancelled   stream: ids of running tasks whose cancellation was requested. Workers read it, and then renew their
 --               leases.
 
+local actions = require('actions')
 local attempt = require('attempt')
 local due = require('due')
-local flow = require('flow')
 local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
+local workflows = require('workflows')
 
 local REQUESTS, REQUEST_RETENTION = 1024, 3600000
 
-local function request(q, it, reason)
-  if it.record.cancel then return 'requested_before' end -- The first reason is kept.
-  it.record.cancel = reason
-  if it.entry then task.update(q, it) else flow.resume(q, it) end -- A workflow cancels its steps first.
-  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', REQUESTS, '*', 'id', it.id)
+local function request(q, task, reason)
+  if task.record.cancel then return 'requested_before' end -- The first reason is kept.
+  task.record.cancel = reason
+  if task.entry then tasks.update(q, task) else workflows.resume(q, task) end -- A workflow cancels its steps first.
+  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', REQUESTS, '*', 'id', task.id)
   redis.call('PEXPIRE', q.root .. 'cancelled', REQUEST_RETENTION)
   return 'requested'
 end
 
-local function cancel(q, it, reason, statuses)
-  if not it then return 'not_found' end
-  if it.ended or statuses ~= '' and not string.find(statuses, it.status .. ' ', 1, true) then return it.status end
-  if it.status == 'running' or flow.has_called(q, it) then return request(q, it, reason) end
-  if it.status == 'queued' then
-    limits.withdraw(q, it)
-    ready.remove(q, it.entry)
+local function cancel(q, task, reason, statuses)
+  if task.ended or statuses ~= '' and not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
+  if task.status == 'running' or workflows.has_history(q, task) then return request(q, task, reason) end
+  if task.status == 'queued' then
+    limits.withdraw(q, task)
+    ready.remove(q, task.entry)
   else
-    due.remove(q, it.id)
-    queue.count(q, it.status, -1)
+    due.remove(q, task.id)
+    queue.count(q, task.status, -1)
   end
-  attempt.cancel(q, it, reason)
+  attempt.cancel(q, task, reason)
   return 'done'
 end
 
 return function(KEYS, ARGV)
-  local q, reply, reached, bytes = queue.open(KEYS[1], ARGV[1]), {}, 0, 0
-  for i = 7, #ARGV do
-    local it = task.find(q, ARGV[i])
-    local answer = cancel(q, it, ARGV[5], ARGV[6])
-    if answer == 'done' or answer == 'requested' then reached = reached + 1 end
-    reply[#reply + 1] = answer
-    bytes = bytes + (it and #it.payload or 0)
-    if bytes >= ready.BYTES then break end
-  end
-  -- Workflows cancel their steps without an actor.
-  if reached > 0 and ARGV[3] ~= '' then queue.audit(q, 'cancel', ARGV[2], reached, { ARGV[3], ARGV[4] }) end
-  queue.close(q)
-  return reply
+  local q = queue.open(KEYS[1], ARGV[1])
+  return actions.apply(q, 'cancel', ARGV, 7, function(task) return cancel(q, task, ARGV[5], ARGV[6]) end)
 end
 end)()
 modules['operations/requeue'] = (function(...)
@@ -3647,47 +4294,82 @@ modules['operations/requeue'] = (function(...)
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 statuses that are allowed,
 --        with a space after each, 6 whether discarded dead letters are allowed (1 or 0), 7 whether 8 replaces the
---        arguments (1 or 0), then for each task: id, and the time at which it finished when it was looked at, or
---        empty
+--        arguments (1 or 0), then the tasks (see ../actions.lua)
 -- Reply  for each task: `done`, `not_found`, `changed` (it finished again meanwhile), `discarded`, its status if that
 --        is not allowed, or why it cannot run again (see ../dead.lua)
 
+local actions = require('actions')
 local dead = require('dead')
 local queue = require('queue')
 
 return function(KEYS, ARGV)
-  local q, payload = queue.open(KEYS[1], ARGV[1]), ARGV[7] == '1' and ARGV[8] or nil
-  local function requeue(it) return dead.requeue(q, it, payload) end
-  return dead.each(q, ARGV, 9, 'requeue', ARGV[5], ARGV[6] == '1', requeue)
+  local q = queue.open(KEYS[1], ARGV[1])
+  local payload = ARGV[7] == '1' and ARGV[8] or nil
+
+  local function requeue(task)
+    return dead.refusal(task, ARGV[5], ARGV[6] == '1') or dead.requeue(q, task, payload)
+  end
+
+  return actions.apply(q, 'requeue', ARGV, 9, requeue)
+end
+end)()
+modules['operations/run_now'] = (function(...)
+-- run_now.lua: promotes delayed and retrying tasks before they are due.
+-- KEYS   1 root
+-- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, then the tasks (see ../actions.lua)
+-- Reply  for each task, or for the first ones if the payloads are large: `done`, `not_found`, `expired` if its time to live
+--        has ended, or its status if nothing changed
+
+local actions = require('actions')
+local attempt = require('attempt')
+local due = require('due')
+local queue = require('queue')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1], ARGV[1])
+
+  local function expire(task) attempt.expire(q, task) end
+
+  local function run_now(task)
+    if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
+    due.remove(q, task.id)
+    return due.promote_task(q, task, expire) and 'done' or 'expired'
+  end
+
+  return actions.apply(q, 'run_now', ARGV, 5, run_now)
 end
 end)()
 modules['operations/discard'] = (function(...)
 -- discard.lua: removes dead letters from the list, or deletes them.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 whether the records are
---        deleted, too (1 or 0), then for each task: id, and the time at which it finished when it was looked at, or
---        empty
+--        deleted, too (1 or 0), then the tasks (see ../actions.lua)
 -- Reply  for each task, see requeue.lua
 
+local actions = require('actions')
 local dead = require('dead')
 local queue = require('queue')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
-  local q, is_deleted = queue.open(KEYS[1], ARGV[1]), ARGV[5] == '1'
+  local q = queue.open(KEYS[1], ARGV[1])
+  local is_deleted = ARGV[5] == '1'
 
-  local function discard(it)
-    dead.unlist(q, it)
+  local function discard(task)
+    local refusal = dead.refusal(task, 'dead_lettered ', false)
+    if refusal then return refusal end
+
+    dead.unlist(q, task)
     if is_deleted then
-      dead.delete(q, it)
+      dead.delete(q, task)
     else
-      it.record.discarded = q.now
-      task.rewrite_finished(q, it)
+      task.record.discarded = q.now
+      tasks.rewrite_finished(q, task)
     end
     return 'done'
   end
 
-  return dead.each(q, ARGV, 6, is_deleted and 'purge_dead_letters' or 'discard', 'dead_lettered ', false, discard)
+  return actions.apply(q, is_deleted and 'purge_dead_letters' or 'discard', ARGV, 6, discard)
 end
 end)()
 modules['operations/prune'] = (function(...)
@@ -3701,32 +4383,33 @@ local retained = require('retained')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
-  local tasks, freed, kept = retained.prune(q, tonumber(ARGV[1]), tonumber(ARGV[2]))
-  if tasks > 0 and ARGV[3] then queue.audit(q, 'prune', ARGV[3], tasks, { ARGV[4], ARGV[5] }) end
+  local count, freed, kept = retained.prune(q, tonumber(ARGV[1]), tonumber(ARGV[2]))
+  if count > 0 and ARGV[3] then queue.audit(q, 'prune', ARGV[3], count, { ARGV[4], ARGV[5] }) end
   queue.close(q)
-  return { tasks, freed, kept }
+  return { count, freed, kept }
 end
 end)()
 modules['operations/get'] = (function(...)
 -- get.lua: returns everything about a task.
 -- KEYS   1 root
 -- ARGV   1 task id
--- Reply  nil if the task is unknown, else: status, name, options and record (JSON, see task.lua), payload, result or
+-- Reply  nil if the task is unknown, else: status, name, options and record (JSON, see tasks.lua), payload, result or
 --        nil, fields of its reports or nil, lines of its log or nil (see reports.lua)
 
 local queue = require('queue')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
-  local it = task.find(q, ARGV[1])
-  if not it then return false end
-  it.record.options = nil
-  local options, record = cjson.encode(it.options), cjson.encode(it.record)
-  local reply = { it.status, it.name, options, record, it.payload, it.result or false }
-  if it.record.reports then
-    reply[7] = redis.call('HGETALL', q.root .. 'reports:' .. it.id)
-    reply[8] = redis.call('LRANGE', q.root .. 'log:' .. it.id, 0, -1)
+  local task = tasks.find(q, ARGV[1])
+  if not task then return false end
+  task.record.options = nil
+  local options = cjson.encode(task.options)
+  local record = cjson.encode(task.record)
+  local reply = { task.status, task.name, options, record, task.payload, task.result or false }
+  if task.record.reports then
+    reply[7] = redis.call('HGETALL', q.root .. 'reports:' .. task.id)
+    reply[8] = redis.call('LRANGE', q.root .. 'log:' .. task.id, 0, -1)
   end
   return reply
 end
@@ -3741,12 +4424,13 @@ local keys = require('keys')
 local queue = require('queue')
 
 return function(KEYS, ARGV)
-  local q, reply = queue.open(KEYS[1]), {}
+  local q = queue.open(KEYS[1])
+  local reply = {}
   for _, name in ipairs(redis.call('SMEMBERS', q.root .. 'keyed')) do
-    local it = keys.find(q, name, ARGV[1])
-    if it then
+    local task = keys.find(q, name, ARGV[1])
+    if task then
       reply[#reply + 1] = name
-      reply[#reply + 1] = it.id
+      reply[#reply + 1] = task.id
     end
   end
   return reply
@@ -3768,17 +4452,16 @@ end)()
 modules['operations/list'] = (function(...)
 -- list.lua: lists tasks with a status whose tasks are in a sorted key.
 -- KEYS   1 root
--- ARGV   1 status: queued, running, pending, retrying or dead_lettered, 2 the position in the last reply, or empty,
+-- ARGV   1 status: queued, running, delayed, retrying, waiting or dead_lettered, 2 the position in the last reply, or empty,
 --        3 maximum number of tasks to examine, 4 `newest` to start with the newest
 -- Reply  time of the store, position to continue from (empty at the end), then for each task: id, its position,
---        summary (see summary.lua)
+--        summary (see ../tasks.lua)
 --
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
 
 local queue = require('queue')
 local ready = require('ready')
-local summary = require('summary')
-local task = require('task')
+local tasks = require('tasks')
 
 -- Reads the entries of a stream between two ids, in growing pages. Stops if `visit` returns nil or too many bytes were
 -- read. Returns whether it reached the end.
@@ -3823,33 +4506,33 @@ local function each_running(stream, low, high, is_newest, visit)
 end
 
 -- Lists ready or running tasks of one stream.
-local function list_stream(q, c, priority, from)
+local function list_stream(q, listing, priority, from)
   local stream = q.root .. 'p' .. priority
   local low, high = '-', '+'
-  if from and c.is_newest then high = '(' .. from elseif from then low = '(' .. from end
-  local each = c.status == 'running' and each_running or each_entry
-  return each(stream, low, high, c.is_newest, function(id, fields)
-    if c.left == 0 then return nil end
+  if from and listing.is_newest then high = '(' .. from elseif from then low = '(' .. from end
+  local each = listing.status == 'running' and each_running or each_entry
+  return each(stream, low, high, listing.is_newest, function(id, fields)
+    if listing.left == 0 then return nil end
     local entry = priority .. '-' .. id
-    c.left, c.reached = c.left - 1, entry
+    listing.left, listing.reached = listing.left - 1, entry
     if not fields then return 0 end -- The entry was deleted by hand.
-    if c.status == 'running' or not ready.holder(q, entry) then
-      local it = task.load(q, entry, fields)
-      it.status = c.status
-      c.add(it)
+    if listing.status == 'running' or not ready.holder(q, entry) then
+      local task = tasks.load(q, entry, fields)
+      task.status = listing.status
+      listing.add(task.id, tasks.summary(task))
     end
     return #fields[2]
   end)
 end
 
-local function list_streams(q, c, cursor)
+local function list_streams(q, listing, cursor)
   local priority, from = string.match(cursor, '^(%d+)%-(.+)$')
   local first, last, step = ready.SUSPECTS, 0, -1
-  if c.is_newest then first, last, step = 0, ready.SUSPECTS, 1 end
+  if listing.is_newest then first, last, step = 0, ready.SUSPECTS, 1 end
   local existing = redis.call('GET', q.root .. 'priorities')
   for p = tonumber(priority) or first, last, step do
     local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. p .. ' ', 1, true)
-    if may_exist and not list_stream(q, c, p, tostring(p) == priority and from or nil) then return false end
+    if may_exist and not list_stream(q, listing, p, tostring(p) == priority and from or nil) then return false end
   end
   return true
 end
@@ -3866,73 +4549,79 @@ local function rank(q, time, member, after)
   return low
 end
 
-local function list_due(q, c, cursor)
+local function list_due(q, listing, cursor)
   local time, member = string.match(cursor, '^(%S+) (%S+)$')
   local total, at, bytes = redis.call('ZCARD', q.root .. 'due'), 0, 0
-  if c.is_newest then at = total - 1 end
-  if time then at = c.is_newest and rank(q, time, member, false) - 1 or rank(q, time, member, true) end
+  if listing.is_newest then at = total - 1 end
+  if time then at = listing.is_newest and rank(q, time, member, false) - 1 or rank(q, time, member, true) end
   while at >= 0 and at < total do
-    if c.left == 0 or bytes > ready.BYTES then return false end
+    if listing.left == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
-    c.left, c.reached = c.left - 1, found[2] .. ' ' .. found[1]
-    local it = not string.find(found[1], '^[@~]') and task.find_unfinished(q, found[1])
-    if it then bytes = bytes + #it.payload end
-    if it and it.status == c.status then c.add(it) end
-    at = at + (c.is_newest and -1 or 1)
+    listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
+    local task = not string.find(found[1], '^[@~]') and tasks.find_unfinished(q, found[1])
+    if task then bytes = bytes + #task.payload end
+    if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
+    at = at + (listing.is_newest and -1 or 1)
   end
   return true
 end
 
-local function list_dead(q, c, cursor)
-  local low, high = '-', '+'
-  if cursor ~= '' and c.is_newest then high = '(' .. cursor elseif cursor ~= '' then low = '(' .. cursor end
-  return each_entry(q.root .. 'dead', low, high, c.is_newest, function(place, fields)
-    if c.left == 0 then return nil end
-    local it = task.find(q, fields[2])
-    c.left, c.reached = c.left - 1, place
-    if it and it.record.dead == place then c.add(it) end
-    return it and #it.payload or 0
+-- Lists dead letters. Those whose retention is over remain in the stream until a claim trims it.
+local function list_dead(q, listing, cursor)
+  local oldest = math.max(0, q.now - tasks.DEAD_LETTER_RETENTION + 1)
+  local low = string.format('%d', oldest)
+  local high = '+'
+  if cursor ~= '' and listing.is_newest then
+    high = '(' .. cursor
+  elseif cursor ~= '' and tonumber(string.match(cursor, '^%d+')) >= oldest then
+    low = '(' .. cursor
+  end
+
+  return each_entry(q.root .. 'dead', low, high, listing.is_newest, function(entry, fields)
+    if listing.left == 0 then return nil end
+    listing.left, listing.reached = listing.left - 1, entry
+    listing.add(fields[2], fields[4])
+    return #fields[4]
   end)
 end
 
 return function(KEYS, ARGV)
   local q, status, cursor = queue.open(KEYS[1]), ARGV[1], ARGV[2]
   local reply = { q.now, '' }
-  local c = { status = status, left = tonumber(ARGV[3]), is_newest = ARGV[4] == 'newest', reached = cursor }
-  function c.add(it)
-    reply[#reply + 1] = it.id
-    reply[#reply + 1] = c.reached
-    reply[#reply + 1] = summary(it)
+  local listing = { status = status, left = tonumber(ARGV[3]), is_newest = ARGV[4] == 'newest', reached = cursor }
+  function listing.add(id, summary)
+    reply[#reply + 1] = id
+    reply[#reply + 1] = listing.reached
+    reply[#reply + 1] = summary
   end
   local list = list_streams
   if status == 'dead_lettered' then list = list_dead end
-  if status == 'pending' or status == 'retrying' then list = list_due end
-  if not list(q, c, cursor) then reply[2] = c.reached end
+  if status == 'delayed' or status == 'retrying' or status == 'waiting' then list = list_due end
+  if not list(q, listing, cursor) then reply[2] = listing.reached end
   return reply
 end
 end)()
 modules['operations/list_finished'] = (function(...)
 -- list_finished.lua: lists finished tasks of one key.
 -- KEYS   1 root
--- ARGV   1 status, 2 key (`done:..`, see task.lua), 3 cursor of HSCAN
--- Reply  time of the store, next cursor, then for each task: id, empty, summary (see summary.lua)
+-- ARGV   1 status, 2 key (`done:..`, see tasks.lua), 3 cursor of HSCAN
+-- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../tasks.lua)
 
 local queue = require('queue')
 local ready = require('ready')
-local summary = require('summary')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q, status, key, cursor = queue.open(KEYS[1]), ARGV[1], ARGV[2], ARGV[3]
   local reply, bytes = { q.now, '0' }, 0
 
   local function add(id, text)
-    local it = task.open_finished(q, id, text)
+    local task = tasks.open_finished(q, id, text)
     bytes = bytes + #text
-    if not it or it.status ~= status then return end
+    if not task or task.status ~= status then return end
     reply[#reply + 1] = id
     reply[#reply + 1] = ''
-    reply[#reply + 1] = summary(it)
+    reply[#reply + 1] = tasks.summary(task)
   end
 
   local id = string.match(key, ':done:(%d%-%d+%-%d+)$')
@@ -4002,35 +4691,39 @@ modules['operations/advance'] = (function(...)
 --        enqueue.lua)
 -- Reply  1 if the attempt holds its lease and the known entries exist, else 0, and then nothing changes
 
-local flow = require('flow')
-local outbox = require('outbox')
 local queue = require('queue')
 local ready = require('ready')
 local steps = require('steps')
-local task = require('task')
+local tasks = require('tasks')
+local transfers = require('transfers')
+local workflows = require('workflows')
 
 local function enqueue(q, name, priority, task_name, payload, text, how)
   local step, place, ended
-  if task.decode(how).transfer then
-    local transfer = outbox.add(q, name, { 'enqueue', priority, task_name, text, how }, payload)
-    step, place = task.decode(text).step, name .. ' - ' .. transfer
+  if tasks.decode(how).transfer then
+    local transfer = transfers.add(q, name, { 'enqueue', priority, task_name, text, how }, payload)
+    step, place = tasks.decode(text).step, name .. ' - ' .. transfer
   else
     step, place, ended = steps.enqueue(q, name, priority, task_name, payload, text, how)
   end
-  if ended then return flow.end_step(q, step, ended) end
-  if step then flow.set_place(q, step, place) end
+  if ended then return workflows.end_step(q, step, ended) end
+  if step then workflows.set_location(q, step, place) end
 end
 
 return function(KEYS, ARGV)
-  local q, entry, id, known, count = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
+  local q = queue.open(KEYS[1], ARGV[1])
+  local entry = ARGV[2]
+  local id = ARGV[3]
+  local known = tonumber(ARGV[4])
+  local count = tonumber(ARGV[5])
   if not ready.holder(q, entry) then return 0 end
   local entries = q.root .. 'entries:' .. id
   local stored = redis.call('LLEN', entries)
   if stored < known then return 0 end -- A failover has lost an earlier call.
   if stored > known then return 1 end -- This is a repeated call.
-  local it = { id = id, entry = entry, record = {} }
-  task.attach(it, task.text(q, id))
-  flow.begin(q, it)
+  local task = { id = id, entry = entry, record = {} }
+  tasks.attach(task, tasks.text(q, id))
+  workflows.begin(q, task)
   redis.call('RPUSH', entries, unpack(ARGV, 6, 5 + count))
   for i = 6 + count, #ARGV, 6 do enqueue(q, unpack(ARGV, i, i + 5)) end
   queue.close(q)
@@ -4042,34 +4735,37 @@ modules['operations/history'] = (function(...)
 -- KEYS   1 root
 -- ARGV   1 task id, 2 number of entries and 3 number of messages that the caller has already
 -- Reply  reason of a requested cancellation, or nil; number of messages that resume it; the next entries; the next messages
---        (see flow.lua); 1 if there may be more, else 0
+--        (see workflows.lua); 1 if there may be more, else 0
 
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
-local STEP, MOST = 16, 1024
+local PAGE_SIZE = 16
+local MAX_ITEMS = 1024
 
 -- Returns values of a list, up to a number and an approximate size, and whether these are the last.
 local function read(key, first)
-  local found, bytes = {}, 0
-  while #found < MOST and bytes < ready.BYTES do
-    local next = redis.call('LRANGE', key, first + #found, first + #found + STEP - 1)
+  local found = {}
+  local bytes = 0
+  while #found < MAX_ITEMS and bytes < ready.BYTES do
+    local next = redis.call('LRANGE', key, first + #found, first + #found + PAGE_SIZE - 1)
     for _, value in ipairs(next) do
       found[#found + 1] = value
       bytes = bytes + #value
     end
-    if #next < STEP then return found, true end
+    if #next < PAGE_SIZE then return found, true end
   end
   return found, false
 end
 
 return function(KEYS, ARGV)
-  local q, id = queue.open(KEYS[1]), ARGV[1]
+  local q = queue.open(KEYS[1])
+  local id = ARGV[1]
   local entries, is_last_entry = read(q.root .. 'entries:' .. id, ARGV[2])
   local messages, is_last_message = read(q.root .. 'messages:' .. id, ARGV[3])
   return {
-    task.cancellation(task.text(q, id)) or false, redis.call('HGET', q.root .. 'flow:' .. id, 'wakes') or '0',
+    tasks.cancellation(tasks.text(q, id)) or false, redis.call('HGET', q.root .. 'flow:' .. id, 'wakes') or '0',
     entries, messages, is_last_entry and is_last_message and 0 or 1,
   }
 end
@@ -4078,7 +4774,7 @@ modules['operations/steps'] = (function(...)
 -- steps.lua: returns a part of the unfinished steps of a workflow.
 -- KEYS   1 root
 -- ARGV   1 task id, 2 cursor, first 0
--- Reply  next cursor, or 0; a list with, for each step, number of the call and position, queue and task id (see flow.lua)
+-- Reply  next cursor, or 0; a list with, for each step, number of the call and position, queue and task id (see workflows.lua)
 
 return function(KEYS, ARGV)
   return redis.call('HSCAN', KEYS[1] .. 'steps:' .. ARGV[1], ARGV[2], 'COUNT', 1000)
@@ -4087,46 +4783,49 @@ end)()
 modules['operations/signal'] = (function(...)
 -- signal.lua: sends a signal to a workflow.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 task id, 3 a random text that identifies the call, 4 message (see flow.lua)
+-- ARGV   1 bound of the event stream, 2 task id, 3 a random text that identifies the call, 4 message (see workflows.lua)
 -- Reply  1, or 0 if the task is finished or unknown
 
-local flow = require('flow')
 local queue = require('queue')
-local task = require('task')
+local tasks = require('tasks')
+local workflows = require('workflows')
 
-local REMEMBERED = 600000
+local DEDUPLICATION_TTL = 600000
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local sent = q.root .. 'sent:' .. ARGV[3]
   -- A repeated call writes, too, so that WAIT covers the first one.
-  if redis.call('PEXPIRE', sent, REMEMBERED) == 1 then return 1 end
-  local it = task.find_unfinished(q, ARGV[2])
-  if not it then return 0 end
-  redis.call('SET', sent, 1, 'PX', REMEMBERED)
-  flow.begin(q, it)
-  flow.send(q, it.id, ARGV[4], true)
+  if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 1 end
+  local task = tasks.find_unfinished(q, ARGV[2])
+  if not task then return 0 end
+  redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL)
+  workflows.begin(q, task)
+  workflows.send(q, task.id, ARGV[4], true)
   queue.close(q)
   return 1
 end
 end)()
 modules['operations/pause'] = (function(...)
--- pause.lua: pauses or resumes a queue. A paused queue accepts tasks, and delivers none. A resume also releases the tasks
--- that are held by name.
+-- pause.lua: pauses or resumes a queue. A paused queue accepts tasks, and delivers none. A resume also releases all
+-- holds.
 -- KEYS   1 root
 -- ARGV   1 `pause` or `resume`, 2 target, 3 actor and 4 reason for the audit log
 -- Reply  1, or 0 if the queue was in this state before
 
+local config = require('limits/config')
+local holds = require('limits/holds')
 local limits = require('limits')
 local queue = require('queue')
 
 return function(KEYS, ARGV)
-  local q, is_pause = queue.open(KEYS[1]), ARGV[1] == 'pause'
-  local all = limits.read(q)
-  if is_pause == (all.paused ~= nil) and (is_pause or not limits.is_held(q)) then return 0 end
+  local q = queue.open(KEYS[1])
+  local is_pause = ARGV[1] == 'pause'
+  local all = config.read(q)
+  if is_pause == (all.paused ~= nil) and (is_pause or not holds.any(q)) then return 0 end
   all.paused = is_pause and { q.now, ARGV[3], ARGV[4] } or nil
-  if not is_pause then limits.release_held(q) end
-  limits.write(q)
+  if not is_pause then limits.release_holds(q) end
+  config.write(q)
   queue.audit(q, ARGV[1], ARGV[2], 0, { ARGV[3], ARGV[4] })
   if not is_pause then queue.notify(q) end
   queue.close(q)
@@ -4141,112 +4840,161 @@ modules['operations/set_limits'] = (function(...)
 --        first three), and the limit (-1: unlimited, empty: none of this kind; a rate: starts, seconds and burst; for
 --        groups: a concurrency limit and a rate)
 
+local config = require('limits/config')
+local eligible = require('limits/eligible')
 local limits = require('limits')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
 local queue = require('queue')
-local ready = require('ready')
+local round_robin = require('limits/round_robin')
 
--- Returns a limit from its text, and whether it differs from the former one.
-local function parse(text, before)
+local UNLIMITED_GROUPS = '0 0 0 0'
+
+-- Parses a limit and stores it in a table. Returns whether it differs from the former one.
+local function assign(target, key, text)
   local numbers = {}
   for number in string.gmatch(text, '%-?%d+') do numbers[#numbers + 1] = tonumber(number) end
-  local value = numbers[2] and numbers or numbers[1]
-  return value, cjson.encode({ value }) ~= cjson.encode({ before })
+  local before = target[key]
+  target[key] = numbers[2] and numbers or numbers[1]
+  return cjson.encode({ target[key] }) ~= cjson.encode({ before })
+end
+
+-- Changes a limit of the queue. Returns whether it has changed, and whether running tasks need permits now.
+local function set_for_queue(q, field, text)
+  local all = config.read(q)
+  local had_limit = all[field]
+  local has_changed = assign(all, field, text)
+  return has_changed, field == 'concurrency' and all[field] and not had_limit
+end
+
+-- The same for a limit of a task name.
+local function set_for_name(q, field, name, text)
+  local all = config.read(q)
+  local had_limit = config.concurrency_of(q, name)
+  -- Groups with parked tasks lose their limits, but are still served round-robin. Workers repeat this declaration.
+  if field == 'groups' and text == '' and round_robin.count(q, name) > 0 then text = UNLIMITED_GROUPS end
+
+  all[field] = all[field] or {}
+  local has_changed = assign(all[field], name, text)
+  local limits_groups = field == 'groups' and has_changed and text ~= '' and all.groups[name][1] > 0
+  return has_changed, limits_groups or config.concurrency_of(q, name) and not had_limit
+end
+
+-- Changes the configuration in memory. Returns what has changed.
+local function apply_changes(q, ARGV)
+  local changes = { names = {}, names_with_new_groups = {} }
+  for i = 4, #ARGV, 3 do
+    local field, name, text = unpack(ARGV, i, i + 2)
+    local has_changed, needs_permits
+    if name == '' then
+      has_changed, needs_permits = set_for_queue(q, field, text)
+    else
+      has_changed, needs_permits = set_for_name(q, field, name, text)
+      table.insert(changes.names, name)
+      if field == 'groups' and has_changed then table.insert(changes.names_with_new_groups, name) end
+    end
+    changes.any = changes.any or has_changed
+    changes.needs_permits = changes.needs_permits or needs_permits
+  end
+  return changes
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
-  local all, names, changed, is_new = limits.read(q), {}, false, false
-  local changed_groups = {}
-  for i = 4, #ARGV, 3 do
-    local is_other
-    local field, name, text = ARGV[i], ARGV[i + 1], ARGV[i + 2]
-    if name == '' then
-      local had_limit = all[field]
-      all[field], is_other = parse(text, had_limit)
-      is_new = is_new or field == 'concurrency' and all[field] and not had_limit
-    else
-      local had_limit = limits.of(q, name)
-      all[field] = all[field] or {}
-      -- While tasks wait in groups, their limits end, but not their turns. Workers declare this again and again.
-      if field == 'groups' and text == '' and redis.call('EXISTS', q.root .. 'groups:' .. name) == 1 then text = '0 0 0 0' end
-      all[field][name], is_other = parse(text, all[field][name])
-      is_new = is_new or field == 'groups' and is_other and text ~= '' and all[field][name][1] > 0
-      is_new = is_new or limits.of(q, name) and not had_limit
-      names[#names + 1] = name
-      if field == 'groups' and is_other then changed_groups[#changed_groups + 1] = name end
-    end
-    changed = changed or is_other
+  local all = config.read(q)
+  local changes = apply_changes(q, ARGV)
+  if not changes.any then return end
+
+  if changes.needs_permits then permits.begin_backfill(q) end
+  for _, name in ipairs(changes.names) do
+    if not all.has_parked and not config.concurrency_of(q, name) and parked.count(q, name) > 0 then all.has_parked = true end
   end
-  if not changed then return end
-  if is_new then all.adopt = ready.SUSPECTS .. ' -' end
-  for _, name in ipairs(names) do
-    all.freed = all.freed or not limits.of(q, name) and redis.call('EXISTS', q.root .. 'waiting:' .. name) == 1 or nil
+  config.write(q)
+
+  limits.backfill(q)
+  for _, name in ipairs(changes.names_with_new_groups) do round_robin.rescore_blocked(q, name) end
+  for _, name in ipairs(changes.names) do
+    if not config.concurrency_of(q, name) then permits.clear(q, name) end
+    eligible.invalidate(q, name)
   end
-  limits.write(q)
-  if all.adopt then limits.adopt(q) end
-  for _, name in ipairs(changed_groups) do limits.update_turns(q, name) end
-  for _, name in ipairs(names) do
-    if not limits.of(q, name) then redis.call('DEL', q.root .. 'permits:' .. name) end
-    limits.touch(q, name)
-  end
+
   if ARGV[1] ~= '' then queue.audit(q, 'set_limits', ARGV[1], 0, { ARGV[2], ARGV[3] }) end
   queue.notify(q)
   queue.close(q)
 end
 end)()
-modules['operations/limits'] = (function(...)
--- limits.lua: returns the limits of a queue and whether it is paused.
+modules['operations/get_limits'] = (function(...)
+-- get_limits.lua: returns the limits of a queue and whether it is paused.
 -- KEYS   1 root
 -- ARGV   1 number of groups to return for each name
--- Reply  the limits (JSON, see ../limits.lua), then for each limited name: the name, the number of running tasks, the
---        number of skipped tasks without a group, the number of groups with waiting tasks, and those of them with the most:
---        group, number of waiting tasks, and the time until which none starts, since a service refused a call, or 0
+-- Reply  the configuration (JSON, see ../limits/config.lua), then for each limited name: the name, the number of running
+--        tasks, the number of parked tasks without a group, the number of groups with parked tasks, and a list of the largest
+--        groups: group, number of parked tasks, and the end of its hold or 0
 
-local limits = require('limits')
+local config = require('limits/config')
+local eligible = require('limits/eligible')
+local holds = require('limits/holds')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
 local queue = require('queue')
+local round_robin = require('limits/round_robin')
 
-local function groups(q, name, most)
-  local key, found = q.root .. 'groups:' .. name, {}
-  local first = redis.call('ZREVRANGE', key, 0, most - 1, 'WITHSCORES')
-  for i = 1, #first, 2 do
-    local held = tonumber(redis.call('ZSCORE', q.root .. 'held:' .. name, first[i]) or 0)
-    for _, value in ipairs({ first[i], tonumber(first[i + 1]), held > q.now and held or 0 }) do found[#found + 1] = value end
+local function largest_groups(q, name, count)
+  local largest = round_robin.largest(q, name, count)
+  local list = {}
+  for i = 1, #largest, 2 do
+    local held_until = holds.group_until(q, name, largest[i])
+    table.insert(list, largest[i])
+    table.insert(list, tonumber(largest[i + 1]))
+    table.insert(list, held_until > q.now and held_until or 0)
   end
-  return redis.call('ZCARD', key), found
+  return list
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
-  local all, names = limits.read(q), {}
-  limits.is_held(q)
-  for _, field in ipairs(limits.BY_NAME) do
-    for name in pairs(all[field] or {}) do names[name] = true end
-  end
-  for _, name in ipairs(redis.call('ZRANGE', q.root .. 'free', 0, -1)) do names[name] = true end
-  local reply = { cjson.encode(all) }
+  holds.drop_ended(q)
+  local names = config.names(q)
+  for _, name in ipairs(eligible.names(q)) do names[name] = true end
+
+  local reply = { cjson.encode(config.read(q)) }
   for name in pairs(names) do
-    reply[#reply + 1] = name
-    reply[#reply + 1] = redis.call('SCARD', q.root .. 'permits:' .. name)
-    reply[#reply + 1] = redis.call('ZCARD', q.root .. 'waiting:' .. name)
-    reply[#reply + 1], reply[#reply + 2] = groups(q, name, ARGV[1])
+    table.insert(reply, name)
+    table.insert(reply, permits.count(q, name))
+    table.insert(reply, parked.count(q, name))
+    table.insert(reply, round_robin.count(q, name))
+    table.insert(reply, largest_groups(q, name, ARGV[1]))
   end
   return reply
 end
 end)()
-modules['operations/beat'] = (function(...)
--- beat.lua: sends the heartbeat of a worker to a queue in which it owns tasks.
+modules['operations/heartbeat'] = (function(...)
+-- heartbeat.lua: sends the heartbeat of a worker to one of its queues.
 -- KEYS   1 root
--- ARGV   1 worker, 2 heartbeat timeout in ms
+-- ARGV   1 the worker if it owns tasks of the queue, or empty, 2 heartbeat timeout in ms, 3 `peers` on a cluster, or empty
+-- Reply  time of the server, then the peers with which this worker exchanges transfers now (see transfers.lua)
+--
+--   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
 
 local queue = require('queue')
 local workers = require('workers')
 
+-- Returns the queue's peers to one worker in each second, and an empty list to the others.
+local function lock_peers(q)
+  local peers = redis.call('HKEYS', q.root .. 'peers')
+  if not peers[1] or not redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000) then return {} end
+  queue.record_time(q)
+  return peers
+end
+
 return function(KEYS, ARGV)
-  workers.beat(queue.open(KEYS[1]), ARGV[1], ARGV[2])
+  local q = queue.open(KEYS[1])
+  if ARGV[1] ~= '' then workers.heartbeat(q, ARGV[1], ARGV[2]) end
+  return { q.now, ARGV[3] == 'peers' and lock_peers(q) or {} }
 end
 end)()
-modules['operations/heartbeat'] = (function(...)
--- heartbeat.lua: stores the heartbeat of a worker. The keys belong to no queue.
+modules['operations/register_worker'] = (function(...)
+-- register_worker.lua: adds a worker to the registry, or renews its entry. The keys belong to no queue.
 -- KEYS   1 root, `dtq:{@fleet}:`
 -- ARGV   1 bound of the event stream, 2 worker, 3 for how many ms the heartbeat counts, 4 description (JSON),
 --        5 version, 6 bound of the list of versions
@@ -4260,7 +5008,7 @@ modules['operations/heartbeat'] = (function(...)
 local queue = require('queue')
 
 -- Removes workers whose heartbeat expired.
-local function remove_gone(q)
+local function remove_expired(q)
   local gone = redis.call('ZRANGEBYSCORE', q.root .. 'alive', '-inf', q.now, 'LIMIT', 0, queue.BATCH)
   if not gone[1] then return end
   redis.call('HDEL', q.root .. 'workers', unpack(gone))
@@ -4268,7 +5016,7 @@ local function remove_gone(q)
 end
 
 -- Records the start of a new worker's version, unless it is the latest one or another live worker has it.
-local function note_version(q, worker, version, kept)
+local function record_version(q, worker, version, kept)
   local key = q.root .. 'versions'
   if version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == version then return end
   for _, other in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf')) do
@@ -4280,7 +5028,8 @@ local function note_version(q, worker, version, kept)
 end
 
 return function(KEYS, ARGV)
-  local q, worker = queue.open(KEYS[1], ARGV[1]), ARGV[2]
+  local q = queue.open(KEYS[1], ARGV[1])
+  local worker = ARGV[2]
   local before = redis.call('HGET', q.root .. 'workers', worker)
   local started = before and string.match(before, '^%d+') or q.now
   local text = started .. ' ' .. ARGV[3] .. ' ' .. ARGV[4]
@@ -4288,15 +5037,15 @@ return function(KEYS, ARGV)
   redis.call('ZADD', q.root .. 'alive', q.now + ARGV[3], worker)
   if not before then
     queue.event(q, 'worker_started', worker, 1)
-    remove_gone(q)
-    note_version(q, worker, ARGV[5], ARGV[6])
+    remove_expired(q)
+    record_version(q, worker, ARGV[5], ARGV[6])
   end
   queue.close(q)
   return q.now
 end
 end)()
-modules['operations/farewell'] = (function(...)
--- farewell.lua: removes a worker that stops.
+modules['operations/deregister_worker'] = (function(...)
+-- deregister_worker.lua: removes a worker that stops.
 -- KEYS   1 root, `dtq:{@fleet}:`
 -- ARGV   1 bound of the event stream, 2 worker
 
@@ -4312,12 +5061,13 @@ end)()
 modules['operations/workers'] = (function(...)
 -- workers.lua: returns the workers with a current heartbeat.
 -- KEYS   1 root, `dtq:{@fleet}:`
--- Reply  for each worker: its id, and `<started> <latest heartbeat> <description>` (see heartbeat.lua)
+-- Reply  for each worker: its id, and `<started> <latest heartbeat> <description>` (see register_worker.lua)
 
 local queue = require('queue')
 
 return function(KEYS)
-  local q, reply = queue.open(KEYS[1]), {}
+  local q = queue.open(KEYS[1])
+  local reply = {}
   local alive = redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf', 'WITHSCORES')
   for i = 1, #alive, 2 do
     local text = redis.call('HGET', q.root .. 'workers', alive[i])
@@ -4343,25 +5093,25 @@ local queue = require('queue')
 local schedules = require('schedules')
 
 local function declare(q, stamp, name, skips_overlaps, definition)
-  local it = schedules.read(q, name)
-  if not it and schedules.is_full(q) then return 'full' end
-  if it and it.origin ~= 'code' then return 'taken' end
-  local differs = it and (it.definition ~= definition or it.skips_overlaps ~= skips_overlaps)
-  if differs and stamp <= it.stamp and q.now < it.declared_until then return 'outdated' end
-  local answer = it and 'current' or 'new'
-  if not it then
-    it = schedules.new(q, 'code', skips_overlaps, definition)
-    schedules.restart(q, name, it)
+  local schedule = schedules.read(q, name)
+  if not schedule and schedules.is_full(q) then return 'full' end
+  if schedule and schedule.origin ~= 'code' then return 'taken' end
+  local differs = schedule and (schedule.definition ~= definition or schedule.skips_overlaps ~= skips_overlaps)
+  if differs and stamp <= schedule.stamp and q.now < schedule.declared_until then return 'outdated' end
+  local answer = schedule and 'current' or 'new'
+  if not schedule then
+    schedule = schedules.new(q, 'code', skips_overlaps, definition)
+    schedules.restart(q, name, schedule)
   elseif differs then
-    it.skips_overlaps, it.definition = skips_overlaps, definition
-    schedules.restart(q, name, it)
-  elseif it.left then
-    schedules.look_at(q, name, not it.paused and (it.next or q.now) or nil) -- Runs since then were missed.
+    schedule.skips_overlaps, schedule.definition = skips_overlaps, definition
+    schedules.restart(q, name, schedule)
+  elseif schedule.left then
+    schedules.set_next_check(q, name, not schedule.paused and (schedule.next or q.now) or nil) -- Runs since then were missed.
   end
-  it.left = nil
-  it.stamp = math.max(it.stamp or 0, stamp)
-  it.declared_until = math.max(it.declared_until or 0, q.now + schedules.DECLARED_FOR)
-  schedules.write(q, name, it)
+  schedule.left = nil
+  schedule.stamp = math.max(schedule.stamp or 0, stamp)
+  schedule.declared_until = math.max(schedule.declared_until or 0, q.now + schedules.DECLARATION_TTL)
+  schedules.write(q, name, schedule)
   return answer
 end
 
@@ -4387,40 +5137,42 @@ local schedules = require('schedules')
 
 local actions = {}
 
-local function is_same(it, skips_overlaps, definition)
-  return it.origin == 'client' and it.definition == definition and it.skips_overlaps == skips_overlaps
+local function is_same(schedule, skips_overlaps, definition)
+  return schedule.origin == 'client' and schedule.definition == definition and schedule.skips_overlaps == skips_overlaps
 end
 
-function actions.add_schedule(q, name, it, in_code, skips_overlaps, definition)
-  if it and it.origin == 'client' then return is_same(it, skips_overlaps, definition) and 'unchanged' or 'exists' end
+function actions.add_schedule(q, name, schedule, in_code, skips_overlaps, definition)
+  if schedule and schedule.origin == 'client' then
+    return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists'
+  end
   if in_code then return 'exists' end
-  if not it and schedules.is_full(q) then return 'full' end
+  if not schedule and schedules.is_full(q) then return 'full' end
   local new = schedules.new(q, 'client', skips_overlaps, definition)
-  new.paused = it ~= nil and it.paused
+  new.paused = schedule ~= nil and schedule.paused
   schedules.restart(q, name, new)
   schedules.write(q, name, new)
 end
 
-function actions.change_schedule(q, name, it, in_code, skips_overlaps, definition)
+function actions.change_schedule(q, name, schedule, in_code, skips_overlaps, definition)
   if in_code then return 'in_code' end
-  if is_same(it, skips_overlaps, definition) then return 'unchanged' end
-  it.origin, it.left, it.skips_overlaps, it.definition = 'client', nil, skips_overlaps, definition
-  schedules.restart(q, name, it)
-  schedules.write(q, name, it)
+  if is_same(schedule, skips_overlaps, definition) then return 'unchanged' end
+  schedule.origin, schedule.left, schedule.skips_overlaps, schedule.definition = 'client', nil, skips_overlaps, definition
+  schedules.restart(q, name, schedule)
+  schedules.write(q, name, schedule)
 end
 
-function actions.pause_schedule(q, name, it)
-  if it.paused then return 'unchanged' end
-  it.paused, it.revision = true, it.revision + 1
-  if not it.left then schedules.look_at(q, name, nil) end
-  schedules.write(q, name, it)
+function actions.pause_schedule(q, name, schedule)
+  if schedule.paused then return 'unchanged' end
+  schedule.paused, schedule.revision = true, schedule.revision + 1
+  if not schedule.left then schedules.set_next_check(q, name, nil) end
+  schedules.write(q, name, schedule)
 end
 
-function actions.resume_schedule(q, name, it)
-  if not it.paused then return 'unchanged' end
-  it.paused = false
-  if not it.left then schedules.restart(q, name, it) end
-  schedules.write(q, name, it)
+function actions.resume_schedule(q, name, schedule)
+  if not schedule.paused then return 'unchanged' end
+  schedule.paused = false
+  if not schedule.left then schedules.restart(q, name, schedule) end
+  schedules.write(q, name, schedule)
 end
 
 function actions.remove_schedule(q, name, _, in_code)
@@ -4429,12 +5181,14 @@ function actions.remove_schedule(q, name, _, in_code)
 end
 
 return function(KEYS, ARGV)
-  local q, action, name = queue.open(KEYS[1]), ARGV[1], ARGV[2]
-  local it = schedules.read(q, name)
+  local q = queue.open(KEYS[1])
+  local action = ARGV[1]
+  local name = ARGV[2]
+  local schedule = schedules.read(q, name)
   -- A schedule that no worker declares any more can be replaced, but keeps its pause.
-  local in_code = it and it.origin == 'code' and q.now < it.declared_until
-  if not it and action ~= 'add_schedule' then return 'not_found' end
-  local refusal = actions[action](q, name, it, in_code, ARGV[6] == '1', ARGV[7])
+  local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
+  if not schedule and action ~= 'add_schedule' then return 'not_found' end
+  local refusal = actions[action](q, name, schedule, in_code, ARGV[6] == '1', ARGV[7])
   if refusal == 'unchanged' then return 'done' end
   if refusal then return refusal end
   queue.audit(q, action, ARGV[3], 0, { ARGV[4], ARGV[5] })
@@ -4452,40 +5206,44 @@ modules['operations/run_schedule'] = (function(...)
 -- Reply  `done` and the ids of the tasks, `skipped` (the last task is unfinished), or `outdated` (the schedule has
 --        changed)
 
-local limits = require('limits')
+local config = require('limits/config')
 local queue = require('queue')
-local ready = require('ready')
 local schedules = require('schedules')
-local task = require('task')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
-  local q, name, count, is_manual = queue.open(KEYS[1], ARGV[1]), ARGV[2], tonumber(ARGV[8]), ARGV[13] ~= nil
-  local it = schedules.read(q, name)
-  if not it or it.revision ~= tonumber(ARGV[3]) or it.next ~= tonumber(ARGV[4]) then return { 'outdated' } end
-  local is_paused = limits.read(q).paused
-  if not is_manual and (is_paused or it.paused or it.left) then return { 'outdated' } end
+  local q = queue.open(KEYS[1], ARGV[1])
+  local name = ARGV[2]
+  local count = tonumber(ARGV[8])
+  local is_manual = ARGV[13] ~= nil
+  local schedule = schedules.read(q, name)
+  if not schedule or schedule.revision ~= tonumber(ARGV[3]) or schedule.next ~= tonumber(ARGV[4]) then return { 'outdated' } end
+  local is_paused = config.read(q).paused
+  if not is_manual and (is_paused or schedule.paused or schedule.left) then return { 'outdated' } end
 
-  it.skipped = it.skipped + ARGV[7]
+  schedule.skipped = schedule.skipped + ARGV[7]
   local reply = { 'done' }
-  if count > 0 and not is_manual and it.skips_overlaps and it.last_task and task.find_unfinished(q, it.last_task) then
-    reply[1], it.skipped = 'skipped', it.skipped + 1
+  local may_skip = count > 0 and not is_manual and schedule.skips_overlaps
+  if may_skip and schedule.last_task and tasks.find_unfinished(q, schedule.last_task) then
+    reply[1], schedule.skipped = 'skipped', schedule.skipped + 1
   else
+    local options = ARGV[12] ~= '' and ARGV[12] or nil
     for _ = 1, count do
-      it.last_task = ready.add(q, ARGV[9], ARGV[10], ARGV[11], ARGV[12] ~= '' and ARGV[12] or nil)
-      it.runs = it.runs + 1
-      reply[#reply + 1] = it.last_task
-      queue.event(q, 'queued', it.last_task, 1)
+      schedule.last_task = tasks.add_entry(q, ARGV[9], ARGV[10], ARGV[11], tasks.decode(ARGV[12]), options)
+      schedule.runs = schedule.runs + 1
+      reply[#reply + 1] = schedule.last_task
+      queue.event(q, 'queued', schedule.last_task, 1)
     end
     if count > 0 and not is_paused then queue.notify(q) end
-    it.last = tonumber(ARGV[6]) or it.last
+    schedule.last = tonumber(ARGV[6]) or schedule.last
   end
   if is_manual then
     queue.audit(q, 'run_schedule', ARGV[13], count, { ARGV[14], ARGV[15] })
   else
-    it.next = tonumber(ARGV[5])
-    schedules.look_at(q, name, it.next)
+    schedule.next = tonumber(ARGV[5])
+    schedules.set_next_check(q, name, schedule.next)
   end
-  schedules.write(q, name, it)
+  schedules.write(q, name, schedule)
   queue.close(q)
   return reply
 end
@@ -4507,13 +5265,13 @@ modules['operations/oldest_ready'] = (function(...)
 -- KEYS   1 root
 -- Reply  time in ms, or nil
 
-local limits = require('limits')
+local config = require('limits/config')
 local queue = require('queue')
 local ready = require('ready')
-local task = require('task')
+local tasks = require('tasks')
 
 -- How many running tasks of a stream are examined. Skipped tasks behind more of them are not found.
-local RUNNING = 512
+local MAX_RUNNING = 512
 
 local function first_between(stream, low, high)
   return redis.call('XRANGE', stream, low, high, 'COUNT', 1)[1]
@@ -4525,25 +5283,26 @@ local function first_ready(q, priority)
   local group = ready.group(stream)
   if not group then return first_between(stream, '-', '+') end
   if redis.call('XLEN', stream) == group.pending then return nil end
-  if limits.is_by_name(q) or tonumber(priority) == ready.SUSPECTS then
+  if config.is_by_name(q) or tonumber(priority) == ready.SUSPECTS then
     -- Skipped tasks are in the gaps between the running ones.
     local low = '-'
-    for _, running in ipairs(redis.call('XPENDING', stream, ready.GROUP, '-', '+', RUNNING)) do
+    for _, running in ipairs(redis.call('XPENDING', stream, ready.GROUP, '-', '+', MAX_RUNNING)) do
       local skipped = first_between(stream, low, '(' .. running[1])
       if skipped then return skipped end
       low = '(' .. running[1]
     end
-    if group.pending <= RUNNING then return first_between(stream, low, '+') end
+    if group.pending <= MAX_RUNNING then return first_between(stream, low, '+') end
   end
   return first_between(stream, '(' .. group['last-delivered-id'], '+')
 end
 
 return function(KEYS)
-  local q, oldest = queue.open(KEYS[1]), nil
+  local q = queue.open(KEYS[1])
+  local oldest
   for priority in string.gmatch(redis.call('GET', q.root .. 'priorities') or '', '%d+') do
     local first = first_ready(q, priority)
     if first then
-      oldest = math.min(oldest or math.huge, task.ready_since(task.open(priority .. '-' .. first[1], first[2])))
+      oldest = math.min(oldest or math.huge, tasks.ready_since(tasks.open(priority .. '-' .. first[1], first[2])))
     end
   end
   return oldest
@@ -4600,9 +5359,12 @@ local queue = require('queue')
 local series = require('series')
 
 return function(KEYS, ARGV)
-  local q, span = queue.open(KEYS[1]), ARGV[1]
+  local q = queue.open(KEYS[1])
+  local span = ARGV[1]
   if ARGV[5] then return { q.now, ARGV[5], redis.call('HVALS', series.key(q, span, ARGV[5])) } end
-  local reply, fields, first = { q.now }, {}, nil
+  local reply = { q.now }
+  local fields = {}
+  local first
   for back = 0, ARGV[4] - 1 do first, fields[back + 1] = series.locate(q, ARGV[2], ARGV[3], back) end
   for _, name in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'counted:' .. span, first, '+inf')) do
     reply[#reply + 1] = name
@@ -4611,8 +5373,8 @@ return function(KEYS, ARGV)
   return reply
 end
 end)()
-modules['operations/take_sampling_turn'] = (function(...)
--- take_sampling_turn.lua: selects the process that samples the queues in this minute.
+modules['operations/try_lock_sampling'] = (function(...)
+-- try_lock_sampling.lua: selects the process that samples the queues in this minute.
 -- KEYS   1 root, `dtq:{@fleet}:`
 -- Reply  time of the store for the first caller in a minute, else nil
 --
@@ -4628,28 +5390,8 @@ return function(KEYS)
   return q.now
 end
 end)()
-modules['operations/queue_heartbeat'] = (function(...)
--- queue_heartbeat.lua: on a cluster, sends the heartbeat of a worker to one of its queues.
--- KEYS   1 root
--- ARGV   1 heartbeat timeout in ms, 2 the worker, if it owns tasks of the queue
--- Reply  time of the node, then the peers with which this worker exchanges transfers now (see outbox.lua)
---
---   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
-
-local queue = require('queue')
-local workers = require('workers')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  if ARGV[2] then workers.beat(q, ARGV[2], ARGV[1]) end
-  local peers = redis.call('HKEYS', q.root .. 'peers')
-  local has_turn = peers[1] and redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000)
-  if has_turn then queue.record_time(q) end
-  return { q.now, has_turn and peers or {} }
-end
-end)()
 modules['operations/exchange'] = (function(...)
--- exchange.lua: applies the transfers of a peer, and returns those for it. See outbox.lua.
+-- exchange.lua: applies the transfers of a peer, and returns those for it. See transfers.lua.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 peer, then this queue's part of the peer's reply to this operation, if there is one
 -- Reply  1 the errors of transfers that failed, one on each line. Then the part for the peer: 2 last transfer of the peer
@@ -4657,15 +5399,15 @@ modules['operations/exchange'] = (function(...)
 --        transfer for the peer. That part is empty if the peer's transfers are not the next ones: another process was
 --        faster, or there was a failover.
 
-local flow = require('flow')
-local outbox = require('outbox')
 local queue = require('queue')
 local steps = require('steps')
-local task = require('task')
+local tasks = require('tasks')
+local transfers = require('transfers')
+local workflows = require('workflows')
 
 -- Returns whether a workflow waits for this task or transfer. After a failover it may have called the step again.
 local function is_awaited(q, peer, step, id)
-  local name, task_id, transfer = string.match(flow.place(q, step) or '', '^(%S+) (%S+) (%S+)$')
+  local name, task_id, transfer = string.match(workflows.location(q, step) or '', '^(%S+) (%S+) (%S+)$')
   return name == peer and (id == task_id or id == transfer)
 end
 
@@ -4676,15 +5418,15 @@ function apply.rewind() end
 
 function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
   local step, place, ended = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
-  if step then outbox.add(q, peer, { ended and 'ended' or 'enqueued', step, id }, ended or place) end
+  if step then transfers.add(q, peer, { ended and 'ended' or 'enqueued', step, id }, ended or place) end
 end
 
 function apply.enqueued(q, peer, _, place, step, transfer)
-  if is_awaited(q, peer, step, transfer) then flow.set_place(q, step, place .. ' ' .. transfer) end
+  if is_awaited(q, peer, step, transfer) then workflows.set_location(q, step, place .. ' ' .. transfer) end
 end
 
 function apply.ended(q, peer, _, message, step, task_or_transfer)
-  if is_awaited(q, peer, step, task_or_transfer) then flow.end_step(q, step, message) end
+  if is_awaited(q, peer, step, task_or_transfer) then workflows.end_step(q, step, message) end
 end
 
 local function apply_text(q, peer, id, text)
@@ -4695,11 +5437,11 @@ end
 -- Ends the step of an `enqueue` transfer as failed, so that its workflow can react. Returns false for other transfers.
 local function fail_step(q, peer, id, text, reason)
   local transfer = queue.decode(text)
-  local step = transfer[1] == 'enqueue' and task.decode(transfer[4]).step
+  local step = transfer[1] == 'enqueue' and tasks.decode(transfer[4]).step
   if not step then return false end
   -- The step has no task, so the message names the workflow.
-  local message = flow.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
-  outbox.add(q, peer, { 'ended', step, id }, message)
+  local message = workflows.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
+  transfers.add(q, peer, { 'ended', step, id }, message)
   return true
 end
 
@@ -4721,7 +5463,10 @@ local function repeat_failed(q, peer)
 end
 
 return function(KEYS, ARGV)
-  local q, peer, applied_there, read_after = queue.open(KEYS[1], ARGV[1]), ARGV[2], ARGV[3], ARGV[4]
+  local q = queue.open(KEYS[1], ARGV[1])
+  local peer = ARGV[2]
+  local applied_there = ARGV[3]
+  local read_after = ARGV[4]
   local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
   if ARGV[5] and read_after ~= applied then return { '' } end
 
@@ -4729,12 +5474,12 @@ return function(KEYS, ARGV)
   local errors = {}
   for i = 5, #ARGV, 2 do
     applied = ARGV[i]
-    if outbox.receive(q, peer, applied, ARGV[i + 1]) then errors[#errors + 1] = try_apply(q, peer, applied, ARGV[i + 1]) end
+    if transfers.receive(q, peer, applied, ARGV[i + 1]) then errors[#errors + 1] = try_apply(q, peer, applied, ARGV[i + 1]) end
   end
   queue.close(q)
 
   local reply = { table.concat(errors, '\n'), applied, applied_there or '' }
-  if applied_there then outbox.read(q, peer, applied_there, reply) end
+  if applied_there then transfers.read(q, peer, applied_there, reply) end
   return reply
 end
 end)()
@@ -4755,6 +5500,7 @@ redis.register_function{ function_name = 'dtq_previous_renew', callback = module
 redis.register_function{ function_name = 'dtq_previous_report', callback = modules['operations/report'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_cancel', callback = modules['operations/cancel'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_requeue', callback = modules['operations/requeue'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_run_now', callback = modules['operations/run_now'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_discard', callback = modules['operations/discard'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_prune', callback = modules['operations/prune'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_get', callback = modules['operations/get'], flags = { 'no-writes', 'allow-oom' } }
@@ -4770,10 +5516,10 @@ redis.register_function{ function_name = 'dtq_previous_steps', callback = module
 redis.register_function{ function_name = 'dtq_previous_signal', callback = modules['operations/signal'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_pause', callback = modules['operations/pause'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_set_limits', callback = modules['operations/set_limits'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_limits', callback = modules['operations/limits'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_beat', callback = modules['operations/beat'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_get_limits', callback = modules['operations/get_limits'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_heartbeat', callback = modules['operations/heartbeat'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_farewell', callback = modules['operations/farewell'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_register_worker', callback = modules['operations/register_worker'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_deregister_worker', callback = modules['operations/deregister_worker'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_workers', callback = modules['operations/workers'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_declare_schedules', callback = modules['operations/declare_schedules'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_change_schedule', callback = modules['operations/change_schedule'], flags = {  } }
@@ -4782,7 +5528,6 @@ redis.register_function{ function_name = 'dtq_previous_schedules', callback = mo
 redis.register_function{ function_name = 'dtq_previous_oldest_ready', callback = modules['operations/oldest_ready'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_add_to_series', callback = modules['operations/add_to_series'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_series', callback = modules['operations/series'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_take_sampling_turn', callback = modules['operations/take_sampling_turn'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_queue_heartbeat', callback = modules['operations/queue_heartbeat'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_try_lock_sampling', callback = modules['operations/try_lock_sampling'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_exchange', callback = modules['operations/exchange'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_list_queue', callback = modules['operations/list_queue'], flags = { 'allow-oom' } }

@@ -135,7 +135,7 @@ pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> JobResult<Opti
     let mut after = 0;
     let status = status_code(Status::Queued);
     while let Some(head) = first.query_row(params![queue.as_str(), status, after], Head::read).optional()? {
-        times.push(head.ready_at());
+        times.push(head.started_at);
         after = head.key | SEQUENCE_MASK;
     }
     Ok(times.into_iter().min())

@@ -123,7 +123,6 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
         enqueued_at: head.enqueued_at,
         status_since: match head.status {
             Status::Running => None,
-            Status::Queued => Some(head.ready_at()),
             _ => finished_at.or(Some(head.started_at)),
         },
         payload_preview: TaskSummary::start_of(payload(row)?),
