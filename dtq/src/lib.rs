@@ -34,7 +34,7 @@
     allow(dead_code, reason = "some code only serves the stores")
 )]
 #![cfg_attr(
-    all(feature = "web", not(feature = "cli")),
+    all(feature = "web", not(feature = "cli"), any(feature = "sqlite", feature = "redis")),
     allow(dead_code, reason = "API keys, and what a server shows of its worker, are used only through the CLI")
 )]
 

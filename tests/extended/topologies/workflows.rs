@@ -167,11 +167,10 @@ async fn the_end_of_a_step_that_cannot_be_stored_is_repeated_after_a_repair() {
     fixture.probe.wait_for("step", 1).await;
     fixture.reaches(&handle, Status::Waiting).await;
 
-    let messages = handle.id().to_string().replace("b:", "dtq:{fixture}:messages:");
+    let messages = handle.id().to_string().replace("b:", "dtq:{b}:messages:");
     w.server_of("b").command::<()>(&["SET", &messages, "of the wrong type"]);
     fixture.probe.open(1);
-    let is_set_aside =
-        || async { w.server_of("b").command::<bool>(&["EXISTS", "dtq:{fixture}:failed:a"]).then_some(()) };
+    let is_set_aside = || async { w.server_of("b").command::<bool>(&["EXISTS", "dtq:{b}:failed:a"]).then_some(()) };
     eventually("the transfer is set aside", is_set_aside).await;
 
     w.server_of("b").command::<()>(&["DEL", &messages]);

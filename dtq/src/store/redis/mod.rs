@@ -6,7 +6,7 @@
 //!
 //! `operations/` builds the calls and parses their replies. `connection/` sends them to the right server.
 //!
-//! EnqueueOptions this store implements the contract:
+//! How this store implements the contract:
 //!
 //! - A lease is the idle time of a stream entry in the consumer group's pending list. A renewal resets it to zero. The
 //!   consumer name contains the length of the lease, and a claim of any worker reclaims entries that were idle for

@@ -20,9 +20,9 @@ use crate::store::{Result, StoreError};
 
 /// The most nodes that one call is sent to.
 const MAX_TRIES: usize = 4;
-/// EnqueueOptions often failed calls read the slots at most.
+/// How often failed calls read the slots at most.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
-/// EnqueueOptions long a node has to list the slots before the next node is asked, too.
+/// How long a node has to list the slots before the next node is asked, too.
 const NEXT_NODE: Duration = Duration::from_millis(100);
 /// A node counts as silent if an attempt to connect takes this long to fail.
 const SLOW_FAILURE: Duration = Duration::from_millis(500);

@@ -20,11 +20,11 @@ use super::{errors, misconfigured};
 use crate::internal::lock;
 use crate::store::redis::reply;
 
-/// EnqueueOptions often a process asks the sentinels while it has connections to the primary.
+/// How often a process asks the sentinels while it has connections to the primary.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two attempts to connect during a failover.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// EnqueueOptions long a new connection waits for the other sentinels after the first one has named a primary.
+/// How long a new connection waits for the other sentinels after the first one has named a primary.
 const GRACE: Duration = Duration::from_millis(200);
 
 /// The sentinels of a URL. All handles of a store share them.

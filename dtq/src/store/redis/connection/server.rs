@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     pub(crate) options: RedisOptions,
     /// The runtime that runs the connections; `None` for the caller's runtime.
     pub(crate) home: Option<Handle>,
-    /// EnqueueOptions many replicas must confirm each Lua call.
+    /// How many replicas must confirm each Lua call.
     pub(crate) replicas: u32,
 }
 

@@ -37,13 +37,13 @@ pub(crate) struct Url {
     /// The server. With Sentinel and Cluster, each connection replaces its host.
     pub(crate) address: Address,
     pub(crate) servers: Servers,
-    /// EnqueueOptions many replicas must confirm an enqueue.
+    /// How many replicas must confirm an enqueue.
     pub(crate) replicas: u32,
     /// The prefix of all keys, if the URL sets one.
     pub(crate) prefix: Option<String>,
 }
 
-/// EnqueueOptions the store finds its servers.
+/// How the store finds its servers.
 #[derive(Clone)]
 pub(crate) enum Servers {
     Single,

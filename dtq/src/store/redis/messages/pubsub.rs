@@ -22,7 +22,7 @@ const READ: &str = "listen";
 /// The maximum number of messages that wait for a free slot. Further messages are counted and dropped.
 const BUFFER: usize = 4096;
 
-/// EnqueueOptions long the connection may be idle before it is checked.
+/// How long the connection may be idle before it is checked.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// The inbox of one subscription.

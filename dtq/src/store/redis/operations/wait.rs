@@ -30,13 +30,13 @@ use crate::store::{Result, StoreError, WaitRequest};
 use crate::types::QueueName;
 
 const OPERATION: &str = "wait";
-/// EnqueueOptions long one BZPOPMIN blocks. Workers also claim without a notification more often than this, on another connection.
+/// How long one BZPOPMIN blocks. Workers also claim without a notification more often than this, on another connection.
 /// A dead connection therefore delays no task for that long.
 const BLOCK: Duration = Duration::from_secs(10);
-/// EnqueueOptions long a watcher continues without waiting calls.
+/// How long a watcher continues without waiting calls.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
-/// EnqueueOptions long a worker ignores the notification for tasks that it does not know.
+/// How long a worker ignores the notification for tasks that it does not know.
 const IGNORE_UNKNOWN: Duration = Duration::from_secs(1);
 
 /// The result of a wait: a notification, or the error of the connection.

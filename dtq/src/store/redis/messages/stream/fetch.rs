@@ -21,7 +21,7 @@ const OPERATION: &str = "read messages";
 /// The cursor at which a scan starts.
 pub(super) const FIRST: &str = "0-0";
 
-/// EnqueueOptions often to check for entries of consumers that are gone.
+/// How often to check for entries of consumers that are gone.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether the server supports claiming with XREADGROUP; 0 if unknown.

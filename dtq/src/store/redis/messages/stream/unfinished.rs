@@ -14,7 +14,7 @@ use crate::store::redis::messages::message_keys;
 use crate::store::redis::messages::steps::Step;
 use crate::types::{Incoming, SubscriptionForm};
 
-/// EnqueueOptions much longer than `min_idle` the set is kept. It may contain entries that another program has acknowledged.
+/// How much longer than `min_idle` the set is kept. It may contain entries that another program has acknowledged.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 impl StreamConsumer {
