@@ -1,7 +1,7 @@
 //! Publishes messages to streams, lists and channels, for programs that do not use dtq.
 //!
 //! ```no_run
-//! use dtq::publish::{Destination, Outgoing, Publisher};
+//! use dtq::publish::{Destination, OutgoingMessage, Publisher};
 //!
 //! #[derive(serde::Serialize)]
 //! struct Order { id: u64, cents: u64 }

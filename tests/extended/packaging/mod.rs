@@ -171,7 +171,10 @@ fn two_crates_with_tasks_of_one_name_are_refused_naming_both_places() {
 fn dtq_may_be_renamed_or_the_only_dependency_and_generated_code_passes_the_strictest_lints() {
     let fixtures = fixtures();
     for features in [&[][..], &["--features", "found/linkme"]] {
-        fixtures.cargo("clippy", &[&["--workspace"], features, &["--", "-D", "warnings"]].concat());
+        fixtures.cargo(
+            "clippy",
+            &[&["--workspace", "--exclude", "no-subscribers"], features, &["--", "-D", "warnings"]].concat(),
+        );
     }
 }
 

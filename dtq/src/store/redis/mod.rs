@@ -14,7 +14,8 @@
 //! - A worker sends its heartbeat to each queue in which it owns tasks, so that each operation only needs the keys of
 //!   one queue.
 //! - The record of a task contains the entry of its latest settlement, which distinguishes a repeated settlement from a
-//!   stale one. Without a record (retention zero), both return [`SettleOutcome::Stale`] without an event.
+//!   stale one. Without a record (retention zero), both return
+//!   [`SettleOutcome::Stale`](crate::store::SettleOutcome::Stale) without an event.
 //! - If a cancellation was requested and the worker settles the task with anything but success, the task is cancelled
 //!   immediately. The reply contains the status `cancelled`.
 //! - A server that is out of memory rejects new tasks, but workers can still claim and settle.
