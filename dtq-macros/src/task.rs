@@ -74,6 +74,8 @@ struct Task {
     /// The functions `idempotency`, `unique` and `group`.
     keys: TokenStream,
     permanent_if: Option<Path>,
+    /// True if a call may be merged into another one, so that a workflow must not await it.
+    merges: bool,
 }
 
 pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
@@ -98,7 +100,8 @@ pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
         }
         let is_broken = is_broken || errors.count() > before;
         let (def, keys) = Default::default();
-        let mut task = Task { function, params, is_broken, private, name, def, keys, permanent_if: None };
+        let mut task =
+            Task { function, params, is_broken, private, name, def, keys, permanent_if: None, merges: false };
         // Both options would generate the function `unique`. `compare` reports this.
         let is_debounced = settings.iter().any(|entry| entry.key == "debounce");
         for entry in settings.iter().filter(|entry| entry.key != "unique" || !is_debounced) {
@@ -169,6 +172,7 @@ impl Task {
 
         let mut settings = match &*entry.name() {
             "debounce" => {
+                self.merges = true;
                 let Some(wait) = find("wait") else {
                     errors.at(&entry.key, format!("`debounce` needs a time to wait: write `{}`", entry.example));
                     return None;
@@ -192,6 +196,7 @@ impl Task {
                 }
                 _ => {
                     let way = values::one_of(value, &["skip", "replace", "reschedule", "error"], errors)?;
+                    self.merges |= way == "Replace" || way == "Reschedule";
                     quote!(.on_conflict(#private::OnConflict::#way))
                 }
             });
@@ -386,6 +391,7 @@ impl Task {
         let handler = self.handler();
         let enqueue = self.enqueue();
         let by_key = self.by_key();
+        let step = (!self.merges).then(|| quote!(#inherited_attributes impl #private::StepTask for #ident {}));
 
         quote! {
             #docs #inherited_attributes #(#deprecated)*
@@ -403,6 +409,7 @@ impl Task {
                 #stored
                 #handler
             }
+            #step
             #private::register! { #inherited_attributes TASKS: Registration<#ident> }
         }
     }

@@ -11,7 +11,7 @@ pub use crate::registry::Registration;
 #[cfg(feature = "subscribers")]
 pub use crate::subscriber::generated::*;
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
-pub use crate::task::definition::{BatchOptions, Task, TaskDef};
+pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use crate::task::keys::key;
 pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, Storable};
 pub use crate::task::outcome::{permanent_if, settled};
@@ -19,7 +19,7 @@ pub use crate::types::limits::Rate;
 pub use crate::types::schedule::{MissedRunPolicy, OverlapPolicy};
 pub use crate::types::{Backoff, Idempotency, OnConflict, Unique, Until};
 pub use crate::worker::app::App;
-pub use crate::workflow::attempt::current_flow;
+pub use crate::workflow::function::current_flow;
 
 #[cfg(feature = "linkme")]
 pub use crate::registry::linked::TASKS;

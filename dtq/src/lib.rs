@@ -92,7 +92,7 @@ pub use store::{CancelOutcome, EventQuery, PruneReport, StoreError, StoreWarning
 pub use subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,
 };
-pub use task::definition::{BatchOptions, Task, TaskDef};
+pub use task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, Storable, TaskOutput};
 #[cfg(feature = "sqlite")]
 pub use testing::TestApp;
@@ -102,7 +102,10 @@ pub use worker::app::App;
 pub use worker::{
     Liveness, QueueOrder, Readiness, RunningWorker, ShutdownReport, SubscriberStats, Worker, WorkerConfig, WorkerError,
 };
-pub use workflow::{Flow, FlowFuture, StepError, StepSummary};
+pub use workflow::{
+    Flow, FlowFuture, HistoryEvent, HistoryEventKind, HistoryEventState, HistoryExport, ReplayError, Signal,
+    SignalError, StepError, WorkflowHistory,
+};
 
 /// Turns a function into a task.
 ///

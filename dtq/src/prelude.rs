@@ -4,7 +4,7 @@
 pub use crate::testing::TestApp;
 pub use crate::types::{QueueName, TaskId};
 pub use crate::{
-    App, Call, Client, Context, EnqueueError, Flow, Handle, Outcome, ResultExt, Task, TaskError, TaskOutput,
+    App, Call, Client, Context, EnqueueError, Flow, Handle, Outcome, ResultExt, Signal, Task, TaskError, TaskOutput,
 };
 #[cfg(feature = "subscribers")]
 pub use crate::{Fields, Json, Message};

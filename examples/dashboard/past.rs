@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use dtq::clock::{Clock, ManualClock};
-use dtq::store::{Claim, Heartbeat, Measurement, Settlement, Transition, sampling};
+use dtq::store::{Claim, ClaimKind, Heartbeat, Measurement, Settlement, Transition, sampling};
 use dtq::types::limits::LimitChanges;
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::worker::{WorkerId, WorkerInfo};
@@ -93,6 +93,7 @@ async fn add_load(client: &Client) -> anyhow::Result<()> {
 
 fn claim() -> anyhow::Result<Claim> {
     Ok(Claim {
+        kind: ClaimKind::Tasks,
         queue: "gateway".parse()?,
         worker: WorkerId::named(STABLE),
         max: 12,

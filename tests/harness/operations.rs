@@ -197,7 +197,7 @@ impl World {
 
     /// Requeues a task that did not succeed.
     pub async fn requeue(&self, id: &TaskId) {
-        let action = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None };
+        let action = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false };
         assert_eq!(self.act_on(id, action).await, ActionOutcome::Done);
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Signal, Suspension, Transition};
+use dtq::store::{AdvanceRequest, HistoryCursor, Suspension, Transition};
 use dtq::types::{Delivery, Status, TaskId};
 
 use crate::{TaskBuilder, World, task};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::Claim;
+use dtq::store::{Claim, ClaimKind};
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{
     Delay, ErrorKind, Failure, Idempotency, NewTask, Policy, Priority, QueueName, TaskId, Timestamp, Unique,
@@ -47,6 +47,7 @@ pub fn failure(message: &str) -> Failure {
 /// A claim by worker `w1` of up to `max` tasks of the default queue, without a sweep. Change it by struct update.
 pub fn claim_request(max: usize) -> Claim {
     Claim {
+        kind: ClaimKind::Tasks,
         queue: queue(DEFAULT),
         worker: worker("w1"),
         max,

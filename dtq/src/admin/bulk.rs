@@ -53,9 +53,9 @@ impl Action {
     /// Returns the store's action for tasks that were selected by id.
     pub(crate) const fn by_id(self) -> TaskAction {
         match self {
-            Self::Cancel => TaskAction::Cancel { statuses: Vec::new() },
+            Self::Cancel => TaskAction::Cancel { statuses: Vec::new(), force: false },
             Self::RunNow => TaskAction::RunNow,
-            Self::Requeue => TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None },
+            Self::Requeue => TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false },
             Self::Discard => TaskAction::Discard,
             Self::Purge => TaskAction::Purge,
         }
@@ -327,9 +327,11 @@ impl BulkAction {
     fn store_action(&self, listed: Status) -> TaskAction {
         let selected = &self.tasks.filter.status;
         match self.action {
-            Action::Cancel if selected.contains(&listed) => TaskAction::Cancel { statuses: selected.clone() },
+            Action::Cancel if selected.contains(&listed) => {
+                TaskAction::Cancel { statuses: selected.clone(), force: false }
+            }
             Action::Requeue if listed == Status::DeadLettered => {
-                TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None }
+                TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false }
             }
             action => action.by_id(),
         }

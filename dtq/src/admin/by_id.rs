@@ -53,6 +53,7 @@ pub struct Requeue {
     ids: Vec<TaskId>,
     from: RequeueFrom,
     payload: Option<Bytes>,
+    restart: bool,
 }
 
 impl Requeue {
@@ -64,6 +65,13 @@ impl Requeue {
     /// [`RequeueError::ChangesKey`].
     pub fn arguments(mut self, json: impl Into<Bytes>) -> Self {
         self.payload = Some(json.into());
+        self
+    }
+
+    /// Makes [workflows](crate::Flow) discard their history and run from the beginning, so that all steps run again. Unread signals
+    /// are kept. A step with an idempotency key does not run again while a succeeded task holds that key.
+    pub fn restart(mut self) -> Self {
+        self.restart = true;
         self
     }
 
@@ -86,7 +94,7 @@ impl Requeue {
                 }
             }
         }
-        let action = TaskAction::Requeue { from: self.from, payload: self.payload };
+        let action = TaskAction::Requeue { from: self.from, payload: self.payload, restart: self.restart };
         Ok(self.client.act_on_ids(&self.ids, &action, &reason.into()).await?)
     }
 }
@@ -107,7 +115,7 @@ impl Client {
     /// ```
     pub fn requeue(&self, ids: impl IntoIterator<Item = TaskId>) -> Requeue {
         let ids = ids.into_iter().collect();
-        Requeue { client: self.clone(), ids, from: RequeueFrom::Unsuccessful, payload: None }
+        Requeue { client: self.clone(), ids, from: RequeueFrom::Unsuccessful, payload: None, restart: false }
     }
 
     /// Queues a delayed or retrying task now, instead of at its due time. A retrying task starts its next attempt.

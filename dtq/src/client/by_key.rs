@@ -60,6 +60,13 @@ impl<T: Task> KeyLookup<T> {
     }
 }
 
+impl<T: Task> KeyLookup<T> {
+    /// Names the task and the key, for error messages.
+    pub(crate) fn describe(&self) -> String {
+        format!("`{}` with the key {:?}", T::DEF.name, self.query.key)
+    }
+}
+
 impl Query {
     fn start(self, def: &TaskDef) -> Lookup {
         let mut names = def.names();

@@ -182,6 +182,12 @@ pub enum ResultError {
         /// The task.
         id: TaskId,
     },
+    /// No task has the idempotency key.
+    #[error("task {task} is unknown: it never existed, or the retention of its key (option `keep`) is over")]
+    KeyNotFound {
+        /// The name of the task, and the key.
+        task: String,
+    },
     /// The task succeeded, but its result is not kept. With a retention of zero it is deleted at once.
     #[error("task {id} succeeded, but its result is not kept: its retention (option `retention`) is over, or zero")]
     ResultExpired {

@@ -80,6 +80,10 @@ impl<T> Handle<T> {
     pub async fn cancel(&self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
         self.client.cancel(&self.id, reason).await
     }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
 }
 
 impl<T: DeserializeOwned> Handle<T> {

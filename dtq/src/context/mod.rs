@@ -32,7 +32,6 @@ struct Inner {
     lease: Lease,
     max_attempts: u32,
     enqueued_at: Timestamp,
-    claimed_at: Timestamp,
     timeout: Option<Duration>,
     started: Instant,
     cancellation: CancellationToken,
@@ -66,7 +65,6 @@ impl Context {
             lease: delivery.lease.clone(),
             max_attempts: delivery.policy.max_attempts,
             enqueued_at: delivery.enqueued_at,
-            claimed_at: delivery.claimed_at,
             timeout: delivery.policy.timeout,
             started: Instant::now(),
             cancellation,
@@ -89,7 +87,6 @@ impl Context {
             lease: Lease { task_id, attempt: 1, token: String::new() },
             max_attempts: 1,
             enqueued_at: Timestamp::default(),
-            claimed_at: Timestamp::default(),
             timeout: None,
             started: Instant::now(),
             cancellation: CancellationToken::new(),
@@ -279,11 +276,6 @@ impl Context {
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
         Box::pin(self.inner.once.once(&self.inner.lease, key.into(), ttl, work))
-    }
-
-    /// Returns when the attempt began, by the store's clock.
-    pub(crate) fn claimed_at(&self) -> Timestamp {
-        self.inner.claimed_at
     }
 
     pub(crate) fn lease(&self) -> &Lease {

@@ -178,6 +178,11 @@ impl Registry {
         queues
     }
 
+    /// Returns true if one of the tasks is a workflow.
+    pub(crate) fn has_workflows(&self) -> bool {
+        self.iter().any(|task| task.def.workflow)
+    }
+
     /// Returns true if the queue has tasks, and all of them are plain functions.
     pub(crate) fn has_only_functions(&self, queue: &str) -> bool {
         let mut tasks = self.iter().filter(|task| task.def.queue == queue).peekable();

@@ -10,6 +10,7 @@ use crate::task::definition::{Task, TaskDef};
 use crate::task::keys;
 use crate::task::keys::Keys;
 use crate::workflow;
+use crate::workflow::function::Entrance;
 
 /// A registered task. The linker collects registrations, and an app can add some.
 #[derive(Debug, Clone, Copy)]
@@ -20,6 +21,8 @@ pub struct Registration {
     pub state: &'static [StateType],
     /// The function that runs an attempt.
     pub handler: fn(ExecutionCall) -> HandlerFuture,
+    /// The function of a workflow, for replays outside of an attempt.
+    pub(crate) workflow: Option<Entrance>,
     /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options.
     pub keys: fn(&[u8]) -> Result<Keys, String>,
     /// Returns the id of the task's type.
@@ -39,6 +42,7 @@ impl Registration {
                 TaskDef { blocking: true, .. } => handler::run_blocking::<T>,
                 _ => handler::run::<T>,
             },
+            workflow: if T::DEF.workflow { Some(handler::call_async::<T>) } else { None },
             keys: keys::of_payload::<T>,
             identity: TypeId::of::<T>,
         }

@@ -17,7 +17,7 @@ pub struct ActionRequest {
     pub action: TaskAction,
     /// The target as the audit log shows it: a task id or a description of the filter.
     pub description: String,
-    /// Who acts, and why. An action without an actor, such as that of a workflow on its steps, is not in the audit log.
+    /// Who acts, and why. An action without an actor is not in the audit log.
     pub actor: Actor,
 }
 
@@ -49,6 +49,8 @@ pub enum TaskAction {
         from: RequeueFrom,
         /// A payload that replaces the stored one.
         payload: Option<Bytes>,
+        /// True if a workflow discards its history.
+        restart: bool,
     },
     /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. A
     /// task whose time to live has ended expires instead.
@@ -62,6 +64,8 @@ pub enum TaskAction {
     Cancel {
         /// Cancels only tasks with one of these statuses; empty for all unfinished tasks.
         statuses: Vec<Status>,
+        /// True if a workflow ends without compensation.
+        force: bool,
     },
 }
 

@@ -67,7 +67,7 @@ pub trait AdminStore: Send + Sync {
             queue: id.queue().clone(),
             description: id.to_string(),
             targets: vec![id.into()],
-            action: TaskAction::Cancel { statuses: Vec::new() },
+            action: TaskAction::Cancel { statuses: Vec::new(), force: false },
             actor,
         };
         Ok(self.act(request).await?.first().map_or(CancelOutcome::NotFound, CancelOutcome::from))

@@ -59,13 +59,16 @@ pub use schedules::{
     UNDECLARED_RETENTION,
 };
 pub use tasks::{
-    BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimReply, EndOnceRequest, EnqueueOutcome,
+    BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
     FunctionLimit, LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Refusal, RenewOutcome, Renewal, Report,
     SettleOutcome, Settlement, TaskStore, Transition, WaitRequest,
 };
 pub use telemetry::{EventQuery, Measurement, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
 pub use workers::{DeclaredLimits, Heartbeat, HeartbeatScope, LimitsDeclaration, WorkerStore};
-pub use workflows::{AdvanceRequest, History, Message, Signal, Suspension, WorkflowStore};
+pub use workflows::{
+    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, MAX_WAITING_STEPS,
+    Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,
+};
 
 use crate::types::{QueueName, Timestamp};
 

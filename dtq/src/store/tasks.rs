@@ -95,6 +95,8 @@ pub trait TaskStore: Send + Sync {
     /// claims for [`SCHEDULE_VISIBILITY_TIMEOUT`]. The worker that receives it computes the next run and calls
     /// [`ScheduleStore::run_schedule`]. A schedule in code that no worker has declared for [`DECLARATION_TTL`] is suspended, and
     /// deleted after [`UNDECLARED_RETENTION`].
+    ///
+    /// All of this describes [`ClaimKind::Tasks`]. [`ClaimKind::Resumptions`] lists the differences of the other kind.
     async fn claim(&self, claim: Claim) -> Result<ClaimReply>;
 
     /// Returns for each claimed task whether its function may still start. A worker asks if the task had to wait after
@@ -193,9 +195,27 @@ pub struct QueueFull {
     pub limit: u32,
 }
 
+/// The tasks that a [`Claim`] delivers, or that a [`WaitRequest`] waits for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub enum ClaimKind {
+    /// All tasks except resumptions.
+    #[default]
+    Tasks,
+    /// Workflows that have [started](super::WorkflowStore) and are ready again: first those whose cancellation was requested,
+    /// then the others, oldest first. Priorities and limits do not apply to them, and they count towards no limit.
+    ///
+    /// The claim promotes and redelivers only such workflows. It reclaims nothing and ignores schedules. In a paused queue it
+    /// delivers only workflows whose cancellation was requested, and none of their timers fires. A workflow whose name is in
+    /// [`Claim::unknown`] moves to the end of its priority level, where claims of the other kind find it. They also deliver
+    /// workflows that are suspects.
+    Resumptions,
+}
+
 /// A request to claim tasks.
 #[derive(Debug, Clone)]
 pub struct Claim {
+    /// The tasks to claim.
+    pub kind: ClaimKind,
     /// The queue to claim from.
     pub queue: QueueName,
     /// The worker that claims.
@@ -316,10 +336,8 @@ pub enum Transition {
         /// Why the attempt failed.
         failure: Failure,
     },
-    /// `running` to `waiting`: a workflow waits. It is due at the given time, or when a message resumes it. If a message came since
-    /// the attempt read the history, or if cancellation was requested, it is due at once. It has no time to live any more, and its attempts
-    /// count from 1 again.
-    /// Event: `RetryScheduled`.
+    /// `running` to `waiting`: a workflow waits. It is due at the given time, or when an entry of its history resumes it. Its
+    /// attempts count from 1 again. Event: `RetryScheduled`.
     Suspend(Suspension),
     /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters.
     Failed {
@@ -385,6 +403,8 @@ pub enum RenewOutcome {
 /// A request to wait for ready tasks.
 #[derive(Debug, Clone)]
 pub struct WaitRequest {
+    /// The kind of the following claims.
+    pub kind: ClaimKind,
     /// The queues to watch; never empty.
     pub queues: Vec<QueueName>,
     /// The maximum time to wait.

@@ -6,104 +6,201 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::errors::Result;
-use crate::internal::codec;
-use crate::types::{Lease, NewTask, TaskId, Timestamp};
+use crate::types::{Lease, NewTask, Status, TaskId, Timestamp};
+
+/// The maximum number of signals that a workflow may have left unread.
+pub const MAX_UNREAD_SIGNALS: u64 = 1000;
+
+/// The maximum number of steps that may wait for one task because it holds their key. They all end in one transition.
+pub const MAX_WAITING_STEPS: u64 = 10_000;
 
 /// The operations that a workflow needs in addition to those of a task.
+///
+/// A workflow has *started* with its first [`advance`](Self::advance). From then on it has no time to live, it is claimed as a
+/// [resumption](super::ClaimKind::Resumptions), and only a worker ends it.
 #[async_trait]
 pub trait WorkflowStore: Send + Sync {
-    /// Returns the history of a workflow. It is empty if the workflow has not started, or if its record is deleted.
-    async fn history(&self, workflow: &TaskId) -> Result<History>;
+    /// Returns the entries of a workflow's history that follow a cursor. Returns all entries if the history no longer contains
+    /// the cursor, because it was replaced or a failover lost writes. The history of an unknown task is empty.
+    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History>;
 
-    /// Stores what an attempt of a workflow has done, and enqueues its steps, in one transition. A depth limit does not
-    /// apply to them. Returns false if the lease is not current, or if a failover has lost known entries; then nothing changes.
+    /// Adds a worker's entry to the history and enqueues tasks, in one transition. A depth limit does not apply to them.
     ///
-    /// If another task has a key of a step, the step ends as that task did, or as `failed` if that task has not ended. The end
-    /// of a step, whatever the cause, is a message to the workflow. It resumes the workflow if no other task of the call is
-    /// unfinished.
+    /// Returns false, and changes nothing, if the lease is not current, if the history has lost entries that the worker knows,
+    /// or if the workflow was cancelled before it started.
+    ///
+    /// The end of a step, whatever the cause, adds a [`HistoryEntry::Step`]. It resumes the workflow unless another task with the
+    /// same number is unfinished. If another task holds a key of the step, the step waits for that task and ends as it does. The
+    /// step fails instead if that task has other arguments, or if its conflict rule is `Error`.
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool>;
 
-    /// Returns the unfinished steps of a workflow: the number of the call, and the task.
+    /// Returns the unfinished steps of a workflow: the number of the step, and its task. On a cluster, a step is left out until
+    /// the queue of its task has reported the id.
     async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>>;
 
-    /// Sends a signal to a workflow, and resumes it. Returns false if the workflow is finished or unknown.
-    async fn signal(&self, signal: Signal) -> Result<bool>;
+    /// Cancels unfinished steps, in one transition for each [`BATCH`](super::BATCH). A step that waits for the holder of its key
+    /// ends as cancelled, and the holder continues. The audit log gets no entry.
+    async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
+
+    /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
+    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome>;
 }
 
-/// What a store keeps about a workflow until its record is deleted.
+/// A position in a history. The default is its beginning.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HistoryCursor {
+    /// The number of entries before the position.
+    pub position: usize,
+    /// Identifies these entries. The format is up to the store.
+    pub fingerprint: String,
+}
+
+/// The end of a workflow's history, and the counters of the workflow at that point.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The reason, if the cancellation of the workflow was requested.
-    pub cancel: Option<String>,
-    /// The entries of all [`AdvanceRequest::entries`], in order.
-    pub entries: Vec<Bytes>,
-    /// The messages to the workflow, in order, with the times at which they were stored.
-    pub messages: Vec<(Timestamp, Message)>,
-    /// The number of messages that resume the workflow.
+    /// The entries in order, each with the time at which it was stored.
+    pub entries: Vec<(Timestamp, HistoryEntry)>,
+    /// The position after the last entry.
+    pub end: HistoryCursor,
+    /// The time of the store.
+    pub now: Timestamp,
+    /// How many entries workers have written. Like the other counters, it includes replaced histories.
+    pub writes: u64,
+    /// How many entries were a reason to resume the workflow.
     pub wakes: u64,
+    /// How many signals were sent.
+    pub signals: u64,
 }
 
-/// A message to a workflow, stored as JSON.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Message {
-    /// The time came for which the workflow was suspended.
-    Timer,
-    /// The failed workflow was requeued.
-    Requeued,
-    /// A step has succeeded: its number, the position of one of many tasks, and the result.
-    Ended(u32, Option<u32>, Box<RawValue>),
-    /// A step has ended otherwise: its number, the position of one of many tasks, the task, its status, and its last error
-    /// message.
-    Failed(u32, Option<u32>, TaskId, String, String),
-    /// The same for a step that was not enqueued, because another task has its key. The fields are those of that task.
-    Refused(u32, Option<u32>, TaskId, String, String),
-    /// A client has sent a signal: its name and value.
-    Signal(String, Box<RawValue>),
-}
-
-impl Message {
-    /// Returns the JSON text of a signal.
-    pub(crate) fn signal<T: Serialize + ?Sized>(name: &str, value: &T) -> Result<Bytes, String> {
-        let value = String::from_utf8(codec::encode(value)?.to_vec()).map_err(|error| error.to_string())?;
-        let value = RawValue::from_string(value).map_err(|error| error.to_string())?;
-        codec::encode(&Self::Signal(name.to_owned(), value))
+impl History {
+    /// Returns the position of the first of [`History::entries`].
+    pub fn start(&self) -> usize {
+        self.end.position.saturating_sub(self.entries.len())
     }
 }
 
-/// A request to store what an attempt of a workflow has done.
+/// An entry of a history, stored as JSON.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HistoryEntry {
+    /// What a worker has recorded. The store does not read it.
+    Worker(Box<RawValue>),
+    /// A task of a step has ended.
+    Step(StepEnd),
+    /// A client has sent a signal.
+    Signal {
+        /// The name of the signal.
+        name: String,
+        /// Its value.
+        value: Box<RawValue>,
+    },
+    /// The cancellation of the workflow was requested.
+    Cancel {
+        /// The reason.
+        reason: String,
+        /// True if the workflow must end without compensation.
+        force: bool,
+    },
+    /// The finished workflow was requeued.
+    Requeue {
+        /// True if it must discard its history. Always true for a workflow that had succeeded.
+        restart: bool,
+    },
+}
+
+/// How a task of a step ended.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StepEnd {
+    /// See [`WorkflowStep::number`](crate::types::WorkflowStep::number).
+    pub number: u32,
+    /// See [`WorkflowStep::part`](crate::types::WorkflowStep::part).
+    pub part: Option<u32>,
+    /// The task; `None` if it could not be enqueued.
+    pub task: Option<TaskId>,
+    /// True if the step did not create the task, but waited for it.
+    pub shared: bool,
+    /// The final status.
+    pub status: Status,
+    /// The result if the task has succeeded, and otherwise its last error message as a JSON string.
+    pub value: Box<RawValue>,
+}
+
+/// A request to store the progress of a workflow.
 #[derive(Debug, Clone)]
 pub struct AdvanceRequest {
     /// The lease of the attempt.
     pub lease: Lease,
-    /// The number of entries that the history has already, so that a repeated request is recognised.
-    pub known: usize,
-    /// New entries, at least one.
-    pub entries: Vec<Bytes>,
-    /// The steps to enqueue, at most [`BATCH`](super::BATCH). Each has [`NewTask::step`], or is no step and only enqueued.
-    pub steps: Vec<NewTask>,
+    /// How far the worker has read the history.
+    pub read: HistoryCursor,
+    /// [`History::writes`] before this request, so that a repeated request is recognized.
+    pub writes: u64,
+    /// How many of [`History::signals`] are no longer unread.
+    pub handled_signals: u64,
+    /// The content of the new [`HistoryEntry::Worker`].
+    pub entry: Box<RawValue>,
+    /// The tasks to enqueue, at most [`BATCH`](super::BATCH). Those without [`NewTask::step`] are detached.
+    pub tasks: Vec<NewTask>,
+    /// Set if the entry begins a new history.
+    pub replace: Option<Replacement>,
+}
+
+/// The beginning of a new history. The worker's entry and `kept` replace all entries up to [`AdvanceRequest::read`].
+#[derive(Debug, Clone, Default)]
+pub struct Replacement {
+    /// The entries to carry over, such as unread signals.
+    pub kept: Vec<(Timestamp, HistoryEntry)>,
+    /// New arguments of the workflow.
+    pub payload: Option<Bytes>,
 }
 
 /// What a workflow waits for.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Suspension {
-    /// The first time for which it waits.
+    /// The due time of its first timer.
     pub until: Option<Timestamp>,
-    /// The [`History::wakes`] that the attempt has read.
-    pub seen: u64,
-    /// The number of entries that the attempt has read or stored. If a failover has lost some, the workflow is due at once.
-    pub known: usize,
-    /// The steps and signals for which it waits, for people.
+    /// The [`History::wakes`] that the attempt has read. If there are more by now, the workflow is due at once.
+    pub wakes: u64,
+    /// The [`History::writes`] after the attempt. If a failover has lost some, the workflow is due at once.
+    pub writes: u64,
+    /// The steps and signals that it waits for, as display text.
     pub waits_for: String,
+}
+
+/// A request to cancel steps of a workflow.
+#[derive(Debug, Clone)]
+pub struct CancelStepsRequest {
+    /// The workflow.
+    pub workflow: TaskId,
+    /// The numbers of the steps; `None` for all.
+    pub numbers: Option<Vec<u32>>,
+    /// The reason, which the records of the tasks keep.
+    pub reason: String,
+    /// True if steps that are workflows must end without compensation.
+    pub force: bool,
 }
 
 /// A request to send a signal to a workflow.
 #[derive(Debug, Clone)]
-pub struct Signal {
+pub struct SignalRequest {
     /// The workflow.
     pub workflow: TaskId,
-    /// A random text, so that a repeated request is recognised.
+    /// A random text, so that a repeated request is recognized.
     pub id: String,
-    /// The signal as a JSON text of a [`Message`].
-    pub message: Bytes,
+    /// The name of the signal.
+    pub name: String,
+    /// Its value.
+    pub value: Box<RawValue>,
+}
+
+/// The reply to a [`SignalRequest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SignalOutcome {
+    /// The signal is stored.
+    Stored,
+    /// The workflow has ended with this status, and is not in the list of dead letters.
+    Finished(Status),
+    /// The workflow has [`MAX_UNREAD_SIGNALS`] unread signals.
+    TooMany,
+    /// No such task.
+    NotFound,
 }

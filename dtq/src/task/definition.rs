@@ -104,6 +104,15 @@ pub trait Task: Sized + 'static {
     }
 }
 
+/// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has `debounce`, or a
+/// unique key with `replace` or `reschedule`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be awaited as a step",
+    label = "calls of this task are merged, so its result could belong to other arguments",
+    note = "a task with `debounce`, `on_conflict = \"replace\"` or `\"reschedule\"` must be detached: write `flow.enqueue(..)`"
+)]
+pub trait StepTask: Task {}
+
 /// How the tasks of a batch are collected.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]

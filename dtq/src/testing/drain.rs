@@ -139,6 +139,8 @@ impl TestApp {
         };
         // No other program can run the tasks of a test. Functions may wait for each other on any machine.
         let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO).threads(usize::MAX);
+        // Each resumption replays its workflow, so that a test finds code that is not deterministic.
+        let config = config.workflow_cache(0);
         let worker = ManualWorker::new(self.client.clone(), registry, self.app().states(), config);
         worker.unwrap_or_else(|error| panic!("{caller}: no threads for the test's tasks: {error}"))
     }

@@ -138,12 +138,6 @@ impl Priority {
         if level > 9 { Err(PriorityError(level)) } else { Ok(Self(level)) }
     }
 
-    /// Returns the next higher priority, or the highest.
-    #[cfg(feature = "sqlite")]
-    pub(crate) const fn raised(self) -> Self {
-        if self.0 < 9 { Self(self.0 + 1) } else { self }
-    }
-
     /// Returns the priority as a number.
     pub const fn level(self) -> u8 {
         self.0

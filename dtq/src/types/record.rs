@@ -39,10 +39,13 @@ pub enum ErrorKind {
     RateLimited,
     /// The task was cancelled.
     Cancelled,
+    /// A [workflow](crate::Flow) cannot continue with this version of the program, for example because its function no longer
+    /// reproduces its history. Workers retry it.
+    Blocked,
 }
 
 impl ErrorKind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Error,
         Self::Permanent,
         Self::Panic,
@@ -54,6 +57,7 @@ impl ErrorKind {
         Self::Retry,
         Self::RateLimited,
         Self::Cancelled,
+        Self::Blocked,
     ];
 
     /// Returns the name used in stores, JSON and logs.
@@ -70,6 +74,7 @@ impl ErrorKind {
             Self::Retry => "retry",
             Self::RateLimited => "rate_limited",
             Self::Cancelled => "cancelled",
+            Self::Blocked => "blocked",
         }
     }
 
@@ -194,6 +199,8 @@ pub struct Record {
     pub due_at: Option<Timestamp>,
     /// The steps and signals that a suspended [workflow](crate::Flow) waits for, as display text. Empty if it only waits for a time.
     pub waits_for: Option<String>,
+    /// The workflow that created this task as one of its steps.
+    pub parent: Option<TaskId>,
     /// When it finished.
     pub finished_at: Option<Timestamp>,
     /// The attempts that ended without success, oldest first.
@@ -243,6 +250,7 @@ impl Record {
             enqueued_at: Timestamp::default(),
             due_at: None,
             waits_for: None,
+            parent: None,
             finished_at: None,
             attempts: Vec::new(),
             cancel_requested: false,

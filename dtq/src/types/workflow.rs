@@ -7,11 +7,21 @@ use super::id::TaskId;
 pub struct WorkflowStep {
     /// The workflow.
     pub workflow: TaskId,
-    /// The number of the call in the workflow, from 0. Contains the number of the requeue that repeated the task.
+    /// The number of the step. A workflow never uses a number twice, so a reopened step has a new one.
     pub number: u32,
-    /// For one of many tasks of a call: its position, from 0, and after how many ends the workflow resumes.
-    pub part: Option<(u32, u32)>,
-    /// The failed task of the step that runs again after a requeue of the workflow. It gets these arguments. If its record is
-    /// deleted, a new task is created.
-    pub repeats: Option<TaskId>,
+    /// The position of the task, from 0, if the step has many tasks.
+    pub part: Option<u32>,
+    /// The task that performed the step before a requeue reopened it. If that task has been requeued by hand, the step waits
+    /// for it. If it is a failed workflow, it is requeued with these arguments. Otherwise the step gets a new task.
+    pub previous: Option<TaskId>,
+    /// The first number that the workflow used after its latest requeue. Its failed tasks with a lower number give up their
+    /// keys to this one.
+    pub first_after_requeue: u32,
+}
+
+impl WorkflowStep {
+    /// Returns a step with one task, of a workflow that was never requeued.
+    pub fn new(workflow: TaskId, number: u32) -> Self {
+        Self { workflow, number, part: None, previous: None, first_after_requeue: 0 }
+    }
 }

@@ -297,9 +297,8 @@ impl From<SubmitError> for HttpError {
 impl From<SignalError> for HttpError {
     fn from(error: SignalError) -> Self {
         match error {
-            SignalError::NotAWorkflow(_) | SignalError::Finished => Self::conflict(error.to_string()),
+            SignalError::NotAWorkflow(_) | SignalError::NotSent(_) => Self::conflict(error.to_string()),
             SignalError::Store(error) => error.into(),
-            SignalError::Enqueue(error) => error.into(),
         }
     }
 }

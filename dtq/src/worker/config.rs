@@ -38,6 +38,9 @@ pub struct WorkerConfig {
     pub heartbeat: Duration,
     /// The largest encoded result in bytes; 16 MiB by default. A larger result fails its task.
     pub max_result: usize,
+    /// The size of the cache of suspended [workflows](crate::Flow) in bytes; 32 MiB by default, or about 4,000 workflows. The
+    /// worker replays the whole history of a workflow that is not cached. Zero turns the cache off.
+    pub workflow_cache: usize,
     /// How long an idle worker waits before it polls the store; 3 s by default. The interval is shorter if
     /// leases or heartbeats are short.
     ///
@@ -98,6 +101,7 @@ impl Default for WorkerConfig {
             cancel_grace: Duration::from_secs(10),
             heartbeat: Duration::from_secs(2),
             max_result: 16 * 1024 * 1024,
+            workflow_cache: 32 * 1024 * 1024,
             poll: Duration::from_secs(3),
             ready_threshold: Duration::from_secs(10),
             stall_timeout: Duration::from_secs(120),
@@ -138,6 +142,12 @@ impl WorkerConfig {
     /// Sets [`WorkerConfig::threads`].
     pub fn threads(mut self, functions: usize) -> Self {
         self.threads = functions;
+        self
+    }
+
+    /// Sets [`WorkerConfig::workflow_cache`].
+    pub fn workflow_cache(mut self, bytes: usize) -> Self {
+        self.workflow_cache = bytes;
         self
     }
 

@@ -86,7 +86,6 @@ impl Worker {
         tracing::info!(worker = %worker.id, store = worker.store().address(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, "worker starts");
-        crate::workflow::calls::record_start();
         Ok(RunningWorker::launch(worker, &self.subscriptions)?)
     }
 

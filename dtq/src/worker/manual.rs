@@ -19,7 +19,7 @@ use super::state::capacity::Capacity;
 use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::registry::Registry;
-use crate::store::{BATCH, Claim, ClaimReply, Result, SettleOutcome, Settlement, Store};
+use crate::store::{BATCH, Claim, ClaimKind, ClaimReply, Result, SettleOutcome, Settlement, Store};
 use crate::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
 
 /// A worker that the caller drives step by step.
@@ -49,7 +49,7 @@ impl ManualWorker {
         &self.executor.worker
     }
 
-    /// Claims ready tasks of one queue, up to the free capacity. Starts none of them.
+    /// Claims ready tasks and resumptions of one queue, up to the free capacity. Starts none of them.
     pub(crate) async fn claim(&self, queue: &QueueName) -> Result<ClaimReply> {
         let worker = self.worker();
         let max = self.capacity.free().min(BATCH);
@@ -65,7 +65,13 @@ impl ManualWorker {
             accepts_suspect: true,
             ..claim_request(&worker.config, &worker.id, queue, max)
         };
-        worker.store().claim(claim).await
+        let mut claimed = worker.store().claim(claim.clone()).await?;
+
+        let max = max - claimed.deliveries.len();
+        let resumed = worker.store().claim(Claim { kind: ClaimKind::Resumptions, max, ..claim }).await?;
+        claimed.deliveries.extend(resumed.deliveries);
+        claimed.more |= resumed.more;
+        Ok(claimed)
     }
 
     /// Starts a claimed task.

@@ -1,28 +1,35 @@
-//! One attempt of a workflow: reads its history, executes the function, and stores what it asks for.
+//! One attempt of a workflow: reads its history, runs an execution, and stores the progress.
 
-use std::cell::RefCell;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
-use std::task::{Context as TaskContext, Poll, Wake, Waker};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Flow;
-use super::calls::{Next, Stop};
-use super::replay::Replay;
-use super::steps::{Batch, Decision, call_of};
-use crate::client::CallGuard;
+use super::commands::Command;
+use super::errors::Stop;
+use super::execution::{Execution, Next};
+use super::function::{Entrance, Program};
+use super::journal::{Cancellation, Entry, Journal, Number, Progress};
+use super::requeue;
+use super::runtime::Runtime;
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
-use crate::internal::{codec, lock, traces};
-use crate::store::{ActionRequest, AdvanceRequest, Store, StoreError, Suspension, TaskAction};
+use crate::internal::traces;
+use crate::store::{AdvanceRequest, CancelStepsRequest, HistoryCursor, Replacement, Store, StoreError, Suspension};
 use crate::task::definition::Task;
 use crate::task::outcome::AttemptOutcome;
-use crate::types::{Actor, ErrorKind, Failure, QueueName, TaskId};
+use crate::types::{ErrorKind, Failure, NewTask, Record, TaskId, Until};
 
-/// Decodes the arguments and calls the task function.
-type Function = fn(Context, Bytes) -> HandlerFuture;
+/// The number of lost attempts in a row after which a workflow becomes a dead letter. Its attempts are otherwise
+/// unlimited, so it could crash workers forever.
+const MAX_CRASHES: u32 = 5;
+
+/// The first retries of a blocked workflow are quick, because during a deployment another worker may have the right version.
+const QUICK_RETRIES: u32 = 5;
+const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+const RESTART_REMEDY: &str = "requeue it with `--restart` to run it from the beginning";
 
 /// Runs an attempt of a workflow.
 pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
@@ -30,232 +37,350 @@ pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
 }
 
 /// Not generic over the task, so that it is compiled once.
-fn start(call: ExecutionCall, function: Function) -> HandlerFuture {
-    Box::pin(async move { attempt(call, function).await.unwrap_or_else(|failed| failed) })
-}
-
-/// Added to the error of a workflow that fails again at once.
-const NO_PROGRESS_HINT: &str = " (the requeue repeated no step: the workflow had called another one after its failure, or failed by itself; enqueue a new one)";
-
-/// The number of lost attempts in a row after which a workflow becomes a dead letter. Its attempts are otherwise
-/// unlimited, so it could crash workers forever.
-const MAX_CRASHES: u32 = 5;
-
-/// Returns an error if the attempt failed. It is repeated then, and the workflow continues where it was.
-async fn attempt(call: ExecutionCall, function: Function) -> Result<AttemptOutcome, AttemptOutcome> {
-    let ExecutionCall { ctx, payload, thread, .. } = call;
-    let store = ctx.store().ok_or_else(|| retry("a workflow needs a worker or a `TestApp`"))?;
-    let id = ctx.task_id().clone();
-    let history = store.history(&id).await.map_err(unavailable)?;
-    let seen = history.wakes;
-    let mut known = history.entries.len();
-    if let Some(reason) = history.cancel {
-        cancel(&*store, &id, |_| true).await.map_err(unavailable)?;
-        return Ok(AttemptOutcome::Drop(reason));
-    }
-    if ctx.attempt() > MAX_CRASHES && is_poison(&*store, &id).await.map_err(unavailable)? {
-        let message = format!(
-            "its worker was lost {MAX_CRASHES} times in a row: check whether the workflow function aborts the process or \
-             overflows its stack, then requeue it"
-        );
-        return Ok(AttemptOutcome::Failed(Failure::new(ErrorKind::WorkerLost, message)));
-    }
-    let replay = Replay::new(history, ctx.claimed_at()).map_err(retry)?;
-    let was_requeued = replay.was_requeued();
-    let flow = Flow::new(id.clone(), replay);
-    let decided = Arc::new(Mutex::new(None));
-    let context = ctx.clone();
-    let slot = decided.clone();
-    let execute = move || {
-        let decision = execute(&flow, function(context, payload));
-        *lock(&slot) = Some(decision);
-        AttemptOutcome::Succeeded(None)
-    };
-    let ended = thread.run_outside(execute).await;
-    let decided = lock(&decided).take();
-    let (decision, returned) = decided.ok_or_else(|| explain(ended))?.map_err(stopped)?;
-
-    let made_no_progress = was_requeued && decision.is_idle();
-    let Decision { batches, cancel: dropped, lines, until, waits_for } = decision;
-    if !dropped.is_empty() {
-        cancel(&*store, &id, |number| dropped.contains(&call_of(number))).await.map_err(unavailable)?;
-    }
-    for Batch { entries, tasks: mut steps, .. } in batches {
-        traces::set_traceparent(&mut steps);
-        let entries: Vec<_> = entries.iter().map(codec::encode).collect::<Result<_, _>>().map_err(retry)?;
-        let count = entries.len();
-        advance(&*store, AdvanceRequest { lease: ctx.lease().clone(), known, entries, steps }).await?;
-        known += count;
-    }
-    lines.into_iter().for_each(|line| ctx.log(line));
-    let waits_for = summary(waits_for);
-    Ok(match returned.map(final_outcome) {
-        None => AttemptOutcome::Suspend(Suspension { until, seen, known, waits_for }),
-        Some(AttemptOutcome::Failed(mut failure)) if made_no_progress => {
-            failure.message.push_str(NO_PROGRESS_HINT);
-            AttemptOutcome::Failed(failure)
-        }
-        Some(ended) => ended,
+fn start(ExecutionCall { ctx, payload, .. }: ExecutionCall, entrance: Entrance) -> HandlerFuture {
+    Box::pin(async move {
+        let (Some(store), Some(runtime)) = (ctx.store(), ctx.state::<Runtime>()) else {
+            return retry(ErrorKind::Error, "a workflow needs a worker or a `TestApp`".to_owned(), None);
+        };
+        let program = Program { id: ctx.task_id().clone(), task: ctx.task(), entrance, payload, pulse: Arc::default() };
+        Attempt { ctx: &ctx, store: &*store, runtime, program }.outcome().await
     })
 }
 
-async fn is_poison(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
-    let attempts = store.get(workflow).await?.map(|record| record.attempts).unwrap_or_default();
-    let crashes = attempts.iter().rev().take_while(|attempt| attempt.failure.kind == ErrorKind::WorkerLost);
-    Ok(crashes.count() >= MAX_CRASHES as usize)
+/// Cancels the steps of a workflow that is about to end, so that none of them starts afterwards.
+pub(crate) async fn cancel_all_steps(store: &dyn Store, workflow: &TaskId) -> Result<(), StoreError> {
+    let reason = format!("its workflow {workflow} has ended");
+    store.cancel_steps(CancelStepsRequest { workflow: workflow.clone(), numbers: None, reason, force: false }).await
 }
 
-async fn advance(store: &dyn Store, advance: AdvanceRequest) -> Result<(), AttemptOutcome> {
-    match store.advance(advance).await {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(retry("the attempt lost its lease, or the store lost its last writes")),
-        Err(error) => Err(unavailable(error)),
+/// Why an attempt ends early.
+enum Abort {
+    Stop(Stop),
+    Store(StoreError),
+    /// The store refused a write, see [`WorkflowStore::advance`](crate::store::WorkflowStore::advance).
+    Refused,
+}
+
+impl From<Stop> for Abort {
+    fn from(stop: Stop) -> Self {
+        Self::Stop(stop)
     }
 }
 
-/// Formats the names of awaited steps and signals. Shows only the first ones.
-fn summary(mut names: Vec<String>) -> String {
-    const SHOWN: usize = 5;
-    let others = names.len().saturating_sub(SHOWN);
-    names.truncate(SHOWN);
-    let others = if others > 0 { format!(" and {others} others") } else { String::new() };
-    names.join(", ") + &others
-}
-
-/// Cancels unfinished steps.
-async fn cancel(store: &dyn Store, workflow: &TaskId, which: impl Fn(u32) -> bool) -> Result<(), StoreError> {
-    let mut steps: Vec<TaskId> = store
-        .unfinished_steps(workflow)
-        .await?
-        .into_iter()
-        .filter(|(number, _)| which(*number))
-        .map(|(_, id)| id)
-        .collect();
-    steps.sort_by(|one, other| one.queue().cmp(other.queue()));
-    for of_queue in steps.chunk_by(|one, other| one.queue() == other.queue()) {
-        let queue: QueueName = of_queue[0].queue().clone();
-        let targets = of_queue.iter().cloned().map(Into::into).collect();
-        let action = TaskAction::Cancel { statuses: Vec::new() };
-        let description = format!("steps of {workflow}");
-        // Without an actor, because the audit log has only manual actions.
-        let actor = Actor::new("", format!("the workflow {workflow} does not need it"));
-        store.act(ActionRequest { queue, targets, action, description, actor }).await?;
-    }
-    Ok(())
-}
-
-/// A returned error is final, because another attempt would return it again.
-fn final_outcome(ended: AttemptOutcome) -> AttemptOutcome {
-    match ended {
-        AttemptOutcome::Retry { failure, .. } | AttemptOutcome::RateLimited { failure, .. } => {
-            AttemptOutcome::Failed(failure)
-        }
-        AttemptOutcome::Snooze(_) => retry("it returned a snooze: wait with `flow.sleep(..)`"),
-        ended => ended,
+impl From<StoreError> for Abort {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
     }
 }
 
-fn retry(error: impl Into<String>) -> AttemptOutcome {
-    AttemptOutcome::Retry { after: None, failure: Failure::new(ErrorKind::Error, error) }
+struct Attempt<'a> {
+    ctx: &'a Context,
+    store: &'a dyn Store,
+    runtime: &'a Runtime,
+    program: Program,
 }
 
-/// Returns how an attempt ends whose execution could not continue.
-fn stopped(Stop { reason, next }: Stop) -> AttemptOutcome {
-    match next {
-        Next::Corrected => retry(reason),
-        Next::OtherWorker => {
-            tracing::info!(reason, "workflow left to other workers");
-            // A due task always goes to the same idle worker, but one that is ready at once goes to the one that has waited
-            // longest. Not every time, because no other worker may be there.
-            AttemptOutcome::Snooze(if fastrand::bool() { Duration::ZERO } else { Duration::from_secs(1) })
-        }
-        Next::Never => AttemptOutcome::Failed(Failure::new(ErrorKind::Error, reason)),
-    }
-}
-
-fn unavailable(error: StoreError) -> AttemptOutcome {
-    retry(error.to_string())
-}
-
-thread_local! {
-    /// The workflow that this thread executes.
-    static EXECUTED: RefCell<Option<Flow>> = const { RefCell::new(None) };
-}
-
-/// Marks the thread of a workflow until it is dropped.
-struct Executing {
-    _calls: CallGuard,
-}
-
-impl Executing {
-    fn begin(flow: &Flow) -> Self {
-        EXECUTED.with(|executed| executed.replace(Some(flow.clone())));
-
-        // Otherwise each execution would enqueue another task.
-        let flow = flow.clone();
-        let refusal = "it awaited a call: write `flow.run(charge::enqueue(..))`, or `flow.enqueue(..)`";
-        Self { _calls: CallGuard::new(move || flow.replay().refuse(refusal.to_owned())) }
-    }
-}
-
-impl Drop for Executing {
-    fn drop(&mut self) {
-        EXECUTED.with(|executed| executed.replace(None));
-    }
-}
-
-/// Returns the handle of the workflow that this thread executes.
-///
-/// # Panics
-/// Panics outside of a workflow's attempt.
-#[allow(clippy::panic, reason = "the worker sets it; a panic here becomes a failed attempt")]
-pub fn current_flow() -> Flow {
-    EXECUTED.with_borrow(Clone::clone).unwrap_or_else(|| panic!("a workflow runs only on a worker or in a `TestApp`"))
-}
-
-/// Adds the remedy to the message of a panic about Tokio.
-fn explain(panicked: AttemptOutcome) -> AttemptOutcome {
-    match panicked {
-        AttemptOutcome::Retry { after, mut failure } if failure.message.contains("Tokio 1.x") => {
-            failure
-                .message
-                .insert_str(0, "it used Tokio: put this work into a task, and call it with `flow.run(..)`: ");
-            AttemptOutcome::Retry { after, failure }
-        }
-        panicked => panicked,
-    }
-}
-
-/// What the function asks for, and how it ended if it returned.
-type Executed = Result<(Decision, Option<AttemptOutcome>), Stop>;
-
-/// Executes the function until it waits for something that is not in the history.
-fn execute(flow: &Flow, mut function: HandlerFuture) -> Executed {
-    let _executing = Executing::begin(flow);
-    let woken = Arc::new(Woken(true.into()));
-    let waker = Waker::from(woken.clone());
-    let returned = loop {
-        if woken.0.swap(false, Relaxed) {
-            if let Poll::Ready(ended) = function.as_mut().poll(&mut TaskContext::from_waker(&waker)) {
-                break Some(ended);
+impl Attempt<'_> {
+    async fn outcome(&self) -> AttemptOutcome {
+        let outcome = match self.run().await {
+            Err(Abort::Stop(Stop::Blocked(reason))) => self.blocked(reason).await,
+            other => other,
+        };
+        outcome.unwrap_or_else(|abort| match abort {
+            Abort::Stop(Stop::Blocked(reason)) => {
+                let delay = (self.ctx.attempt() <= QUICK_RETRIES).then_some(QUICK_RETRY_DELAY);
+                retry(ErrorKind::Blocked, reason, delay)
             }
-            continue;
+            Abort::Stop(Stop::Invalid(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),
+            Abort::Store(error) => retry(ErrorKind::Error, error.to_string(), None),
+            Abort::Refused => AttemptOutcome::Snooze(Duration::ZERO),
+        })
+    }
+
+    async fn run(&self) -> Result<AttemptOutcome, Abort> {
+        if let Some((execution, next)) = self.resume_cached().await? {
+            return self.store_progress(execution, next).await;
         }
-        // Not within the match, so that the lock is released before the waker runs.
-        let next = flow.replay().next();
+
+        let mut journal = self.read_journal().await?;
+        if let Some(Cancellation { reason, force: true, .. }) = journal.cancellation {
+            self.cancel_steps(None, true).await?;
+            return Ok(AttemptOutcome::Drop(reason));
+        }
+        self.check_crashes().await?;
+        let mut obstacle = None;
+        if journal.requeue.is_some() {
+            obstacle = self.answer_requeue(journal).await?;
+            journal = self.read_journal().await?;
+        }
+
+        let (execution, next) = self.execute(Box::new(Execution::new(self.program.clone(), journal))).await?;
+        let outcome = self.store_progress(execution, next).await?;
+        Ok(match obstacle {
+            Some(obstacle) => failed_again(&outcome, &obstacle),
+            None => outcome,
+        })
+    }
+
+    /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can tell what to do.
+    async fn resume_cached(&self) -> Result<Option<(Box<Execution>, Next)>, Abort> {
+        let cached = self.runtime.take(&self.program.id);
+        let Some(mut execution) = cached.filter(|cached| cached.program().payload == self.program.payload) else {
+            return Ok(None);
+        };
+        let history = self.store.history(&self.program.id, &execution.journal.cursor).await?;
+        let is_current = execution.journal.catch_up(history);
+        if !is_current || execution.journal.cancellation.as_ref().is_some_and(|request| request.force) {
+            return Ok(None);
+        }
+        Ok(self.execute(execution).await.ok())
+    }
+
+    async fn read_journal(&self) -> Result<Journal, Abort> {
+        Ok(Journal::new(self.store.history(&self.program.id, &HistoryCursor::default()).await?)?)
+    }
+
+    async fn execute(&self, mut execution: Box<Execution>) -> Result<(Box<Execution>, Next), Stop> {
+        let program = execution.program().clone();
+        self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await
+    }
+
+    async fn check_crashes(&self) -> Result<(), Abort> {
+        if self.ctx.attempt() <= MAX_CRASHES {
+            return Ok(());
+        }
+        let attempts = self.store.get(&self.program.id).await?.map(|record| record.attempts).unwrap_or_default();
+        let crashes = attempts.iter().rev().take_while(|attempt| attempt.failure.kind == ErrorKind::WorkerLost);
+        if crashes.count() < MAX_CRASHES as usize {
+            return Ok(());
+        }
+        Err(Abort::Stop(Stop::Invalid(format!(
+            "its worker was lost {MAX_CRASHES} times in a row: check whether the workflow function aborts the process or \
+             overflows its stack, then requeue it"
+        ))))
+    }
+
+    /// Restarts the workflow or reopens its failures. Returns the reason if it will fail again at once.
+    async fn answer_requeue(&self, mut journal: Journal) -> Result<Option<String>, Abort> {
+        if journal.requeue == Some(true) {
+            let next_number = journal.next_number;
+            let begin = Entry::Begin { next_number, first_after_requeue: next_number, round: 0 };
+            self.replace_history(&mut journal, &begin, None).await?;
+            return Ok(None);
+        }
+
+        let program = self.program.clone();
+        let whole = journal.clone();
+        let plan = self.runtime.run(&self.program, move || requeue::plan(&program, whole)).await;
+        // A blocked workflow could not be requeued with other arguments, or be restarted.
+        let plan = plan.map_err(|stop| {
+            Stop::Invalid(format!(
+                "the requeue cannot continue the workflow: {}; or {RESTART_REMEDY}",
+                stop.into_message()
+            ))
+        })?;
+        self.write(&mut journal, &Entry::Reopen(plan.reopening), Vec::new(), None).await?;
+        Ok(plan.obstacle)
+    }
+
+    /// Stores the new turns of an execution, cancels and enqueues steps, and returns how the attempt ends.
+    async fn store_progress(&self, mut execution: Box<Execution>, next: Next) -> Result<AttemptOutcome, Abort> {
+        let next = match next {
+            Next::End(outcome) => Next::End(final_outcome(outcome)?),
+            next => next,
+        };
+        let keyed: Vec<_> = execution.keyed_workflow_calls().map(|(task, is_step)| (task.clone(), is_step)).collect();
+        self.check_keys(keyed).await?;
+
+        // The turns are stored before a step is cancelled, so that a race stays decided. New steps start after that.
+        let mut progress = execution.take_progress();
+        let abandoned = execution.take_abandoned();
+        let cancels_all = execution.must_cancel_steps();
+        if cancels_all || !abandoned.is_empty() {
+            self.write_progress(&mut execution.journal, std::mem::take(&mut progress), Vec::new()).await?;
+            self.cancel_steps((!cancels_all).then_some(abandoned), false).await?;
+        }
+        loop {
+            let tasks = execution.take_batch(&mut progress);
+            if !self.write_progress(&mut execution.journal, std::mem::take(&mut progress), tasks).await? {
+                break;
+            }
+        }
+        execution.take_lines().into_iter().for_each(|line| self.ctx.log(line));
+
         match next {
-            Some(waker) => waker.wake(),
-            None => break None,
+            Next::Wait(until, waits_for) => {
+                let Journal { wakes, writes, .. } = execution.journal;
+                self.runtime.put(execution);
+                Ok(AttemptOutcome::Suspend(Suspension { until, wakes, writes, waits_for }))
+            }
+            Next::Continue(payload) => self.continue_as_new(&mut execution.journal, payload).await,
+            Next::End(outcome) => {
+                // A dead letter keeps its signals for the requeue.
+                if outcome.failure().is_none() {
+                    self.report_unread_signals(&execution.journal);
+                }
+                Ok(outcome)
+            }
         }
-    };
-    let decision = flow.replay().decide(returned.is_some())?;
-    Ok((decision, returned))
+    }
+
+    async fn continue_as_new(&self, journal: &mut Journal, payload: Bytes) -> Result<AttemptOutcome, Abort> {
+        self.cancel_steps(None, false).await?;
+        // The store keeps the entries after the cursor, so the cursor must be past the turns of this attempt.
+        let history = self.store.history(&self.program.id, &journal.cursor).await?;
+        if !journal.catch_up(history) {
+            return Err(Abort::Refused);
+        }
+
+        let &mut Journal { next_number, first_after_requeue, round, .. } = journal;
+        let begin = Entry::Begin { next_number, first_after_requeue, round: round.saturating_add(1) };
+        self.replace_history(journal, &begin, Some(payload)).await?;
+        let Journal { now, wakes, writes, .. } = *journal;
+        Ok(AttemptOutcome::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
+    }
+
+    /// Ends a blocked workflow whose cancellation was requested, unless it may have to compensate.
+    async fn blocked(&self, reason: String) -> Result<AttemptOutcome, Abort> {
+        let journal = self.read_journal().await?;
+        let Some(request) = &journal.cancellation else { return Err(Stop::Blocked(reason).into()) };
+        let listens = journal.commands().any(|recorded| recorded.command == Command::Cancellation);
+        if request.force || !listens {
+            self.cancel_steps(None, request.force).await?;
+            return Ok(AttemptOutcome::Drop(request.reason.clone()));
+        }
+
+        let waits: BTreeSet<_> = journal
+            .commands()
+            .filter(|recorded| recorded.command == Command::Cancellation)
+            .map(|wait| wait.number)
+            .collect();
+        let is_compensating =
+            journal.turns.iter().filter_map(|turn| turn.received).any(|one| waits.contains(&one.command));
+        if !is_compensating {
+            self.cancel_steps(None, false).await?;
+        }
+        Err(Stop::Blocked(format!("{reason}; to cancel it without compensation, use `--force`")).into())
+    }
+
+    /// Rejects the call of a workflow whose key this workflow holds. The call would never create a task. A step is also rejected
+    /// if an ancestor holds the key, because each would wait for the other.
+    async fn check_keys(&self, mut calls: Vec<(NewTask, bool)>) -> Result<(), Abort> {
+        let mut holder = Some(self.program.id.clone());
+        while let Some(id) = holder.filter(|_| !calls.is_empty()) {
+            let Some(record) = self.store.get(&id).await? else { break };
+            if let Some((call, _)) = calls.iter().find(|(call, _)| holds_key(&record, call)) {
+                return Err(Abort::Stop(Stop::Invalid(if id == self.program.id {
+                    format!(
+                        "it calls `{0}` with its own key, so no task would be created: write \
+                         `flow.continue_as_new({0}::enqueue(..)).await`",
+                        call.task
+                    )
+                } else {
+                    format!(
+                        "its step `{}` has the key of workflow {id}, which waits for it: give the step another key",
+                        call.task
+                    )
+                })));
+            }
+            calls.retain(|&(_, is_step)| is_step);
+            holder = record.parent;
+        }
+        Ok(())
+    }
+
+    /// Returns false if there is nothing to write.
+    async fn write_progress(
+        &self,
+        journal: &mut Journal,
+        progress: Progress,
+        tasks: Vec<NewTask>,
+    ) -> Result<bool, Abort> {
+        if progress.turns.is_empty() && progress.enqueued.is_empty() && progress.discarded.is_empty() {
+            return Ok(false);
+        }
+        self.write(journal, &Entry::Progress(progress), tasks, None).await?;
+        Ok(true)
+    }
+
+    async fn replace_history(&self, journal: &mut Journal, begin: &Entry, payload: Option<Bytes>) -> Result<(), Abort> {
+        let replacement = Replacement { kept: journal.carried_over(), payload };
+        self.write(journal, begin, Vec::new(), Some(replacement)).await
+    }
+
+    async fn write(
+        &self,
+        journal: &mut Journal,
+        entry: &Entry,
+        mut tasks: Vec<NewTask>,
+        replace: Option<Replacement>,
+    ) -> Result<(), Abort> {
+        traces::set_traceparent(&mut tasks);
+        let (entry, writes) = journal.write(entry)?;
+        let request = AdvanceRequest {
+            lease: self.ctx.lease().clone(),
+            read: journal.cursor.clone(),
+            writes,
+            handled_signals: journal.handled_signals(),
+            entry,
+            tasks,
+            replace,
+        };
+        if self.store.advance(request).await? { Ok(()) } else { Err(Abort::Refused) }
+    }
+
+    async fn cancel_steps(&self, numbers: Option<Vec<Number>>, force: bool) -> Result<(), StoreError> {
+        let workflow = self.program.id.clone();
+        let reason = format!("its workflow {workflow} no longer needs it");
+        self.store.cancel_steps(CancelStepsRequest { workflow, numbers, reason, force }).await
+    }
+
+    fn report_unread_signals(&self, journal: &Journal) {
+        let names: BTreeSet<_> = journal.unread_signals().map(|signal| signal.name.as_str()).collect();
+        if !names.is_empty() {
+            let names = Vec::from_iter(names).join(", ");
+            tracing::warn!(
+                signals = names,
+                count = journal.unread_signals().count(),
+                "workflow ended with unread signals"
+            );
+            self.ctx.log(format!("ended with unread signals: {names}"));
+        }
+    }
 }
 
-struct Woken(AtomicBool);
+/// Returns true if a running task holds a key of a call.
+fn holds_key(holder: &Record, call: &NewTask) -> bool {
+    let idempotency = call.idempotency.as_ref().map(|idempotency| &idempotency.key);
+    let unique = call.unique.as_ref().filter(|unique| unique.until != Until::Started).map(|unique| &unique.key);
+    let is_same_task = holder.task == call.task || call.aliases.contains(&holder.task);
+    is_same_task
+        && *holder.id.queue() == call.queue
+        && (idempotency.is_some() && idempotency == holder.idempotency_key.as_ref()
+            || unique.is_some() && unique == holder.unique_key.as_ref())
+}
 
-impl Wake for Woken {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Relaxed);
+/// A returned error is final, because a replay would return it again.
+fn final_outcome(returned: AttemptOutcome) -> Result<AttemptOutcome, Stop> {
+    match returned {
+        AttemptOutcome::Retry { failure, .. } | AttemptOutcome::RateLimited { failure, .. } => {
+            Ok(AttemptOutcome::Failed(failure))
+        }
+        AttemptOutcome::Snooze(_) => Err(Stop::Blocked("it returned a snooze: wait with `flow.sleep(..)`".to_owned())),
+        returned => Ok(returned),
     }
+}
+
+/// Returns the outcome of a workflow that its requeue could not reopen.
+fn failed_again(outcome: &AttemptOutcome, obstacle: &str) -> AttemptOutcome {
+    let Failure { kind, message } =
+        outcome.failure().cloned().unwrap_or_else(|| Failure::new(ErrorKind::Error, "the workflow was cancelled"));
+    AttemptOutcome::Failed(Failure::new(
+        kind,
+        format!("{message} (the requeue repeated no step: {obstacle}; {RESTART_REMEDY})"),
+    ))
+}
+
+fn retry(kind: ErrorKind, message: String, after: Option<Duration>) -> AttemptOutcome {
+    AttemptOutcome::Retry { after, failure: Failure::new(kind, message) }
 }

@@ -1,32 +1,55 @@
-//! Workflows: tasks that call other tasks and wait for them, for signals and for times.
+//! Workflows: tasks that call other tasks, and wait for them, for signals and for timers.
 //!
-//! An attempt executes the function from the top. `attempt.rs` reads the history of the workflow from the store, and
-//! stores what the function asks for. `replay.rs` decides which of the function's futures completes next: a pure function of
-//! the history. `steps.rs` has the stored steps, and `calls.rs` finds the one that a call of a new execution continues.
+//! A workflow function issues *commands* and receives their results, one at a time. One result and the commands that follow it
+//! are a *turn*. The history records every turn. A worker *replays* the recorded turns, and the function must reproduce their
+//! commands before it may take a new turn. This is the model of Temporal and Restate.
+//!
+//! | file | contains |
+//! |---|---|
+//! | `commands.rs` | commands, and how replayed ones are matched with recorded ones |
+//! | `journal.rs` | what workers write to a history, and the state that a history adds up to |
+//! | `futures.rs`, `function.rs` | the futures of a [`Flow`], and the polling of the function |
+//! | `execution.rs` | one execution of the function: replays recorded turns and takes new ones |
+//! | `mailbox.rs` | which result the function receives next |
+//! | `requeue.rs` | which failures a requeue reopens |
+//! | `runtime.rs` | the threads and the cached executions of a worker |
+//! | `attempt.rs` | one attempt: reads the history, runs an execution, and stores its progress |
+//! | `signals.rs`, `by_key.rs`, `history.rs`, `export.rs` | what clients do with workflows |
 
 pub(crate) mod attempt;
-pub(crate) mod calls;
-mod client;
-mod replay;
-mod steps;
-mod summary;
-mod waits;
+mod by_key;
+mod commands;
+mod errors;
+mod execution;
+mod export;
+pub(crate) mod function;
+mod futures;
+mod history;
+mod journal;
+mod mailbox;
+mod requeue;
+pub(crate) mod runtime;
+mod signals;
 
 use std::fmt;
-use std::panic::Location;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
 use crate::client::{Call, CallMany, Calls, ClientLimits};
 use crate::internal::lock;
-use crate::task::definition::Task;
-use crate::types::{TaskId, Timestamp, WorkflowStep};
-use calls::Called;
-use replay::{Replay, Wanted};
-pub use summary::{StepError, StepSummary};
-pub use waits::FlowFuture;
+use crate::task::definition::{StepTask, Task, TaskDef};
+use crate::types::{Delay, NewTask, OnConflict, TaskId, Timestamp};
+use commands::{Command, Invocation, Timer};
+use errors::Stop;
+pub use errors::{ReplayError, SignalError, StepError};
+pub use export::HistoryExport;
+pub use futures::FlowFuture;
+use futures::{Issued, Read, Shared};
+pub use history::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
+pub use signals::Signal;
 
 /// The handle with which a workflow calls tasks and waits for them.
 ///
@@ -34,7 +57,8 @@ pub use waits::FlowFuture;
 /// It survives crashes, deployments and weeks of waiting.
 ///
 /// Workflows must be deterministic, because the worker replays them. Await only what `flow` returns, and take times and random
-/// values from `flow` or from a step. Put side effects in a step.
+/// values from `flow` or from a step. Put side effects in a step. A workflow whose function does not reproduce its history is
+/// *blocked* until a worker with the right code continues it; [`Flow::patched`] makes a change safe.
 ///
 /// ```
 /// use dtq::prelude::*;
@@ -57,67 +81,160 @@ pub use waits::FlowFuture;
 #[derive(Clone)]
 pub struct Flow {
     id: TaskId,
-    replay: Arc<Mutex<Replay>>,
+    /// The name of the workflow's task.
+    task: &'static str,
+    shared: Arc<Mutex<Shared>>,
 }
 
 impl Flow {
-    fn new(id: TaskId, replay: Replay) -> Self {
-        Self { id, replay: Arc::new(Mutex::new(replay)) }
+    fn new(id: TaskId, task: &'static str) -> Self {
+        Self { id, task, shared: Arc::default() }
     }
 
-    /// Runs a task as a step of the workflow, and returns its result. Dropping the future cancels the step.
+    /// Runs a task as a step of the workflow, and returns its result. The step starts at the function's next `.await`. Dropping
+    /// the future cancels the step.
     ///
-    /// The options of the call apply. A failed step returns an error and is no dead letter.
+    /// The options of the call apply. A step that fails permanently returns an error, and does not become a dead letter. If
+    /// another task holds a key of the call, the step waits for that task and ends as it does.
     #[track_caller]
-    pub fn run<T: Task>(&self, call: Call<T>) -> FlowFuture<Result<T::Output, StepError>>
+    pub fn run<T: StepTask>(&self, call: Call<T>) -> FlowFuture<Result<T::Output, StepError>>
     where
         T::Output: DeserializeOwned,
     {
-        self.wait(self.call::<T>(&call, None, false), waits::step)
+        self.step(&T::DEF, &call, None, futures::step)
     }
 
-    /// Runs many tasks as one step, and returns the result of each. The workflow resumes when all of them have ended.
+    /// Runs many tasks as one step, and returns the result of each, in order. The workflow resumes when all have ended.
     #[track_caller]
-    pub fn run_many<T: Task>(&self, calls: CallMany<T>) -> FlowFuture<Vec<Result<T::Output, StepError>>>
+    pub fn run_many<T: StepTask>(&self, calls: CallMany<T>) -> FlowFuture<Vec<Result<T::Output, StepError>>>
     where
         T::Output: DeserializeOwned,
     {
-        let count = u32::try_from(calls.len()).unwrap_or(u32::MAX);
-        self.wait(self.call::<T>(&calls, Some(count), false), waits::steps)
+        self.step(&T::DEF, &calls, Some(u32::try_from(calls.len()).unwrap_or(u32::MAX)), futures::steps)
     }
 
-    /// Enqueues a task that the workflow neither waits for nor cancels. It is enqueued once, even if the function is
-    /// executed again.
+    /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
-        let wanted = self.call::<T>(&call, None, true);
-        self.replay().add(wanted, Location::caller());
+        let tasks = self.tasks(&call);
+        let command = Command::Enqueue(Invocation::new(&T::DEF, &tasks, None));
+        self.shared().issue(Issued::with_tasks(command, &T::DEF, tasks));
     }
 
-    /// Waits for the next signal with this name, which [`Client::signal`](crate::Client::signal) sends. A signal that came
-    /// before is not lost. A value of another type is ignored, and noted in the log of the task.
+    /// Waits for the next signal with this name, and returns its value. Signals that arrive earlier are kept, and are received
+    /// in order. A signal whose value has another type is discarded, with a line in the log of the task.
     #[track_caller]
-    pub fn signal<T: DeserializeOwned>(&self, name: impl Into<String>) -> FlowFuture<T> {
-        self.wait(Wanted::Signal(name.into()), waits::signal)
+    pub fn signal<T: DeserializeOwned>(&self, signal: Signal<T>) -> FlowFuture<T> {
+        self.wait(Issued::new(Command::Signal(signal.name().to_owned())), futures::signal)
     }
 
-    /// Waits until [`Flow::now`] has advanced by `duration`.
+    /// Waits for a duration, by the store's clock. A timer that has started keeps its due time if a deployment changes the
+    /// duration.
     #[track_caller]
     pub fn sleep(&self, duration: Duration) -> FlowFuture<()> {
-        let end = self.replay().after(duration);
-        self.sleep_until(end)
+        self.wait(Issued::new(Command::Timer(Timer::after(duration))), futures::unit)
     }
 
     /// Waits until an instant of the store's clock.
     #[track_caller]
     pub fn sleep_until(&self, instant: impl Into<Timestamp>) -> FlowFuture<()> {
-        self.wait(Wanted::Time(instant.into()), waits::time)
+        self.wait(Issued::new(Command::Timer(Timer::at(instant.into()))), futures::unit)
     }
 
-    /// Returns the time of the store's clock when the function first came here from the last `.await`. The value is the same
-    /// each time the function is executed.
+    /// Waits until the workflow is cancelled, so that it can compensate for the steps that have succeeded.
+    ///
+    /// A cancellation first cancels the open steps and waits for them to end. The function still receives the results of those
+    /// that succeed meanwhile, but starts no new step. If it then awaits this future, the future completes, and the function may
+    /// run new steps. When it returns, the workflow ends as `cancelled`; if it returns an error after one of these steps has
+    /// failed, the workflow becomes a dead letter. A [forced](crate::Client::force_cancel) cancellation skips all of this.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # #[dtq::task]
+    /// # async fn charge(order: u64) {}
+    /// # #[dtq::task]
+    /// # async fn refund(order: u64) {}
+    /// # #[dtq::task]
+    /// # async fn ship(order: u64) {}
+    /// #[dtq::task]
+    /// async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
+    ///     flow.run(charge::enqueue(order)).await?;
+    ///     tokio::select! {
+    ///         shipped = flow.run(ship::enqueue(order)) => shipped?,
+    ///         () = flow.cancelled() => flow.run(refund::enqueue(order)).await?,
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[track_caller]
+    pub fn cancelled(&self) -> FlowFuture<()> {
+        self.wait(Issued::new(Command::Cancellation), futures::unit)
+    }
+
+    /// Returns false for workflows that passed this point before the patch was deployed, and true for all others.
+    ///
+    /// Use it to add, remove or reorder commands while workflows are running. The first answer for a name is kept until the
+    /// workflow [continues as new](Flow::continue_as_new). Remove the call and the old branch when no older workflow is left.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # #[dtq::task]
+    /// # async fn check_fraud(order: u64) {}
+    /// # #[dtq::task]
+    /// # async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
+    /// if flow.patched("fraud-check") {
+    ///     flow.run(check_fraud::enqueue(order)).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[track_caller]
+    pub fn patched(&self, name: &str) -> bool {
+        self.shared().patched(name)
+    }
+
+    /// Starts the workflow again with new arguments and an empty history. The future never completes.
+    ///
+    /// The workflow keeps its id, options, keys, parent and unread signals. Its open steps are cancelled. The call must be one of
+    /// the workflow's own task, and only its arguments are used. Use this for a process without an end, because a history
+    /// holds at most 50,000 results.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # use std::time::Duration;
+    /// # #[dtq::task]
+    /// # async fn charge(user: u64, month: u32) {}
+    /// #[dtq::task(idempotency_key = "{user}")]
+    /// async fn subscription(flow: &Flow, user: u64, month: u32) -> Result<(), TaskError> {
+    ///     flow.run(charge::enqueue(user, month)).await?;
+    ///     flow.sleep(Duration::from_secs(30 * 86_400)).await;
+    ///     flow.continue_as_new(subscription::enqueue(user, month + 1)).await
+    /// }
+    /// ```
+    #[must_use = "the workflow continues as new only if it awaits this future"]
+    pub fn continue_as_new<T: Task, R>(&self, call: Call<T>) -> impl Future<Output = R> + Send + use<T, R> {
+        let mut request = self.tasks(&call).pop().map(|task| match task.delay {
+            _ if T::DEF.name != self.task => Err(format!(
+                "`continue_as_new` takes a call of `{}`, not of `{}`: use `flow.enqueue(..)` to start another task",
+                self.task, task.task
+            )),
+            Delay::None => Ok(task.payload),
+            _ => Err("`continue_as_new` cannot be delayed: call `flow.sleep(..)` before it".to_owned()),
+        });
+        let flow = self.clone();
+        std::future::poll_fn(move |_| {
+            match request.take() {
+                Some(Ok(payload)) => flow.shared().continuation = Some(payload),
+                Some(Err(reason)) => flow.shared().stop(Stop::Invalid(reason)),
+                None => {}
+            }
+            Poll::Pending
+        })
+    }
+
+    /// Returns the time of the store's clock when the function received its latest result, or when it started. A replay returns
+    /// the same time.
     pub fn now(&self) -> Timestamp {
-        self.replay().now()
+        self.shared().now
     }
 
     /// Returns the id of the workflow's task.
@@ -125,40 +242,53 @@ impl Flow {
         &self.id
     }
 
-    /// Adds a line to the log of the workflow's task, once, however often the function is executed.
+    /// Adds a line to the log of the workflow's task. A replay does not add it again.
     pub fn log(&self, line: impl Into<String>) {
-        self.replay().log(line.into());
+        self.shared().log(line.into());
     }
 
     #[track_caller]
-    fn wait<T>(&self, wanted: Wanted, read: waits::Read<T>) -> FlowFuture<T> {
-        let id = self.replay().add(wanted, Location::caller());
+    fn wait<T>(&self, issued: Issued, read: Read<T>) -> FlowFuture<T> {
+        let id = self.shared().issue(issued);
         FlowFuture::new(self.clone(), id, read)
     }
 
-    /// `parts`: the number of tasks for a call of many. `detached`: the workflow does not wait for the task.
-    fn call<T: Task>(&self, calls: &impl Calls, parts: Option<u32>, detached: bool) -> Wanted {
+    /// `parts`: the number of tasks, for a step with many.
+    #[track_caller]
+    fn step<T>(&self, def: &TaskDef, calls: &impl Calls, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
+        let mut tasks = self.tasks(calls);
+        let merges = |task: &NewTask| {
+            task.unique
+                .as_ref()
+                .is_some_and(|unique| !matches!(unique.on_conflict, OnConflict::Skip | OnConflict::Error))
+        };
+        if tasks.iter().any(merges) {
+            self.shared().stop(Stop::Invalid(format!(
+                "`{}` cannot be a step, because `debounce`, `replace` and `reschedule` merge calls, and its result could belong \
+                 to other arguments: enqueue it with `flow.enqueue(..)`",
+                def.name
+            )));
+        }
+
+        // The workflow gets the error instead.
+        tasks.iter_mut().for_each(|task| task.policy.dead_letter = false);
+        let command = Command::Step(Invocation::new(def, &tasks, parts));
+        self.wait(Issued::with_tasks(command, def, tasks), read)
+    }
+
+    /// Returns the tasks of a call. An invalid call stops the execution.
+    fn tasks(&self, calls: &impl Calls) -> Vec<NewTask> {
         let mut tasks = Vec::new();
         let limits = ClientLimits::default();
         let added = calls.add_to(&mut tasks, limits.max_payload);
         if let Err(error) = added.and_then(|()| tasks.iter().try_for_each(|task| limits.check(task))) {
-            return Wanted::Invalid(error.to_string());
+            self.shared().stop(Stop::Invalid(error.to_string()));
         }
-
-        for task in tasks.iter_mut().filter(|_| !detached) {
-            // The workflow gets the error instead.
-            task.policy.dead_letter = false;
-            let part = parts.map(|parts| (0, parts));
-            task.step = Some(WorkflowStep { workflow: self.id.clone(), number: 0, part, repeats: None });
-        }
-        if tasks.is_empty() {
-            return Wanted::Nothing;
-        }
-        Wanted::Step { call: Called::new(&T::DEF, &tasks, parts, detached), tasks, stored: None }
+        tasks
     }
 
-    fn replay(&self) -> MutexGuard<'_, Replay> {
-        lock(&self.replay)
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        lock(&self.shared)
     }
 }
 

@@ -89,7 +89,7 @@ async fn many_are_cancelled_in_bounded_steps(w: &World) {
 async fn a_task_that_moved_on_is_left_alone(w: &World) {
     let held = w.running(task("a")).await;
     let id = held.lease.task_id.clone();
-    let only = |status| TaskAction::Cancel { statuses: vec![status] };
+    let only = |status| TaskAction::Cancel { statuses: vec![status], force: false };
     for status in [Status::Queued, Status::Delayed, Status::Retrying] {
         assert_eq!(w.act_on(&id, only(status)).await, ActionOutcome::InvalidStatus(Status::Running));
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, EventQuery, RenewOutcome, Renewal, TaskQuery, Transition, WaitRequest};
+use dtq::store::{Claim, ClaimKind, EventQuery, RenewOutcome, Renewal, TaskQuery, Transition, WaitRequest};
 use dtq::types::event::EventCursor;
 use dtq::types::worker::WorkerInfo;
 use dtq::types::{Actor, Status};
@@ -70,7 +70,8 @@ async fn a_page_of_none_is_empty(w: &World) {
 }
 
 async fn an_endless_wait_ends_with_a_task(w: &World) {
-    let wait = |timeout| WaitRequest { queues: vec![queue("default")], timeout, unknown: Vec::new() };
+    let wait =
+        |timeout| WaitRequest { kind: ClaimKind::Tasks, queues: vec![queue("default")], timeout, unknown: Vec::new() };
     for timeout in [Duration::MAX, Duration::from_secs(u64::from(u32::MAX)), Duration::from_secs(1 << 55)] {
         let store = w.store();
         let waiter = tokio::spawn(async move { store.wait(wait(timeout)).await });
@@ -84,7 +85,7 @@ async fn an_endless_wait_ends_with_a_task(w: &World) {
 
 async fn a_wait_of_no_time_returns(w: &World) {
     for timeout in [Duration::ZERO, Duration::from_nanos(1), Duration::from_micros(999)] {
-        let wait = WaitRequest { queues: vec![queue("default")], timeout, unknown: Vec::new() };
+        let wait = WaitRequest { kind: ClaimKind::Tasks, queues: vec![queue("default")], timeout, unknown: Vec::new() };
         promptly("the wait ends", w.store().wait(wait)).await.unwrap();
     }
 }
@@ -93,7 +94,7 @@ async fn many_queues_can_be_watched_and_one_of_them_twice(w: &World) {
     let mut queues: Vec<_> = (0..50).map(|n| queue(&format!("q{n}"))).collect();
     queues.push(queue("q49"));
     w.enqueue(task("a").queue("q49")).await;
-    let wait = WaitRequest { queues, timeout: Duration::from_secs(60), unknown: Vec::new() };
+    let wait = WaitRequest { kind: ClaimKind::Tasks, queues, timeout: Duration::from_secs(60), unknown: Vec::new() };
     promptly("the wait ends", w.store().wait(wait)).await.unwrap();
     assert_eq!(w.stats_of("q49").await.queued, 1);
 }

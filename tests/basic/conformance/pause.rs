@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, RenewOutcome, Transition, WaitRequest};
+use dtq::store::{Claim, ClaimKind, RenewOutcome, Transition, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::{AuditAction, Status};
 use dtq_tests::{DEFAULT, LEASE, World, claim_request, failure, on_both_stores, promptly, queue, task};
@@ -97,7 +97,12 @@ async fn a_resume_wakes_who_waits(w: &World) {
     assert!(w.claim(1).await.is_empty());
     let waiting = tokio::spawn(async move {
         second
-            .wait(WaitRequest { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() })
+            .wait(WaitRequest {
+                kind: ClaimKind::Tasks,
+                queues: vec![queue(DEFAULT)],
+                timeout: Duration::from_secs(600),
+                unknown: Vec::new(),
+            })
             .await
             .expect("wait");
     });
@@ -115,7 +120,10 @@ async fn waiting_for_a_paused_queue_is_as_calm_as_for_an_empty_one(w: &World) {
     w.enqueue(task("b")).await;
     let began = Instant::now();
     let timeout = Duration::from_millis(300);
-    w.store().wait(WaitRequest { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
+    w.store()
+        .wait(WaitRequest { kind: ClaimKind::Tasks, queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() })
+        .await
+        .expect("wait");
     assert!(began.elapsed() >= timeout, "woken after {:?}", began.elapsed());
 }
 

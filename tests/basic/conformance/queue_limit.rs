@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, Transition, WaitRequest};
+use dtq::store::{Claim, ClaimKind, Transition, WaitRequest};
 use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
 use dtq_tests::{DEFAULT, LEASE, World, claim_request, on_both_stores, promptly, queue, task, worker};
@@ -15,7 +15,12 @@ fn at_most(most: u32) -> LimitChanges {
 
 async fn wait_in_another_process(w: &World) -> tokio::task::JoinHandle<()> {
     let store = w.second_store().await;
-    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() };
+    let wait = WaitRequest {
+        kind: ClaimKind::Tasks,
+        queues: vec![queue(DEFAULT)],
+        timeout: Duration::from_secs(600),
+        unknown: Vec::new(),
+    };
     tokio::spawn(async move { store.wait(wait).await.expect("wait") })
 }
 
@@ -63,7 +68,10 @@ async fn a_wait_ends_when_a_slot_is_free(w: &World, limit: LimitChanges) {
     assert!(w.claim(1).await.is_empty());
     let began = Instant::now();
     let timeout = Duration::from_millis(200);
-    w.store().wait(WaitRequest { queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() }).await.expect("wait");
+    w.store()
+        .wait(WaitRequest { kind: ClaimKind::Tasks, queues: vec![queue(DEFAULT)], timeout, unknown: Vec::new() })
+        .await
+        .expect("wait");
     assert!(began.elapsed() >= timeout, "woken for nothing after {:?}", began.elapsed());
     let waiting = wait_in_another_process(w).await;
     w.succeed(&held).await;

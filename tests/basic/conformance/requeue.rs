@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{ActionOutcome, RequeueFrom, SettleOutcome, Target, TaskAction, Transition, WaitRequest};
+use dtq::store::{ActionOutcome, ClaimKind, RequeueFrom, SettleOutcome, Target, TaskAction, Transition, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::{Priority, Status};
 use dtq_tests::{DEFAULT, World, failure, on_both_stores, promptly, queue, task, unknown_id, with};
@@ -11,7 +11,7 @@ use dtq_tests::{DEFAULT, World, failure, on_both_stores, promptly, queue, task, 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 fn from(from: RequeueFrom) -> TaskAction {
-    TaskAction::Requeue { from, payload: None }
+    TaskAction::Requeue { from, payload: None, restart: false }
 }
 
 fn finished() -> impl Iterator<Item = Status> {
@@ -108,7 +108,12 @@ async fn a_waiting_worker_is_woken(w: &World) {
     w.fail(&dead).await;
     assert!(w.claim(1).await.is_empty());
     let store = w.store();
-    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(600), unknown: Vec::new() };
+    let wait = WaitRequest {
+        kind: ClaimKind::Tasks,
+        queues: vec![queue(DEFAULT)],
+        timeout: Duration::from_secs(600),
+        unknown: Vec::new(),
+    };
     let waiter = tokio::spawn(async move { store.wait(wait).await });
     w.requeue(&dead.lease.task_id).await;
     promptly("it is woken", waiter).await.expect("it ends").expect("wait");

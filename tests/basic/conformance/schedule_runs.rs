@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleRun, WaitRequest};
+use dtq::store::{Claim, ClaimKind, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleRun, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::schedule::OverlapPolicy;
 use dtq::types::{Actor, Status};
@@ -209,7 +209,8 @@ async fn only_its_own_queue_sees_a_run(w: &World) {
 
 async fn a_waiting_worker_learns_of_a_new_schedule(w: &World) {
     let store = w.second_store().await;
-    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
+    let wait =
+        WaitRequest { kind: ClaimKind::Tasks, queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
     let waiting = tokio::spawn(async move { store.wait(wait).await });
     let added = async {
         w.add(every(60, NIGHTLY)).await;
@@ -225,7 +226,8 @@ async fn a_run_wakes_a_waiting_worker(w: &World) {
     // No other event can wake the worker.
     w.drain(Claim { max: 1, ..claim_request(1) }).await;
     let store = w.second_store().await;
-    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
+    let wait =
+        WaitRequest { kind: ClaimKind::Tasks, queues: vec![queue(DEFAULT)], timeout: MINUTE, unknown: Vec::new() };
     let waiting = tokio::spawn(async move { store.wait(wait).await });
     w.ran(due_run(&tick, 1, MINUTE)).await;
     promptly("the wait", async { waiting.await.unwrap().unwrap() }).await;

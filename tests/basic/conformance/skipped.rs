@@ -50,7 +50,7 @@ async fn assert_continues(w: &World, held: &Delivery, rest: &[&TaskId]) {
 async fn a_task_that_was_skipped_is_cancelled_with_many(w: &World) {
     let (held, [first, second, third]) = held_back(w, [task("a"), task("a"), task("a")]).await;
     let targets = vec![first.clone().into(), third.clone().into(), held.lease.task_id.clone().into()];
-    let outcomes = w.act(targets, TaskAction::Cancel { statuses: vec![Status::Queued] }).await;
+    let outcomes = w.act(targets, TaskAction::Cancel { statuses: vec![Status::Queued], force: false }).await;
     assert_eq!(outcomes, [ActionOutcome::Done, ActionOutcome::Done, ActionOutcome::InvalidStatus(Status::Running)]);
     assert_eq!(counts(w).await, (1, 1));
     assert_continues(w, &held, &[&second]).await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dtq::store::{Store, WaitRequest};
+use dtq::store::{ClaimKind, Store, WaitRequest};
 use dtq::types::Status;
 use dtq_tests::{DEFAULT, World, eventually, on_both_stores, promptly, queue, task};
 
@@ -11,7 +11,7 @@ const LONG: Duration = Duration::from_secs(60);
 
 async fn wait_for(store: &Arc<dyn Store>, queues: &[&str], timeout: Duration) {
     let queues = queues.iter().map(|name| queue(name)).collect();
-    store.wait(WaitRequest { queues, timeout, unknown: Vec::new() }).await.unwrap();
+    store.wait(WaitRequest { kind: ClaimKind::Tasks, queues, timeout, unknown: Vec::new() }).await.unwrap();
 }
 
 /// Waits repeatedly, as workers do, until a claim returns a task.

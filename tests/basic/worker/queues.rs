@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::EnqueueError;
 use dtq::prelude::*;
-use dtq::store::WaitRequest;
+use dtq::store::{ClaimKind, WaitRequest};
 use dtq::types::Status;
 use dtq::types::limits::{Limit, LimitChanges};
 use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, queue};
@@ -37,7 +37,12 @@ async fn a_paused_queue_starts_nothing_and_continues_at_once(w: &World) {
     let worker = fixture.worker_with(sleepy()).await;
     let handle = wide::enqueue().on(&fixture.client).await.unwrap();
     // Long enough for a worker that is not idle.
-    let wait = WaitRequest { queues: vec![queue("other")], timeout: Duration::from_millis(200), unknown: Vec::new() };
+    let wait = WaitRequest {
+        kind: ClaimKind::Tasks,
+        queues: vec![queue("other")],
+        timeout: Duration::from_millis(200),
+        unknown: Vec::new(),
+    };
     w.store().wait(wait).await.unwrap();
     assert_eq!((handle.status().await.unwrap(), fixture.probe.notes()), (Some(Status::Queued), vec![]));
     assert!(fixture.client.queue(DEFAULT).resume("it is out").await.unwrap());

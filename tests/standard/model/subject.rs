@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::{
-    ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, Claim, EnqueueOutcome, EventQuery,
-    PauseRequest, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, Signal, StoreError, Suspension,
-    TaskAction, TaskQuery, Transition,
+    ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, Claim, ClaimKind, EnqueueOutcome,
+    EventQuery, PauseRequest, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, Signal, StoreError,
+    Suspension, TaskAction, TaskQuery, Transition,
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
@@ -160,7 +160,7 @@ impl<'r> Store<'r> {
                 let targets = vec![id.into()];
                 let actor = Actor::new("tests", "by hand");
                 let action = match *action {
-                    Action::Requeue(from) => TaskAction::Requeue { from, payload: None },
+                    Action::Requeue(from) => TaskAction::Requeue { from, payload: None, restart: false },
                     Action::RunNow => TaskAction::RunNow,
                     Action::Discard => TaskAction::Discard,
                     Action::Purge => TaskAction::Purge,
@@ -264,6 +264,7 @@ impl<'r> Store<'r> {
 
     async fn claim(&mut self, request: &ClaimRequest) -> Result<Answer, StoreError> {
         let claim = Claim {
+            kind: ClaimKind::Tasks,
             queue: queue(QUEUES[request.queue]),
             worker: worker(WORKERS[request.worker]),
             max: request.max,

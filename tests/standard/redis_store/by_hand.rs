@@ -7,7 +7,7 @@ use dtq::types::{Status, TaskId};
 use dtq_tests::{DEFAULT, Monitor, World, claim_request, failure, queue, task};
 
 fn requeue() -> TaskAction {
-    TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None }
+    TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false }
 }
 
 async fn dead(w: &World) -> TaskId {
@@ -61,7 +61,7 @@ async fn raw_keys_a_full_server_lets_dead_letters_be_dealt_with() {
     for (id, action) in [(&one, TaskAction::Purge), (&two, TaskAction::Discard), (&three, requeue())] {
         assert_eq!(w.act_on(id, action).await, ActionOutcome::Done);
     }
-    assert_eq!(w.act_on(&waiting, TaskAction::Cancel { statuses: vec![] }).await, ActionOutcome::Done);
+    assert_eq!(w.act_on(&waiting, TaskAction::Cancel { statuses: vec![], force: false }).await, ActionOutcome::Done);
 }
 
 /// The keys that these commands used while `act` ran.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtq::store::{Claim, DeclaredLimits, Settlement, Transition, WaitRequest};
+use dtq::store::{Claim, ClaimKind, DeclaredLimits, Settlement, Transition, WaitRequest};
 use dtq::types::limits::GroupLimits;
 use dtq::types::{Delivery, NewTask};
 use dtq_tests::{DEFAULT, RedisServer, TaskBuilder, World, claim_request, failure, queue, task};
@@ -71,7 +71,12 @@ async fn settled_in() -> World {
     let w = World::redis().await;
     let delivery = w.running(forgotten()).await;
     w.succeed(&delivery).await;
-    let wait = WaitRequest { queues: vec![queue(DEFAULT)], timeout: Duration::from_secs(10), unknown: Vec::new() };
+    let wait = WaitRequest {
+        kind: ClaimKind::Tasks,
+        queues: vec![queue(DEFAULT)],
+        timeout: Duration::from_secs(10),
+        unknown: Vec::new(),
+    };
     w.store().wait(wait).await.unwrap();
     w
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{Settlement, Transition};
+use dtq::store::{ClaimKind, Settlement, Transition};
 use dtq::types::Status;
 use dtq_tests::{LEASE, Monitor, TaskBuilder, World, failure, task};
 
@@ -184,6 +184,7 @@ async fn raw_keys_waiting_workers_cost_the_server_almost_nothing() {
     w.claim(1).await;
     let mut monitor = Monitor::start(w.server());
     let wait = dtq::store::WaitRequest {
+        kind: ClaimKind::Tasks,
         queues: vec![dtq_tests::queue("default")],
         timeout: Duration::from_millis(300),
         unknown: Vec::new(),

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{
-    AdvanceRequest, BeginOnceRequest, CancelOutcome, Claim, EndOnceRequest, Heartbeat, OnceState, RunOutcome,
-    SCHEDULE_VISIBILITY_TIMEOUT, SettleOutcome, Settlement, Store, StoreError, Suspension, TaskStore, TelemetryStore,
-    Transition,
+    AdvanceRequest, BeginOnceRequest, CancelOutcome, Claim, ClaimKind, EndOnceRequest, Heartbeat, OnceState,
+    RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, SettleOutcome, Settlement, Store, StoreError, Suspension, TaskStore,
+    TelemetryStore, Transition,
 };
 use dtq::types::Status;
 use dtq_tests::{
@@ -108,6 +108,7 @@ async fn raw_keys_a_waiter_outlives_flushall() {
     let waiter = tokio::spawn(async move {
         eventually("a task arrives", || async {
             let wait = dtq::store::WaitRequest {
+                kind: ClaimKind::Tasks,
                 queues: vec![queue("default")],
                 timeout: Duration::from_secs(60),
                 unknown: Vec::new(),

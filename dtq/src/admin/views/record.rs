@@ -5,7 +5,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::millis;
 use crate::types::{Attempt, LogLine, Priority, Progress, QueueName, Record, Status, TaskId, Timestamp, attempt_limit};
-use crate::workflow::StepSummary;
+use crate::workflow::HistoryEvent;
 
 /// Serializes the record as one flat JSON object. Arguments, result and checkpoint are JSON values, times are RFC 3339
 /// texts in UTC, and durations are milliseconds.
@@ -53,13 +53,10 @@ pub(crate) struct RecordView {
     /// The attempts that ended without success, oldest first.
     attempts: Vec<Attempt>,
     log: Vec<LogLine>,
-    /// The steps of a workflow.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    steps: Vec<StepSummary>,
 }
 
 impl RecordView {
-    pub(crate) fn new(record: &Record, steps: Vec<StepSummary>) -> Self {
+    pub(crate) fn new(record: &Record, _steps: Vec<HistoryEvent>) -> Self {
         Self {
             id: record.id.clone(),
             task: record.task.clone(),
@@ -87,7 +84,6 @@ impl RecordView {
             checkpoint: record.checkpoint.as_deref().map(RawJson::new),
             attempts: record.attempts.clone(),
             log: record.log.clone(),
-            steps,
         }
     }
 

@@ -12,7 +12,7 @@ use crate::internal::times::duration;
 use crate::types::{
     Attempt, ErrorKind, Failure, Progress, QueueName, Record, RequeueInfo, Status, TaskId, Timestamp, attempt_limit,
 };
-use crate::workflow::StepSummary;
+use crate::workflow::HistoryEvent;
 
 /// The tasks to show.
 #[derive(Debug, Clone, Args)]
@@ -59,13 +59,13 @@ impl Get {
             };
             all_succeeded &= self.wait.is_none() || record.status == Status::Succeeded;
             if self.json {
-                let steps = session.client.steps(id).await?;
+                let steps = session.client.history(id).await?.events;
                 session.out.json(&views::RecordView::new(&record, steps))?;
             } else {
                 // Read after the wait, so that all times in the record are in the past.
                 let now = session.now().await?;
                 session.out.write(if index > 0 { "\n" } else { "" })?;
-                let steps = session.client.steps(id).await?;
+                let steps = session.client.history(id).await?.events;
                 show(&mut session.out, &record, &steps, now)?;
             }
         }
@@ -73,7 +73,7 @@ impl Get {
     }
 }
 
-fn show(out: &mut Output, record: &Record, steps: &[StepSummary], now: Timestamp) -> CliResult {
+fn show(out: &mut Output, record: &Record, steps: &[HistoryEvent], now: Timestamp) -> CliResult {
     let text = |bytes: &[u8]| Cell::from(String::from_utf8_lossy(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
     let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
@@ -121,7 +121,7 @@ fn show(out: &mut Output, record: &Record, steps: &[StepSummary], now: Timestamp
 }
 
 /// Formats a step of a workflow.
-fn step(StepSummary { name, tasks, ended, error, failed }: &StepSummary) -> Cell {
+fn step(HistoryEvent { name, tasks, ended, error, failed, .. }: &HistoryEvent) -> Cell {
     let state = match (tasks, ended) {
         (1, 0) => "has not ended".to_owned(),
         (1, _) if error.is_none() => "succeeded".to_owned(),
@@ -129,7 +129,7 @@ fn step(StepSummary { name, tasks, ended, error, failed }: &StepSummary) -> Cell
         _ if error.is_none() => format!("{ended} of {tasks} tasks have ended"),
         _ => format!("{ended} of {tasks} tasks have ended, {failed} without success, such as "),
     };
-    let error = error.as_ref().map(|error| format!("{}: {} ({})", error.status, error.message, error.id));
+    let error = error.as_ref().map(|error| format!("{}: {} ({:?})", error.status, error.message, error.id));
     let style = if error.is_some() { Style::Error } else { Style::Plain };
     Cell::styled(format!("{name} {state}{}", error.unwrap_or_default()), style)
 }

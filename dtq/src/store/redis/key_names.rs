@@ -73,6 +73,11 @@ impl Keys {
         self.root(queue) + "wake"
     }
 
+    /// Returns the key of the notification for workers that wait for resumptions of a queue.
+    pub(crate) fn resume(&self, queue: &QueueName) -> String {
+        self.root(queue) + "resume"
+    }
+
     /// Returns the key of the notification for tasks that some workers of a queue do not know.
     pub(crate) fn others(&self, queue: &QueueName) -> String {
         self.root(queue) + "others"

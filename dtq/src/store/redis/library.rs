@@ -50,7 +50,9 @@ const MODULES: &[(&str, &str)] = modules![
     "transfers",
     "workflows",
     "attempt",
+    "cancellation",
     "delivery",
+    "resumptions",
     "reclaim",
     "schedules",
     "clock_steps",
@@ -114,7 +116,7 @@ macro_rules! operations {
 
 operations! {
     enqueue claim may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list list_finished
-    begin_once end_once advance history steps signal pause set_limits get_limits heartbeat register_worker deregister_worker workers
+    begin_once end_once advance history steps cancel_steps signal pause set_limits get_limits heartbeat register_worker deregister_worker workers
     declare_schedules change_schedule run_schedule schedules
     oldest_ready add_to_series series try_lock_sampling exchange list_queue
 }

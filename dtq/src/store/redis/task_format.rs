@@ -100,15 +100,17 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    was_step: Option<Step>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) traceparent: Option<String>,
 }
 
-/// The queue and the id of the workflow, the number of the call, and for one of many tasks its position and their number.
+/// The queue and the id of the workflow, the number of the step, and the position of one of many tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 enum Step {
     Of(String, String, u32),
-    PartOf(String, String, u32, u32, u32),
+    PartOf(String, String, u32, u32),
 }
 
 impl Step {
@@ -117,8 +119,13 @@ impl Step {
         let id = place(&step.workflow);
         match step.part {
             None => Self::Of(queue, id, step.number),
-            Some((part, parts)) => Self::PartOf(queue, id, step.number, part, parts),
+            Some(part) => Self::PartOf(queue, id, step.number, part),
         }
+    }
+
+    fn workflow(&self) -> Option<TaskId> {
+        let (Self::Of(queue, id, _) | Self::PartOf(queue, id, ..)) = self;
+        task_id(&QueueName::new(queue).ok()?, id)
     }
 }
 
@@ -223,7 +230,9 @@ struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_wait: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    repeats: Option<(String, String)>,
+    previous: Option<(String, String)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_after_requeue: Option<u32>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     transfer: bool,
 }
@@ -238,8 +247,8 @@ pub(crate) fn enqueue_options(task: &NewTask) -> String {
 pub(crate) fn enqueue_options_on_cluster(task: &NewTask, caller: &QueueName) -> String {
     let how = options_of(task);
     // If a deployment changed the queue of a failed step, one call cannot use both queues. The step is a new task then.
-    let repeats = how.repeats.filter(|(queue, _)| queue == task.queue.as_str());
-    json(&EnqueueOptions { repeats, transfer: task.queue != *caller, ..how })
+    let previous = how.previous.filter(|(queue, _)| queue == task.queue.as_str());
+    json(&EnqueueOptions { previous, transfer: task.queue != *caller, ..how })
 }
 
 fn options_of(task: &NewTask) -> EnqueueOptions {
@@ -259,9 +268,10 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         OnConflict::Debounce { max_wait, .. } => Some(millis(max_wait)),
         _ => None,
     });
-    let repeats =
-        task.step.as_ref().and_then(|step| step.repeats.as_ref()).map(|id| (id.queue().to_string(), place(id)));
-    EnqueueOptions { delay, at, on_conflict, max_wait, repeats, transfer: false }
+    let step = task.step.as_ref();
+    let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), place(id)));
+    let first_after_requeue = step.map(|step| step.first_after_requeue).filter(|&number| number > 0);
+    EnqueueOptions { delay, at, on_conflict, max_wait, previous, first_after_requeue, transfer: false }
 }
 
 /// Serializes to JSON. Cannot fail: the values only contain text and numbers.
@@ -322,6 +332,7 @@ impl Parts {
                 .filter(|_| status.has_due_time())
                 .filter(|due| known.suspended.is_none() || *due < Timestamp::NEVER),
             waits_for: known.suspended,
+            parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
             finished_at: instant(known.ended),
             attempts: known.failures.into_iter().map(Attempt::from).collect(),
             cancel_requested: !status.is_terminal() && known.cancel.is_some(),

@@ -20,6 +20,7 @@ CREATE TABLE queues (
     cancelled     INTEGER NOT NULL DEFAULT 0,
     expired       INTEGER NOT NULL DEFAULT 0,
     retries       INTEGER NOT NULL DEFAULT 0,
+    resuming      INTEGER NOT NULL DEFAULT 0, -- how many of the running tasks are resumptions
     paused_at     INTEGER,                    -- NULL while it is not paused
     paused_by     TEXT    NOT NULL DEFAULT '',
     paused_reason TEXT    NOT NULL DEFAULT '',
@@ -128,38 +129,48 @@ CREATE TABLE log (
     PRIMARY KEY (task, n)
 ) STRICT, WITHOUT ROWID;
 
--- Workflows: tasks that wait for messages.
+-- Workflows that have started or have got a signal. `History` in store/workflows.rs describes the counters.
 CREATE TABLE workflows (
-    task  INTEGER PRIMARY KEY, -- tasks.seq
-    wakes INTEGER NOT NULL,    -- how often a message could resume it
-    waits TEXT                 -- while it is suspended: what it waits for
+    task       INTEGER PRIMARY KEY, -- tasks.seq
+    queue      INTEGER NOT NULL,    -- queues.id
+    writes     INTEGER NOT NULL DEFAULT 0,
+    wakes      INTEGER NOT NULL DEFAULT 0,
+    signals    INTEGER NOT NULL DEFAULT 0,
+    handled    INTEGER NOT NULL DEFAULT 0, -- how many signals were read
+    generation INTEGER NOT NULL DEFAULT 0, -- how often the history was replaced
+    waits      TEXT,                       -- while it is suspended: what it waits for
+    timer      INTEGER                     -- its due time, if it has started and has one. It is 0 if the workflow is due and its
+                                           -- cancellation was requested, because a pause does not stop it.
 ) STRICT;
+CREATE INDEX workflows_by_timer ON workflows (queue, timer) WHERE timer IS NOT NULL;
 
--- What each workflow has done, such as calls, written by its worker.
-CREATE TABLE entries (
+-- The history of each workflow.
+CREATE TABLE history (
     task  INTEGER NOT NULL, -- tasks.seq
-    n     INTEGER NOT NULL, -- 0, 1, ... in the order of writing
-    entry BLOB    NOT NULL, -- JSON
+    n     INTEGER NOT NULL, -- the position, from 0
+    at    INTEGER NOT NULL,
+    entry TEXT    NOT NULL, -- JSON: `HistoryEntry` in store/workflows.rs
     PRIMARY KEY (task, n)
 ) STRICT, WITHOUT ROWID;
 
--- The messages to each workflow: ends of its steps, signals, times.
-CREATE TABLE messages (
-    task    INTEGER NOT NULL, -- tasks.seq
-    n       INTEGER NOT NULL, -- 1, 2, ... in the order of writing
-    at      INTEGER NOT NULL,
-    message BLOB    NOT NULL, -- JSON
-    PRIMARY KEY (task, n)
-) STRICT, WITHOUT ROWID;
-
--- Unfinished steps of workflows.
+-- The unfinished tasks of steps.
 CREATE TABLE steps (
-    task     INTEGER PRIMARY KEY, -- tasks.seq
-    workflow INTEGER NOT NULL,    -- tasks.seq
-    number   INTEGER NOT NULL,    -- of the call in the workflow
-    part     INTEGER              -- the position of one of many tasks of the call
+    seq      INTEGER PRIMARY KEY,
+    workflow INTEGER NOT NULL, -- tasks.seq
+    number   INTEGER NOT NULL,
+    part     INTEGER,          -- the position of one of many tasks
+    task     INTEGER NOT NULL, -- tasks.seq
+    shared   INTEGER NOT NULL  -- 1: the step did not create the task, but waits for it
 ) STRICT;
 CREATE INDEX steps_of_workflow ON steps (workflow, number);
+CREATE INDEX steps_of_task ON steps (task);
+
+-- The step that created a task. The row is deleted with the task.
+CREATE TABLE parents (
+    task     INTEGER PRIMARY KEY, -- tasks.seq
+    workflow TEXT    NOT NULL,    -- its id
+    number   INTEGER NOT NULL
+) STRICT;
 
 -- Running tasks whose cancellation was requested, in the order of the requests.
 CREATE TABLE cancellations (

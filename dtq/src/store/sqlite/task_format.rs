@@ -104,11 +104,11 @@ impl TaskFlags {
     const REPORTS: i64 = 1;
     const LOG: i64 = 2;
     const CHECKPOINT: i64 = 4;
-    /// The task is a workflow with rows in `workflows`, `entries` and `messages`.
+    /// The task is a workflow with rows in `workflows` and `history`.
     pub(crate) const WORKFLOW: i64 = 8;
-    /// The workflow is suspended: a message resumes it.
+    /// The workflow is suspended: a new entry of its history resumes it.
     pub(crate) const SUSPENDED: i64 = 16;
-    /// The task is a step of a workflow, with a row in `steps`.
+    /// The task was created by a step of a workflow, and has a row in `parents`.
     pub(crate) const STEP: i64 = 32;
 
     /// A service refused a call of the task. Then it has rows in `attempts`, although its attempt number has not increased.
@@ -117,8 +117,14 @@ impl TaskFlags {
     pub(crate) const RECLAIMED: i64 = 128;
     /// The reclaimed task is a suspect, see `suspects.rs`. This is cleared with [`Self::RECLAIMED`].
     pub(crate) const SUSPECT: i64 = 256;
+    /// The workflow has started.
+    pub(crate) const STARTED: i64 = 512;
+    /// The running task was claimed as a resumption, so it counts towards no limit.
+    pub(crate) const RESUMING: i64 = 1024;
+    /// Steps that did not create the task wait for it, or did so.
+    pub(crate) const SHARED: i64 = 2048;
     /// The bits that apply to one attempt.
-    pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT;
+    pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING;
 
     /// Decodes the stored bits.
     pub(crate) const fn read(bits: i64) -> Self {
@@ -131,6 +137,19 @@ impl TaskFlags {
 
     pub(crate) const fn is_workflow(self) -> bool {
         self.0 & Self::WORKFLOW != 0
+    }
+
+    pub(crate) const fn is_started_workflow(self) -> bool {
+        self.0 & Self::STARTED != 0
+    }
+
+    pub(crate) const fn is_resuming(self) -> bool {
+        self.0 & Self::RESUMING != 0
+    }
+
+    /// Returns true if the task may have rows in `steps`.
+    pub(crate) const fn is_awaited(self) -> bool {
+        self.0 & (Self::STEP | Self::SHARED) != 0
     }
 
     pub(crate) const fn is_suspended(self) -> bool {
@@ -233,9 +252,13 @@ impl Head {
         LocalId { seq: self.seq, priority: self.priority, enqueued_at: self.enqueued_at }
     }
 
-    /// Returns the priority at which the task becomes ready again. Workflows that have begun end before others begin.
-    pub(crate) fn ready_priority(&self) -> Priority {
-        if self.flags.is_workflow() { self.priority.raised() } else { self.priority }
+    /// Returns the key with which the task becomes ready again, behind all tasks of its kind.
+    pub(crate) fn ready_key(&self, sequence: i64) -> i64 {
+        match self.cancel_reason {
+            _ if !self.flags.is_started_workflow() => place(self.priority, sequence),
+            Some(_) => CANCELLED | sequence,
+            None => RESUMED | sequence,
+        }
     }
 
     /// Returns when the task is due, unless it has no due time or waits without a timer.
@@ -248,7 +271,7 @@ impl Head {
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
     pub(crate) fn expires_at(&self) -> Option<Timestamp> {
         let began = self.merged_at.unwrap_or(self.enqueued_at.max(self.requeued_at));
-        self.policy.ttl.map(|ttl| began.plus(ttl))
+        self.policy.ttl.filter(|_| !self.flags.is_started_workflow()).map(|ttl| began.plus(ttl))
     }
 
     /// Returns true if the time to live has ended. A reclaimed task does not expire.
@@ -337,6 +360,13 @@ pub(crate) fn place(priority: Priority, sequence: i64) -> i64 {
     let rank = i64::from(10_u8.saturating_sub(priority.level()));
     (rank << SEQUENCE_BITS) | sequence
 }
+
+/// The first key of ready resumptions whose cancellation was requested. The other resumptions follow from [`RESUMED`]. Like
+/// suspects, they have the keys of parked tasks and are in no lane, so that other claims do not find them.
+pub(crate) const CANCELLED: i64 = PARKED | 11 << SEQUENCE_BITS;
+
+/// The first key of the other ready resumptions.
+pub(crate) const RESUMED: i64 = PARKED | 12 << SEQUENCE_BITS;
 
 /// The bits of the number in a place.
 pub(crate) const SEQUENCE_MASK: i64 = (1 << SEQUENCE_BITS) - 1;

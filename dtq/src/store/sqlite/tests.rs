@@ -13,10 +13,10 @@ use super::operations::enqueue;
 use super::*;
 use crate::internal::clock::{Clock, ManualClock};
 use crate::store::{
-    AdminStore, Claim, EnqueueOutcome, EventQuery, SettleOutcome, Settlement, TaskQuery, TaskStore, TelemetryStore,
-    WaitRequest,
+    AdminStore, Claim, ClaimKind, EnqueueOutcome, EventQuery, SettleOutcome, Settlement, TaskQuery, TaskStore,
+    TelemetryStore, WaitRequest,
 };
-use crate::store::{CancelOutcome, CancelRequest, Transition};
+use crate::store::{CancelOutcome, CancelRequest, ClaimKind, Transition};
 use crate::types::{Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, Policy, Priority, Status, Timestamp};
 use crate::types::{NewTask, QueueName, TaskId, WorkerId};
 
@@ -64,6 +64,7 @@ async fn add(store: &SqliteStore, task: NewTask) -> TaskId {
 fn claim(max: usize) -> Claim {
     let worker = WorkerId::named("w");
     Claim {
+        kind: ClaimKind::Tasks,
         queue: queue(),
         worker,
         max,
@@ -134,7 +135,12 @@ async fn another_handle_s_enqueue_wakes_a_waiter() {
     let waiting = scratch.open();
     let other = scratch.open();
     for _ in 0..5 {
-        let wait = WaitRequest { queues: vec![queue()], timeout: Duration::from_secs(10), unknown: Vec::new() };
+        let wait = WaitRequest {
+            kind: Default::default(),
+            queues: vec![queue()],
+            timeout: Duration::from_secs(10),
+            unknown: Vec::new(),
+        };
         let waiter = tokio::spawn({
             let waiting = waiting.clone();
             async move { waiting.wait(wait).await.map(|()| Instant::now()) }

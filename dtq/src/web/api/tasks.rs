@@ -57,7 +57,7 @@ pub(super) async fn one(
     QueryParams(params): QueryParams<WaitParams>,
 ) -> HandlerResult {
     let record = find(&site, &access, &path, &params).await?;
-    let mut view = RecordView::new(&record, site.client.steps(&record.id).await?);
+    let mut view = RecordView::new(&record, site.client.history(&record.id).await?.events);
     if access.role() == Role::Read {
         view.redact();
     }

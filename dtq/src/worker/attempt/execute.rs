@@ -26,6 +26,7 @@ use crate::worker::health::outage::format_millis;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
 use crate::worker::state::slots::Slot;
+use crate::workflow::attempt::cancel_all_steps;
 
 /// Runs the attempts of a worker.
 #[derive(Clone)]
@@ -50,6 +51,7 @@ impl Executor {
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
     pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
+        let may_be_workflow = def.is_none_or(|def| def.workflow);
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let isolation = self.worker.isolation.guard(&delivery);
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
@@ -69,11 +71,29 @@ impl Executor {
             let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
             // After a panic outside of the handler, such as in a backoff function or in a destructor, the task's own
             // backoff is not used. Without a transition the worker would renew the lease forever.
-            let transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
+            let mut transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
+            if may_be_workflow && transition.status(true).is_terminal() {
+                transition = Box::pin(this.end_workflow(&delivery, transition)).await;
+            }
             // The receiver outlives the executor. If it did not, the lease would expire and the task would
             // run again.
             this.finish(delivery, transition, Some(unsettled));
         }));
+    }
+
+    /// Cancels the steps of a workflow, whatever ends it. Returns the transition that ends it, or another one if its steps could
+    /// not be cancelled.
+    async fn end_workflow(&self, delivery: &Delivery, end: Transition) -> Transition {
+        let mut outage = self.worker.outage("cancel the steps of a workflow");
+        let cancel = outage.until_answered(|| cancel_all_steps(self.worker.store(), &delivery.lease.task_id));
+        match self.worker.abort.run_until_cancelled(cancel).await {
+            Some(Ok(())) => end,
+            Some(Err(error)) => {
+                let failure = Failure::new(ErrorKind::Error, format!("its steps could not be cancelled: {error}"));
+                self.decide(delivery, &Backoff::DEFAULT, AttemptOutcome::Retry { after: None, failure })
+            }
+            None => Transition::Release,
+        }
     }
 
     fn finish(&self, delivery: Delivery, transition: Transition, unsettled: Option<UnsettledPermit>) {
@@ -175,10 +195,13 @@ impl Executor {
             // Boxed to keep the future of other attempts small.
             return Box::pin(self.worker.unknown_tasks.transition(self.worker.store(), delivery)).await;
         };
-        // Only a redelivery after a lost reply can bring more plain functions than the claim has threads for.
-        let Some(slot) = self.worker.slots.occupy(permit, registration.def.blocking, function) else {
-            return Transition::Release;
+        let slot = if registration.def.workflow {
+            Some(self.worker.slots.for_workflow(permit))
+        } else {
+            self.worker.slots.occupy(permit, registration.def.blocking, function)
         };
+        // Only a redelivery after a lost reply can bring more plain functions than the claim has threads for.
+        let Some(slot) = slot else { return Transition::Release };
         match self.run(delivery, Vec::new(), registration, token, slot).await {
             Some(ended) => self.decide(delivery, &registration.def.backoff, ended),
             // If the lease is lost, the store rejects this settlement.
@@ -306,8 +329,8 @@ impl Executor {
         }
     }
 
-    /// Returns the transition for a task whose cancellation was requested. A workflow decides itself, because it cancels its
-    /// steps first.
+    /// Returns the transition for a task whose cancellation was requested. A workflow decides itself, because it may
+    /// compensate first.
     fn cancelled(&self, delivery: &Delivery) -> Option<Transition> {
         if self.worker.registry.get(&delivery.task).is_some_and(|task| task.def.workflow) {
             return None;

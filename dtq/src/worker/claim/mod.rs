@@ -19,7 +19,7 @@ use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
 use crate::internal::failpoint;
 use crate::store::{
-    BATCH, Claim, ClaimReply, DueSchedule, FunctionLimit, LostAttempt, Result, StoreError, WaitRequest,
+    BATCH, Claim, ClaimKind, ClaimReply, DueSchedule, FunctionLimit, LostAttempt, Result, StoreError, WaitRequest,
 };
 use crate::types::{Delivery, QueueName, Status, WorkerId};
 use functions::{Functions, ThreadRequest, needs_thread};
@@ -27,6 +27,7 @@ use queue::{Queue, SCHEDULE_INTERVAL};
 use schedule_runs::FailedRuns;
 
 pub(crate) struct ClaimLoop {
+    kind: ClaimKind,
     executor: Executor,
     monitor: LoopMonitor,
     capacity: Capacity,
@@ -45,17 +46,24 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ClaimLoop {
     /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others. The
-    /// first claims only when a thread is free, so that the store need not skip any task.
+    /// first claims only when a thread is free, so that the store need not skip any task. A worker with workflows has a third
+    /// loop for their resumptions, which must not wait for a slot.
     pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, capacity: Capacity) -> Vec<Self> {
         let WorkerState { config, registry, .. } = &*executor.worker;
-        let queues = config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));
+        let queues = || config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));
         let (functions, others): (Vec<_>, Vec<_>) =
-            queues.partition(|queue| registry.has_only_functions(queue.name.as_str()));
+            queues().partition(|queue| registry.has_only_functions(queue.name.as_str()));
         let for_functions = capacity.for_functions(executor.worker.slots.functions.clone());
-        let loops = [(functions, for_functions), (others, capacity)];
-        let used = loops.into_iter().filter(|(queues, _)| !queues.is_empty());
+        let with_workflows = queues().filter(|_| registry.has_workflows()).collect();
+        let loops = [
+            (ClaimKind::Tasks, functions, for_functions),
+            (ClaimKind::Tasks, others, capacity),
+            (ClaimKind::Resumptions, with_workflows, Capacity::for_resumptions()),
+        ];
+        let used = loops.into_iter().filter(|(_, queues, _)| !queues.is_empty());
 
-        let claim_loop = |(queues, capacity)| Self {
+        let claim_loop = |(kind, queues, capacity)| Self {
+            kind,
             executor: executor.clone(),
             monitor: monitor.for_another_loop(),
             capacity,
@@ -71,9 +79,15 @@ impl ClaimLoop {
         &self.executor.worker
     }
 
+    /// Returns false for the loop that claims resumptions. It leaves schedules, limits, threads and lost tasks to the others.
+    fn claims_tasks(&self) -> bool {
+        self.kind == ClaimKind::Tasks
+    }
+
     /// Claims tasks and starts the runs of schedules until the worker stops.
     pub(crate) async fn run(&self) {
-        let schedules = join_all(self.queues.iter().map(|queue| self.watch_schedules(queue)));
+        let with_schedules = self.queues.iter().filter(|_| self.claims_tasks());
+        let schedules = join_all(with_schedules.map(|queue| self.watch_schedules(queue)));
         tokio::join!(self.claim_tasks(), self.worker().stopping.run_until_cancelled(schedules));
     }
 
@@ -102,7 +116,9 @@ impl ClaimLoop {
                 () = stopping.cancelled() => break,
                 Some(round) = rounds.next() => round,
                 Some(mut permits) = self.capacity.acquire(min_permits, BATCH), if rounds.len() < state.max_rounds => {
-                    self.functions.reserve(&mut permits, &mut state.thread, &self.capacity);
+                    if self.claims_tasks() {
+                        self.functions.reserve(&mut permits, &mut state.thread, &self.capacity);
+                    }
                     rounds.push(self.round(permits, redeliver, std::mem::take(&mut state.notified)));
                     continue;
                 }
@@ -151,7 +167,7 @@ impl ClaimLoop {
         let poll = worker.config.poll_interval();
         let timeout = remaining.next_due.unwrap_or(poll).min(poll);
         let queues = self.queues.iter().map(|queue| queue.name.clone()).collect();
-        let mut wait = WaitRequest { queues, timeout, unknown: worker.unknown_tasks.names() };
+        let mut wait = WaitRequest { kind: self.kind, queues, timeout, unknown: worker.unknown_tasks.names() };
         if thread.is_started() {
             wait.unknown.extend_from_slice(&self.functions.names);
         }
@@ -221,8 +237,8 @@ impl ClaimLoop {
         while let Some(queue) = queues.next() {
             // A redelivery may return a suspect, too. The guard lasts until the claimed tasks have guards of their own.
             let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
-            let isolation = if redeliver { None } else { self.worker().isolation.try_claim() };
-            let functions = self.functions.limit(&permits);
+            let isolation = if redeliver || !self.claims_tasks() { None } else { self.worker().isolation.try_claim() };
+            let functions = self.functions.limit(&permits).filter(|_| self.claims_tasks());
             let options =
                 ClaimOptions { max: permits.count(), functions, accepts_suspect: isolation.is_some(), redeliver };
             match self.claim(queue, options).await {
@@ -271,12 +287,15 @@ impl ClaimLoop {
         let worker = self.worker();
         self.monitor.call_started(Instant::now());
         let _pending = worker.liveness.call("claim tasks");
-        queue.declare_limits(worker.store()).await?;
-        failpoint::reach("claim", "before");
+        if self.claims_tasks() {
+            queue.declare_limits(worker.store()).await?;
+            failpoint::reach("claim", "before");
+        }
 
         // A worker without capacity could not run what it reclaims, and the owner may still come back.
-        let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| max > 0);
+        let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| max > 0 && self.claims_tasks());
         let claim = Claim {
+            kind: self.kind,
             reclaim_until,
             holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
             unknown: worker.unknown_tasks.names(),
@@ -292,7 +311,9 @@ impl ClaimLoop {
         match &claimed {
             Ok(claimed) => {
                 self.monitor.call_succeeded();
-                queue.claimed(claimed);
+                if self.claims_tasks() {
+                    queue.claimed(claimed);
+                }
                 log_lost(&claimed.lost);
                 claimed.lost.iter().for_each(|attempt| worker.counts.lost(attempt));
                 if redeliver {
@@ -329,6 +350,7 @@ fn log_lost(lost: &[LostAttempt]) {
 /// Returns a request to claim up to `max` tasks. It reclaims none.
 pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &QueueName, max: usize) -> Claim {
     Claim {
+        kind: ClaimKind::Tasks,
         queue: queue.clone(),
         worker: worker.clone(),
         max,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The permits that a claim loop can use. All claim loops of a worker share them.
+/// The permits that a claim loop can use. The claim loops of a worker share them, except the one for resumptions.
 #[derive(Debug, Clone)]
 pub(crate) struct Capacity {
     running: Arc<Semaphore>,
@@ -44,6 +44,12 @@ impl Capacity {
     pub(crate) fn new(slots: Arc<Semaphore>, finished: usize) -> Self {
         let unsettled = slots.available_permits().saturating_add(finished).min(Semaphore::MAX_PERMITS);
         Self { running: slots, unsettled: Arc::new(Semaphore::new(unsettled)), functions: None, is_shared: false }
+    }
+
+    /// Creates the capacity for the resumptions of workflows, which use no slots.
+    pub(crate) fn for_resumptions() -> Self {
+        const MAX_RESUMPTIONS: usize = 64;
+        Self::new(Arc::new(Semaphore::new(MAX_RESUMPTIONS)), MAX_RESUMPTIONS)
     }
 
     /// Sets whether subscribers use the same slots and threads. A claim then reserves only half of the free ones, so that

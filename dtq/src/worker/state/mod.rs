@@ -30,6 +30,7 @@ use crate::context::shared_state::States;
 use crate::registry::Registry;
 use crate::store::Store;
 use crate::types::{Timestamp, WorkerId, WorkerInfo};
+use crate::workflow::runtime::Runtime;
 
 #[derive(Debug)]
 pub(crate) struct WorkerState {
@@ -67,11 +68,14 @@ impl WorkerState {
     pub(crate) fn new(
         client: Client,
         registry: Registry,
-        states: States,
+        mut states: States,
         mut config: WorkerConfig,
     ) -> io::Result<Arc<Self>> {
         config.concurrency = config.concurrency.min(Semaphore::MAX_PERMITS);
         config.threads = config.threads.min(config.concurrency);
+        if registry.has_workflows() {
+            states.put(Runtime::new(config.workflow_cache)?);
+        }
         Ok(Arc::new(Self {
             id: WorkerId::random(),
             client,

@@ -41,7 +41,7 @@ pub(crate) struct Slots {
 pub(crate) struct Slot<'a> {
     permit: RunningPermit,
     _function: Option<FunctionPermit>,
-    _busy: Busy<'a>,
+    _busy: Option<Busy<'a>>,
 }
 
 /// Counts a slot as busy until it is dropped.
@@ -103,7 +103,12 @@ impl Slots {
             function => function,
         };
         self.busy.fetch_add(1, Ordering::Relaxed);
-        Some(Slot { permit, _function: function, _busy: Busy(&self.busy) })
+        Some(Slot { permit, _function: function, _busy: Some(Busy(&self.busy)) })
+    }
+
+    /// Returns the slot of a workflow, which does not count as busy: the permit of a resumption is not one of these slots.
+    pub(crate) fn for_workflow(&self, permit: RunningPermit) -> Slot<'_> {
+        Slot { permit, _function: None, _busy: None }
     }
 
     /// Waits until a slot is free, and returns the number of free slots. Takes none.

@@ -31,7 +31,6 @@ function actions.apply(q, name, ARGV, first, act)
     if bytes >= ready.BYTES then break end
   end
 
-  -- Workflows cancel their steps without an actor.
   if changed > 0 and ARGV[3] ~= '' then queue.audit(q, name, ARGV[2], changed, { ARGV[3], ARGV[4] }) end
   queue.close(q)
   return reply

@@ -9,6 +9,7 @@ local reports = require('reports')
 local retained = require('retained')
 local suspects = require('suspects')
 local tasks = require('tasks')
+local transfers = require('transfers')
 local workflows = require('workflows')
 
 local attempt = { MAX_ATTEMPTS = 5 }
@@ -17,11 +18,12 @@ local attempt = { MAX_ATTEMPTS = 5 }
 function attempt.finish(q, task, status, result)
   local retention, size = tasks.write_finished(q, task, status, result)
   retained.add(q, task, status, retention, size)
+  transfers.cancel_orphans(q, task)
   reports.finish(q, task, retention)
   keys.finish(q, task, status, retention)
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
-  if task.options.step then workflows.task_ended(q, task, status, result) end
+  workflows.task_ended(q, task, status, result)
 end
 
 -- Finishes a task whose time to live has ended.
@@ -42,13 +44,11 @@ function attempt.fail(q, task)
   return status
 end
 
--- Suspends a workflow until a time, unless a message came that it has not read. `seen`: the number of messages that could
--- resume it, as the attempt has read it. `known`: the number of its entries. If a failover has lost some, the workflow
--- would wait for steps that do not exist.
-local function suspend(q, task, time, seen, known, waits_for)
-  local is_awake = task.record.cancel or redis.call('HGET', q.root .. 'flow:' .. task.id, 'wakes') ~= seen
-    or redis.call('LLEN', q.root .. 'entries:' .. task.id) < tonumber(known)
-  task.suspended, task.options.ttl = not is_awake and waits_for or nil, nil
+-- Suspends a workflow until a time. For the other arguments see `Suspension` in workflows.rs.
+local function suspend(q, task, time, wakes, writes, waits_for)
+  local counters = redis.call('HMGET', q.root .. 'flow:' .. task.id, 'wakes', 'writes')
+  local is_awake = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
+  task.suspended = not is_awake and waits_for or nil
   task.attempt = 1 -- It has made progress, so the next failure is the first.
   due.add(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', task.id, task.attempt)
@@ -60,7 +60,7 @@ end
 -- started    when the attempt began
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
---            suspend `<seen> <known> <waits_for>`
+--            suspend `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, started, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
@@ -71,12 +71,13 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     attempt.finish(q, task, 'succeeded', text)
     return 'succeeded'
   end
-  if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
-  -- A workflow cancels its steps before it ends as cancelled.
-  if reason and not workflows.has_history(q, task) or outcome == 'cancelled' then
+  -- A workflow decides itself when it ends as cancelled.
+  local is_workflow = tasks.is_started_workflow(task)
+  if reason and not is_workflow or outcome == 'cancelled' then
     attempt.cancel(q, task, reason or text, started)
     return 'cancelled'
   end
+  if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'release' then
     task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
     local priority = task.options.suspect and ready.SUSPECTS or tasks.priority(task)
@@ -109,8 +110,9 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     queue.event(q, 'reclaimed', task.id, task.attempt)
     task.attempt, task.is_reclaimed = task.attempt + 1, true
     local is_suspect = task.options.reclaimed or task.attempt == max_attempts
-    tasks.make_ready(q, task, is_suspect and ready.SUSPECTS or ready.FRONT)
-    if not is_suspect then suspects.record_reclaim(q) end
+    local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
+    tasks.make_ready(q, task, priority)
+    if priority == ready.FRONT then suspects.record_reclaim(q) end
     return 'queued'
   end
   return attempt.fail(q, task)

@@ -24,10 +24,10 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Runs a finished task again. It keeps its id, and its attempts begin at 1. `payload`: new arguments, or nil. `step`: the step
--- of a workflow that it performs, or nil. Returns `done`, `unique <id>` if another task holds its unique key, `steps` if it
--- has steps that have not ended, or `pruned` if its payload is gone.
-function dead.requeue(q, task, payload, step)
+-- Runs a finished task again. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its new arguments;
+-- `step`, the step that it performs; and `restart`, if a workflow discards its history. Returns `done`, `unique <id>` if another
+-- task holds its unique key, `steps` if it has steps that have not ended, or `pruned` if its payload is gone.
+function dead.requeue(q, task, changes)
   local options = task.options
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
@@ -38,13 +38,15 @@ function dead.requeue(q, task, payload, step)
   local owner = options.idempotency_key and keys.owner(q, task.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
-  options.was_step = options.was_step or options.step ~= nil or nil
-  task.record.cancel, options.merged_at, options.step = nil, nil, step
-  task.attempt, task.payload = 1, payload or task.payload
+  options.was_step = options.step or options.was_step
+  task.record.cancel, options.merged_at, options.step = nil, nil, changes.step
+  task.attempt, task.payload = 1, changes.payload or task.payload
   tasks.delete_finished(q, task)
   dead.unlist(q, task)
   reports.keep(q, task)
-  if workflows.has_history(q, task) then workflows.send(q, task.id, '"requeued"', false) end
+  if tasks.is_started_workflow(task) then
+    workflows.append(q, task.id, cjson.encode({ requeue = { restart = changes.restart or task.status == 'succeeded' } }), false)
+  end
   tasks.make_ready(q, task, tasks.priority(task))
   keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
   queue.event(q, 'requeued', task.id, 1)

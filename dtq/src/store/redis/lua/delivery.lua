@@ -230,6 +230,35 @@ function delivery.start_suspect(q, claim)
   return suspects.any_waiting(q), claim.slots < slots
 end
 
+-- Starts the workflows of some streams of resumptions. No limit applies to them. A workflow that the worker does not know moves
+-- to the stream of its priority, where it blocks no other task. Returns false if the claim is full before it has read them all.
+function delivery.start_resumptions(q, claim, priorities)
+  local function start(entry, fields)
+    local task = tasks.load(q, entry, fields)
+    if drop_if_unusable(q, task) then
+      claim.skips = claim.skips - 1
+    elseif claim.unknown[task.name] then
+      claim.skips = claim.skips - 1
+      ready.remove(q, entry)
+      tasks.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
+    else
+      keys.start(q, task)
+      queue.event(q, 'started', task.id, task.attempt)
+      deliver(claim, entry, fields, task.payload)
+    end
+  end
+
+  for priority in string.gmatch(priorities, '%d+') do
+    repeat
+      local wanted = math.min(claim.slots, claim.skips, claim.page_size)
+      if wanted <= 0 or claim.bytes <= 0 then return false end
+      local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
+      for _, found in ipairs(entries) do start(priority .. '-' .. found[1], found[2]) end
+    until #entries < wanted
+  end
+  return true
+end
+
 -- Redelivers the tasks that the worker owns but does not know of. Returns false if the claim is full before that is done.
 function delivery.redeliver(q, claim, priorities)
   for priority in string.gmatch(priorities, '%d+') do

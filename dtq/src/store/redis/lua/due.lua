@@ -3,13 +3,15 @@
 --   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
 --          that wait for a time, or `~` for a queue that does (see limits/eligible.lua)
 --   next   the first of these times. A claim reads only this string while nothing is due.
+--   timers sorted set: the started workflows in `due` that have a time, for the claims of resumptions. The score is 0 if the
+--          workflow is due and its cancellation was requested, because a pause does not stop it.
 
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 local tasks = require('tasks')
 
-local due = {}
+-- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
+local due = { NEVER = 99999999999999 }
 
 -- Updates `next`. Notifies an idle worker if it is earlier than before, because workers wait until the time that they
 -- know. `q.is_watched`: a worker learns of it from the reply.
@@ -28,13 +30,21 @@ function due.set(q, member, time)
     q.due = {}
     queue.record_time(q)
     queue.defer(q, function()
-      if q.due[1] then redis.call('ZADD', q.root .. 'due', unpack(q.due)) end
+      queue.call_with(q.due, 'ZADD', q.root .. 'due')
       q.due = nil -- A later deferred function may set other times.
       due.refresh(q)
     end)
   end
   q.due[#q.due + 1] = time
   q.due[#q.due + 1] = member
+end
+
+-- Sets the time of a started workflow in `timers`. Notifies a worker if the workflow is due or has the first time.
+function due.set_timer(q, task, time)
+  if time >= due.NEVER then return end
+  local is_due = time <= q.now
+  redis.call('ZADD', q.root .. 'timers', is_due and task.record.cancel and 0 or time, task.id)
+  if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
 end
 
 -- Takes back the times that this call has set for a member.
@@ -67,6 +77,7 @@ function due.add(q, task, status, time, delay)
   time = math.min(time, tasks.deadline(task) or time)
   tasks.write_delayed(q, task, status, time, delay)
   due.set(q, task.id, time)
+  if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
   queue.count(q, status, 1)
 end
 
@@ -81,8 +92,9 @@ function due.promote_task(q, task, expire)
 
   local is_retry = task.status == 'retrying'
   if is_retry then task.attempt = task.attempt + 1 end
-  if task.record.suspended then redis.call('RPUSH', q.root .. 'messages:' .. task.id, q.now .. ' "timer"') end
-  if is_retry or reports.has(task, 'f') then task.from = task.record.from end
+  local is_workflow = tasks.is_started_workflow(task)
+  if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end
+  if is_retry or is_workflow then task.from = task.record.from end
   tasks.make_ready(q, task, tasks.priority(task))
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
   return true

@@ -90,6 +90,15 @@ local function expire_idempotency(q, task, retention)
   end
 end
 
+-- Releases the idempotency key of a finished task before its retention is over. Returns false if the task did not hold one.
+function keys.release_idempotency(q, task)
+  local key = task.options.idempotency_key
+  local owner = key and keys.owner(q, task.name, task.options)
+  if not owner or owner.id ~= task.id then return false end
+  expire_idempotency(q, task, 0)
+  return true
+end
+
 -- Called when a task starts.
 function keys.start(q, task)
   if task.options.unique_until == 'started' then release_unique(q, task) end

@@ -18,7 +18,7 @@ end
 
 local function is_step(list)
   return type(list) == 'table' and is_text(list[1]) and is_id(list[2]) and is_count(list[3])
-    and (#list == 3 or #list == 5 and is_count(list[4]) and is_count(list[5]))
+    and (#list == 3 or #list == 4 and is_count(list[4]))
 end
 
 local function is_texts(list)
@@ -33,7 +33,7 @@ local CHECKS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
   enqueued = is_millis, merged_at = is_millis, requeued = is_requeued,
-  group = is_text, traceparent = is_text, step = is_step,
+  group = is_text, traceparent = is_text, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_millis,
 }

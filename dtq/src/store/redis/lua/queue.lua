@@ -9,11 +9,15 @@
 --   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see retained.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
+--   resume     like `wake`, for the claims of resumptions (see resumptions.lua)
 --   audit      stream of manual actions
 --   clock      the time of a recent call that may have started a wait: see clock_steps.lua
 
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
+
+-- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.call_with`.
+local MAX_UNPACK = 4096
 
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
@@ -87,6 +91,20 @@ function queue.notify(q)
   q.notified = true
 end
 
+-- Notifies one worker that waits for resumptions at the end of the call.
+function queue.notify_resumptions(q)
+  q.has_resumptions = true
+end
+
+-- Sends a command with the values of a list after its first arguments, in as many parts as `unpack` needs. Pairs stay together.
+function queue.call_with(list, ...)
+  for first = 1, #list, MAX_UNPACK do
+    local command = { ... }
+    for i = first, math.min(#list, first + MAX_UNPACK - 1) do command[#command + 1] = list[i] end
+    redis.call(unpack(command))
+  end
+end
+
 -- Acknowledges and deletes an entry at the end of the call.
 function queue.acknowledge(q, stream, id)
   local ids = q.ended[stream] or {}
@@ -104,14 +122,14 @@ local function write_events(q)
   local events = q.events
   if not events[1] then return end
   for i = 2, #events, 2 do events[i] = table.concat(events[i], ' ') end
-  redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', unpack(events))
+  queue.call_with(events, 'XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*')
 end
 
 -- Writes everything that the call collected. Returns true if the call notifies a worker, but no worker has taken the
 -- previous notification yet.
 function queue.close(q)
   for key, fields in pairs(q.finished) do
-    redis.call('HSET', key, unpack(fields))
+    queue.call_with(fields, 'HSET', key)
     redis.call('PEXPIRE', key, q.finished_retention)
   end
   write_events(q)
@@ -120,9 +138,10 @@ function queue.close(q)
   end
   for _, callback in ipairs(q.deferred) do callback() end
   local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', 0, 'claim') == 0
+  if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', 0, 'claim') end
   for stream, ids in pairs(q.ended) do
-    redis.call('XACK', stream, queue.GROUP, unpack(ids))
-    redis.call('XDEL', stream, unpack(ids))
+    queue.call_with(ids, 'XACK', stream, queue.GROUP)
+    queue.call_with(ids, 'XDEL', stream)
   end
   return is_untaken
 end

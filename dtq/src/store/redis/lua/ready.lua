@@ -3,6 +3,7 @@
 --   p9 .. p0     a stream for each priority, with one consumer group. Its pending list is the set of running tasks.
 --   p10          reclaimed tasks, which start before all others
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
+--   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
 --   large        exists while a payload in these streams may be larger than LARGE bytes. Then entries are read one by
 --                one.
@@ -13,7 +14,7 @@
 local queue = require('queue')
 
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
-local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, LARGE = 8192, BYTES = 524288 }
+local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, RESUMED = 12, CANCELLED = 13, LARGE = 8192, BYTES = 524288 }
 
 -- How far an id may be ahead of the time at which the call began, in ms.
 local CLOCK_TOLERANCE = 1000
@@ -35,15 +36,21 @@ function ready.is_ahead(q, entry)
   return not string.find(entry, '%-0$') and ready.time(entry) > q.now + CLOCK_TOLERANCE
 end
 
--- Finds the streams that exist. A queue has at most 12.
+-- Finds the streams that exist. A queue has at most 14.
 function ready.refresh(q)
   local found = {}
-  for priority = ready.SUSPECTS, 0, -1 do
+  for priority = ready.CANCELLED, 0, -1 do
     if redis.call('EXISTS', q.root .. 'p' .. priority) == 1 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
   if found[1] then redis.call('SET', q.root .. 'priorities', priorities) end
   return priorities
+end
+
+-- Divides a list of streams into those of ordinary tasks and those of resumptions.
+function ready.split(priorities)
+  local resumptions, others = string.match(priorities, '^(.*1[23]) ?(.*)$')
+  return others or priorities, resumptions or ''
 end
 
 -- Adds an entry to the end of a stream, and returns its id in it. `...` are its fields.

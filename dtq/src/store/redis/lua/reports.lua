@@ -5,10 +5,10 @@
 --                  wrote)
 --   log:<id>       `l`. list of log lines
 --
--- The letter `c` means that there is a checkpoint, `f` that there are the keys of a workflow (see workflows.lua). The keys
--- expire if and only if the task is finished.
+-- The letter `c` means that there is a checkpoint. Three letters belong to workflows.lua: `f`, the task has the keys of a
+-- workflow; `h`, the workflow has started; `w`, steps wait for the task. The keys expire if and only if the task is finished.
 
-local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'entries:', 'messages:', 'steps:' } }
+local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } }
 
 -- Returns whether the record of a task has a letter.
 function reports.has(task, letter)

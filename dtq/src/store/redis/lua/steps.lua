@@ -1,78 +1,133 @@
--- steps.lua: enqueues the tasks that a workflow calls.
+-- steps.lua: enqueues and cancels the tasks of a workflow's steps. workflows.lua describes steps and links.
 
+local cancellation = require('cancellation')
 local create = require('create')
 local dead = require('dead')
+local keys = require('keys')
 local queue = require('queue')
 local tasks = require('tasks')
+local transfers = require('transfers')
 local workflows = require('workflows')
 
 local steps = {}
 
--- Why the end of another task is not the end of a step, by the last word of the reply.
-local REASONS = { other = 'has its key and other arguments', steps = 'has steps that have not ended' }
-
--- Returns the end of a step that another task does. `reason`: reason its end would not count, or nil.
-local function end_by_other(q, step, id, reason)
-  local task = tasks.find(q, id)
-  local task_id = queue.name(q) .. ':' .. id
-  local has_ended = task and task.ended
-  if has_ended and not reason then return workflows.message_from_task(q, step, task, task.status, task.result, true) end
-  local message = 'not enqueued, because task ' .. task_id .. ' ' .. (has_ended and reason or 'has not ended')
-  return workflows.end_message(step, task_id, 'failed', cjson.encode(message), true)
+-- Returns the end of a step that gets no task because of another one.
+local function refuse(q, step, id, reason)
+  local link = { queue = queue.name(q), id = id, shared = true }
+  local message = 'not enqueued, because task ' .. link.queue .. ':' .. id .. ' ' .. reason
+  return nil, workflows.step_entry(step, link, 'failed', cjson.encode(message))
 end
 
--- Returns whether a task has ended without success.
-local function has_failed(task) return task and task.ended and task.status ~= 'succeeded' end
+-- Returns the link of a step that has its own task.
+local function own(q, id)
+  return { queue = queue.name(q), id = id }
+end
+
+-- Lets a step end as another task does.
+local function share(q, step, task)
+  local link = { queue = queue.name(q), id = task.id, shared = true }
+  if task.ended then
+    return nil, workflows.step_entry(step, link, task.status, workflows.value_of(task, task.status, task.result))
+  end
+  if workflows.add_waiter(q, task, step) then return link end
+  return refuse(q, step, task.id, 'holds its key, and ' .. workflows.MAX_WAITERS .. ' steps already wait for that task')
+end
+
+local function has_failed(task)
+  return task.ended and task.status ~= 'succeeded'
+end
+
+-- Returns whether a task was created for a step.
+local function performs(task, step)
+  return task.options.step ~= nil and cjson.encode(task.options.step) == cjson.encode(step)
+end
 
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
-local function accepts_arguments(task, payload, options)
-  local own = task.options
-  return task.payload == payload
-    or own.group == options.group and own.idempotency_key == options.idempotency_key and own.unique_key == options.unique_key
+local function accepts_arguments(task, call)
+  local old, new = task.options, call.options
+  return task.payload == call.payload
+    or old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
 end
 
--- Runs a failed task again as a step, unless it runs already. Returns the reply of an enqueue (see enqueue.lua), and whether
--- it runs again.
-local function run_again(q, task, payload, step)
-  local answer = has_failed(task) and dead.requeue(q, task, payload, step)
-  if answer == 'done' then return task.id, true end
-  return answer == 'steps' and 'steps ' .. task.id or answer or 'existing ' .. task.id
+-- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new task.
+local function continue_previous(q, call, step, name, id)
+  local to = workflows.queue(q, name)
+  local task = tasks.find(to, id)
+  if not task then return end
+  if not has_failed(task) then return share(to, step, task) end
+  if not tasks.is_started_workflow(task) or not accepts_arguments(task, call) then return end
+
+  local reply = dead.requeue(to, task, { payload = call.payload, step = step })
+  if reply == 'done' then return own(to, id) end
+  if reply == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
+  return refuse(to, step, string.match(reply, '%S+$'), 'holds its unique key')
 end
 
--- Returns whether an unfinished task is this step. It is if a failover lost the call, but not the task.
-local function is_same(task, step, payload)
-  local own = task and not task.ended and task.options.step
-  return own and task.payload == payload and cjson.encode(own) == cjson.encode(step)
+-- Returns whether a task gives up its keys to a step, see `WorkflowStep::first_after_requeue`.
+local function gives_up_keys(task, step, how)
+  local old = task.options.step or task.options.was_step
+  return has_failed(task) and old and old[1] == step[1] and old[2] == step[2] and old[3] < (how.first_after_requeue or 0)
 end
 
--- Enqueues a task in the queue `name`. For the other arguments see enqueue.lua. Returns its option `step`, which is nil if
--- the workflow does not wait for it; then `<queue> <id>`, or nil and the message of its end if no task was enqueued.
-function steps.enqueue(q, name, priority, task_name, payload, text, how)
+local function create_task(q, call)
+  local reply, is_new = create.enqueue(q, call.priority, call.name, call.payload, call.options, call.text, call.how)
+  if is_new then queue.notify(q) end
+  return reply, is_new
+end
+
+local function create_step(q, call, step, how)
+  local reply, is_new = create_task(q, call)
+  if is_new then return own(q, reply) end
+
+  local word, id = string.match(reply, '^(%S+) (%S+)$')
+  local holder = tasks.find(q, id)
+  if not holder then return refuse(q, step, id, 'holds its unique key, and its record is deleted') end
+  if gives_up_keys(holder, step, how) and keys.release_idempotency(q, holder) then return create_step(q, call, step, how) end
+  if string.find(word, '_other$') then return refuse(q, step, id, 'has its key and other arguments') end
+  -- A failover has lost the call of the workflow, but not its task.
+  if not holder.ended and performs(holder, step) then return own(q, id) end
+  if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
+  return share(q, step, holder)
+end
+
+-- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a detached
+-- task. Otherwise returns the step, and then its link, or nil and its entry if it has already ended.
+function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
   local options = tasks.decode(text)
-  local repeats = tasks.decode(how).repeats
+  local call = { priority = priority, name = task_name, payload = payload, options = options, text = text, how = how_text }
   local step = options.step
-  local to = repeats and workflows.queue(q, repeats[1])
-  local answer, is_new
-  local failed = repeats and tasks.find(to, repeats[2])
-  -- A task with corrected arguments may have another key. A workflow keeps its history.
-  local is_repeatable = failed
-    and (failed.payload == payload or workflows.has_history(to, failed) and accepts_arguments(failed, payload, options))
-  if is_repeatable then
-    answer, is_new = run_again(to, failed, payload, step)
-  else
-    to = workflows.queue(q, name)
-    answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
-    local other = not is_new and step and tasks.find(to, string.match(answer, '%S+$'))
-    if is_same(other, step, payload) then return step, name .. ' ' .. other.id end
-    if has_failed(other) and accepts_arguments(other, payload, options) then
-      answer, is_new = run_again(to, other, payload, step)
-    end
+  if not step then
+    create_task(workflows.queue(q, name), call)
+    return
   end
-  if is_new then queue.notify(to) end
-  if not step then return end
-  if is_new then return step, queue.name(to) .. ' ' .. answer end
-  local word, other = string.match(answer, '^(%S+) (%S+)$')
-  return step, nil, end_by_other(to, step, other, REASONS[string.match(word, '[^_]+$')])
+
+  local how = tasks.decode(how_text)
+  if how.previous then
+    local link, entry = continue_previous(q, call, step, how.previous[1], how.previous[2])
+    if link or entry then return step, link, entry end
+  end
+  return step, create_step(workflows.queue(q, name), call, step, how)
+end
+
+-- Cancels a task of the queue `q` if it is unfinished and performs the step. `cancel`: the reason, and whether it is forced.
+function steps.cancel_task(q, step, id, cancel)
+  local task = tasks.find_unfinished(q, id)
+  if task and performs(task, step) then cancellation.apply(q, task, cancel[1], cancel[2]) end
+end
+
+-- Cancels an unfinished step of a workflow in the queue `q`.
+function steps.cancel(q, step, link, cancel)
+  if link.shared then
+    workflows.end_step(q, step, workflows.step_entry(step, link, 'cancelled', cjson.encode(cancel[1])))
+  elseif not link.transfer then
+    steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
+  else
+    -- The id of the task may be unknown, or change in a failover. exchange.lua calls this again when it learns the id.
+    link.cancel = link.cancel and link.cancel[2] and link.cancel or cancel
+    workflows.set_link(q, step, link)
+    transfers.expect(q, link.queue)
+    if link.id then transfers.add(q, link.queue, { 'cancel', step, link.id, link.cancel }, '') end
+  end
 end
 
 return steps

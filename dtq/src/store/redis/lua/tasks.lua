@@ -13,7 +13,7 @@
 --                   lifetime       `ttl`, `merged_at` and `retention`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   permit         see limits/permits.lua
---                   suspended      what a workflow waits for until a message comes, see workflows.lua
+--                   suspended      what a workflow waits for, see workflows.lua
 --                   started        when the attempt began, if its lease was renewed
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
@@ -34,7 +34,7 @@
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   traceparent                            the span that enqueued the task
---   step, was_step                         see workflows.lua; `was_step`: it was a step before it was requeued
+--   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 
 local parse_options = require('parse_options')
@@ -52,10 +52,20 @@ function tasks.decode(text)
   return text ~= '' and cjson.decode(text) or {}
 end
 
--- Returns the priority at which a task becomes ready. Workflows that have begun end before others begin.
+-- Returns whether a task is a workflow that has started.
+function tasks.is_started_workflow(task)
+  return reports.has(task, 'h')
+end
+
+-- Returns the priority with which a task was enqueued.
+function tasks.own_priority(task)
+  return tonumber(string.sub(task.id, 1, 1))
+end
+
+-- Returns the stream in which a task becomes ready.
 function tasks.priority(task)
-  local own = string.sub(task.id, 1, 1)
-  return reports.has(task, 'f') and math.min(own + 1, 9) or own
+  if not tasks.is_started_workflow(task) then return tasks.own_priority(task) end
+  return task.record.cancel and ready.CANCELLED or ready.RESUMED
 end
 
 -- Returns when a task was enqueued.
@@ -71,7 +81,7 @@ end
 
 -- Returns the time after which a task must not start, or nil.
 function tasks.deadline(task)
-  return task.options.ttl and task.options.ttl + ttl_start(task)
+  if task.options.ttl and not tasks.is_started_workflow(task) then return task.options.ttl + ttl_start(task) end
 end
 
 -- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
@@ -209,7 +219,7 @@ end
 -- Returns the retention of a task in ms. Steps that a requeue of their workflow may need are kept like dead letters: those that
 -- were requeued themselves, and workflows that did not succeed.
 local function retention_of(status, options, record)
-  local is_needed = options.requeued or status ~= 'succeeded' and reports.has({ record = record }, 'f')
+  local is_needed = options.requeued or status ~= 'succeeded' and tasks.is_started_workflow({ record = record })
   local is_kept = status == 'dead_lettered' or (options.step or options.was_step) and is_needed
   return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
 end
@@ -296,7 +306,7 @@ function tasks.make_ready(q, task, priority, time)
   tasks.write(q, task.id, {
     entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
   })
-  queue.notify(q)
+  if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
   return entry
 end
 

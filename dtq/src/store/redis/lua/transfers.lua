@@ -15,17 +15,22 @@
 -- then get lower ids than the peer expects. The queue notices that the peer is ahead of `passed`, and sends the transfer
 -- `rewind`, whose id is that of `passed`. The peer continues from there, and skips the transfers in `applied`.
 --
--- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see workflows.lua).
+-- A step takes three transfers, and a fourth if it is cancelled. workflows.lua describes steps and links.
 --
---   JSON                                     payload             then
---   enqueue, priority, name, options, how    arguments           `<peer> - <id of this transfer>`
---   enqueued, step, id of the first          `<peer> <task id>`  `<peer> <task id> <id of the first>`
---   ended, step, task id                     message             deleted
+--   JSON                                         payload
+--   enqueue, priority, name, options, how        the arguments
+--   enqueued, step, link, whether it has a key
+--   ended, step, task id                         the entry for the history
+--   cancel, step, task id, reason and force
 --
--- If a key prevents the enqueue, there is no second transfer, and the third has the id of the first.
+-- If the step ends at once, there is no `enqueued`, and `ended` has the id of the first transfer in place of a task id.
+--
+-- An *orphan* is a task whose step was lost in a failover of the workflow's queue. It is cancelled, because the workflow calls
+-- the step again. If the orphan has a key, that call adopts it, so it is cancelled only when the workflow has ended.
 
 local queue = require('queue')
 local ready = require('ready')
+local reports = require('reports')
 local trim_before = require('trim_before')
 
 local transfers = { RETENTION = 60000, MAX_DIGESTS = 1024, DIGEST_TTL = 86400000 }
@@ -35,12 +40,40 @@ function transfers.is_peer(q, name)
   return redis.call('HEXISTS', q.root .. 'peers', name) == 1
 end
 
--- Stores a transfer and returns its id. Adds the peer to the set `q.peers`.
-function transfers.add(q, peer, transfer, payload)
+-- Adds a peer to the set `q.peers`, with which the caller starts an exchange.
+function transfers.expect(q, peer)
   q.peers = q.peers or {}
   if not q.peers[peer] then redis.call('HSETNX', q.root .. 'peers', peer, '0-0') end
   q.peers[peer] = true
+end
+
+-- Stores a transfer and returns its id.
+function transfers.add(q, peer, transfer, payload)
+  transfers.expect(q, peer)
   return redis.call('XADD', q.root .. 'outbox:' .. peer, '*', '', cjson.encode(transfer) .. '\n' .. payload)
+end
+
+local function cancel_orphan(q, peer, step, id)
+  transfers.add(q, peer, { 'cancel', step, id, { 'its workflow lost the step in a failover', false } }, '')
+end
+
+local function orphans_of(q, workflow)
+  return cjson.decode(redis.call('HGET', q.root .. 'flow:' .. workflow.id, 'orphans') or '[]')
+end
+
+-- Cancels an orphan. `workflow`: the unfinished workflow if it may adopt the task.
+function transfers.add_orphan(q, peer, step, id, workflow)
+  if not workflow then return cancel_orphan(q, peer, step, id) end
+  local orphans = orphans_of(q, workflow)
+  orphans[#orphans + 1] = { peer, step, id }
+  redis.call('HSET', q.root .. 'flow:' .. workflow.id, 'orphans', cjson.encode(orphans))
+end
+
+-- Called when a task finishes. Cancels the orphans of a workflow.
+function transfers.cancel_orphans(q, task)
+  local orphans = reports.has(task, 'f') and orphans_of(q, task) or {}
+  for _, orphan in ipairs(orphans) do cancel_orphan(q, orphan[1], orphan[2], orphan[3]) end
+  if orphans[1] then redis.call('HDEL', q.root .. 'flow:' .. task.id, 'orphans') end
 end
 
 -- Deletes the transfers that a peer applied long enough ago.

@@ -1,16 +1,18 @@
 -- workflows.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits, it is
--- *suspended*: a `waiting` task that a message resumes, or its due time if there is one.
+-- *suspended*: a `waiting` task that a new entry of its history resumes, or its due time if there is one.
 --
---   flow:<id>       hash, exists once the workflow has started or has a message: `wakes`, how often a message could resume
---                   it; `<number>`, how many tasks of a call of many have ended
---   entries:<id>    list: what the workflow has done, such as calls, written by its worker
---   messages:<id>   list: messages to the workflow, each after its time in ms
---   steps:<id>      hash: queue and id of each unfinished step, by the number of its call, or `<number>/<position>`.
---                   If a transfer enqueues it (see transfers.lua), the id is `-` at first, and that of the transfer follows.
+--   history:<id>    list: the entries of `HistoryEntry` in workflows.rs, each after its time in ms
+--   flow:<id>       hash: the counters `writes`, `wakes` and `signals` of `History`; `handled`, how many signals were read;
+--                   `generation`, how often the history was replaced; `open:<number>`, how many tasks of a step with many are
+--                   unfinished; `orphans`, see transfers.lua
+--   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
+--   waiters:<id>    set: the steps that wait for this task although they did not create it
 --
--- The record of the workflow has the letter `f` (see reports.lua). These keys expire if and only if the workflow is
--- finished. A step has the option `step`: queue and id of the workflow, number of the call; for one of many tasks also its
--- position and their number.
+-- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. On a cluster
+-- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
+--
+-- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
+-- step creates has it as the option `step`. reports.lua has the letters that mark these keys in the record of a task.
 
 local due = require('due')
 local queue = require('queue')
@@ -18,51 +20,54 @@ local reports = require('reports')
 local tasks = require('tasks')
 local transfers = require('transfers')
 
-local workflows = {}
+-- As `MAX_UNREAD_SIGNALS` and `MAX_WAITING_STEPS` in workflows.rs.
+local workflows = { MAX_UNREAD_SIGNALS = 1000, MAX_WAITERS = 10000 }
 
--- Returns whether a task is a workflow that may have steps. Any task may have messages.
-function workflows.has_history(q, task)
-  return reports.has(task, 'f') and redis.call('EXISTS', q.root .. 'entries:' .. task.id) == 1
+-- Returns the keys of a workflow's counters and of its history.
+function workflows.keys(q, id)
+  return q.root .. 'flow:' .. id, q.root .. 'history:' .. id
 end
 
--- Writes the changed record of an unfinished task, in any status.
+-- Returns the fingerprint of a cursor. `entry`: the last entry before it.
+function workflows.fingerprint(generation, entry)
+  return entry and (generation or 0) .. ' ' .. redis.sha1hex(entry) or ''
+end
+
+-- Writes the changed record of a task in any status.
 local function update(q, task)
+  if task.ended then return tasks.rewrite_finished(q, task) end
   if task.entry then tasks.update(q, task) else tasks.write(q, task.id, task.record, task.payload) end
 end
 
--- Makes the keys of a workflow.
-function workflows.begin(q, task)
-  if redis.call('HSETNX', q.root .. 'flow:' .. task.id, 'wakes', 0) == 0 then return end
-  task.record.reports = (task.record.reports or '') .. 'f'
+-- Adds a letter to the record of a task, see reports.lua.
+function workflows.mark(q, task, letter)
+  if reports.has(task, letter) then return end
+  task.record.reports = (task.record.reports or '') .. letter
   update(q, task)
 end
 
--- Makes a waiting workflow ready.
+-- Makes a workflow due that waits for an entry, a retry or a time.
 function workflows.resume(q, task)
-  task.record.suspended, task.record.due = nil, q.now
-  task.record.delay = 0
+  task.record.suspended, task.record.due, task.record.delay = nil, q.now, 0
   update(q, task)
   due.set(q, task.id, q.now)
+  due.set_timer(q, task, q.now)
 end
 
--- Sends a message to a workflow. `resumes`: it is a reason to resume.
-function workflows.send(q, id, message, resumes)
-  local state = q.root .. 'flow:' .. id
-  local messages = q.root .. 'messages:' .. id
-  if redis.call('RPUSH', messages, q.now .. ' ' .. message) == 1 then
-    local left = redis.call('PTTL', state)
-    if left > 0 then redis.call('PEXPIRE', messages, left) end -- The workflow is finished.
-  end
+-- Adds an entry to a history. `resumes`: it is a reason to resume the workflow.
+function workflows.append(q, id, entry, resumes)
+  local counters, history = workflows.keys(q, id)
+  redis.call('RPUSH', history, q.now .. ' ' .. entry)
   if not resumes then return end
-  redis.call('HINCRBY', state, 'wakes', 1)
-  local text = tasks.text(q, id)
-  local record, payload = queue.decode(text or '{}')
+
+  redis.call('HINCRBY', counters, 'wakes', 1)
+  local record, payload = queue.decode(tasks.text(q, id) or '{}')
   if record.suspended then workflows.resume(q, { id = id, record = record, payload = payload }) end
 end
 
 -- Returns whether a workflow has unfinished steps.
 function workflows.has_steps(q, task)
-  return reports.has(task, 'f') and redis.call('EXISTS', q.root .. 'steps:' .. task.id) == 1
+  return tasks.is_started_workflow(task) and redis.call('EXISTS', q.root .. 'steps:' .. task.id) == 1
 end
 
 -- Returns the state of a queue, which is written at the end of the call.
@@ -78,62 +83,86 @@ function workflows.queue(q, name)
   return q.others[root]
 end
 
--- Returns the key and the field of an unfinished step.
+-- Returns the key and the field of a link.
 local function field(q, step)
   return q.root .. 'steps:' .. step[2], step[4] and step[3] .. '/' .. step[4] or step[3]
 end
 
--- Returns where the task of an unfinished step is, or false. `q` is the queue of the workflow.
-function workflows.location(q, step)
-  return redis.call('HGET', field(q, step))
+-- Returns the link of an unfinished step, or false. Here and below, `q` is the queue of the workflow.
+function workflows.link(q, step)
+  local text = redis.call('HGET', field(q, step))
+  return text and cjson.decode(text)
 end
 
--- Stores where the task of an unfinished step is.
-function workflows.set_location(q, step, place)
+-- Stores the link of an unfinished step.
+function workflows.set_link(q, step, link)
   local key, name = field(q, step)
-  redis.call('HSET', key, name, place)
+  local is_new = redis.call('HSET', key, name, cjson.encode(link)) == 1
+  if is_new and step[4] then redis.call('HINCRBY', q.root .. 'flow:' .. step[2], 'open:' .. step[3], 1) end
 end
 
--- Returns the message that tells a workflow how its step ended. `task_id`: with its queue. `value`: JSON, the result or the
--- error message. `is_other`: this is another task, which has a key of the step.
-function workflows.end_message(step, task_id, status, value, is_other)
-  local kind = 'ended'
-  local which = step[3] .. ',' .. (step[4] or 'null')
-  if status ~= 'succeeded' then
-    kind = is_other and 'refused' or 'failed'
-    which = which .. ',"' .. task_id .. '","' .. status .. '"'
-  end
-  return '{"' .. kind .. '":[' .. which .. ',' .. value .. ']}'
+-- Returns the entry for the end of a step. `link`: its task, or nil if there is none. `value`: JSON, the result or the error
+-- message.
+function workflows.step_entry(step, link, status, value)
+  local task = link and '"' .. link.queue .. ':' .. link.id .. '"' or 'null'
+  return '{"step":{"number":' .. step[3] .. ',"part":' .. (step[4] or 'null') .. ',"task":' .. task
+    .. ',"shared":' .. tostring(link ~= nil and link.shared == true) .. ',"status":"' .. status .. '","value":' .. value .. '}}'
 end
 
--- Returns the message for a step that ended as a task of this queue did.
-function workflows.message_from_task(q, step, task, status, result, is_other)
+-- Returns the value of a step entry for a task that has ended.
+function workflows.value_of(task, status, result)
+  if status == 'succeeded' then return result or 'null' end
   local failures = task.record.failures
-  if status ~= 'succeeded' then result = cjson.encode(failures and failures[#failures][5] or '') end
-  return workflows.end_message(step, queue.name(q) .. ':' .. task.id, status, result or 'null', is_other)
+  return cjson.encode(failures and failures[#failures][5] or '')
 end
 
--- Ends a step of a workflow in this queue with a message.
-function workflows.end_step(q, step, message)
-  local _, id, number, _, parts = unpack(step)
-  local state = q.root .. 'flow:' .. id
-  if redis.call('EXISTS', state) == 0 then return end -- The record of the workflow is deleted.
-  -- The message is sent first, so that a transfer which fails here can be repeated.
-  workflows.send(q, id, message, not parts or (redis.call('HGET', state, number) or 0) + 1 >= parts)
-  if parts then redis.call('HINCRBY', state, number, 1) end
+-- Ends a step with an entry, unless it has ended before.
+function workflows.end_step(q, step, entry)
+  if redis.call('HEXISTS', field(q, step)) == 0 then return end
+  local counters = q.root .. 'flow:' .. step[2]
+  local open = step[4] and 'open:' .. step[3]
+  local is_last = not open or redis.call('HGET', counters, open) == '1'
+
+  -- The entry is added first, so that a transfer which fails here can be repeated.
+  workflows.append(q, step[2], entry, is_last)
+  if open and is_last then redis.call('HDEL', counters, open) elseif open then redis.call('HINCRBY', counters, open, -1) end
   redis.call('HDEL', field(q, step))
 end
 
--- Tells a workflow in any queue that the task of its step has ended.
-function workflows.task_ended(q, task, status, result)
-  local step = task.options.step
+-- Lets a step wait for an unfinished task of the queue `q`. Returns false if too many steps do.
+function workflows.add_waiter(q, task, step)
+  local waiters = q.root .. 'waiters:' .. task.id
+  if redis.call('SCARD', waiters) >= workflows.MAX_WAITERS then return false end
+  redis.call('SADD', waiters, cjson.encode(step))
+  workflows.mark(q, task, 'w')
+  return true
+end
+
+-- Tells a workflow in any queue that a task of the queue `q` has ended.
+local function report_end(q, step, link, status, value)
+  local entry = workflows.step_entry(step, link, status, value)
   local name = step[1]
-  local message = workflows.message_from_task(q, step, task, status, result)
-  if name ~= queue.name(q) and transfers.is_peer(q, name) then
-    transfers.add(q, name, { 'ended', step, task.id }, message)
+  if name ~= link.queue and transfers.is_peer(q, name) then
+    transfers.add(q, name, { 'ended', step, link.id }, entry)
   else
-    workflows.end_step(workflows.queue(q, name), step, message)
+    workflows.end_step(workflows.queue(q, name), step, entry)
   end
+end
+
+-- Called when a task finishes. Ends the steps that wait for it.
+function workflows.task_ended(q, task, status, result)
+  local has_waiters = reports.has(task, 'w')
+  if not task.options.step and not has_waiters then return end
+  local value = workflows.value_of(task, status, result)
+  local name = queue.name(q)
+  if task.options.step then report_end(q, task.options.step, { queue = name, id = task.id }, status, value) end
+  if not has_waiters then return end
+
+  local waiters = q.root .. 'waiters:' .. task.id
+  for _, step in ipairs(redis.call('SMEMBERS', waiters)) do
+    report_end(q, cjson.decode(step), { queue = name, id = task.id, shared = true }, status, value)
+  end
+  redis.call('DEL', waiters)
 end
 
 return workflows

@@ -22,8 +22,8 @@ pub(super) async fn act(store: &RedisStore, request: &ActionRequest) -> Result<V
 async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutcome>> {
     let operation = step.action.audited_as().as_str();
     let (function, call) = match &step.action {
-        TaskAction::Cancel { statuses } => (&LIBRARY.cancel, cancel_call(store, step, statuses)),
-        TaskAction::Requeue { from, payload } => {
+        TaskAction::Cancel { statuses, force } => (&LIBRARY.cancel, cancel_call(store, step, statuses, *force)),
+        TaskAction::Requeue { from, payload, restart } => {
             let (statuses, discarded) = match from {
                 RequeueFrom::DeadLetters => ("dead_lettered ", 0),
                 RequeueFrom::Unsuccessful => ("dead_lettered failed cancelled expired ", 1),
@@ -33,7 +33,8 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
             call.arg(statuses)
                 .arg(discarded)
                 .arg(u8::from(payload.is_some()))
-                .arg(payload.as_deref().unwrap_or_default());
+                .arg(payload.as_deref().unwrap_or_default())
+                .arg(u8::from(*restart));
             (&LIBRARY.requeue, with_targets(call, step))
         }
         TaskAction::RunNow => (&LIBRARY.run_now, with_targets(begin(store, &LIBRARY.run_now, step), step)),
@@ -71,11 +72,11 @@ fn with_targets(mut call: Cmd, step: &ActionRequest) -> Cmd {
     call
 }
 
-fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status]) -> Cmd {
+fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status], force: bool) -> Cmd {
     // The reason is stored as a failure of each task, so it has the same maximum length.
     let reason = Failure::new(ErrorKind::Cancelled, step.actor.reason.as_str()).message;
     let mut call = begin(store, &LIBRARY.cancel, step);
-    call.arg(reason).arg(statuses.iter().map(|status| format!("{status} ")).collect::<String>());
+    call.arg(reason).arg(statuses.iter().map(|status| format!("{status} ")).collect::<String>()).arg(u8::from(force));
     with_targets(call, step)
 }
 

@@ -12,7 +12,7 @@ use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
 use crate::store::redis::task_format::Options;
-use crate::store::{BATCH, Claim, ClaimReply, FunctionLimit, LostAttempt, Result};
+use crate::store::{BATCH, Claim, ClaimKind, ClaimReply, FunctionLimit, LostAttempt, Result};
 use crate::types::{Delivery, Lease, QueueName, Timestamp};
 
 const OPERATION: &str = "claim";
@@ -27,7 +27,11 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
         .arg(if claim.sweep { "sweep" } else { "" })
         .arg(claim.unknown.join("\n"))
         .arg(claim.functions.as_ref().map(function_limit).unwrap_or_default())
-        .arg(if claim.accepts_suspect { "suspect" } else { "" });
+        .arg(match claim.kind {
+            ClaimKind::Resumptions => "resumptions",
+            ClaimKind::Tasks if claim.accepts_suspect => "suspect",
+            ClaimKind::Tasks => "",
+        });
     if let Some(holding) = &claim.holding {
         call.arg("redeliver");
         for token in holding.iter().filter_map(Token::of) {

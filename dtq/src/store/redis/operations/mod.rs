@@ -34,13 +34,13 @@ use tokio::runtime::Handle;
 
 use super::RedisStore;
 use crate::store::{
-    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancellationQuery,
-    Cancellations, Claim, ClaimReply, ClusterStore, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery,
-    Heartbeat, HeartbeatScope, History, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
-    PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration,
-    ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement,
-    Signal, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest,
-    WorkerStore, WorkflowStore,
+    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest,
+    CancellationQuery, Cancellations, Claim, ClaimReply, ClusterStore, DeclareReply, EndOnceRequest, EnqueueOutcome,
+    EventQuery, Heartbeat, HeartbeatScope, History, HistoryCursor, LimitsDeclaration, LimitsRequest, ListedTasks,
+    Measurement, OnceState, PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome,
+    ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery,
+    SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery,
+    TaskStore, TelemetryStore, WaitRequest, WorkerStore, WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, Status,
@@ -143,20 +143,24 @@ impl TaskStore for RedisStore {
 
 #[async_trait]
 impl WorkflowStore for RedisStore {
-    async fn history(&self, workflow: &TaskId) -> Result<History> {
-        workflows::history(self, workflow).await
+    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
+        workflows::history(self, workflow, after).await
     }
 
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
-        workflows::advance(self, &advance).await
+        workflows::advance(self, advance).await
     }
 
     async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
         workflows::unfinished_steps(self, workflow).await
     }
 
-    async fn signal(&self, signal: Signal) -> Result<bool> {
-        workflows::signal(self, &signal).await
+    async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()> {
+        workflows::cancel_steps(self, &request).await
+    }
+
+    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
+        workflows::signal(self, signal).await
     }
 }
 

@@ -88,12 +88,12 @@ fn write(command: &mut Cmd, token: &Token<'_>, transition: &Transition) {
         Transition::Snooze { delay } => {
             command.arg("snooze").arg(started).arg(task_format::millis(*delay)).arg("").arg("")
         }
-        Transition::Suspend(Suspension { until, seen, known, waits_for }) => command
+        Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => command
             .arg("suspend")
             .arg(started)
             .arg(task_format::instant(until.unwrap_or(Timestamp::NEVER)))
             .arg("")
-            .arg(format!("{seen} {known} {waits_for}")),
+            .arg(format!("{wakes} {writes} {waits_for}")),
         Transition::Failed { failure } => {
             command.arg("failed").arg(started).arg("").arg(failure.kind.as_str()).arg(&failure.message)
         }

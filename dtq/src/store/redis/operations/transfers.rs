@@ -4,11 +4,13 @@
 //! a workflow has called steps, and after a step was settled. The heartbeats of both queues start one, too. That covers
 //! all other ends of a step, processes that died, and failovers.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 use crate::internal::lock;
 use crate::store::Result;
@@ -24,10 +26,12 @@ const OPERATION: &str = "exchange";
 const HEADER: usize = 2;
 /// The calls of one exchange. Without a limit, an exchange between busy queues would never end.
 const MAX_CALLS: usize = 16;
+/// How long a workflow waits for the cancellation of its steps to reach their queues.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The transfers that are left after an exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Remaining {
+enum Remaining {
     Nothing,
     More,
     /// Another process exchanges at the same time, and continues alone. After a failover, a heartbeat does.
@@ -69,6 +73,15 @@ impl Exchanges {
         });
     }
 
+    /// Exchanges the transfers for some peers, and waits for that up to [`FLUSH_TIMEOUT`]. The rest follows in the background,
+    /// so that a peer that is down does not stop the caller.
+    pub(crate) async fn flush(self: &Arc<Self>, queue: &QueueName, peers: &BTreeSet<QueueName>) {
+        let exchanges = join_all(peers.iter().map(|peer| self.finish(queue, peer)));
+        if tokio::time::timeout(FLUSH_TIMEOUT, exchanges).await.is_err() {
+            peers.iter().for_each(|peer| self.start(queue, peer));
+        }
+    }
+
     /// Exchanges until no transfer is left for this process. After an error, a later heartbeat continues.
     async fn finish(&self, queue: &QueueName, peer: &QueueName) {
         let error = loop {
@@ -101,7 +114,7 @@ impl Exchanges {
     /// 2. queue: the transfer `enqueue`
     /// 3. peer: the transfer `enqueued`
     /// 4. queue, then peer: no transfers
-    pub(crate) async fn run(&self, queue: &QueueName, peer: &QueueName) -> Result<Remaining> {
+    async fn run(&self, queue: &QueueName, peer: &QueueName) -> Result<Remaining> {
         let mut reply = self.call(peer, queue, &[]).await?;
         let mut other_is_empty = false;
         for (to, from) in [(queue, peer), (peer, queue)].into_iter().cycle().take(MAX_CALLS) {

@@ -9,7 +9,7 @@
 //! returned to the server.
 //!
 //! Tasks that some workers do not know have their own notification, `others`. A worker that finds only such tasks
-//! ignores it for a second, so that another worker can take it.
+//! ignores it for a second, so that another worker can take it. Resumptions have their own notification and their own watchers.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +26,7 @@ use crate::internal::lock;
 use crate::store::redis::connection::router::Router;
 use crate::store::redis::key_names::Keys;
 use crate::store::redis::reply;
-use crate::store::{Result, StoreError, WaitRequest};
+use crate::store::{ClaimKind, Result, StoreError, WaitRequest};
 use crate::types::QueueName;
 
 const OPERATION: &str = "wait";
@@ -54,7 +54,7 @@ pub(crate) struct Waiters {
 /// Until when this handle ignores the notification for unknown tasks, by queue.
 type Ignored = Mutex<HashMap<QueueName, Instant>>;
 
-type Watchers = Arc<Mutex<HashMap<Vec<QueueName>, Watched>>>;
+type Watchers = Arc<Mutex<HashMap<(ClaimKind, Vec<QueueName>), Watched>>>;
 
 /// A watcher and its background task.
 #[derive(Debug)]
@@ -70,9 +70,9 @@ impl Waiters {
 
     pub(crate) async fn wait(&self, wait: WaitRequest) -> Result<()> {
         let answers = if self.router.is_cluster() && wait.queues.len() > 1 {
-            wait.queues.into_iter().map(|queue| self.register(vec![queue])).collect()
+            wait.queues.into_iter().map(|queue| self.register(wait.kind, vec![queue])).collect()
         } else {
-            vec![self.register(wait.queues)]
+            vec![self.register(wait.kind, wait.queues)]
         };
         let answer = async { select_all(answers).await.0 };
         match tokio::time::timeout(wait.timeout, answer).await {
@@ -89,14 +89,14 @@ impl Waiters {
     }
 
     /// Registers a waiting call for these queues, and starts a watcher if there is none.
-    fn register(&self, mut queues: Vec<QueueName>) -> oneshot::Receiver<Outcome> {
+    fn register(&self, kind: ClaimKind, mut queues: Vec<QueueName>) -> oneshot::Receiver<Outcome> {
         queues.sort();
         queues.dedup();
         let (sender, receiver) = oneshot::channel();
         let mut watchers = lock(&self.watchers);
         // The runtime of such a task has ended.
         watchers.retain(|_, watched| !watched.task.is_finished());
-        let watched = watchers.entry(queues).or_insert_with_key(|queues| self.start(queues));
+        let watched = watchers.entry((kind, queues)).or_insert_with_key(|(_, queues)| self.start(kind, queues));
         let mut waiters = lock(&watched.watcher.waiters);
         waiters.retain(|waiter| !waiter.is_closed());
         waiters.push_back(sender);
@@ -104,19 +104,19 @@ impl Waiters {
         receiver
     }
 
-    fn start(&self, queues: &[QueueName]) -> Watched {
-        let watcher = Arc::new(Watcher::new(&self.keys, queues, self.ignored.clone()));
+    fn start(&self, kind: ClaimKind, queues: &[QueueName]) -> Watched {
+        let watcher = Arc::new(Watcher::new(&self.keys, kind, queues, self.ignored.clone()));
         let router = self.router.clone();
         let watchers = self.watchers.clone();
         let shared = watcher.clone();
-        let queues = queues.to_vec();
+        let key = (kind, queues.to_vec());
         let task = self.router.runtime().spawn(async move {
             loop {
                 shared.watch(&router).await;
                 let mut watchers = lock(&watchers);
                 // A call may have registered since the watcher stopped.
                 if lock(&shared.waiters).is_empty() {
-                    watchers.remove(&queues);
+                    watchers.remove(&key);
                     return;
                 }
             }
@@ -136,8 +136,8 @@ impl Drop for Waiters {
 
 #[derive(Debug)]
 struct Watcher {
-    /// The queues, each with the keys of its two notifications.
-    queues: Vec<(QueueName, [String; 2])>,
+    /// The queues, each with the key of its notification, and of the one for unknown tasks.
+    queues: Vec<(QueueName, String, Option<String>)>,
     ignored: Arc<Ignored>,
     waiters: Mutex<VecDeque<oneshot::Sender<Outcome>>>,
     /// Notifies the watcher that a call was registered or the handle was dropped.
@@ -146,8 +146,12 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn new(keys: &Keys, queues: &[QueueName], ignored: Arc<Ignored>) -> Self {
-        let queues = queues.iter().map(|queue| (queue.clone(), [keys.wake(queue), keys.others(queue)])).collect();
+    fn new(keys: &Keys, kind: ClaimKind, queues: &[QueueName], ignored: Arc<Ignored>) -> Self {
+        let notifications = |queue: &QueueName| match kind {
+            ClaimKind::Tasks => (queue.clone(), keys.wake(queue), Some(keys.others(queue))),
+            ClaimKind::Resumptions => (queue.clone(), keys.resume(queue), None),
+        };
+        let queues = queues.iter().map(notifications).collect();
         let (waiters, changed, closed) = Default::default();
         Self { queues, ignored, waiters, changed, closed }
     }
@@ -157,8 +161,9 @@ impl Watcher {
         let mut pop = redis::cmd("BZPOPMIN");
         let mut block = BLOCK;
         let ignored = lock(&self.ignored);
-        for (queue, [wake, others]) in &self.queues {
+        for (queue, wake, others) in &self.queues {
             pop.arg(wake);
+            let Some(others) = others else { continue };
             match ignored.get(queue).map(|until| until.saturating_duration_since(Instant::now())) {
                 Some(rest) if !rest.is_zero() => block = block.min(rest),
                 _ => drop(pop.arg(others)),

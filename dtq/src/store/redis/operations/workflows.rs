@@ -1,158 +1,192 @@
-//! The history of workflows, and their steps.
+//! The history, steps and signals of workflows.
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use redis::Value;
+use redis::{Cmd, Value};
+use serde::Deserialize;
 
 use super::enqueue;
-use super::transfers::Remaining;
 use crate::store::redis::RedisStore;
 use crate::store::redis::lease_token::Token;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
-use crate::store::redis::task_format;
-use crate::store::{AdvanceRequest, History, Message, Result, Signal};
-use crate::types::{QueueName, TaskId, Timestamp};
+use crate::store::redis::task_format::{self, json};
+use crate::store::{
+    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Replacement, Result, SignalOutcome,
+    SignalRequest,
+};
+use crate::types::{NewTask, QueueName, TaskId, Timestamp};
 
-pub(super) async fn history(store: &RedisStore, workflow: &TaskId) -> Result<History> {
+/// The first and the last cursor of `HSCAN`.
+const SCAN_BOUNDARY: &str = "0";
+
+pub(super) async fn history(store: &RedisStore, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
     const OPERATION: &str = "history";
     let unreadable = || store.router.corrupt(OPERATION, format!("the history of {workflow} cannot be read"));
-    let mut history = None;
+    let mut history = History { end: after.clone(), ..History::default() };
     loop {
-        let (entries, messages) =
-            history.as_ref().map_or((0, 0), |known: &History| (known.entries.len(), known.messages.len()));
         let mut call = LIBRARY.history.call(&store.keys.root(workflow.queue()));
-        call.arg(task_format::place(workflow)).arg(entries).arg(messages);
+        call.arg(task_format::place(workflow)).arg(history.end.position).arg(&history.end.fingerprint);
         let answer = store.router.call(OPERATION, &LIBRARY.history, &call).await?;
-        let (part, has_more) = read(answer).ok_or_else(unreadable)?;
-        // The first part counts the messages. If more come meanwhile, the workflow resumes once more.
-        let history =
-            history.get_or_insert_with(|| History { entries: Vec::new(), messages: Vec::new(), ..part.clone() });
-        history.entries.extend(part.entries);
-        history.messages.extend(part.messages);
+        let (mut page, has_more) = read_page(answer).ok_or_else(unreadable)?;
+
+        // The page begins at zero if the history was replaced meanwhile.
+        if page.start() > 0 {
+            history.entries.append(&mut page.entries);
+            page.entries = history.entries;
+        }
+        history = page;
         if !has_more {
-            return Ok(std::mem::take(history));
+            return Ok(history);
         }
     }
 }
 
-/// Parses a part of a history, and whether there may be more.
-fn read(answer: Value) -> Option<(History, bool)> {
+/// Parses a page of a history, and whether there may be more.
+fn read_page(answer: Value) -> Option<(History, bool)> {
     let mut values = reply::list(answer)?.into_iter();
-    let cancel = reply::text(values.next()?);
-    let wakes = reply::text(values.next()?)?.parse().ok()?;
-    let mut list = || reply::list(values.next()?)?.into_iter().map(reply::bytes).collect::<Option<Vec<Bytes>>>();
-    let entries = list()?;
-    let messages = list()?;
-    let message = |entry: &Bytes| {
-        let space = entry.iter().position(|byte| *byte == b' ')?;
-        let at = std::str::from_utf8(&entry[..space]).ok()?.parse().ok()?;
-        Some((Timestamp::from_millis(at), serde_json::from_slice::<Message>(&entry[space + 1..]).ok()?))
-    };
-    let messages = messages.iter().map(message).collect::<Option<_>>()?;
-    Some((History { cancel, entries, messages, wakes }, values.next()? == Value::Int(1)))
+    let now = Timestamp::from_millis(reply::int(&values.next()?)?);
+    let mut count = || u64::try_from(reply::int(&values.next()?)?).ok();
+    let writes = count()?;
+    let wakes = count()?;
+    let signals = count()?;
+    let position = usize::try_from(count()?).ok()?;
+    let end = HistoryCursor { position, fingerprint: reply::text(values.next()?)? };
+    let has_more = values.next()? == Value::Int(1);
+    let entries = reply::list(values.next()?)?.into_iter().map(read_entry).collect::<Option<_>>()?;
+    Some((History { entries, end, now, writes, wakes, signals }, has_more))
 }
 
-pub(super) async fn advance(store: &RedisStore, advance: &AdvanceRequest) -> Result<bool> {
+fn read_entry(value: Value) -> Option<(Timestamp, HistoryEntry)> {
+    let text = reply::lossy_text(value)?;
+    let (at, entry) = text.split_once(' ')?;
+    Some((Timestamp::from_millis(at.parse().ok()?), serde_json::from_str(entry).ok()?))
+}
+
+pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Result<bool> {
     const OPERATION: &str = "advance";
-    let Some(token) = Token::of(&advance.lease) else { return Ok(false) };
-    let queue = advance.lease.task_id.queue();
-    let is_cluster = store.router.is_cluster();
-    let others: BTreeSet<_> = advance.steps.iter().map(|step| &step.queue).filter(|other| *other != queue).collect();
+    let AdvanceRequest { lease, read, writes, handled_signals, entry, tasks, replace } = advance;
+    let Some(token) = Token::of(&lease) else { return Ok(false) };
+    let queue = lease.task_id.queue();
+    let others: BTreeSet<_> = tasks.iter().map(|task| &task.queue).filter(|other| *other != queue).collect();
     for other in &others {
         enqueue::list_queue_once(store, other).await?;
     }
 
     let mut call = LIBRARY.advance.call(&store.keys.root(queue));
     call.arg(store.router.options().event_log_size).arg(token.entry).arg(token.task);
-    call.arg(advance.known).arg(advance.entries.len());
-    for entry in &advance.entries {
-        call.arg(&entry[..]);
-    }
-    for step in &advance.steps {
-        call.arg(step.queue.as_str()).arg(step.priority.level()).arg(&step.task).arg(&step.payload[..]);
-        call.arg(task_format::options(step));
-        call.arg(if is_cluster {
-            task_format::enqueue_options_on_cluster(step, queue)
-        } else {
-            task_format::enqueue_options(step)
-        });
+    call.arg(read.position).arg(read.fingerprint).arg(writes).arg(handled_signals);
+    call.arg(json(&HistoryEntry::Worker(entry)));
+    match &replace {
+        Some(replacement) => write_replacement(&mut call, replacement),
+        None => write_tasks(&mut call, &tasks, store.router.is_cluster().then_some(queue)),
     }
 
     let answer = store.router.call(OPERATION, &LIBRARY.advance, &call).await?;
-    if is_cluster {
+    if store.router.is_cluster() {
         others.into_iter().for_each(|peer| store.exchanges.start(queue, peer));
     }
-    Ok(matches!(answer, Value::Int(1)))
+    Ok(answer == Value::Int(1))
 }
 
-/// On a cluster, first exchanges the transfers of the steps. A step has no id before that, and gets another one if a failover
-/// lost its task.
-pub(super) async fn unfinished_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
-    let mut steps = read_steps(store, workflow).await?;
-    let is_peer = |queue: &QueueName| store.router.is_cluster() && queue != workflow.queue();
-    let peers: BTreeSet<_> = steps.iter().map(|step| step.queue.clone()).filter(is_peer).collect();
-    for peer in peers {
-        // This ends, because transfers are applied in order.
-        loop {
-            let left = store.exchanges.run(workflow.queue(), &peer).await?;
-            steps = read_steps(store, workflow).await?;
-            if left == Remaining::Nothing || steps.iter().all(|step| step.queue != peer || step.id.is_some()) {
-                break;
-            }
-        }
+fn write_replacement(call: &mut Cmd, Replacement { kept, payload }: &Replacement) {
+    call.arg("replace").arg(payload.as_ref().map(|payload| [b"=", &payload[..]].concat()).unwrap_or_default());
+    for (at, entry) in kept {
+        call.arg(format!("{} {}", at.as_millis(), json(entry)));
     }
-    Ok(steps.into_iter().filter_map(|step| Some((step.number, step.id?))).collect())
 }
 
-/// An unfinished step.
-struct Step {
-    number: u32,
-    queue: QueueName,
-    /// `None` until the transfer that enqueues the step has been exchanged.
-    id: Option<TaskId>,
+/// `cluster_queue`: the queue of the workflow if the store is a cluster.
+fn write_tasks(call: &mut Cmd, tasks: &[NewTask], cluster_queue: Option<&QueueName>) {
+    call.arg("append");
+    for task in tasks {
+        call.arg(task.queue.as_str()).arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
+        call.arg(task_format::options(task));
+        call.arg(match cluster_queue {
+            Some(queue) => task_format::enqueue_options_on_cluster(task, queue),
+            None => task_format::enqueue_options(task),
+        });
+    }
 }
 
-async fn read_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<Step>> {
+/// A link of `lua/workflows.lua`.
+#[derive(Deserialize)]
+struct Link {
+    queue: String,
+    /// `None` until the transfer that enqueues the task has been exchanged.
+    id: Option<String>,
+}
+
+pub(super) async fn unfinished_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
     const OPERATION: &str = "steps";
     let unreadable = || store.router.corrupt(OPERATION, format!("the steps of {workflow} cannot be read"));
-    let mut steps = Vec::new();
-    let mut cursor = "0".to_owned();
+    // A scan may return a field twice.
+    let mut steps = BTreeSet::new();
+    let mut cursor = SCAN_BOUNDARY.to_owned();
     loop {
         let mut call = LIBRARY.steps.call(&store.keys.root(workflow.queue()));
         call.arg(task_format::place(workflow)).arg(&cursor);
         let answer = store.router.call(OPERATION, &LIBRARY.steps, &call).await?;
-        let (next, part) = unfinished(answer).ok_or_else(unreadable)?;
-        steps.extend(part);
-        if next == "0" {
-            return Ok(steps);
+        cursor = read_steps(answer, &mut steps).ok_or_else(unreadable)?;
+        if cursor == SCAN_BOUNDARY {
+            return Ok(steps.into_iter().map(|(number, _, id)| (number, id)).collect());
         }
-        cursor = next;
     }
 }
 
-/// Parses a part of the unfinished steps, after the next cursor.
-fn unfinished(answer: Value) -> Option<(String, Vec<Step>)> {
+/// Adds the number, the position and the task of each link to `steps`. Returns the next cursor.
+fn read_steps(answer: Value, steps: &mut BTreeSet<(u32, u32, TaskId)>) -> Option<String> {
     let mut values = reply::list(answer)?.into_iter();
     let cursor = reply::text(values.next()?)?;
-    let pairs = reply::texts(values.next()?)?;
-    let step = |pair: &[String]| {
-        let mut words = pair.get(1)?.split(' ');
-        let queue = QueueName::new(words.next()?).ok()?;
-        let place = words.next()?;
-        let number = pair[0].split('/').next()?.parse().ok()?;
-        let id = if place == "-" { None } else { Some(task_format::task_id(&queue, place)?) };
-        Some(Step { number, queue, id })
-    };
-    Some((cursor, pairs.chunks(2).map(step).collect::<Option<_>>()?))
+    for pair in reply::texts(values.next()?)?.chunks_exact(2) {
+        let (number, part) = pair[0].split_once('/').unwrap_or((&pair[0], "0"));
+        let Link { queue, id: Some(id) } = serde_json::from_str(&pair[1]).ok()? else { continue };
+        let task = task_format::task_id(&QueueName::new(&queue).ok()?, &id)?;
+        steps.insert((number.parse().ok()?, part.parse().ok()?, task));
+    }
+    Some(cursor)
 }
 
-pub(super) async fn signal(store: &RedisStore, signal: &Signal) -> Result<bool> {
+pub(super) async fn cancel_steps(store: &RedisStore, request: &CancelStepsRequest) -> Result<()> {
+    const OPERATION: &str = "cancel_steps";
+    let queue = request.workflow.queue();
+    let numbers = match &request.numbers {
+        Some(numbers) => numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(" "),
+        None => "all".to_owned(),
+    };
+
+    let mut peers = BTreeSet::new();
+    let mut cursor = SCAN_BOUNDARY.to_owned();
+    loop {
+        let mut call = LIBRARY.cancel_steps.call(&store.keys.root(queue));
+        call.arg(store.router.options().event_log_size).arg(task_format::place(&request.workflow)).arg(&cursor);
+        call.arg(&request.reason).arg(u8::from(request.force)).arg(&numbers);
+        let answer = store.router.call(OPERATION, &LIBRARY.cancel_steps, &call).await?;
+        let mut texts = reply::texts(answer).unwrap_or_default().into_iter();
+        cursor = texts.next().ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+        peers.extend(texts.filter_map(|peer| QueueName::new(&peer).ok()));
+        if cursor == SCAN_BOUNDARY {
+            break;
+        }
+    }
+
+    store.exchanges.flush(queue, &peers).await;
+    Ok(())
+}
+
+pub(super) async fn signal(store: &RedisStore, signal: SignalRequest) -> Result<SignalOutcome> {
     const OPERATION: &str = "signal";
-    let mut call = LIBRARY.signal.call(&store.keys.root(signal.workflow.queue()));
-    call.arg(store.router.options().event_log_size).arg(task_format::place(&signal.workflow));
-    call.arg(&signal.id).arg(&signal.message[..]);
+    let SignalRequest { workflow, id, name, value } = signal;
+    let mut call = LIBRARY.signal.call(&store.keys.root(workflow.queue()));
+    call.arg(store.router.options().event_log_size).arg(task_format::place(&workflow));
+    call.arg(id).arg(json(&HistoryEntry::Signal { name, value }));
+
     let answer = enqueue::repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.signal, &call)).await?;
-    Ok(answer == Value::Int(1))
+    let outcome = reply::text(answer).and_then(|word| match word.as_str() {
+        "stored" => Some(SignalOutcome::Stored),
+        "too_many" => Some(SignalOutcome::TooMany),
+        "not_found" => Some(SignalOutcome::NotFound),
+        status => task_format::status(status).map(SignalOutcome::Finished),
+    });
+    outcome.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
 }

@@ -27,6 +27,8 @@ pub(crate) struct Queue {
     /// True if a task name has its own limit or has skipped tasks.
     pub(crate) by_name: bool,
     counts: QueueStats,
+    /// How many of the running tasks are resumptions.
+    resuming: u64,
     sequence: i64,
     last_dead: i64,
     retained: u64,
@@ -45,11 +47,12 @@ impl Queue {
         let sql =
             "SELECT id, sequence, last_dead, schedules_at, paused_at IS NOT NULL, max_depth, concurrency, by_name,
                    rate, tat, retained, prune_from, delayed, queued, running, retrying, waiting, succeeded, failed,
-                   dead_lettered, cancelled, expired, retries, dead_letters FROM queues WHERE name = ?1";
+                   dead_lettered, cancelled, expired, retries, dead_letters, resuming FROM queues WHERE name = ?1";
         let read = |row: &Row<'_>| {
             let queue = Self::new(row.get(0)?, name.clone(), row.get(1)?, row.get(2)?);
             Ok(Self {
                 counts: read_counts(row, 12)?,
+                resuming: count(row, 24)?,
                 schedules_at: row.get(3)?,
                 paused: row.get(4)?,
                 max_depth: row.get(5)?,
@@ -84,6 +87,7 @@ impl Queue {
             tat: 0,
             by_name: false,
             counts,
+            resuming: 0,
             sequence,
             last_dead,
             retained: 0,
@@ -103,7 +107,8 @@ impl Queue {
 
     /// Returns how many more tasks the concurrency limit permits; `None` means no limit.
     pub(crate) fn free_permits(&self) -> Option<u64> {
-        self.concurrency.map(|most| u64::from(most).saturating_sub(self.counts.running))
+        let running = self.counts.running.saturating_sub(self.resuming);
+        self.concurrency.map(|most| u64::from(most).saturating_sub(running))
     }
 
     /// Returns true if the end of a running task permits another one to start.
@@ -134,9 +139,11 @@ impl Queue {
         if !std::mem::take(&mut self.changed) {
             return Ok(());
         }
-        let sql = "UPDATE queues SET sequence = ?2, last_dead = ?3, delayed = ?4, queued = ?5, running = ?6, retrying = ?7,
+        let sql =
+            "UPDATE queues SET sequence = ?2, last_dead = ?3, delayed = ?4, queued = ?5, running = ?6, retrying = ?7,
                    succeeded = ?8, failed = ?9, dead_lettered = ?10, cancelled = ?11, expired = ?12, retries = ?13,
-                   schedules_at = ?14, dead_letters = ?15, retained = ?16, prune_from = ?17, waiting = ?18 WHERE id = ?1";
+                   schedules_at = ?14, dead_letters = ?15, retained = ?16, prune_from = ?17, waiting = ?18,
+                   resuming = ?19 WHERE id = ?1";
         let c = &self.counts;
         conn.prepare_cached(sql)?.execute(params![
             self.id,
@@ -157,6 +164,7 @@ impl Queue {
             stored(self.retained),
             self.prune_from,
             stored(c.waiting),
+            stored(self.resuming),
         ])?;
         Ok(())
     }
@@ -204,6 +212,12 @@ impl Queue {
         if to == Status::DeadLettered {
             self.counts.dead_letters += 1;
         }
+    }
+
+    /// Counts a resumption that starts (1) or ends (-1).
+    pub(crate) fn count_resumption(&mut self, change: i64) {
+        self.changed = true;
+        self.resuming = self.resuming.saturating_add_signed(change);
     }
 
     /// Updates the counts for a dead letter that is requeued, discarded or deleted.

@@ -18,6 +18,8 @@ use crate::types::QueueName;
 pub(crate) struct Changes {
     /// The queues whose waiting calls must be woken.
     pub(crate) queues: Vec<(QueueName, Wake)>,
+    /// The queues in which a resumption became ready or got a due time.
+    pub(crate) resumptions: Vec<QueueName>,
     /// True if events were written.
     pub(crate) events: bool,
     /// True if the cancellation of a running task was requested.
@@ -40,6 +42,8 @@ struct Notifiers {
     ready: Arc<Notify>,
     /// Wakes all calls: they must check the queue again.
     changed: Arc<Notify>,
+    /// Wakes all calls that wait for resumptions.
+    resumed: Arc<Notify>,
 }
 
 /// Why a waiting call was woken.
@@ -98,6 +102,9 @@ impl Waiters {
         for (queue, wake) in &changes.queues {
             self.notify_queue(queue, *wake);
         }
+        for queue in &changes.resumptions {
+            lock(&self.queues).get(queue).inspect(|notifiers| notifiers.resumed.notify_waiters());
+        }
         if changes.events {
             self.logged.notify_waiters();
         }
@@ -131,6 +138,16 @@ impl Waiters {
         };
         let (ready, changed) = names.iter().map(register_queue).unzip();
         Listener { ready, changed }
+    }
+
+    /// Like [`Self::listen`], for a call that waits for resumptions.
+    pub(crate) fn listen_for_resumptions(&self, names: &[QueueName]) -> Listener {
+        let mut queues = lock(&self.queues);
+        let register_queue = |name: &QueueName| {
+            let notifiers = queues.entry(name.clone()).or_default();
+            [register(&notifiers.resumed), register(&notifiers.changed)]
+        };
+        Listener { ready: Vec::new(), changed: names.iter().flat_map(register_queue).collect() }
     }
 
     /// Registers a waiting call until the guard is dropped.

@@ -7,7 +7,7 @@ use rusqlite::Connection;
 
 use super::lane;
 use crate::store::sqlite::errors::JobResult;
-use crate::store::sqlite::task_format::status_code;
+use crate::store::sqlite::task_format::{TaskFlags, status_code};
 use crate::types::Status;
 
 /// The number of running tasks in each lane of a queue. A task with a group also counts for its name.
@@ -17,9 +17,9 @@ pub(crate) struct Permits(HashMap<String, u64>);
 impl Permits {
     /// Counts the permits in use. This reads every running task of the queue.
     pub(crate) fn count(conn: &Connection, queue: i64) -> JobResult<Self> {
-        let sql = "SELECT name, grp, count(*) FROM tasks WHERE queue = ?1 AND status = ?2 GROUP BY name, grp";
+        let sql = "SELECT name, grp, count(*) FROM tasks WHERE queue = ?1 AND status = ?2 AND flags & ?3 = 0 GROUP BY name, grp";
         let mut select = conn.prepare_cached(sql)?;
-        let mut rows = select.query([queue, status_code(Status::Running)])?;
+        let mut rows = select.query([queue, status_code(Status::Running), TaskFlags::RESUMING])?;
 
         let mut permits = Self::default();
         while let Some(row) = rows.next()? {

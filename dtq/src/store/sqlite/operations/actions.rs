@@ -6,8 +6,8 @@ use super::cancellations;
 use super::transitions::TaskEnd;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::JobResult;
-use crate::store::sqlite::task_format::{DISCARDED, Head, OPEN, TaskFlags, place, status_code};
-use crate::store::{ActionOutcome, ActionRequest, RequeueFrom, Target, TaskAction};
+use crate::store::sqlite::task_format::{DISCARDED, Head, OPEN, RESUMED, TaskFlags, place, status_code};
+use crate::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, Target, TaskAction};
 use crate::types::{ErrorKind, EventKind, Failure, Status, Timestamp};
 
 /// The reply for one task, and whether the task changed.
@@ -20,7 +20,6 @@ pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]
     };
     let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<JobResult<Vec<_>>>()?;
     let changed_tasks = replies.iter().filter(|(_, changed)| *changed).count();
-    // Workflows cancel their steps without an actor.
     if changed_tasks > 0 && !request.actor.name.is_empty() {
         queue_txn.audit(request.action.audited_as(), &request.description, changed_tasks, &request.actor)?;
     }
@@ -32,7 +31,12 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         return Ok((ActionOutcome::NotFound, false));
     };
     match &request.action {
-        TaskAction::Cancel { statuses } => return cancel(txn, &head, statuses, &request.actor.reason),
+        TaskAction::Cancel { statuses, force } => {
+            if head.status.is_terminal() || !(statuses.is_empty() || statuses.contains(&head.status)) {
+                return Ok((ActionOutcome::InvalidStatus(head.status), false));
+            }
+            return cancel(txn, head, &request.actor.reason, *force);
+        }
         TaskAction::RunNow => return run_now(txn, &head),
         action => {
             if let Some(refusal) = refusal(txn, &head, action, target)? {
@@ -41,7 +45,7 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         }
     }
     match &request.action {
-        TaskAction::Requeue { payload, .. } => requeue(txn, &head, payload.as_deref())?,
+        TaskAction::Requeue { payload, restart, .. } => requeue(txn, &head, payload.as_deref(), *restart)?,
         TaskAction::Purge => purge(txn, &head)?,
         _ => discard(txn, &head)?,
     }
@@ -60,29 +64,34 @@ fn run_now(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<Reply> {
     }
 }
 
-/// Cancels a waiting task, or requests the cancellation of a running one. The record keeps the reason.
-fn cancel(txn: &mut QueueTxn<'_>, head: &Head, statuses: &[Status], reason: &str) -> JobResult<Reply> {
-    if head.status.is_terminal() || !(statuses.is_empty() || statuses.contains(&head.status)) {
-        return Ok((ActionOutcome::InvalidStatus(head.status), false));
-    }
+/// Cancels an unfinished task, or requests the cancellation of a running task or a workflow. The record keeps the first reason.
+/// `force`: a workflow ends without compensation.
+pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force: bool) -> JobResult<Reply> {
     let reason = Failure::new(ErrorKind::Cancelled, reason);
-    if head.status == Status::Running || txn.has_history(head)? {
-        return Ok((ActionOutcome::Requested, request_cancellation(txn, head, &reason)?));
+    if head.status != Status::Running && !head.flags.is_started_workflow() {
+        txn.finish(&head, &TaskEnd::by_store(&head, Status::Cancelled, Some(reason)))?;
+        return Ok((ActionOutcome::Done, true));
     }
-    txn.finish(head, &TaskEnd::by_store(head, Status::Cancelled, Some(reason)))?;
-    Ok((ActionOutcome::Done, true))
-}
 
-/// Requests the cancellation of a running task. Returns false if it was requested before; the first reason is then
-/// kept.
-fn request_cancellation(txn: &mut QueueTxn<'_>, head: &Head, reason: &Failure) -> JobResult<bool> {
-    let sql = "UPDATE tasks SET cancel_reason = ?2 WHERE seq = ?1 AND cancel_reason IS NULL";
-    let first = txn.prepare(sql)?.execute(params![head.seq, reason.message])? > 0;
-    if first {
-        cancellations::add(txn, head)?;
-        txn.resume_to_cancel(head)?;
+    let is_first = head.cancel_reason.is_none();
+    let reason = head.cancel_reason.get_or_insert(reason.message).clone();
+    txn.prepare("UPDATE tasks SET cancel_reason = ?2 WHERE seq = ?1")?.execute(params![head.seq, reason])?;
+    if !head.flags.is_started_workflow() {
+        cancellations::add(txn, &head)?;
+        return Ok((ActionOutcome::Requested, is_first));
     }
-    Ok(first)
+
+    // A workflow learns of the request from its history. It cancels its steps, and may compensate.
+    if head.status.has_due_time() {
+        txn.resume(head.seq)?;
+    } else if head.status == Status::Queued && is_first {
+        txn.make_ready(&head, head.attempt, head.settled, txn.now)?;
+    }
+    if is_first || force {
+        txn.append(head.seq, &HistoryEntry::Cancel { reason, force })?;
+        txn.wake(head.seq)?;
+    }
+    Ok((ActionOutcome::Requested, is_first || force))
 }
 
 /// Returns why the action does not apply to this task, or `None` if it applies.
@@ -107,7 +116,7 @@ fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target
     if txn.is_pruned(head.seq)? {
         return Ok(Some(ActionOutcome::Pruned));
     }
-    if head.flags.is_workflow() && txn.has_steps(head.seq)? {
+    if head.flags.is_started_workflow() && txn.has_steps(head.seq)? {
         return Ok(Some(ActionOutcome::HasSteps));
     }
     let holder = txn.holder_of_unique(head)?;
@@ -120,9 +129,10 @@ fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestamp> {
 }
 
 /// Returns a finished task to the end of its priority level. The record of its attempts is kept.
-pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>) -> JobResult<()> {
+pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>, restart: bool) -> JobResult<()> {
     txn.uncount_record(head.seq)?;
-    let key = place(head.ready_priority(), txn.queue.next_sequence());
+    let sequence = txn.queue.next_sequence();
+    let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { place(head.priority, sequence) };
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = ?5, started_at = ?5, discarded_at = NULL,
                    cancel_reason = NULL, result = NULL,
@@ -135,8 +145,9 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     }
     unlist(txn, head);
     txn.reassign_keys(head)?;
-    if txn.has_history(head)? {
-        txn.send(head.seq, br#""requeued""#, false)?;
+    if head.flags.is_started_workflow() {
+        txn.append(head.seq, &HistoryEntry::Requeue { restart: restart || head.status == Status::Succeeded })?;
+        txn.notify_resumptions();
     }
     txn.queue.count_transition(None, Status::Queued);
     txn.queue.event(EventKind::Requeued, 1, head.id());

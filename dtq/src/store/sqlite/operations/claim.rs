@@ -6,12 +6,12 @@ use rusqlite::params;
 
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;
-use super::{clock_steps, reclaim, redelivery, schedule_runs, suspects};
+use super::{clock_steps, reclaim, redelivery, resumptions, schedule_runs, suspects};
 use crate::store::sqlite::engine::notifications::first_due;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, head, sql_limit, status_code};
-use crate::store::{BATCH, Claim, ClaimReply};
+use crate::store::{BATCH, Claim, ClaimKind, ClaimReply};
 use crate::types::{EventKind, Status, Timestamp};
 
 /// How often a worker with free slots checks for lost tasks while tasks of the queue are running.
@@ -23,6 +23,10 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     let Some(mut queue_txn) = txn.queue(&claim.queue)? else {
         return Ok(ClaimReply::default());
     };
+
+    if claim.kind == ClaimKind::Resumptions {
+        return resumptions::claim(&mut queue_txn, claim);
+    }
 
     let next_sweep = queue_txn.sweep_expired()?;
     let mut claimed = Deliveries::new(&queue_txn, claim);
@@ -105,9 +109,6 @@ pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<boo
         return Ok(false);
     }
 
-    if head.flags.is_suspended() {
-        txn.end_timer(head)?;
-    }
     let is_retry = head.status == Status::Retrying;
     let attempt = if is_retry { head.attempt.saturating_add(1) } else { head.attempt };
     txn.make_ready(head, attempt, head.settled, txn.now)?;

@@ -7,6 +7,7 @@ use rusqlite::{OptionalExtension, Row, params};
 
 use super::reports;
 use super::reports::Reports;
+use super::steps;
 use super::task_keys;
 use super::workflows;
 use crate::store::sqlite::engine::queue_row::read_counts;
@@ -44,8 +45,9 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
             let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
             let reports = reports::of_task(view, &head)?;
             let waits_for = workflows::waits_for(view, &head)?;
+            let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
             let record = record(id.clone(), head, body, tail, attempts, reports);
-            Ok(Some(Record { idempotency_key, unique_key, waits_for, ..record }))
+            Ok(Some(Record { idempotency_key, unique_key, waits_for, parent, ..record }))
         }
         _ => Ok(None),
     }
@@ -85,6 +87,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         enqueued_at: head.enqueued_at,
         due_at,
         waits_for: None,
+        parent: None,
         finished_at: head.status.is_terminal().then_some(tail.finished_at),
         attempts,
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),

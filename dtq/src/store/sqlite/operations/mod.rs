@@ -21,11 +21,13 @@ mod reclaim;
 mod redelivery;
 mod renew;
 mod reports;
+mod resumptions;
 mod schedule_changes;
 mod schedule_runs;
 mod schedules;
 mod series;
 mod settle;
+mod steps;
 mod suspects;
 mod task_keys;
 mod transitions;
@@ -41,12 +43,13 @@ use async_trait::async_trait;
 
 use super::SqliteStore;
 use crate::store::{
-    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancellationQuery,
-    Cancellations, Claim, ClaimReply, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery, Heartbeat, History,
-    LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState, PauseRequest, PruneReport, PruneRequest,
-    RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest,
-    ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement, Signal, Store, StoreInfo,
-    StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkerStore, WorkflowStore,
+    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, CancelStepsRequest,
+    CancellationQuery, Cancellations, Claim, ClaimReply, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery,
+    Heartbeat, History, HistoryCursor, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
+    PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration,
+    ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement,
+    SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
+    WaitRequest, WorkerStore, WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
@@ -139,9 +142,10 @@ impl TaskStore for SqliteStore {
 
 #[async_trait]
 impl WorkflowStore for SqliteStore {
-    async fn history(&self, workflow: &TaskId) -> Result<History> {
+    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
         let workflow = workflow.clone();
-        self.read("history", move |view| workflows::history(view, &workflow)).await
+        let after = after.clone();
+        self.read("history", move |view| workflows::history(view, &workflow, &after)).await
     }
 
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
@@ -150,10 +154,20 @@ impl WorkflowStore for SqliteStore {
 
     async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
         let workflow = workflow.clone();
-        self.read("unfinished_steps", move |view| workflows::unfinished_steps(view, &workflow)).await
+        self.read("unfinished_steps", move |view| steps::unfinished(view, &workflow)).await
     }
 
-    async fn signal(&self, signal: Signal) -> Result<bool> {
+    async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()> {
+        let CancelStepsRequest { workflow, numbers, reason, force } = request;
+        let rows = self.read("cancel_steps", move |view| steps::rows(view, &workflow, numbers.as_deref())).await?;
+        for rows in rows.chunks(BATCH).map(<[_]>::to_vec) {
+            let reason = reason.clone();
+            self.write("cancel_steps", move |txn| steps::cancel(txn, &rows, &reason, force)).await?;
+        }
+        Ok(())
+    }
+
+    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
         self.write("signal", move |txn| workflows::signal(txn, &signal)).await
     }
 }

@@ -72,7 +72,7 @@ fn reclaim(
             status: Status::Queued,
             reason: failure.message.clone(),
         };
-        if let Some(end) = task_end(&head, &failure, txn.has_history(&head)?) {
+        if let Some(end) = task_end(&head, &failure) {
             txn.finish(&head, &end)?;
             lost.status = end.status;
         } else {
@@ -82,7 +82,11 @@ fn reclaim(
             if head.flags.was_reclaimed() || attempt == head.policy.max_attempts {
                 suspects::add(txn, &head, attempt, OPEN, txn.now)?;
             } else {
-                txn.make_ready_first(&head, attempt, OPEN)?;
+                if head.flags.is_started_workflow() {
+                    txn.make_ready(&head, attempt, OPEN, txn.now)?;
+                } else {
+                    txn.make_ready_first(&head, attempt, OPEN)?;
+                }
                 txn.set_flags(head.seq, TaskFlags::RECLAIMED)?;
             }
         }
@@ -92,9 +96,9 @@ fn reclaim(
 }
 
 /// Returns how a lost task ends, or `None` if it may run again.
-fn task_end(head: &Head, lost: &Failure, is_workflow: bool) -> Option<TaskEnd<'static>> {
+fn task_end(head: &Head, lost: &Failure) -> Option<TaskEnd<'static>> {
     if let Some(reason) = &head.cancel_reason
-        && !is_workflow
+        && !head.flags.is_started_workflow()
     {
         return Some(TaskEnd::by_store(head, Status::Cancelled, Some(Failure::new(ErrorKind::Cancelled, reason))));
     }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use rusqlite::params;
 
 use super::deliveries::{Deliveries, tasks};
+use crate::store::ClaimKind;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
@@ -17,7 +18,8 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     let tokens = holding.iter().filter_map(|lease| lease.token.parse::<Token>().ok());
     let known: HashSet<_> = tokens.map(|token| (token.row, token.grant)).collect();
     for (head, body) in of_worker(txn, claimed)? {
-        if known.contains(&(head.seq, head.token)) {
+        let is_other_kind = head.flags.is_resuming() != (claimed.claim.kind == ClaimKind::Resumptions);
+        if is_other_kind || known.contains(&(head.seq, head.token)) {
             continue;
         }
         if claimed.free_slots() == 0 {

@@ -89,11 +89,14 @@ impl QueueTxn<'_> {
         if flags.is_workflow() {
             for sql in [
                 "DELETE FROM workflows WHERE task = ?1",
-                "DELETE FROM entries WHERE task = ?1",
-                "DELETE FROM messages WHERE task = ?1",
+                "DELETE FROM history WHERE task = ?1",
+                "DELETE FROM steps WHERE workflow = ?1",
             ] {
                 self.prepare(sql)?.execute([seq])?;
             }
+        }
+        if flags.is_step() {
+            self.prepare("DELETE FROM parents WHERE task = ?1")?.execute([seq])?;
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> JobResult<SettleOu
 fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
     let Settlement { delivery, transition } = settlement;
     let settled = transition_code(transition);
-    if let Some(end) = task_end(head, settlement, settled, txn.has_history(head)?) {
+    if let Some(end) = task_end(head, settlement, settled) {
         txn.finish(head, &end)?;
         return Ok(end.status);
     }
@@ -75,7 +75,7 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
 }
 
 /// Returns how the transition ends the task, or `None` if the task will run again.
-fn task_end<'a>(head: &Head, settlement: &'a Settlement, settled: i64, is_workflow: bool) -> Option<TaskEnd<'a>> {
+fn task_end<'a>(head: &Head, settlement: &'a Settlement, settled: i64) -> Option<TaskEnd<'a>> {
     let Settlement { delivery, transition } = settlement;
     let cancelled = |reason: &str| {
         let failure = Some(Failure::new(ErrorKind::Cancelled, reason));
@@ -83,10 +83,10 @@ fn task_end<'a>(head: &Head, settlement: &'a Settlement, settled: i64, is_workfl
     };
     match transition {
         // A cancellation was requested and the attempt did not succeed. Another attempt would ignore the request, unless it
-        // is one of a workflow, which cancels its steps first.
+        // is one of a workflow, which decides itself when it ends.
         _ if !matches!(transition, Transition::Succeeded { .. })
             && head.cancel_reason.is_some()
-            && (!is_workflow || matches!(transition, Transition::Cancelled { .. })) =>
+            && (!head.flags.is_started_workflow() || matches!(transition, Transition::Cancelled { .. })) =>
         {
             head.cancel_reason.as_deref().map(cancelled)
         }

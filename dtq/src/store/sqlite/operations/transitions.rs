@@ -8,7 +8,7 @@ use super::pruning::pruned_payload;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
-use crate::store::sqlite::task_format::{Head, Keyed, LocalId, TaskFlags, head, millis, place, status_code};
+use crate::store::sqlite::task_format::{Head, Keyed, LocalId, TaskFlags, head, millis, status_code};
 use crate::types::{Attempt, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
 
 /// How a task ends.
@@ -87,7 +87,7 @@ impl QueueTxn<'_> {
 
     /// Moves a task to the end of its priority level. `since` is when it became ready.
     pub(super) fn make_ready(&mut self, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> JobResult<()> {
-        let key = place(head.ready_priority(), self.queue.next_sequence());
+        let key = head.ready_key(self.queue.next_sequence());
         self.make_ready_at(head, key, attempt, settled, since)
     }
 
@@ -143,10 +143,13 @@ impl QueueTxn<'_> {
             state.settled,
             state.since.as_millis(),
             state.delay.map(millis),
-            TaskFlags::OF_ATTEMPT,
+            TaskFlags::OF_ATTEMPT | TaskFlags::SUSPENDED,
         ])?;
 
-        self.queue.count_transition(Some(head.status), state.status);
+        self.count_transition(head, state.status);
+        if head.flags.is_started_workflow() {
+            self.set_timer(head, (state.status != Status::Queued).then_some(state.key))?;
+        }
         if state.status != Status::Queued {
             self.queue.wakes.due_at(state.key);
         }
@@ -161,16 +164,23 @@ impl QueueTxn<'_> {
             self.prepare("DELETE FROM cancellations WHERE task = ?1")?.execute([head.seq])?;
         }
         self.release_at_end(head, end.status)?;
-        if head.flags.is_step() {
-            self.end_step(head, end)?;
+        if head.flags.is_awaited() {
+            self.end_steps(head, end)?;
         }
         match self.delete_at(head, end.status) {
             None => self.remove(head)?,
             Some(delete_at) => self.keep_finished(head, end, delete_at)?,
         }
-        self.queue.count_transition(Some(head.status), end.status);
+        self.count_transition(head, end.status);
         self.queue.event(end.event(), head.attempt, head.id());
         Ok(())
+    }
+
+    fn count_transition(&mut self, head: &Head, to: Status) {
+        if head.status == Status::Running && head.flags.is_resuming() {
+            self.queue.count_resumption(-1);
+        }
+        self.queue.count_transition(Some(head.status), to);
     }
 
     /// Returns true if the task has a different payload, or had one before it was pruned.
@@ -206,7 +216,7 @@ impl QueueTxn<'_> {
         if status == Status::DeadLettered {
             return Some(self.queue.next_dead(self.now.plus(Policy::DEAD_LETTER_RETENTION).as_millis()));
         }
-        let is_needed = head.was_requeued() || status != Status::Succeeded && head.flags.is_workflow();
+        let is_needed = head.was_requeued() || status != Status::Succeeded && head.flags.is_started_workflow();
         if head.flags.is_step() && is_needed {
             // A requeue of its workflow may continue it, or use its result.
             return Some(self.now.plus(Policy::DEAD_LETTER_RETENTION).as_millis());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rusqlite::{OptionalExtension, Row};
 use tokio::time::Instant;
 
+use super::resumptions;
 use crate::internal::clock::Clock;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
@@ -14,7 +15,7 @@ use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::rate_at;
 use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{PARKED, status_code};
-use crate::store::{Result, WaitRequest};
+use crate::store::{ClaimKind, Result, WaitRequest};
 use crate::types::{QueueName, Status, Timestamp};
 
 /// How often to check a clock that a test sets by hand, because it sends no notification.
@@ -27,7 +28,10 @@ impl SqliteStore {
         let deadline = Deadline::after(wait.timeout);
         loop {
             // Registered before the query, so that a later commit wakes this call.
-            let listener = self.inner.waiters.listen(&wait.queues);
+            let listener = match wait.kind {
+                ClaimKind::Tasks => self.inner.waiters.listen(&wait.queues),
+                ClaimKind::Resumptions => self.inner.waiters.listen_for_resumptions(&wait.queues),
+            };
             let wait = wait.clone();
             let Some(sleep) = self.read("wait", move |view| time_until_work(view, &wait)).await? else {
                 return Ok(());
@@ -47,24 +51,16 @@ impl SqliteStore {
 /// Returns `None` if there is something to claim, or else the time until the next task or schedule is due.
 fn time_until_work(view: &View<'_>, wait: &WaitRequest) -> JobResult<Option<Option<Duration>>> {
     let mut next: Option<i64> = None;
-    // Nothing can be claimed from a paused queue.
     for state in wait.queues.iter().filter_map(|queue| QueueState::read(view, queue).transpose()) {
         let state = state?;
-        if state.paused {
-            continue;
-        }
-        let start = state.next_start(view, &wait.unknown)?;
-        let first = state.schedules_at.into_iter().chain(start).min();
+        let first = match wait.kind {
+            ClaimKind::Tasks => state.next_work(view, &wait.unknown)?,
+            ClaimKind::Resumptions => resumptions::next_work(view.conn, state.id, state.paused)?,
+        };
         if first.is_some_and(|time| time <= view.now.as_millis()) {
             return Ok(None);
         }
         next = next.into_iter().chain(first).min();
-        for status in [Status::Delayed, Status::Retrying, Status::Waiting, Status::Running] {
-            match first_key(view, state.id, status)? {
-                Some(key) if key <= view.now.as_millis() => return Ok(None),
-                key => next = next.into_iter().chain(key).min(),
-            }
-        }
     }
     Ok(Some(next.map(|next| Timestamp::from_millis(next).since(view.now))))
 }
@@ -86,7 +82,7 @@ impl QueueState {
     /// Returns `None` if the queue does not exist.
     fn read(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Self>> {
         let sql =
-            "SELECT id, paused_at IS NOT NULL, coalesce(running >= concurrency, 0), by_name, schedules_at, rate, tat
+            "SELECT id, paused_at IS NOT NULL, coalesce(running - resuming >= concurrency, 0), by_name, schedules_at, rate, tat
                    FROM queues WHERE name = ?1";
         let read = |row: &Row<'_>| {
             let id = row.get(0)?;
@@ -99,6 +95,18 @@ impl QueueState {
             Ok(Self { id, paused, exhausted, by_name, starts_at, schedules_at: row.get(4)? })
         };
         Ok(view.conn.prepare_cached(sql)?.query_row([queue.as_str()], read).optional()?)
+    }
+
+    /// Returns when a task may start, a task or schedule is due, or a lease ends.
+    fn next_work(&self, view: &View<'_>, unknown: &[String]) -> JobResult<Option<i64>> {
+        if self.paused {
+            return Ok(None);
+        }
+        let mut first = self.schedules_at.into_iter().chain(self.next_start(view, unknown)?).min();
+        for status in [Status::Delayed, Status::Retrying, Status::Waiting, Status::Running] {
+            first = first.into_iter().chain(first_key(view, self.id, status)?).min();
+        }
+        Ok(first)
     }
 
     /// Returns when a ready task may start on a worker that does not know the names `unknown`.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, Heartbeat, Settlement, Transition, WaitRequest};
+use dtq::store::{Claim, ClaimKind, Heartbeat, Settlement, Transition, WaitRequest};
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{Delivery, QueueName, Timestamp};
 use dtq::{Client, WorkerConfig};
@@ -66,6 +66,7 @@ impl Simulated {
         let config = &self.fleet.config;
         loop {
             let claim = Claim {
+                kind: ClaimKind::Tasks,
                 queue: self.queue.clone(),
                 worker: self.id.clone(),
                 max: 1,
@@ -84,7 +85,14 @@ impl Simulated {
                 self.execute(delivery).await?;
             } else if !claimed.more {
                 let timeout = claimed.next_upkeep.unwrap_or(config.poll).min(config.poll);
-                store.wait(WaitRequest { queues: vec![self.queue.clone()], timeout, unknown: Vec::new() }).await?;
+                store
+                    .wait(WaitRequest {
+                        kind: ClaimKind::Tasks,
+                        queues: vec![self.queue.clone()],
+                        timeout,
+                        unknown: Vec::new(),
+                    })
+                    .await?;
             }
         }
     }

@@ -1,9 +1,10 @@
--- advance.lua: stores what an attempt of a workflow has done, and enqueues its steps.
+-- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 entry, 3 task id, 4 number of entries that the history has already, 5 number of
---        new ones, then these, then for each task: queue, priority, name, payload, options and how it is enqueued (see
---        enqueue.lua)
--- Reply  1 if the attempt holds its lease and the known entries exist, else 0, and then nothing changes
+-- ARGV   1 bound of the event stream, 2 stream entry of the attempt, 3 task id, 4 position and 5 fingerprint of the cursor,
+--        6 number of earlier writes, 7 number of handled signals, 8 the new entry of the history
+--        9 `append`, then for each task: queue, priority, name, payload, options and how it is enqueued (see enqueue.lua)
+--          or `replace`, then `=` and the new payload or empty, then the entries to keep, each after its time
+-- Reply  1, or 0 if nothing changed
 
 local queue = require('queue')
 local ready = require('ready')
@@ -12,34 +13,59 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
+local ARGS_PER_TASK = 6
+
 local function enqueue(q, name, priority, task_name, payload, text, how)
-  local step, place, ended
+  local step, link, entry
   if tasks.decode(how).transfer then
     local transfer = transfers.add(q, name, { 'enqueue', priority, task_name, text, how }, payload)
-    step, place = tasks.decode(text).step, name .. ' - ' .. transfer
+    step, link = tasks.decode(text).step, { queue = name, transfer = transfer }
   else
-    step, place, ended = steps.enqueue(q, name, priority, task_name, payload, text, how)
+    step, link, entry = steps.enqueue(q, name, priority, task_name, payload, text, how)
   end
-  if ended then return workflows.end_step(q, step, ended) end
-  if step then workflows.set_location(q, step, place) end
+  if entry then workflows.append(q, step[2], entry, true) elseif step then workflows.set_link(q, step, link) end
+end
+
+local function append(q, task, ARGV)
+  workflows.append(q, task.id, ARGV[8], false)
+  for i = 10, #ARGV, ARGS_PER_TASK do enqueue(q, unpack(ARGV, i, i + ARGS_PER_TASK - 1)) end
+end
+
+local function replace(q, task, ARGV)
+  local counters, history = workflows.keys(q, task.id)
+  redis.call('LTRIM', history, ARGV[4], -1)
+  for i = #ARGV, 11, -1 do redis.call('LPUSH', history, ARGV[i]) end
+  redis.call('LPUSH', history, q.now .. ' ' .. ARGV[8])
+  redis.call('HINCRBY', counters, 'generation', 1)
+  if ARGV[10] == '' then return end
+
+  task.new_payload = string.sub(ARGV[10], 2)
+  tasks.update(q, task)
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local entry = ARGV[2]
-  local id = ARGV[3]
-  local known = tonumber(ARGV[4])
-  local count = tonumber(ARGV[5])
-  if not ready.holder(q, entry) then return 0 end
-  local entries = q.root .. 'entries:' .. id
-  local stored = redis.call('LLEN', entries)
-  if stored < known then return 0 end -- A failover has lost an earlier call.
-  if stored > known then return 1 end -- This is a repeated call.
-  local task = { id = id, entry = entry, record = {} }
-  tasks.attach(task, tasks.text(q, id))
-  workflows.begin(q, task)
-  redis.call('RPUSH', entries, unpack(ARGV, 6, 5 + count))
-  for i = 6 + count, #ARGV, 6 do enqueue(q, unpack(ARGV, i, i + 5)) end
+  local task = { entry = ARGV[2], id = ARGV[3], record = {} }
+  if not ready.holder(q, task.entry) then return 0 end
+
+  local counters, history = workflows.keys(q, task.id)
+  local stored, generation = unpack(redis.call('HMGET', counters, 'writes', 'generation'))
+  local writes = tonumber(ARGV[6])
+  if tonumber(stored or 0) > writes then return 1 end -- This is a repeated call.
+  local last_read = ARGV[4] ~= '0' and redis.call('LINDEX', history, ARGV[4] - 1)
+  local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= ARGV[5]
+  if has_lost_entries then return 0 end
+
+  local is_replacement = ARGV[9] == 'replace'
+  if writes == 0 or is_replacement then tasks.attach(task, tasks.text(q, task.id)) end
+  if writes == 0 then
+    if task.record.cancel then return 0 end
+    workflows.mark(q, task, 'f')
+    workflows.mark(q, task, 'h')
+  end
+
+  redis.call('HSET', counters, 'writes', writes + 1, 'handled', ARGV[7])
+  if is_replacement then replace(q, task, ARGV) else append(q, task, ARGV) end
   queue.close(q)
   return 1
 end

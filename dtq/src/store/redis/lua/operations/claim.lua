@@ -8,7 +8,8 @@
 --        6 `sweep` to look for lost tasks now, or empty
 --        7 names of the tasks that the worker does not know, one on each line
 --        8 empty, or the number of threads for plain functions and then their names, one on each line
---        9 `suspect` if the worker accepts one (see suspects.lua), or empty
+--        9 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
+--          (see resumptions.lua), or empty
 --        10 if a reply to this worker may have been lost: `redeliver`, then the entries of all tasks that it runs
 -- Reply  1 time of the store
 --        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
@@ -39,6 +40,7 @@ local queue = require('queue')
 local rate = require('limits/rate')
 local ready = require('ready')
 local reclaim = require('reclaim')
+local resumptions = require('resumptions')
 local schedules = require('schedules')
 local suspects = require('suspects')
 local workers = require('workers')
@@ -66,6 +68,7 @@ local function new_claim(q, ARGV)
     unknown = set_of(ARGV[7], '[^\n]+'),
     functions = set_of(ARGV[8], '\n([^\n]+)'),
     accepts_suspect = ARGV[9] == 'suspect',
+    is_for_resumptions = ARGV[9] == 'resumptions',
     redelivers = ARGV[10] == 'redeliver',
     running = {}, -- the set of entries that the worker has received
 
@@ -77,6 +80,7 @@ local function new_claim(q, ARGV)
     page_size = 0, -- entries to read at once, see `read_state`
 
     -- What one phase tells the later ones.
+    streams = '', -- all streams of the queue, including those of resumptions
     is_limited = false, -- the limits of the queue permit fewer starts than the worker has slots
     is_at_limit = false, -- the claim has used all of these starts
     has_more = false, -- the worker should claim again at once
@@ -112,8 +116,9 @@ local function read_state(q, claim)
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
   claim.page_size = large and 1 or queue.BATCH
+  claim.streams = priorities or ''
   return {
-    next_due = tonumber(next_due or math.huge), priorities = priorities or '', sweep = tonumber(sweep or 0),
+    next_due = tonumber(next_due or math.huge), priorities = (ready.split(claim.streams)), sweep = tonumber(sweep or 0),
     backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
   }
 end
@@ -121,7 +126,7 @@ end
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function promote_and_reclaim(q, claim, state)
   local is_sweep = claim.may_reclaim and (claim.forces_sweep or q.now >= state.sweep)
-  if clock_steps.recover(q, state.priorities, state.restarting) then state = read_state(q, claim) end
+  if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
   limits.backfill(q)
 
   local is_due = state.next_due <= q.now
@@ -134,15 +139,15 @@ local function promote_and_reclaim(q, claim, state)
 
   local has_reclaimed = false
   if is_sweep then
-    state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, state.priorities, state.cleanup, claim.lost)
+    state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, claim.streams, state.cleanup, claim.lost)
   end
   return (is_due or has_reclaimed) and read_state(q, claim) or state
 end
 
--- Returns the number of running tasks in the queue, without those that end in this call.
+-- Returns the number of running tasks in some streams, without those that end in this call.
 local function count_running(q, priorities)
   local _, count = ready.count(q, priorities)
-  for _, ids in pairs(q.ended) do count = count - #ids end
+  for priority in string.gmatch(priorities, '%d+') do count = count - #(q.ended[q.root .. 'p' .. priority] or {}) end
   return count
 end
 
@@ -250,10 +255,21 @@ local function finish_paused(q, claim)
   return reply(q, claim)
 end
 
+-- Claims started workflows. This leaves limits, schedules and lost tasks to the other claims.
+local function claim_resumptions(q, claim)
+  local _, streams = ready.split(claim.streams)
+  if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, streams) end
+  resumptions.claim(q, claim, function() read_state(q, claim) end)
+  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
+  queue.close(q)
+  return reply(q, claim)
+end
+
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local claim = new_claim(q, ARGV)
   local state = read_state(q, claim)
+  if claim.is_for_resumptions then return claim_resumptions(q, claim) end
 
   if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end

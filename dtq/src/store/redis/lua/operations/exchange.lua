@@ -12,10 +12,11 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
--- Returns whether a workflow waits for this task or transfer. After a failover it may have called the step again.
-local function is_awaited(q, peer, step, id)
-  local name, task_id, transfer = string.match(workflows.location(q, step) or '', '^(%S+) (%S+) (%S+)$')
-  return name == peer and (id == task_id or id == transfer)
+-- Returns the link of a step if it belongs to this task or transfer. After a failover, the workflow may have
+-- called the step again.
+local function link_of(q, peer, step, id)
+  local link = workflows.link(q, step)
+  return link and link.queue == peer and (id == link.id or id == link.transfer) and link
 end
 
 -- A function for each kind of transfer. It gets the id and the payload of the transfer, then the rest of its JSON.
@@ -24,16 +25,38 @@ local apply = {}
 function apply.rewind() end
 
 function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
-  local step, place, ended = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
-  if step then transfers.add(q, peer, { ended and 'ended' or 'enqueued', step, id }, ended or place) end
+  local step, link, entry = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
+  if entry then
+    transfers.add(q, peer, { 'ended', step, id }, entry)
+  elseif step then
+    local options = tasks.decode(text)
+    link.transfer = id
+    transfers.add(q, peer, { 'enqueued', step, link, (options.idempotency_key or options.unique_key) ~= nil }, '')
+  end
 end
 
-function apply.enqueued(q, peer, _, place, step, transfer)
-  if is_awaited(q, peer, step, transfer) then workflows.set_location(q, step, place .. ' ' .. transfer) end
+function apply.enqueued(q, peer, _, _, step, link, has_key)
+  local old = link_of(q, peer, step, link.transfer)
+  if old then
+    link.cancel = old.cancel
+    workflows.set_link(q, step, link)
+    if link.cancel then steps.cancel(q, step, link, link.cancel) end
+  elseif not link.shared then
+    local workflow = has_key and tasks.find_unfinished(q, step[2])
+    if workflow then workflows.mark(q, workflow, 'f') end
+    transfers.add_orphan(q, peer, step, link.id, workflow)
+  end
 end
 
-function apply.ended(q, peer, _, message, step, task_or_transfer)
-  if is_awaited(q, peer, step, task_or_transfer) then workflows.end_step(q, step, message) end
+function apply.ended(q, peer, _, entry, step, task_or_transfer)
+  if link_of(q, peer, step, task_or_transfer) then workflows.end_step(q, step, entry) end
+end
+
+function apply.cancel(q, _, _, _, step, id, cancel)
+  -- The task must have finished before a later transfer looks for the holder of its key.
+  local now = queue.open(q.root, q.max_events)
+  steps.cancel_task(now, step, id, cancel)
+  queue.close(now)
 end
 
 local function apply_text(q, peer, id, text)
@@ -46,9 +69,8 @@ local function fail_step(q, peer, id, text, reason)
   local transfer = queue.decode(text)
   local step = transfer[1] == 'enqueue' and tasks.decode(transfer[4]).step
   if not step then return false end
-  -- The step has no task, so the message names the workflow.
-  local message = workflows.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
-  transfers.add(q, peer, { 'ended', step, id }, message)
+  local entry = workflows.step_entry(step, nil, 'failed', cjson.encode('not enqueued: ' .. reason))
+  transfers.add(q, peer, { 'ended', step, id }, entry)
   return true
 end
 

@@ -75,8 +75,8 @@ end
 
 local function list_streams(q, listing, cursor)
   local priority, from = string.match(cursor, '^(%d+)%-(.+)$')
-  local first, last, step = ready.SUSPECTS, 0, -1
-  if listing.is_newest then first, last, step = 0, ready.SUSPECTS, 1 end
+  local first, last, step = ready.CANCELLED, 0, -1
+  if listing.is_newest then first, last, step = 0, ready.CANCELLED, 1 end
   local existing = redis.call('GET', q.root .. 'priorities')
   for p = tonumber(priority) or first, last, step do
     local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. p .. ' ', 1, true)

@@ -8,6 +8,7 @@ local config = require('limits/config')
 local holds = require('limits/holds')
 local limits = require('limits')
 local queue = require('queue')
+local ready = require('ready')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
@@ -18,7 +19,10 @@ return function(KEYS, ARGV)
   if not is_pause then limits.release_holds(q) end
   config.write(q)
   queue.audit(q, ARGV[1], ARGV[2], 0, { ARGV[3], ARGV[4] })
-  if not is_pause then queue.notify(q) end
+  if not is_pause then
+    queue.notify(q)
+    if redis.call('EXISTS', q.root .. 'timers', q.root .. 'p' .. ready.RESUMED) > 0 then queue.notify_resumptions(q) end
+  end
   queue.close(q)
   return 1
 end

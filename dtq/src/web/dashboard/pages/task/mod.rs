@@ -34,12 +34,12 @@ pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let task = requested(&visit).await?;
-    let steps = visit.client().steps(&task.id).await;
+    let steps = visit.client().history(&task.id).await;
     let actions = manual_actions(&visit, &task).await;
     let main = html! {
         (head(&visit, &task))
         (attempts::table(&visit, &task))
-        (or_notice("The steps", steps.map(|steps| steps::section(&steps))))
+        (or_notice("The steps", steps.map(|steps| steps::section(&steps.events))))
         (or_notice("Manual actions", actions))
         (data(&visit, &task))
     };

@@ -4,12 +4,12 @@ use maud::{Markup, html};
 
 use crate::internal::phrases::{count, number};
 use crate::web::dashboard::parts::excerpt;
-use crate::workflow::StepSummary;
+use crate::workflow::HistoryEvent;
 
 /// The number of steps that are shown: the latest ones.
 const MAX_STEPS: usize = 100;
 
-pub(super) fn section(steps: &[StepSummary]) -> Markup {
+pub(super) fn section(steps: &[HistoryEvent]) -> Markup {
     let earlier = steps.len().saturating_sub(MAX_STEPS);
     html! {
         @if !steps.is_empty() {
@@ -24,7 +24,7 @@ pub(super) fn section(steps: &[StepSummary]) -> Markup {
     }
 }
 
-fn item(step: &StepSummary) -> Markup {
+fn item(step: &HistoryEvent) -> Markup {
     let is_unfinished = step.ended < step.tasks;
     html! {
         li.failed[step.failed > 0].unfinished[is_unfinished] {

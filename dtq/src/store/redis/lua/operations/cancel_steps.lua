@@ -1,0 +1,28 @@
+-- cancel_steps.lua: cancels a part of the unfinished steps of a workflow.
+-- KEYS   1 root
+-- ARGV   1 bound of the event stream, 2 task id, 3 cursor, first 0, 4 reason, 5 whether workflows end without compensation
+--        (1 or 0), 6 `all`, or the numbers of the steps, separated by spaces
+-- Reply  next cursor, or 0; then the name of each peer that has new transfers (see transfers.lua)
+
+local queue = require('queue')
+local steps = require('steps')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1], ARGV[1])
+  local id = ARGV[2]
+  local cancel = { ARGV[4], ARGV[5] == '1' }
+  local wanted = {}
+  for number in string.gmatch(ARGV[6], '%S+') do wanted[number] = true end
+
+  local cursor, links = unpack(redis.call('HSCAN', q.root .. 'steps:' .. id, ARGV[3], 'COUNT', queue.BATCH))
+  for i = 1, #links, 2 do
+    local number, part = string.match(links[i], '^(%d+)/?(%d*)$')
+    local step = { queue.name(q), id, tonumber(number), tonumber(part) }
+    if wanted.all or wanted[number] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
+  end
+  queue.close(q)
+
+  local reply = { cursor }
+  for peer in pairs(q.peers or {}) do reply[#reply + 1] = peer end
+  return reply
+end

@@ -1,0 +1,262 @@
+//! Enqueues, cancels and ends the tasks of a workflow's steps.
+
+use std::collections::HashSet;
+
+use rusqlite::{Connection, OptionalExtension, Row, params};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::task_keys::{self, Kind};
+use super::transitions::TaskEnd;
+use super::{actions, enqueue};
+use crate::store::sqlite::engine::reader::View;
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
+use crate::store::sqlite::errors::{JobError, JobResult};
+use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, queue_name};
+use crate::store::{EnqueueOutcome, HistoryEntry, MAX_WAITING_STEPS, Refusal, StepEnd};
+use crate::types::{NewTask, Status, TaskId, WorkflowStep};
+
+/// A row of the table `steps`, without its task.
+struct Link {
+    workflow: i64,
+    number: u32,
+    part: Option<u32>,
+    shared: bool,
+}
+
+impl Link {
+    fn new(step: &WorkflowStep, shared: bool) -> Self {
+        Self { workflow: LocalId::of(&step.workflow).seq, number: step.number, part: step.part, shared }
+    }
+
+    /// Reads the columns workflow, number, part and shared.
+    fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+        Ok(Self { workflow: row.get(0)?, number: row.get(1)?, part: row.get(2)?, shared: row.get(3)? })
+    }
+}
+
+/// Enqueues a task of a workflow.
+pub(super) fn enqueue(txn: &mut Txn<'_>, task: &NewTask) -> JobResult<()> {
+    let Some(step) = &task.step else {
+        let mut queue_txn = txn.queue_or_create(&task.queue)?;
+        if enqueue::task_of_key(&mut queue_txn, task)?.is_none() {
+            enqueue::insert(&mut queue_txn, task)?;
+        }
+        return Ok(());
+    };
+
+    if let Some(previous) = &step.previous
+        && let Some(mut queue_txn) = txn.queue(previous.queue())?
+        && let Some(head) = queue_txn.find_task(previous)?
+        && queue_txn.continue_previous(task, step, &head)?
+    {
+        return Ok(());
+    }
+    txn.queue_or_create(&task.queue)?.create_step(task, step)
+}
+
+/// Returns the unfinished steps of a workflow.
+pub(super) fn unfinished(view: &View<'_>, workflow: &TaskId) -> JobResult<Vec<(u32, TaskId)>> {
+    let sql = "SELECT number, queues.name, tasks.seq, priority, enqueued_at FROM steps JOIN tasks ON tasks.seq = task
+               JOIN queues ON queues.id = queue WHERE workflow = ?1 ORDER BY number, part";
+    let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, String>(1)?, LocalId::read(row, 2)?));
+    let mut select = view.conn.prepare_cached(sql)?;
+    let step = |row: rusqlite::Result<(u32, String, LocalId)>| {
+        let (number, queue, id) = row?;
+        Ok((number, id.in_queue(&queue_name(&queue)?)))
+    };
+    select.query_map([LocalId::of(workflow).seq], read)?.map(step).collect()
+}
+
+/// An unfinished step to cancel: its workflow, and its row in `steps`.
+pub(super) type StepRow = (i64, i64);
+
+/// Returns the rows of a workflow's unfinished steps with these numbers, or of all.
+pub(super) fn rows(view: &View<'_>, workflow: &TaskId, numbers: Option<&[u32]>) -> JobResult<Vec<StepRow>> {
+    let workflow = LocalId::of(workflow).seq;
+    let numbers: Option<HashSet<u32>> = numbers.map(|numbers| numbers.iter().copied().collect());
+    let mut select = view.conn.prepare_cached("SELECT seq, number FROM steps WHERE workflow = ?1 ORDER BY seq")?;
+    let all = select.query_map([workflow], |row| Ok((row.get(0)?, row.get(1)?)))?;
+    let all = all.collect::<rusqlite::Result<Vec<(i64, u32)>>>()?;
+    let is_wanted = |(_, number): &(i64, u32)| numbers.as_ref().is_none_or(|numbers| numbers.contains(number));
+    Ok(all.into_iter().filter(is_wanted).map(|(seq, _)| (workflow, seq)).collect())
+}
+
+/// Cancels steps, unless they have ended meanwhile.
+pub(super) fn cancel(txn: &mut Txn<'_>, rows: &[StepRow], reason: &str, force: bool) -> JobResult<()> {
+    let sql = "SELECT workflow, number, part, shared, task, queues.name FROM steps JOIN tasks ON tasks.seq = task
+               JOIN queues ON queues.id = queue WHERE workflow = ?1 AND steps.seq = ?2";
+    let read = |row: &Row<'_>| Ok((Link::read(row)?, row.get(4)?, row.get::<_, String>(5)?));
+    for &(workflow, seq) in rows {
+        let found = txn.conn.prepare_cached(sql)?.query_row([workflow, seq], read).optional()?;
+        let Some((link, task, queue)) = found else { continue };
+        let Some(mut queue_txn) = txn.queue(&queue_name(&queue)?)? else { continue };
+        let Some(head) = queue_txn.by_row(task)? else { continue };
+
+        if link.shared {
+            queue_txn.prepare("DELETE FROM steps WHERE seq = ?1")?.execute([seq])?;
+            queue_txn.end_step(&link, head.id(), Status::Cancelled, message_value(reason)?)?;
+        } else {
+            actions::cancel(&mut queue_txn, head, reason, force)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the workflow and the number of the step that created a task.
+pub(super) fn parent(conn: &Connection, head: &Head) -> JobResult<Option<(TaskId, u32)>> {
+    if !head.flags.is_step() {
+        return Ok(None);
+    }
+    let mut select = conn.prepare_cached("SELECT workflow, number FROM parents WHERE task = ?1")?;
+    let found = select.query_row([head.seq], |row| Ok((row.get::<_, String>(0)?, row.get(1)?))).optional()?;
+    Ok(found.and_then(|(workflow, number)| Some((workflow.parse().ok()?, number))))
+}
+
+fn has_failed(head: &Head) -> bool {
+    head.status.is_terminal() && head.status != Status::Succeeded
+}
+
+fn message_value(message: &str) -> JobResult<Box<RawValue>> {
+    to_raw_value(message).map_err(|error| JobError::Data(error.to_string()))
+}
+
+/// Returns [`StepEnd::value`] for a task that has ended.
+fn end_value(status: Status, result: Option<&[u8]>, message: Option<&str>) -> JobResult<Box<RawValue>> {
+    if status != Status::Succeeded {
+        return message_value(message.unwrap_or_default());
+    }
+    serde_json::from_slice(result.unwrap_or(b"null")).map_err(|error| JobError::Data(format!("a result: {error}")))
+}
+
+impl QueueTxn<'_> {
+    /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new task.
+    fn continue_previous(&mut self, call: &NewTask, step: &WorkflowStep, head: &Head) -> JobResult<bool> {
+        if !has_failed(head) {
+            self.share(step, head)?;
+        } else if !head.flags.is_started_workflow() || !self.accepts_arguments(head, call)? {
+            return Ok(false);
+        } else if self.has_steps(head.seq)? {
+            self.refuse(step, head.id(), "has steps that have not ended")?;
+        } else if let Some(holder) = self.holder_of_unique(head)? {
+            self.refuse(step, holder, "holds its unique key")?;
+        } else {
+            actions::requeue(self, head, Some(&call.payload), false)?;
+            self.own(step, head.seq)?;
+        }
+        Ok(true)
+    }
+
+    /// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
+    fn accepts_arguments(&self, head: &Head, call: &NewTask) -> JobResult<bool> {
+        if !self.differs(head.id(), &call.payload)? {
+            return Ok(true);
+        }
+        let (idempotency, unique) = task_keys::of_task(&View { conn: self.conn, now: self.now }, head)?;
+        Ok(idempotency.as_ref() == call.idempotency.as_ref().map(|idempotency| &idempotency.key)
+            && unique.as_ref() == call.unique.as_ref().map(|unique| &unique.key)
+            && !enqueue::has_other_group(self, head, call)?)
+    }
+
+    fn create_step(&mut self, call: &NewTask, step: &WorkflowStep) -> JobResult<()> {
+        let (holder, refusal) = match enqueue::task_of_key(self, call)? {
+            Some(
+                EnqueueOutcome::Existing { id, other_arguments }
+                | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
+            ) => (id, other_arguments.then_some("has its key and other arguments")),
+            Some(EnqueueOutcome::Refused(Refusal::Unique(id))) => (id, Some("holds its unique key")),
+            _ => {
+                let id = enqueue::insert(self, call)?;
+                return self.own(step, LocalId::of(&id).seq);
+            }
+        };
+
+        let Some(head) = self.find_task(&holder)? else {
+            return self.refuse(step, LocalId::of(&holder), "holds its unique key, and its record is deleted");
+        };
+        if self.gives_up_keys(&head, step)? && self.release_idempotency(&head)? {
+            return self.create_step(call, step);
+        }
+        match refusal {
+            Some(reason) => self.refuse(step, head.id(), reason),
+            None => self.share(step, &head),
+        }
+    }
+
+    /// See [`WorkflowStep::first_after_requeue`].
+    fn gives_up_keys(&self, head: &Head, step: &WorkflowStep) -> JobResult<bool> {
+        let is_earlier = |(workflow, number)| workflow == step.workflow && number < step.first_after_requeue;
+        Ok(has_failed(head) && parent(self.conn, head)?.is_some_and(is_earlier))
+    }
+
+    /// Releases the idempotency key of a finished task. Returns false if the task did not hold one.
+    fn release_idempotency(&self, head: &Head) -> JobResult<bool> {
+        let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND held = 1";
+        Ok(self.prepare(sql)?.execute([head.seq, Kind::Idempotency as i64])? > 0)
+    }
+
+    /// Stores that a step has created a task.
+    fn own(&self, step: &WorkflowStep, task: i64) -> JobResult<()> {
+        let insert = "INSERT OR REPLACE INTO parents (task, workflow, number) VALUES (?1, ?2, ?3)";
+        self.prepare(insert)?.execute(params![task, step.workflow.to_string(), step.number])?;
+        self.link(&Link::new(step, false), task, TaskFlags::STEP)
+    }
+
+    fn link(&self, link: &Link, task: i64, flag: i64) -> JobResult<()> {
+        let insert = "INSERT INTO steps (workflow, number, part, shared, task) VALUES (?1, ?2, ?3, ?4, ?5)";
+        self.prepare(insert)?.execute(params![link.workflow, link.number, link.part, link.shared, task])?;
+        self.set_flags(task, flag)
+    }
+
+    /// Lets a step end as another task does.
+    fn share(&mut self, step: &WorkflowStep, head: &Head) -> JobResult<()> {
+        let link = Link::new(step, true);
+        if head.status.is_terminal() {
+            let sql = "SELECT result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
+                       FROM tasks WHERE seq = ?1";
+            let (result, message): (Option<Vec<u8>>, Option<String>) =
+                self.prepare(sql)?.query_row([head.seq], |row| Ok((row.get(0)?, row.get(1)?)))?;
+            let value = end_value(head.status, result.as_deref(), message.as_deref())?;
+            return self.end_step(&link, head.id(), head.status, value);
+        }
+
+        let count = "SELECT count(*) FROM steps WHERE task = ?1";
+        let waiting = self.prepare(count)?.query_row([head.seq], |row| row.get(0).map(i64::unsigned_abs))?;
+        if waiting >= MAX_WAITING_STEPS {
+            let reason = format!("holds its key, and {MAX_WAITING_STEPS} steps already wait for that task");
+            return self.refuse(step, head.id(), &reason);
+        }
+        self.link(&link, head.seq, TaskFlags::SHARED)
+    }
+
+    /// Fails a step that gets no task because of another one.
+    fn refuse(&mut self, step: &WorkflowStep, other: LocalId, reason: &str) -> JobResult<()> {
+        let message = format!("not enqueued, because task {} {reason}", other.in_queue(&self.queue.name));
+        self.end_step(&Link::new(step, true), other, Status::Failed, message_value(&message)?)
+    }
+
+    /// Tells a workflow how a task of its step ended. The step has no row in `steps` for this task any more.
+    fn end_step(&mut self, link: &Link, task: LocalId, status: Status, value: Box<RawValue>) -> JobResult<()> {
+        let &Link { workflow, number, part, shared } = link;
+        let task = Some(task.in_queue(&self.queue.name));
+        self.append(workflow, &HistoryEntry::Step(StepEnd { number, part, task, shared, status, value }))?;
+
+        let others = "SELECT 1 FROM steps WHERE workflow = ?1 AND number = ?2";
+        if self.prepare(others)?.exists(params![workflow, number])? { Ok(()) } else { self.wake(workflow) }
+    }
+
+    /// Ends the steps that wait for a task.
+    pub(super) fn end_steps(&mut self, head: &Head, end: &TaskEnd<'_>) -> JobResult<()> {
+        let mut delete = self.prepare("DELETE FROM steps WHERE task = ?1 RETURNING workflow, number, part, shared")?;
+        let links = delete.query_map([head.seq], Link::read)?.collect::<rusqlite::Result<Vec<_>>>()?;
+        let message = end.failure.as_ref().map(|failure| failure.message.as_str());
+        for link in links {
+            self.end_step(&link, head.id(), end.status, end_value(end.status, end.result, message)?)?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if a workflow has unfinished steps.
+    pub(super) fn has_steps(&self, workflow: i64) -> JobResult<bool> {
+        Ok(self.prepare("SELECT 1 FROM steps WHERE workflow = ?1")?.exists([workflow])?)
+    }
+}

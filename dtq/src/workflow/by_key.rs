@@ -1,0 +1,52 @@
+//! Acts on the task with an idempotency key, without its id.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::errors::SignalError;
+use super::signals::Signal;
+use crate::client::{KeyLookup, ResultError};
+use crate::store::{CancelOutcome, StoreError};
+use crate::task::definition::Task;
+use crate::types::Record;
+
+impl<T: Task> KeyLookup<T> {
+    /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal).
+    ///
+    /// # Errors
+    /// Also returns [`SignalError::NotFound`] if no task has the key.
+    pub async fn signal<V: Serialize>(self, signal: Signal<V>, value: V) -> Result<(), SignalError> {
+        let workflow = self.describe();
+        self.await?.ok_or(SignalError::NotFound { workflow })?.signal(signal, value).await
+    }
+
+    /// Cancels the task with this key. Returns [`CancelOutcome::NotFound`] if there is none.
+    pub async fn cancel(self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+        match self.await? {
+            Some(handle) => handle.cancel(reason).await,
+            None => Ok(CancelOutcome::NotFound),
+        }
+    }
+
+    /// Returns the record of the task with this key, or `None` if there is none.
+    pub async fn record(self) -> Result<Option<Record>, StoreError> {
+        match self.await? {
+            Some(handle) => handle.record().await,
+            None => Ok(None),
+        }
+    }
+
+    /// Waits for the result of the task with this key. See [`Handle::result`](crate::Handle::result).
+    ///
+    /// # Errors
+    /// Also returns [`ResultError::KeyNotFound`] if no task has the key.
+    pub async fn result(self, timeout: Duration) -> Result<T::Output, ResultError>
+    where
+        T::Output: DeserializeOwned,
+    {
+        let task = self.describe();
+        self.await?.ok_or(ResultError::KeyNotFound { task })?.result(timeout).await
+    }
+}

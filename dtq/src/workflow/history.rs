@@ -1,0 +1,253 @@
+//! The history of a workflow, as people read it.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+
+use serde::Serialize;
+
+use super::commands::{Command, Invocation};
+use super::errors::StepError;
+use super::journal::{Journal, Number, Received, Recorded, Tasks, result_of};
+use crate::client::Client;
+use crate::store::{HistoryCursor, StoreError};
+use crate::types::{Status, TaskId, Timestamp};
+
+/// What a workflow has done since it started, or since it last continued as new.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkflowHistory {
+    /// How often the workflow has continued as new.
+    pub round: u32,
+    /// Its steps, timers, signals and other events, in the order in which they began. What a requeue took back is left out.
+    pub events: Vec<HistoryEvent>,
+}
+
+impl WorkflowHistory {
+    /// Returns the steps, in the order of their calls.
+    pub fn steps(&self) -> impl Iterator<Item = &HistoryEvent> {
+        self.events.iter().filter(|event| event.kind == HistoryEventKind::Step)
+    }
+}
+
+/// One event in a [`WorkflowHistory`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistoryEvent {
+    /// The kind of event.
+    pub kind: HistoryEventKind,
+    /// The name of the step, task, timer, signal or patch, or the reason for a cancellation. It may be empty.
+    pub name: String,
+    /// How far it has got.
+    pub state: HistoryEventState,
+    /// When it began.
+    pub started_at: Timestamp,
+    /// When it ended.
+    pub ended_at: Option<Timestamp>,
+    /// The due time of a timer.
+    pub due_at: Option<Timestamp>,
+    /// The task of a step. Of many tasks, it is the first that failed, or else one that is unfinished, or else the first.
+    pub task: Option<TaskId>,
+    /// The number of tasks of a step: 1, or that of [`Flow::run_many`](crate::Flow::run_many).
+    pub tasks: u32,
+    /// How many of them have ended.
+    pub ended: u32,
+    /// How many of these have not succeeded.
+    pub failed: u32,
+    /// The result of a step with one task, or the value of a signal, as JSON.
+    pub value: Option<String>,
+    /// The error of the first task that has not succeeded.
+    pub error: Option<StepError>,
+    /// The file and the line of the call, in the version of the program that made it.
+    pub source: Option<String>,
+}
+
+/// The kind of a [`HistoryEvent`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub enum HistoryEventKind {
+    /// [`Flow::run`](crate::Flow::run) or [`Flow::run_many`](crate::Flow::run_many).
+    Step,
+    /// A detached task of [`Flow::enqueue`](crate::Flow::enqueue).
+    Enqueue,
+    /// [`Flow::sleep`](crate::Flow::sleep) or [`Flow::sleep_until`](crate::Flow::sleep_until).
+    Timer,
+    /// A wait for a signal, or a signal that is unread.
+    Signal,
+    /// A marker of [`Flow::patched`](crate::Flow::patched).
+    Patch,
+    /// The request to cancel the workflow.
+    Cancellation,
+    /// A requeue of the workflow.
+    Requeue,
+}
+
+/// The state of a [`HistoryEvent`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub enum HistoryEventState {
+    /// It has not ended.
+    Open,
+    /// The step has succeeded, the timer has fired, or the signal was received. Events without a duration always have this state.
+    Done,
+    /// A task of the step has failed or expired.
+    Failed,
+    /// The step was cancelled, or the function stopped waiting for the timer or the signal.
+    Cancelled,
+    /// The signal has arrived, but the function has not received it.
+    Unread,
+}
+
+impl HistoryEvent {
+    /// Returns an event without a duration.
+    fn instant(kind: HistoryEventKind, name: &str, at: Timestamp) -> Self {
+        Self {
+            kind,
+            name: name.to_owned(),
+            state: HistoryEventState::Done,
+            started_at: at,
+            ended_at: Some(at),
+            due_at: None,
+            task: None,
+            tasks: 0,
+            ended: 0,
+            failed: 0,
+            value: None,
+            error: None,
+            source: None,
+        }
+    }
+
+    fn end(&mut self, end: Option<(HistoryEventState, Timestamp)>) {
+        self.state = end.map_or(HistoryEventState::Open, |(state, _)| state);
+        self.ended_at = end.map(|(_, at)| at);
+    }
+}
+
+/// Builds the events from a whole journal.
+struct Events<'a> {
+    journal: &'a Journal,
+    /// When the function received the result of each command, and when it dropped its future.
+    received: HashMap<Number, (Received, Timestamp)>,
+    dropped: HashMap<Number, Timestamp>,
+    /// An unfinished task of each step, by the number that the store knows.
+    unfinished: HashMap<Number, TaskId>,
+}
+
+impl<'a> Events<'a> {
+    fn new(journal: &'a Journal, unfinished: Vec<(Number, TaskId)>) -> Self {
+        let mut received = HashMap::new();
+        let mut dropped = HashMap::new();
+        for turn in &journal.turns {
+            let at = Timestamp::from_millis(turn.at);
+            received.extend(turn.received.map(|result| (result.command, (result, at))));
+            dropped.extend(turn.dropped.iter().map(|&number| (number, at)));
+        }
+        Self { journal, received, dropped, unfinished: unfinished.into_iter().rev().collect() }
+    }
+
+    fn all(&self) -> Vec<HistoryEvent> {
+        let journal = self.journal;
+        let mut events = Vec::new();
+        events.extend(journal.requeued_at.iter().map(|&at| HistoryEvent::instant(HistoryEventKind::Requeue, "", at)));
+        if let Some(request) = &journal.cancellation {
+            events.push(HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at));
+        }
+        for turn in &journal.turns {
+            events.extend(
+                turn.commands.iter().filter_map(|recorded| self.command(recorded, Timestamp::from_millis(turn.at))),
+            );
+        }
+        events.extend(journal.unread_signals().map(|signal| HistoryEvent {
+            state: HistoryEventState::Unread,
+            value: Some(signal.value.get().to_owned()),
+            ..HistoryEvent::instant(HistoryEventKind::Signal, &signal.name, signal.at)
+        }));
+        events.sort_by_key(|event| event.started_at);
+        events
+    }
+
+    fn command(&self, Recorded { number, command, source, .. }: &Recorded, at: Timestamp) -> Option<HistoryEvent> {
+        let new =
+            |kind, name: &str| HistoryEvent { source: Some(source.clone()), ..HistoryEvent::instant(kind, name, at) };
+        let received = self.received.get(number);
+        let dropped = self.dropped.get(number).map(|&at| (HistoryEventState::Cancelled, at));
+        let end = received.map(|&(_, at)| (HistoryEventState::Done, at)).or(dropped);
+
+        let mut event;
+        match command {
+            Command::Step(invocation) => {
+                event = new(HistoryEventKind::Step, invocation.name());
+                event.end(end.map(|(_, at)| (HistoryEventState::Cancelled, at)));
+                self.add_tasks(&mut event, invocation, self.journal.tasks.get(number)?);
+            }
+            Command::Timer(timer) => {
+                event = new(HistoryEventKind::Timer, timer.name.as_deref().unwrap_or_default());
+                event.due_at = Some(timer.due());
+                event.end(end);
+            }
+            Command::Signal(name) => {
+                event = new(HistoryEventKind::Signal, name);
+                let signal = received.and_then(|(received, _)| self.journal.signals.get(&received.signal?));
+                event.value = signal.map(|signal| signal.value.get().to_owned());
+                event.end(end);
+            }
+            Command::Enqueue(invocation) => event = new(HistoryEventKind::Enqueue, &invocation.task),
+            Command::Patch(name) => event = new(HistoryEventKind::Patch, name),
+            Command::Cancellation => return None,
+        }
+        Some(event)
+    }
+
+    fn add_tasks(&self, event: &mut HistoryEvent, invocation: &Invocation, tasks: &Tasks) {
+        let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
+        let results = || tasks.ends.values().map(|end| result_of(&invocation.task, end));
+        event.tasks = tasks.count;
+        event.ended = count(tasks.ends.len());
+        event.failed = count(tasks.ends.values().filter(|end| end.status != Status::Succeeded).count());
+        event.error = results().find_map(Result::err);
+        event.value = results()
+            .next()
+            .and_then(Result::ok)
+            .filter(|_| invocation.parts.is_none())
+            .map(|json| json.get().to_owned());
+        event.task = (event.error.as_ref().and_then(|error| error.id.clone()))
+            .or_else(|| self.unfinished.get(&tasks.number).cloned())
+            .or_else(|| tasks.ends.values().next()?.task.clone());
+
+        if tasks.is_complete() {
+            let state = match event.error.as_ref().map(|error| error.status) {
+                None => HistoryEventState::Done,
+                Some(Status::Cancelled) => HistoryEventState::Cancelled,
+                Some(_) => HistoryEventState::Failed,
+            };
+            event.end(Some((state, tasks.last_end.1.max(event.started_at))));
+        }
+    }
+}
+
+impl Client {
+    /// Returns what a [workflow](crate::Flow) has done: its steps, timers and signals. The history of another task is empty.
+    ///
+    /// This reads the whole history, including the results of all steps.
+    pub async fn history(&self, workflow: &TaskId) -> Result<WorkflowHistory, StoreError> {
+        let history = self.store().history(workflow, &HistoryCursor::default()).await?;
+        if history.entries.is_empty() {
+            return Ok(WorkflowHistory::default());
+        }
+        let unfinished = self.store().unfinished_steps(workflow).await?;
+        let journal = Journal::new(history).map_err(|stop| self.unreadable_history(&stop.into_message()))?;
+        Ok(WorkflowHistory { round: journal.round, events: Events::new(&journal, unfinished).all() })
+    }
+
+    pub(super) fn unreadable_history(&self, detail: &dyn Display) -> StoreError {
+        StoreError::Corrupt {
+            operation: "history",
+            store: self.store().address().to_owned(),
+            detail: detail.to_string(),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Typed signals, and the methods that send them or cancel a workflow by force.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use super::errors::SignalError;
+use crate::client::{Client, Handle};
+use crate::internal::codec;
+use crate::store::{ActionRequest, CancelOutcome, SignalOutcome, SignalRequest, StoreError, TaskAction};
+use crate::types::TaskId;
+
+const MAX_NAME: usize = 256;
+/// The maximum size of a value in bytes. A workflow carries all unread signals over in one transition when it continues as new.
+const MAX_VALUE: usize = 64 << 10;
+
+/// The name of a message to a [workflow](crate::Flow), and the type of its value.
+///
+/// Declare it once, and use it both in the workflow and in the sender.
+///
+/// ```
+/// use dtq::prelude::*;
+///
+/// const APPROVED: Signal<String> = Signal::new("approved");
+///
+/// #[dtq::task]
+/// async fn expense(flow: &Flow, cents: u64) -> String {
+///     let approver = flow.signal(APPROVED).await;
+///     format!("{approver} approved {cents} cents")
+/// }
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let handle = expense::enqueue(4200).await?;
+/// handle.signal(APPROVED, "accounting".into()).await?;
+/// # Ok(()) }
+/// ```
+pub struct Signal<T> {
+    name: Cow<'static, str>,
+    value: PhantomData<fn(T) -> T>,
+}
+
+impl<T> Signal<T> {
+    /// Returns the signal with this name. The name has 1 to 256 bytes.
+    pub const fn new(name: &'static str) -> Self {
+        Self { name: Cow::Borrowed(name), value: PhantomData }
+    }
+
+    /// Returns a signal whose name is only known at run time.
+    pub fn dynamic(name: impl Into<String>) -> Self {
+        Self { name: Cow::Owned(name.into()), value: PhantomData }
+    }
+
+    /// Returns the name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl<T> Clone for Signal<T> {
+    fn clone(&self) -> Self {
+        Self { name: self.name.clone(), value: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Signal<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Signal").field(&self.name).finish()
+    }
+}
+
+fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue>, String> {
+    if name.is_empty() || name.len() > MAX_NAME {
+        return Err(format!("its name must have 1 to {MAX_NAME} bytes"));
+    }
+    let json = codec::encode(value)?;
+    if json.len() > MAX_VALUE {
+        return Err(format!(
+            "its value takes {} bytes, and the limit is {MAX_VALUE}: send a reference to the data",
+            json.len()
+        ));
+    }
+    codec::decode(&json)
+}
+
+impl Client {
+    /// Sends a signal to a [workflow](crate::Flow), which receives it with [`Flow::signal`](crate::Flow::signal).
+    ///
+    /// The workflow keeps the signal until it waits for it. A dead letter receives it after its requeue.
+    ///
+    /// # Errors
+    /// Returns an error if the workflow has ended, is unknown or has 1,000 unread signals, if the value is not JSON of at most
+    /// 64 KiB, or if the store fails.
+    pub async fn signal<T: Serialize>(
+        &self,
+        workflow: &TaskId,
+        signal: Signal<T>,
+        value: T,
+    ) -> Result<(), SignalError> {
+        let name = signal.name.into_owned();
+        let value = encode(&name, &value).map_err(|detail| SignalError::Invalid { name: name.clone(), detail })?;
+        let request =
+            SignalRequest { workflow: workflow.clone(), id: Uuid::new_v4().simple().to_string(), name, value };
+        match self.store().signal(request).await? {
+            SignalOutcome::Stored => Ok(()),
+            SignalOutcome::Finished(status) => Err(SignalError::Finished { id: workflow.clone(), status }),
+            SignalOutcome::TooMany => Err(SignalError::TooManyUnread { id: workflow.clone() }),
+            SignalOutcome::NotFound => Err(SignalError::NotFound { workflow: workflow.to_string() }),
+        }
+    }
+
+    /// Cancels a task like [`Client::cancel`]. A [workflow](crate::Flow) ends without compensation and without waiting for its
+    /// steps, even if it is blocked or has already begun to compensate. The same applies to the workflows among its steps.
+    pub async fn force_cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+        let request = ActionRequest {
+            queue: id.queue().clone(),
+            targets: vec![id.clone().into()],
+            action: TaskAction::Cancel { statuses: Vec::new(), force: true },
+            description: id.to_string(),
+            actor: self.actor(reason),
+        };
+        Ok(self.store().act(request).await?.first().map_or(CancelOutcome::NotFound, CancelOutcome::from))
+    }
+}
+
+impl<R> Handle<R> {
+    /// Sends a signal to this workflow. See [`Client::signal`].
+    pub async fn signal<T: Serialize>(&self, signal: Signal<T>, value: T) -> Result<(), SignalError> {
+        self.client().signal(self.id(), signal, value).await
+    }
+
+    /// Cancels this workflow without compensation. See [`Client::force_cancel`].
+    pub async fn force_cancel(&self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+        self.client().force_cancel(self.id(), reason).await
+    }
+}
