@@ -26,13 +26,13 @@ async fn shrink(photo: u64, #[arg(default)] quality: u8) -> String {
     format!("1: {photo} at {quality}")
 }
 
-/// Gets a new step, and another order. One of its steps is renamed.
+/// Gets a new step. One of its steps is renamed, and the arguments of the others change.
 #[dtq::task]
 async fn journey(flow: &Flow, photo: u64) -> Result<u64, TaskError> {
     let small = flow.run(shrink::enqueue(photo, 7));
     flow.run(greet::enqueue("you".into())).await?;
     small.await?;
-    flow.signal::<()>("go").await;
+    flow.signal(Signal::<()>::new("go")).await;
     Ok(flow.run(old_name::enqueue(photo)).await?)
 }
 

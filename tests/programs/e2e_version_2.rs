@@ -54,10 +54,13 @@ async fn new_schedule() {}
 
 #[dtq::task]
 async fn journey(flow: &Flow, photo: u64) -> Result<u64, TaskError> {
+    let small = flow.run(shrink::enqueue(photo));
     flow.run(greet::enqueue("you".into(), true)).await?;
-    flow.run(added::enqueue(photo)).await?;
-    flow.run(shrink::enqueue(photo)).await?;
-    flow.signal::<()>("go").await;
+    small.await?;
+    if flow.patched("added") {
+        flow.run(added::enqueue(photo)).await?;
+    }
+    flow.signal(Signal::<()>::new("go")).await;
     Ok(flow.run(new_name::enqueue(photo)).await?)
 }
 

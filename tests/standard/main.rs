@@ -1,6 +1,7 @@
 //! The standard tier: tests that need one Redis server, whole programs, HTTP or a model.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod advance;
 mod cli;
 mod crash_windows;
 mod dashboard;

@@ -9,7 +9,7 @@ async fn a_signal_keeps_every_digit(w: &World) {
     let id = w.enqueue(task("approval")).await;
     let amount = u128::MAX.to_string();
     ProgramFixture::new(w).stdout(&["signal", &id.to_string(), "amount", &amount]);
-    let history = format!("{:?}", w.store().history(&id).await.unwrap());
+    let history = format!("{:?}", w.store().history(&id, &dtq::store::HistoryCursor::default()).await.unwrap());
     assert!(history.contains(&amount), "{history}");
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use dtq::store::{
     ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, Claim, ClaimKind, EnqueueOutcome,
-    EventQuery, PauseRequest, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, Signal, StoreError,
-    Suspension, TaskAction, TaskQuery, Transition,
+    EventQuery, HistoryCursor, PauseRequest, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, SignalOutcome,
+    SignalRequest, StoreError, Suspension, TaskAction, TaskQuery, Transition,
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
@@ -22,6 +22,7 @@ use super::answers::{
 };
 use super::keys::KEEP;
 use super::operations::{self, Action, ClaimRequest, End, Hold, New, QUEUES, Ticks, WORKERS};
+use crate::advance::{first_advance, json};
 
 /// A store, or another model.
 pub(super) trait Subject {
@@ -102,12 +103,15 @@ impl<'r> Store<'r> {
                     let delivery = self.deliveries[grant].1.clone();
                     let verdict = match end {
                         End::Suspend { until, misses_a_message } => {
-                            let history = store.history(&delivery.lease.task_id).await?;
-                            let wakes = history.wakes;
-                            let known = history.entries.len();
-                            let seen = if misses_a_message { u64::MAX } else { wakes };
+                            let history = store.history(&delivery.lease.task_id, &HistoryCursor::default()).await?;
+                            let wakes = if misses_a_message { u64::MAX } else { history.wakes };
                             let until = until.map(|until| self.world().now().plus(time(until)));
-                            Transition::Suspend(Suspension { until, seen, known, waits_for: "a".into() })
+                            Transition::Suspend(Suspension {
+                                until,
+                                wakes,
+                                writes: history.writes,
+                                waits_for: "a".into(),
+                            })
                         }
                         end => verdict(end),
                     };
@@ -128,8 +132,8 @@ impl<'r> Store<'r> {
                 let id = self.signals.to_string();
                 self.signals += 1;
                 self.workflows.insert(workflow.clone());
-                let message = r#"{"signal":["a",1]}"#.into();
-                Answer::Signalled(store.signal(Signal { workflow, id, message }).await?)
+                let signal = SignalRequest { workflow, id, name: "a".into(), value: json("1") };
+                Answer::Signalled(store.signal(signal).await? == SignalOutcome::Stored)
             }
             Step::Renew { worker: number, leases, lease } => {
                 let leases = leases.iter().map(|&grant| self.deliveries[grant].1.lease.clone()).collect();
@@ -191,18 +195,17 @@ impl<'r> Store<'r> {
         let lease = delivery.lease.clone();
         let workflow = lease.task_id.clone();
         self.workflows.insert(workflow.clone());
-        let known = store.history(&workflow).await?.entries.len();
-        let parts = u32::try_from(steps.len()).expect("few steps");
+        let history = store.history(&workflow, &HistoryCursor::default()).await?;
         let step = |(part, (number, new)): (u32, &(usize, New))| {
             let mut task = self.new_task(*number, new);
             task.policy.timeout = Some(time(*number as u64 + 1));
-            let number = u32::try_from(known).expect("few calls");
-            task.step =
-                Some(WorkflowStep { workflow: workflow.clone(), number, part: Some((part, parts)), repeats: None });
+            let number = u32::try_from(history.writes).expect("few calls");
+            task.step = Some(WorkflowStep { part: Some(part), ..WorkflowStep::new(workflow.clone(), number) });
             task
         };
         let tasks = (0..).zip(steps).map(step).collect();
-        let advance = AdvanceRequest { lease, known, entries: vec!["{}".into()], steps: tasks };
+        let advance =
+            AdvanceRequest { read: history.end.clone(), writes: history.writes, ..first_advance(&lease, tasks) };
         let is_current = store.advance(advance).await?;
         self.ids.extend(steps.iter().map(|(_, new)| unknown_id(QUEUES[new.queue])));
         if !is_current {
@@ -331,8 +334,11 @@ impl<'r> Store<'r> {
         if !self.workflows.contains(id) {
             return Ok(Some(seen_task(record)));
         }
-        let history = store.history(id).await?;
-        Ok(Some(SeenTask { history: (history.entries.len(), history.messages.len()), ..seen_task(record) }))
+        let history = store.history(id, &HistoryCursor::default()).await?;
+        Ok(Some(SeenTask {
+            history: (history.writes as usize, history.entries.len() - history.writes as usize),
+            ..seen_task(record)
+        }))
     }
 
     /// The events since the last call.

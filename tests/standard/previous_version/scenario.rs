@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::store::{
-    AdvanceRequest, AuditQuery, BeginOnceRequest, Claim, DeclaredLimits, EndOnceRequest, LimitsDeclaration,
-    Measurement, OnceState, Report, Signal, Suspension, Transition,
+    AuditQuery, BeginOnceRequest, Claim, ClaimKind, DeclaredLimits, EndOnceRequest, HistoryCursor, LimitsDeclaration,
+    Measurement, OnceState, Report, SignalOutcome, SignalRequest, Suspension, Transition,
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
 use dtq::types::{Delivery, Fraction, NewTask, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
 use dtq_tests::{DEFAULT, NIGHTLY, World, claim_request, due_run, every, info, queue, task, with, worker};
 use futures_util::future::LocalBoxFuture;
+
+use crate::advance::{first_advance, json};
 
 /// The name of a step, and a function that returns what it has read.
 type Step = (&'static str, fn(&World) -> LocalBoxFuture<'_, String>);
@@ -116,10 +118,9 @@ async fn first_attempts(w: &World) -> String {
 async fn start_workflow(w: &World) -> String {
     let [held] = claim(w, FLOWS, "w1", ["workflow"]).await;
     let mut step: NewTask = task("step").queue(FLOWS).build();
-    step.step = Some(WorkflowStep { workflow: held.lease.task_id.clone(), number: 0, part: None, repeats: None });
-    let advance = AdvanceRequest { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps: vec![step] };
-    assert!(w.store().advance(advance).await.unwrap());
-    let suspension = Suspension { until: None, seen: 0, known: 1, waits_for: "step".into() };
+    step.step = Some(WorkflowStep::new(held.lease.task_id.clone(), 0));
+    assert!(w.store().advance(first_advance(&held.lease, vec![step])).await.unwrap());
+    let suspension = Suspension { until: None, wakes: 0, writes: 1, waits_for: "step".into() };
     w.settle_to(&held, Transition::Suspend(suspension), Status::Waiting).await;
     format!("{held:#?}")
 }
@@ -151,14 +152,16 @@ async fn later_attempts(w: &World) -> String {
     let [step] = claim(w, FLOWS, "w2", ["step"]).await;
     w.succeed(&step).await;
     let workflow = id_of(w, FLOWS, "workflow").await;
-    let message = r#"{"signal":["go",1]}"#.into();
-    assert!(w.store().signal(Signal { workflow, id: "s1".into(), message }).await.unwrap());
+    let signal = SignalRequest { workflow, id: "s1".into(), name: "go".into(), value: json("1") };
+    assert_eq!(w.store().signal(signal).await.unwrap(), SignalOutcome::Stored);
     format!("{all:#?} {step:#?}")
 }
 
 async fn end_workflow(w: &World) -> String {
-    let [held] = claim(w, FLOWS, "w2", ["workflow"]).await;
-    let history = w.store().history(&held.lease.task_id).await.unwrap();
+    let resumptions =
+        Claim { kind: ClaimKind::Resumptions, queue: queue(FLOWS), worker: worker("w2"), ..claim_request(20) };
+    let [held] = w.drain(resumptions).await.try_into().unwrap();
+    let history = w.store().history(&held.lease.task_id, &HistoryCursor::default()).await.unwrap();
     w.succeed(&held).await;
     format!("{held:#?} {history:#?}")
 }

@@ -178,30 +178,43 @@ async fn each_change_of_the_recipe_works_while_both_versions_run(w: &World) {
     }
 }
 
-async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
-    const COUNT: u64 = 10;
-    let fixture = ProgramFixture::new(w);
-    let _old = start_version(&fixture, OLD, &[]).await;
+/// Starts workflows, and returns them when they wait for their signal.
+async fn waiting_journeys(fixture: &ProgramFixture) -> Vec<Handle<u64>> {
     let mut journeys = Vec::new();
-    for photo in 0..COUNT {
-        journeys.push(enqueue::<u64>(&fixture, "journey", json!({ "photo": photo })).await);
+    for photo in 0..10 {
+        journeys.push(enqueue::<u64>(fixture, "journey", json!({ "photo": photo })).await);
     }
     for journey in &journeys {
         let waits = || async { (journey.record().await.unwrap()?.waits_for? == "signal go").then_some(()) };
         eventually("it waits for the signal", waits).await;
     }
+    journeys
+}
+
+async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let old = start_version(&fixture, OLD, &[]).await;
+    let before_patch = waiting_journeys(&fixture).await;
+    old.signal("TERM");
+    old.exits().await;
     let _new = start_version(&fixture, NEW, &[]).await;
-    for journey in &journeys {
-        assert!(fixture.client.signal(journey.id(), "go", &()).await.unwrap());
-    }
-    for (photo, journey) in (0..).zip(&journeys) {
-        let result = journey.result(TIMEOUT).await.unwrap();
-        assert!([photo, photo + 100].contains(&result), "{result}");
-        let names: Vec<_> =
-            fixture.client.steps(journey.id()).await.unwrap().into_iter().map(|step| step.name).collect();
-        let count = |wanted: [&str; 2]| names.iter().filter(|name| wanted.contains(&name.as_str())).count();
-        let counts = [["shrink", ""], ["greet", ""], ["old_name", "new_name"]].map(count);
-        assert_eq!(counts, [1, 1, 1], "{names:?}");
+    let after_patch = waiting_journeys(&fixture).await;
+    // The old version cannot replay these, and leaves them to the new one.
+    let _old = start_version(&fixture, OLD, &[]).await;
+
+    for (journeys, added) in [(before_patch, 0), (after_patch, 1)] {
+        for journey in &journeys {
+            journey.signal(Signal::new("go"), ()).await.unwrap();
+        }
+        for (photo, journey) in (0..).zip(&journeys) {
+            let result = journey.result(TIMEOUT).await.unwrap();
+            assert!([photo, photo + 100].contains(&result), "{result}");
+            let history = fixture.client.history(journey.id()).await.unwrap();
+            let names: Vec<_> = history.steps().map(|step| step.name.as_str()).collect();
+            let count = |wanted: [&str; 2]| names.iter().filter(|name| wanted.contains(name)).count();
+            let counts = [["shrink", ""], ["greet", ""], ["old_name", "new_name"], ["added", ""]].map(count);
+            assert_eq!(counts, [1, 1, 1, added], "{names:?}");
+        }
     }
 }
 

@@ -14,6 +14,8 @@ use dtq_tests::{
     task, with, worker,
 };
 
+use crate::advance::first_advance;
+
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Asserts that all operations work again.
@@ -92,13 +94,13 @@ async fn raw_keys_a_running_task_is_not_lost_when_the_group_was_destroyed() {
 async fn raw_keys_a_workflow_runs_again_when_the_server_lost_its_last_call() {
     let w = World::redis().await;
     let held = w.running(task("workflow")).await;
-    let advance =
-        |known| AdvanceRequest { lease: held.lease.clone(), known, entries: vec!["{}".into()], steps: vec![] };
+    let advance = |writes| AdvanceRequest { writes, ..first_advance(&held.lease, vec![]) };
     assert!(w.store().advance(advance(0)).await.unwrap());
     // `advance(1)` reached only the former primary.
     assert!(!w.store().advance(advance(2)).await.unwrap(), "the history has a gap");
-    w.settle(&held, Transition::Suspend(Suspension { until: None, seen: 0, known: 2, waits_for: "step".into() })).await;
-    assert_eq!(w.claim_one().await.lease.task_id, held.lease.task_id);
+    w.settle(&held, Transition::Suspend(Suspension { writes: 2, ..Suspension::default() })).await;
+    let resumed = w.claim_with(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await;
+    assert_eq!(resumed.deliveries[0].lease.task_id, held.lease.task_id);
 }
 
 #[tokio::test]
@@ -237,7 +239,7 @@ async fn raw_keys_a_workflow_starts_steps_in_a_new_queue_when_memory_runs_out() 
     let held = w.running(task("workflow")).await;
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
     let steps = vec![task("step").queue("steps").build()];
-    let advance = AdvanceRequest { lease: held.lease.clone(), known: 0, entries: vec!["{}".into()], steps };
+    let advance = first_advance(&held.lease, steps);
     assert!(w.store().advance(advance).await.unwrap(), "a workflow that cannot continue never frees its memory");
     assert!(w.store().queues().await.unwrap().contains(&queue("steps")));
     assert_eq!(w.claim_with(Claim { queue: queue("steps"), ..claim_request(1) }).await.deliveries.len(), 1);

@@ -13,6 +13,8 @@ pub(crate) const STREAM: &str = "stream";
 pub(crate) const CLAIMING: &str = "claiming";
 pub(crate) const LIST: &str = "list";
 
+pub(crate) const APPROVED: Signal<()> = Signal::new("approved");
+
 /// The keys that the schedules write.
 pub(crate) const SCHEDULES: [&str; 2] = ["tick", "tock"];
 
@@ -110,7 +112,7 @@ pub(crate) async fn resumed(ctx: &Context, #[state] ledger: &Ledger, key: String
 pub(crate) async fn order(flow: &Flow, key: String, max_attempts: u32) -> Result<(), TaskError> {
     let step = |key: String, queue| flow.run(work::enqueue(key, 50).queue(queue).max_attempts(max_attempts));
     try_join(step(format!("{key}/1"), "main"), step(format!("{key}/2"), "other")).await?;
-    flow.signal::<()>("approved").await;
+    flow.signal(APPROVED).await;
     flow.sleep(Duration::from_millis(200)).await;
     Ok(step(key, "other").await?)
 }

@@ -102,7 +102,7 @@ impl Run {
             }
             Feature::Workflows => {
                 let id = self.enqueue(|| order::enqueue(owned(), attempts).idempotency_key(key.as_str())).await?;
-                eventually(async || self.client.signal(&id, "approved", &()).await).await?;
+                eventually(async || self.client.signal(&id, handlers::APPROVED, ()).await).await?;
                 self.workload.change(|accepted| accepted.timed_keys.push(owned()));
                 Ok(())
             }

@@ -1,0 +1,22 @@
+//! Requests with which tests act as the worker of a workflow.
+
+use dtq::store::{AdvanceRequest, HistoryCursor};
+use dtq::types::{Lease, NewTask};
+use serde_json::value::RawValue;
+
+pub(crate) fn json(text: &str) -> Box<RawValue> {
+    RawValue::from_string(text.to_owned()).unwrap()
+}
+
+/// Returns the request that starts a workflow.
+pub(crate) fn first_advance(lease: &Lease, tasks: Vec<NewTask>) -> AdvanceRequest {
+    AdvanceRequest {
+        lease: lease.clone(),
+        read: HistoryCursor::default(),
+        writes: 0,
+        handled_signals: 0,
+        entry: json("{}"),
+        tasks,
+        replace: None,
+    }
+}
