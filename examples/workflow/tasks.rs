@@ -15,30 +15,41 @@ pub(crate) struct Approval {
     pub(crate) by: String,
 }
 
+pub(crate) const APPROVED: Signal<Approval> = Signal::new("approved");
+
 /// Handles one order, from payment to delivery. It may take days. Returns the number of the parcel.
 #[dtq::task(queue = "orders", idempotency_key = "order-{order}", retention = "30d")]
 pub(crate) async fn fulfill(flow: &Flow, order: u64, cents: u64) -> Result<String, TaskError> {
     let receipt = flow.run(charge::enqueue(order, cents)).await?;
-    if cents > LARGE {
-        tokio::select! {
-            approval = flow.signal::<Approval>("approved") => flow.log(format!("approved by {}", approval.by)),
-            () = flow.sleep(3 * DAY) => {
-                flow.run(refund::enqueue(receipt)).await?;
-                return Err(TaskError::permanent("no approval within three days"));
-            }
+    let deliver_or_refund = async {
+        let parcel = deliver(flow, order, cents, &receipt).await;
+        if parcel.is_err() {
+            flow.run(refund::enqueue(receipt.clone())).await?;
+        }
+        parcel
+    };
+    // A cancellation stops every open step, even the refund above, so the `select!` covers everything after the payment.
+    tokio::select! {
+        parcel = deliver_or_refund => parcel,
+        () = flow.cancelled() => {
+            flow.run(refund::enqueue(receipt.clone())).await?;
+            Err(TaskError::permanent("the order was cancelled"))
         }
     }
-    let delivery = async {
-        // Both steps start together.
-        let label = flow.run(print_label::enqueue(order));
-        let invoice = flow.run(write_invoice::enqueue(order, receipt.clone()));
-        flow.run(ship::enqueue(order, label.await?, invoice.await?)).await
-    };
-    let parcel = delivery.await;
-    if parcel.is_err() {
-        flow.run(refund::enqueue(receipt)).await?;
+}
+
+/// Ships a paid order. A workflow may call plain `async` functions like this one, if they are deterministic too.
+async fn deliver(flow: &Flow, order: u64, cents: u64, receipt: &str) -> Result<String, TaskError> {
+    if cents > LARGE {
+        tokio::select! {
+            approval = flow.signal(APPROVED) => flow.log(format!("approved by {}", approval.by)),
+            () = flow.sleep(3 * DAY) => return Err(TaskError::permanent("no approval within three days")),
+        }
     }
-    Ok(parcel?)
+    // Both steps start together.
+    let label = flow.run(print_label::enqueue(order));
+    let invoice = flow.run(write_invoice::enqueue(order, receipt.to_owned()));
+    Ok(flow.run(ship::enqueue(order, label.await?, invoice.await?)).await?)
 }
 
 /// Charges an order and returns the receipt. A real task passes the order number to the provider as its idempotency key.

@@ -2,7 +2,7 @@
 
 use dtq::prelude::*;
 
-use crate::tasks::{Approval, charge, fulfill, print_label, refund, ship};
+use crate::tasks::{APPROVED, Approval, charge, fulfill, print_label, refund, ship};
 
 #[dtq::test]
 async fn an_order_is_charged_and_shipped(t: &TestApp) {
@@ -17,7 +17,7 @@ async fn an_order_is_charged_and_shipped(t: &TestApp) {
 async fn a_large_order_waits_for_an_approval(t: &TestApp) {
     let order = fulfill::enqueue(18, 500_000).await.unwrap();
     t.drain().await.assert_ran::<ship>(0);
-    t.client().signal(order.id(), "approved", &Approval { by: "ann".into() }).await.unwrap();
+    order.signal(APPROVED, Approval { by: "ann".into() }).await.unwrap();
     assert_eq!(t.drain().await.results::<fulfill>(), ["parcel-18"]);
 }
 
@@ -25,6 +25,15 @@ async fn a_large_order_waits_for_an_approval(t: &TestApp) {
 async fn without_an_approval_the_customer_gets_the_money_back(t: &TestApp) {
     fulfill::enqueue(18, 500_000).await.unwrap();
     t.run_to_end().await.assert_ran::<refund>(1).assert_ran::<ship>(0);
+}
+
+#[dtq::test]
+async fn a_cancelled_order_is_refunded(t: &TestApp) {
+    let order = fulfill::enqueue(18, 500_000).await.unwrap();
+    t.drain().await;
+    order.cancel("ordered by mistake").await.unwrap();
+    t.drain().await.assert_ran::<refund>(1).assert_ran::<ship>(0);
+    assert_eq!(order.record().await.unwrap().unwrap().status, dtq::types::Status::Cancelled);
 }
 
 #[dtq::test]
