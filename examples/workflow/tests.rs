@@ -30,7 +30,7 @@ async fn without_an_approval_the_customer_gets_the_money_back(t: &TestApp) {
 #[dtq::test]
 async fn a_cancelled_order_is_refunded(t: &TestApp) {
     let order = fulfill::enqueue(18, 500_000).await.unwrap();
-    t.drain().await;
+    t.drain().await.assert_ran::<charge>(1);
     order.cancel("ordered by mistake").await.unwrap();
     t.drain().await.assert_ran::<refund>(1).assert_ran::<ship>(0);
     assert_eq!(order.record().await.unwrap().unwrap().status, dtq::types::Status::Cancelled);

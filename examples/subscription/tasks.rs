@@ -1,0 +1,86 @@
+//! The workflow of a subscription, and its steps.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// A twelfth of a year. A real program would compute calendar dates from `flow.now()`.
+pub(crate) const MONTH: Duration = Duration::from_secs(730 * 3600);
+
+/// Selects the plan for the following months.
+pub(crate) const CHANGE_PLAN: Signal<Plan> = Signal::new("change-plan");
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Plan {
+    Basic,
+    Team,
+}
+
+impl Plan {
+    pub(crate) fn cents(self) -> u64 {
+        match self {
+            Self::Basic => 900,
+            Self::Team => 2900,
+        }
+    }
+}
+
+/// Bills one month, and then continues as new for the next one, so that its history stays short.
+///
+/// If a payment fails permanently, the subscription becomes a dead letter. A requeue repeats the payment and continues from there.
+#[dtq::task(idempotency_key = "{user}", retention = "30d")]
+pub(crate) async fn subscription(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
+    // A program has only one function for each task name, so the tests switch versions here.
+    #[cfg(test)]
+    if crate::tests::runs_first_version(user) {
+        return crate::tests::first_version(flow, user, month, plan).await;
+    }
+
+    let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;
+    let paid_until = flow.now().plus(MONTH);
+    let paid_month = async {
+        // The first version sent no invoices. Without the marker, every month that it had begun would be blocked.
+        if flow.patched("invoice") {
+            flow.run(send_invoice::enqueue(user, receipt.clone())).await?;
+        }
+        Ok::<_, TaskError>(next_plan(flow, plan, paid_until).await)
+    };
+
+    tokio::select! {
+        plan = paid_month => flow.continue_as_new(subscription::enqueue(user, month + 1, plan?)).await,
+        () = flow.cancelled() => {
+            let cents = plan.cents() * paid_until.since(flow.now()).as_secs() / MONTH.as_secs();
+            Ok(flow.run(refund::enqueue(receipt.clone(), cents)).await?)
+        }
+    }
+}
+
+/// Waits for the end of the month, and returns the plan that the user has chosen last.
+pub(crate) async fn next_plan(flow: &Flow, mut plan: Plan, paid_until: Timestamp) -> Plan {
+    loop {
+        tokio::select! {
+            chosen = flow.signal(CHANGE_PLAN) => plan = chosen,
+            () = flow.sleep_until(paid_until) => return plan,
+        }
+    }
+}
+
+/// Charges one month and returns the receipt. A real task passes user and month to the provider as its idempotency key.
+#[dtq::task(max_attempts = 10)]
+pub(crate) async fn charge(user: u64, month: u32, cents: u64) -> Result<String, TaskError> {
+    println!("user {user}: charging {cents} cents for month {month}");
+    Ok(format!("receipt-{user}-{month}"))
+}
+
+#[dtq::task]
+pub(crate) async fn send_invoice(user: u64, receipt: String) {
+    println!("user {user}: sending the invoice for {receipt}");
+}
+
+#[dtq::task(max_attempts = 10)]
+pub(crate) async fn refund(receipt: String, cents: u64) {
+    println!("{receipt}: refunding {cents} cents");
+}
