@@ -67,10 +67,21 @@ impl World {
 
     /// Turns a running task into a workflow without steps, and suspends it.
     pub async fn suspend(&self, delivery: &Delivery, time: Duration) {
-        let workflow = delivery.lease.task_id.clone();
-        let signal = Signal { id: workflow.to_string(), workflow, message: r#""timer""#.into() };
-        assert!(self.store().signal(signal).await.expect("signal"));
-        let suspension = Suspension { until: Some(self.now().plus(time)), seen: 1, known: 0, waits_for: String::new() };
+        let history = self.store().history(&delivery.lease.task_id, &HistoryCursor::default()).await.expect("history");
+        let advance = AdvanceRequest {
+            lease: delivery.lease.clone(),
+            read: history.end,
+            writes: history.writes,
+            handled_signals: 0,
+            entry: serde_json::from_str(r#"{"progress":{}}"#).expect("JSON"),
+            tasks: Vec::new(),
+            replace: None,
+        };
+        assert!(self.store().advance(advance).await.expect("advance"));
+
+        let until = Some(self.now().plus(time));
+        let suspension =
+            Suspension { until, wakes: history.wakes, writes: history.writes + 1, ..Suspension::default() };
         self.settle_to(delivery, Transition::Suspend(suspension), Status::Waiting).await;
     }
 

@@ -10,7 +10,7 @@ use crate::task::definition::{Task, TaskDef};
 use crate::task::keys;
 use crate::task::keys::Keys;
 use crate::workflow;
-use crate::workflow::function::Entrance;
+use crate::workflow::function::EntryPoint;
 
 /// A registered task. The linker collects registrations, and an app can add some.
 #[derive(Debug, Clone, Copy)]
@@ -22,7 +22,7 @@ pub struct Registration {
     /// The function that runs an attempt.
     pub handler: fn(ExecutionCall) -> HandlerFuture,
     /// The function of a workflow, for replays outside of an attempt.
-    pub(crate) workflow: Option<Entrance>,
+    pub(crate) workflow: Option<EntryPoint>,
     /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options.
     pub keys: fn(&[u8]) -> Result<Keys, String>,
     /// Returns the id of the task's type.

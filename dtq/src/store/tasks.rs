@@ -39,7 +39,7 @@ pub trait TaskStore: Send + Sync {
     ///    the other task's payload differs, after `OnConflict` was applied. If `OnConflict` changes the other task, the
     ///    call is merged into it: the time to live of the call applies, the longer retention applies, and the call's
     ///    idempotency key refers to that task for its retention from now. If either of them is a step of a workflow,
-    ///    the call is refused instead.
+    ///    or a step waits for that task, the call is refused instead.
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
     ///    the backlog. The limit does not apply to retries, requeues and tasks of schedules.
     /// 4. Otherwise the task is stored with its keys, as `queued`, or as `delayed` if it is not due. Event: `Queued`.

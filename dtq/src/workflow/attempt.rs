@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::commands::Command;
 use super::errors::Stop;
 use super::execution::{Execution, Next};
-use super::function::{Entrance, Program};
+use super::function::{EntryPoint, Program};
 use super::journal::{Cancellation, Entry, Journal, Number, Progress};
 use super::requeue;
 use super::runtime::Runtime;
@@ -37,12 +37,13 @@ pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
 }
 
 /// Not generic over the task, so that it is compiled once.
-fn start(ExecutionCall { ctx, payload, .. }: ExecutionCall, entrance: Entrance) -> HandlerFuture {
+fn start(ExecutionCall { ctx, payload, .. }: ExecutionCall, entry_point: EntryPoint) -> HandlerFuture {
     Box::pin(async move {
         let (Some(store), Some(runtime)) = (ctx.store(), ctx.state::<Runtime>()) else {
             return retry(ErrorKind::Error, "a workflow needs a worker or a `TestApp`".to_owned(), None);
         };
-        let program = Program { id: ctx.task_id().clone(), task: ctx.task(), entrance, payload, pulse: Arc::default() };
+        let program =
+            Program { id: ctx.task_id().clone(), task: ctx.task(), entry_point, payload, pulse: Arc::default() };
         Attempt { ctx: &ctx, store: &*store, runtime, program }.outcome().await
     })
 }

@@ -1,7 +1,8 @@
 //! The commands of a workflow function, and how a replay matches them with the recorded ones.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::fmt;
+use std::panic::Location;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -218,12 +219,17 @@ impl Fingerprint {
 pub(super) struct Matching<'a> {
     issued: Vec<&'a Command>,
     is_matched: Vec<bool>,
+    /// False if two timers come from the same place in the source, such as a helper function.
+    has_timer_order: bool,
 }
 
 impl<'a> Matching<'a> {
-    pub(super) fn new(issued: impl Iterator<Item = &'a Command>) -> Self {
-        let issued: Vec<_> = issued.collect();
-        Self { is_matched: vec![false; issued.len()], issued }
+    pub(super) fn new(issued: impl Iterator<Item = (&'a Command, &'a Location<'a>)>) -> Self {
+        let (issued, sources): (Vec<&Command>, Vec<&Location<'_>>) = issued.unzip();
+        let mut seen = HashSet::new();
+        let has_timer_order =
+            issued.iter().zip(sources).all(|(command, source)| command.timer().is_none() || seen.insert(source));
+        Self { is_matched: vec![false; issued.len()], issued, has_timer_order }
     }
 
     /// Returns for each recorded command the position of the issued one that reproduces it.
@@ -249,6 +255,8 @@ impl<'a> Matching<'a> {
         let timers: Vec<_> =
             recorded.iter().enumerate().filter_map(|(at, command)| Some((at, command.timer()?))).collect();
         let issued = self.unmatched().filter(|(_, command)| command.timer().is_some()).count();
+        // Positions mean nothing if a timer was added or removed.
+        let has_order = self.has_timer_order && issued == timers.len();
         let mut match_by = |fits: fn(&Timer, &Timer) -> bool| {
             for &(at, timer) in &timers {
                 found[at] =
@@ -257,8 +265,7 @@ impl<'a> Matching<'a> {
         };
 
         match_by(|old, new| old.name.is_some() && old.name == new.name);
-        if issued != timers.len() {
-            // Positions mean nothing if a timer was added or removed.
+        if !has_order {
             match_by(|old, new| (old.name.is_none() || new.name.is_none()) && old.length() == new.length());
         }
         match_by(|old, new| old.name.is_none() || new.name.is_none());
@@ -306,7 +313,8 @@ mod tests {
     }
 
     fn find(recorded: &[Command], issued: &[Command]) -> Vec<Option<usize>> {
-        Matching::new(issued.iter()).find(&recorded.iter().collect::<Vec<_>>())
+        let sources = [Location::caller(), Location::caller()];
+        Matching::new(issued.iter().zip(sources)).find(&recorded.iter().collect::<Vec<_>>())
     }
 
     #[test]
@@ -333,6 +341,13 @@ mod tests {
     fn timers_match_in_order_unless_one_was_added() {
         assert_eq!(find(&[timer(1), timer(2)], &[timer(2), timer(3)]), [Some(0), Some(1)]);
         assert_eq!(find(&[timer(2)], &[timer(1), timer(2)]), [Some(1)]);
+    }
+
+    #[test]
+    fn timers_from_one_place_match_by_their_durations_first() {
+        let source = Location::caller();
+        let issued = [timer(2), timer(3)];
+        assert_eq!(Matching::new(issued.iter().zip([source; 2])).find(&[&timer(1), &timer(2)]), [Some(1), Some(0)]);
     }
 
     #[test]

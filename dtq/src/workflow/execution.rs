@@ -169,7 +169,7 @@ impl Execution {
         may_correct: impl Fn(Number) -> bool,
     ) -> Result<Differences, Stop> {
         let mut differences = Differences::default();
-        let mut matching = Matching::new(issued.iter().map(|issued| &issued.command));
+        let mut matching = Matching::new(issued.iter().map(|issued| (&issued.command, issued.source)));
         let mut found = Vec::new();
         for part in recorded.chunk_by(|one, other| one.extension == other.extension) {
             found.extend(matching.find(&part.iter().map(|recorded| &recorded.command).collect::<Vec<_>>()));
@@ -391,7 +391,8 @@ impl Execution {
 
     fn next(&mut self) -> Result<Next, Stop> {
         let reason = self.journal.cancellation.as_ref().map(|request| request.reason.clone());
-        let cancelled = || Next::End(AttemptOutcome::Drop(reason.unwrap_or_default()));
+        let reason = || reason.unwrap_or_else(|| "its compensation was completed after a requeue".to_owned());
+        let cancelled = || Next::End(AttemptOutcome::Drop(reason()));
         let continuation = self.function.flow.shared().continuation.clone();
 
         let returned = self.function.returned.clone();

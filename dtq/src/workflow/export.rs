@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::errors::{ReplayError, Stop};
 use super::execution::Execution;
-use super::function::{Entrance, Program};
+use super::function::{EntryPoint, Program};
 use super::journal::Journal;
 use super::runtime::Runtime;
 use crate::client::Client;
@@ -42,11 +42,11 @@ impl HistoryExport {
     pub(crate) async fn replay(
         self,
         task: &'static str,
-        entrance: Entrance,
+        entry_point: EntryPoint,
         runtime: &Runtime,
     ) -> Result<(), ReplayError> {
         let payload = Bytes::copy_from_slice(self.arguments.get().as_bytes());
-        let program = Program { id: self.id, task, entrance, payload, pulse: Arc::default() };
+        let program = Program { id: self.id, task, entry_point, payload, pulse: Arc::default() };
         let end = HistoryCursor { position: self.entries.len(), ..HistoryCursor::default() };
         let entries = self.entries.into_iter().map(|(at, entry)| (Timestamp::from_millis(at), entry)).collect();
 

@@ -20,14 +20,14 @@ use crate::task::outcome::AttemptOutcome;
 use crate::types::TaskId;
 
 /// Decodes the arguments of a workflow and calls its function.
-pub(crate) type Entrance = fn(Context, Bytes) -> HandlerFuture;
+pub(crate) type EntryPoint = fn(Context, Bytes) -> HandlerFuture;
 
 /// What an execution needs to call a workflow function.
 #[derive(Clone)]
 pub(super) struct Program {
     pub(super) id: TaskId,
     pub(super) task: &'static str,
-    pub(super) entrance: Entrance,
+    pub(super) entry_point: EntryPoint,
     pub(super) payload: Bytes,
     /// Counts the turns of all its executions, so that a long replay is not mistaken for a function that blocks its thread.
     pub(super) pulse: Arc<AtomicU64>,
@@ -47,7 +47,7 @@ impl Function {
     pub(super) fn new(program: Program) -> Self {
         let flow = Flow::new(program.id.clone(), program.task);
         // A workflow takes no context, and an execution outlives the attempt that created it.
-        let future = (program.entrance)(Context::detached(), program.payload.clone());
+        let future = (program.entry_point)(Context::detached(), program.payload.clone());
         Self { program, flow, future, woken: Arc::new(Woken(true.into())), returned: None }
     }
 
@@ -143,4 +143,42 @@ impl Subscriber for Muted {
     fn enter(&self, _: &span::Id) {}
 
     fn exit(&self, _: &span::Id) {}
+}
+
+#[cfg(all(test, feature = "cli"))]
+mod tests {
+    use tracing_subscriber::Layer;
+    use tracing_subscriber::layer::{self, SubscriberExt};
+
+    use super::*;
+
+    struct CountEvents(Arc<AtomicU64>);
+
+    impl<S: Subscriber> Layer<S> for CountEvents {
+        fn on_event(&self, _: &Event<'_>, _: layer::Context<'_, S>) {
+            self.0.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn logs(_: Context, _: Bytes) -> HandlerFuture {
+        Box::pin(async {
+            tracing::info!("charged");
+            AttemptOutcome::Succeeded(None)
+        })
+    }
+
+    #[test]
+    fn events_are_muted_only_during_a_replay() {
+        let events = Arc::new(AtomicU64::new(0));
+        let _subscriber =
+            tracing::subscriber::set_default(tracing_subscriber::registry().with(CountEvents(events.clone())));
+        for (phase, expected) in [(Phase::Replay, 0), (Phase::Live, 1)] {
+            let id = "default:5-1796025140123-7".parse().unwrap();
+            let program = Program { id, task: "logs", entry_point: logs, payload: Bytes::new(), pulse: Arc::default() };
+            let mut function = Function::new(program);
+            function.flow.shared().phase = phase;
+            function.run();
+            assert_eq!(events.load(Relaxed), expected);
+        }
+    }
 }

@@ -140,8 +140,8 @@ impl Shared {
             Phase::Replay => false,
             Phase::LastTurn(recorded) => {
                 let issued = self.issued.iter().filter(|issued| self.has_effect(issued));
-                let found =
-                    Matching::new(issued.map(|issued| &issued.command)).find(&recorded.iter().collect::<Vec<_>>());
+                let found = Matching::new(issued.map(|issued| (&issued.command, issued.source)))
+                    .find(&recorded.iter().collect::<Vec<_>>());
                 found.iter().all(Option::is_some)
             }
             Phase::Live => true,
@@ -214,7 +214,8 @@ impl<T> FlowFuture<T> {
             Some(Command::Step(invocation)) => invocation.name = Some(name.into()),
             Some(Command::Timer(timer)) => timer.name = Some(name.into()),
             _ => {
-                shared.stop(Stop::Blocked("`.named(..)` must directly follow the call of a step or a timer".to_owned()));
+                shared
+                    .stop(Stop::Blocked("`.named(..)` must directly follow the call of a step or a timer".to_owned()));
             }
         }
         drop(shared);

@@ -41,7 +41,12 @@ fn enqueueing(client: &Client, texts: &[&str], tasks: Vec<NewTask>, handle: &Han
 
 fn clients(client: &Client, id: &TaskId, ids: &[TaskId], query: EventQuery) {
     assert_send!(client.check(), client.queues(), client.workers(), client.versions(), client.events(query));
-    assert_send!(client.get(id), client.cancel(id, ""), client.steps(id), client.signal(id, "", "value"));
+    assert_send!(
+        client.get(id),
+        client.cancel(id, ""),
+        client.history(id),
+        client.signal(id, dtq::Signal::new(""), "value")
+    );
     assert_send!(
         client.requeue(ids.iter().cloned()).send(""),
         client.discard(id, ""),
@@ -68,7 +73,12 @@ fn schedules(schedules: &dtq::Schedules, id: &ScheduleId, new: &NewSchedule) {
 
 fn handlers(ctx: &Context, flow: &Flow, message: &Message, next: Next) {
     assert_send!(ctx.flush(), ctx.cancelled(), ctx.once("", Duration::ZERO, || async { Ok::<_, TaskError>(()) }));
-    assert_send!(flow.run(call()), flow.run_many(calls(&[])), flow.signal::<u32>(""), flow.sleep(Duration::ZERO));
+    assert_send!(
+        flow.run(call()),
+        flow.run_many(calls(&[])),
+        flow.signal(dtq::Signal::<u32>::new("")),
+        flow.sleep(Duration::ZERO)
+    );
     assert_send!(message.cancelled(), message.ack(), message.retry(), message.discard(), next.run());
 }
 

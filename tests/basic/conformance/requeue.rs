@@ -133,7 +133,11 @@ async fn new_arguments_are_kept_byte_for_byte(w: &World) {
     for payload in payloads {
         let dead = w.running(task("a")).await;
         w.fail(&dead).await;
-        let action = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: Some(Bytes::from_static(payload)) };
+        let action = TaskAction::Requeue {
+            from: RequeueFrom::DeadLetters,
+            payload: Some(Bytes::from_static(payload)),
+            restart: false,
+        };
         assert_eq!(w.act_on(&dead.lease.task_id, action).await, ActionOutcome::Done);
         assert_eq!(w.record(&dead.lease.task_id).await.payload, payload);
         let again = w.claim_one().await;

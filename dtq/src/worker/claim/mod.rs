@@ -330,6 +330,8 @@ impl ClaimLoop {
     fn order(&self) -> Vec<&Queue> {
         let queues = self.queues.iter().collect();
         match self.worker().config.order {
+            // A busy queue must not starve the workflows of the others.
+            _ if !self.claims_tasks() => weighted(queues, |_| 1, fastrand::f64),
             QueueOrder::Strict => queues,
             QueueOrder::Weighted => weighted(queues, |queue| queue.weight, fastrand::f64),
         }

@@ -72,7 +72,8 @@ local function resolve(q, name, payload, options, how, holder, id)
   local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
   -- A workflow must get the result of exactly the call that it made.
-  if options.step or holder.options.step or holder.options.was_step then return 'unique ' .. id end
+  local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
+  if options.step or is_awaited then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.
   local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)

@@ -66,7 +66,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
     // A workflow that has begun is like a running task.
     let waiting = head.filter(|head| head.status != Status::Running && !head.flags.is_workflow());
     // A workflow must get the result of exactly the call that it made.
-    let changeable = waiting.filter(|head| task.step.is_none() && !head.flags.is_step());
+    let changeable = waiting.filter(|head| task.step.is_none() && !head.flags.is_awaited());
     let id = holder.task.in_queue(&task.queue);
     match (unique.on_conflict, changeable) {
         (OnConflict::Skip, _) => {}

@@ -248,9 +248,16 @@ impl QueueTxn<'_> {
     pub(super) fn end_steps(&mut self, head: &Head, end: &TaskEnd<'_>) -> JobResult<()> {
         let mut delete = self.prepare("DELETE FROM steps WHERE task = ?1 RETURNING workflow, number, part, shared")?;
         let links = delete.query_map([head.seq], Link::read)?.collect::<rusqlite::Result<Vec<_>>>()?;
-        let message = end.failure.as_ref().map(|failure| failure.message.as_str());
+        let message = match &end.failure {
+            Some(failure) => Some(failure.message.clone()),
+            None if end.status == Status::Expired => {
+                let last = "SELECT message FROM attempts WHERE task = ?1 ORDER BY n DESC LIMIT 1";
+                self.prepare(last)?.query_row([head.seq], |row| row.get(0)).optional()?
+            }
+            None => None,
+        };
         for link in links {
-            self.end_step(&link, head.id(), end.status, end_value(end.status, end.result, message)?)?;
+            self.end_step(&link, head.id(), end.status, end_value(end.status, end.result, message.as_deref())?)?;
         }
         Ok(())
     }

@@ -1,0 +1,202 @@
+//! Cancellation and compensation.
+
+use super::*;
+
+#[dtq::task]
+async fn flow_outer(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(flow_inner::enqueue()).await?)
+}
+
+#[dtq::task]
+async fn flow_inner(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(step_wait::enqueue()).await?)
+}
+
+async fn a_cancellation_reaches_running_steps_at_any_depth(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_outer::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("waits", 1).await;
+    handle.cancel("").await.unwrap();
+    fixture.probe.wait_for("cancelled", 1).await;
+    fixture.reaches(&handle, Status::Cancelled).await;
+    // The audit log has what a person did.
+    assert_eq!(fixture.client.queue("default").audit(None, 10).await.unwrap().len(), 1);
+    worker.stop().await;
+}
+
+/// Ignores a cancellation.
+#[dtq::task]
+async fn step_charge(#[state] probe: &Probe, order: u32) -> u32 {
+    probe.note("charging");
+    probe.gate().await;
+    order
+}
+
+#[dtq::task]
+async fn flow_order(flow: &Flow) -> Result<(), TaskError> {
+    flow.run(step_charge::enqueue(1)).await?;
+    tokio::select! {
+        shipped = flow.run(step_note::enqueue("ship".into()).delay(HOUR)) => drop(shipped?),
+        () = flow.cancelled() => {
+            flow.run(step_note::enqueue("refund".into())).await?;
+            flow.run(step_gated::enqueue(1)).await?;
+            flow.signal(GO).await;
+        }
+    }
+    Ok(())
+}
+
+/// Starts an order, and waits until it is charged.
+async fn charged_order(fixture: &WorkerFixture<'_>) -> Handle<()> {
+    let handle = flow_order::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.open(1);
+    waits_for(&handle, "step_note").await;
+    handle
+}
+
+async fn a_cancelled_workflow_compensates_and_cannot_be_continued(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    fixture.probe.note("opened");
+    let handle = charged_order(&fixture).await;
+    handle.cancel("changed my mind").await.unwrap();
+    waits_for(&handle, "signal go").await;
+    handle.signal(GO, ()).await.unwrap();
+    let record = fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(record.last_failure().unwrap().message, "changed my mind");
+
+    fixture.client.requeue([handle.id().clone()]).send("").await.unwrap();
+    assert!(
+        dead_letter(&fixture, &handle).await.contains("after it was cancelled, the workflow ran the step `step_note`")
+    );
+    assert_eq!(["refund", "ship"].map(|note| fixture.probe.count(note)), [1, 0]);
+    worker.stop().await;
+}
+
+async fn a_step_that_succeeds_after_the_cancellation_is_compensated(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    fixture.probe.note("opened");
+    let handle = flow_order::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("charging", 1).await;
+    handle.cancel("").await.unwrap();
+    waits_for(&handle, "its cancelled steps to end").await;
+
+    fixture.probe.open(1);
+    waits_for(&handle, "signal go").await;
+    let stats = fixture.client.queue("default").stats().await.unwrap();
+    assert_eq!(
+        (fixture.probe.count("refund"), stats.delayed + stats.cancelled),
+        (1, 0),
+        "the shipment was never enqueued"
+    );
+    worker.stop().await;
+}
+
+async fn a_failed_compensation_is_a_dead_letter_that_a_requeue_completes(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = charged_order(&fixture).await;
+    handle.cancel("").await.unwrap();
+    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_gated` failed: not yet");
+
+    fixture.probe.note("opened");
+    handle.signal(GO, ()).await.unwrap();
+    requeue(&fixture).await;
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(["refund", "gated 1", "ship"].map(|note| fixture.probe.count(note)), [1, 2, 0]);
+    worker.stop().await;
+}
+
+async fn a_forced_cancellation_skips_or_ends_the_compensation(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    fixture.probe.note("opened");
+    let skipped = charged_order(&fixture).await;
+    skipped.force_cancel("").await.unwrap();
+    fixture.reaches(&skipped, Status::Cancelled).await;
+    assert_eq!(
+        (fixture.probe.count("refund"), fixture.client.queue("default").stats().await.unwrap().unfinished()),
+        (0, 0)
+    );
+
+    let stuck = charged_order(&fixture).await;
+    stuck.cancel("").await.unwrap();
+    waits_for(&stuck, "signal go").await;
+    stuck.force_cancel("").await.unwrap();
+    fixture.reaches(&stuck, Status::Cancelled).await;
+    worker.stop().await;
+}
+
+#[dtq::task(queue = "other")]
+async fn flow_fan_out(flow: &Flow) {
+    flow.run_many(step_charge::enqueue_many(0..1000)).await;
+}
+
+async fn a_cancellation_overtakes_a_backlog_and_a_pause(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let config = WorkerFixture::config().queues(["default", "other"].map(queue));
+    let worker = fixture.worker_with(config).await;
+    let handle = flow_fan_out::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    fixture.probe.open(92);
+    fixture.probe.wait_for("charging", 100).await;
+
+    // All slots are busy.
+    w.pause("other").await;
+    handle.cancel("").await.unwrap();
+    let default = fixture.client.queue("default");
+    eventually("the steps are cancelled", || async { (default.stats().await.unwrap().cancelled == 900).then_some(()) })
+        .await;
+    fixture.probe.open(8);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.count("charging"), 100);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_forgetful(flow: &Flow) -> Result<(), TaskError> {
+    std::mem::forget(flow.run(step_note::enqueue("never".into()).queue("unread")));
+    flow.signal(GO).await;
+    flow.signal(GO).await;
+    Ok(())
+}
+
+async fn no_step_outlives_its_workflow_whatever_ends_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let returns = flow_forgetful::enqueue().on(&fixture.client).await.unwrap();
+    let removed = flow_forgetful::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&returns, "signal go").await;
+    waits_for(&removed, "signal go").await;
+    returns.signal(GO, ()).await.unwrap();
+    returns.signal(GO, ()).await.unwrap();
+    returns.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+
+    // A version without this workflow.
+    let mut app = fixture.app();
+    app.only_registered().register::<flow_chain>();
+    let config = WorkerFixture::config().unknown_task_timeout(Duration::ZERO);
+    let worker = Worker::new(fixture.client.clone(), app, config).unwrap().start().await.unwrap();
+    removed.signal(GO, ()).await.unwrap();
+    let is_dead = || async {
+        // The heartbeat of the stopped worker may still count.
+        w.advance(HOUR);
+        (w.status(removed.id()).await == Status::DeadLettered).then_some(())
+    };
+    eventually("the unknown workflow is a dead letter", is_dead).await;
+    assert_eq!(fixture.client.queue("unread").stats().await.unwrap().cancelled, 2);
+    worker.stop().await;
+}
+
+on_both_stores! {
+    a_cancellation_reaches_running_steps_at_any_depth,
+    a_cancelled_workflow_compensates_and_cannot_be_continued,
+    a_step_that_succeeds_after_the_cancellation_is_compensated,
+    a_failed_compensation_is_a_dead_letter_that_a_requeue_completes,
+    a_forced_cancellation_skips_or_ends_the_compensation,
+    a_cancellation_overtakes_a_backlog_and_a_pause,
+    no_step_outlives_its_workflow_whatever_ends_it,
+}

@@ -1,0 +1,229 @@
+//! Workflows that continue in another version of the program.
+
+use dtq::__private::{Fields, Payload, current_flow};
+use dtq::{AttemptOutcome, TaskDef};
+use serde_json::json;
+
+use super::*;
+
+/// Starts a worker with one version of the workflow `versioned`.
+async fn deploy<T: Task>(fixture: &WorkerFixture<'_>) -> RunningWorker {
+    let mut app = fixture.app();
+    app.only_registered().register::<T>().register::<step_note>();
+    Worker::new(fixture.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap()
+}
+
+/// Declares a version of the workflow `versioned`. It is not registered at link time, because all versions have one name.
+macro_rules! version {
+    ($name:ident, |$flow:ident| $body:block) => {
+        struct $name;
+
+        impl Task for $name {
+            type Output = ();
+            const DEF: TaskDef = {
+                let mut def = TaskDef::new("versioned");
+                def.workflow = true;
+                def
+            };
+
+            fn write(&self, _: &mut Fields) -> Result<(), serde_json::Error> {
+                Ok(())
+            }
+
+            fn read(_: &mut Payload<'_>) -> Result<Self, serde_json::Error> {
+                Ok(Self)
+            }
+
+            async fn handler(_: Context, _: Self) -> AttemptOutcome {
+                let $flow = &current_flow();
+                $body;
+                AttemptOutcome::Succeeded(None)
+            }
+        }
+    };
+}
+
+async fn note(flow: &Flow, what: &str) {
+    flow.run(step_note::enqueue(what.into())).await.unwrap();
+}
+
+async fn ship_or_refund(flow: &Flow, deadline: Duration) {
+    tokio::select! {
+        () = flow.signal(GO) => {
+            note(flow, "ship").await;
+            flow.signal(DELIVERED).await;
+        }
+        () = flow.sleep(deadline) => note(flow, "refund").await,
+    }
+}
+
+const DELIVERED: Signal<()> = Signal::new("delivered");
+
+version!(LongDeadline, |flow| { ship_or_refund(flow, HOUR).await });
+version!(ShortDeadline, |flow| { ship_or_refund(flow, HOUR / 60).await });
+
+async fn a_decided_race_stays_decided_when_the_deadline_changes(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<LongDeadline>(&fixture).await;
+    let decided = Call::new(LongDeadline).on(&fixture.client).await.unwrap();
+    let open = Call::new(LongDeadline).on(&fixture.client).await.unwrap();
+    waits_for(&decided, "signal go").await;
+    waits_for(&open, "signal go").await;
+    w.advance(HOUR / 2);
+    decided.signal(GO, ()).await.unwrap();
+    waits_for(&decided, "signal delivered").await;
+    worker.stop().await;
+
+    // The timer that has started keeps its due time.
+    let worker = deploy::<ShortDeadline>(&fixture).await;
+    open.signal(GO, ()).await.unwrap();
+    for handle in [decided, open] {
+        handle.signal(DELIVERED, ()).await.unwrap();
+        handle.result(TIMEOUT).await.unwrap();
+    }
+    assert_eq!(fixture.probe.notes(), ["ship", "ship"]);
+    worker.stop().await;
+}
+
+version!(Original, |flow| {
+    flow.signal(GO).await;
+    note(flow, "charge").await;
+    flow.signal(DELIVERED).await;
+});
+version!(Unguarded, |flow| {
+    flow.signal(GO).await;
+    note(flow, "check").await;
+    note(flow, "charge").await;
+    flow.signal(DELIVERED).await;
+});
+version!(Patched, |flow| {
+    flow.signal(GO).await;
+    if flow.patched("check") {
+        note(flow, "check").await;
+    }
+    note(flow, "charge").await;
+    flow.signal(DELIVERED).await;
+    if flow.patched("check") {
+        note(flow, "release").await;
+    }
+});
+version!(Extended, |flow| {
+    flow.signal(GO).await;
+    note(flow, "charge").await;
+    tokio::join!(note(flow, "remind"), flow.signal(DELIVERED));
+    note(flow, "thank").await;
+});
+
+/// Starts a workflow that waits for its delivery.
+async fn charged(fixture: &WorkerFixture<'_>) -> Handle<()> {
+    let handle = Call::new(Original).on(&fixture.client).await.unwrap();
+    handle.signal(GO, ()).await.unwrap();
+    waits_for(&handle, "signal delivered").await;
+    handle
+}
+
+async fn an_unguarded_change_blocks_until_it_is_rolled_back(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<Original>(&fixture).await;
+    let handle = charged(&fixture).await;
+    let cancelled = charged(&fixture).await;
+    worker.stop().await;
+
+    let worker = deploy::<Unguarded>(&fixture).await;
+    handle.signal(DELIVERED, ()).await.unwrap();
+    let reason = blocked(&handle).await;
+    assert!(
+        reason.starts_with("the history has the step `step_note` (tests/basic/workflows/deployments.rs:"),
+        "{reason}"
+    );
+    cancelled.cancel("").await.unwrap();
+    fixture.reaches(&cancelled, Status::Cancelled).await;
+    worker.stop().await;
+
+    let worker = deploy::<Original>(&fixture).await;
+    assert_eq!(fixture.runs_out(&handle).await.status, Status::Succeeded);
+    assert_eq!(fixture.probe.notes(), ["charge", "charge"]);
+    worker.stop().await;
+}
+
+async fn a_patch_applies_to_workflows_that_have_not_passed_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<Original>(&fixture).await;
+    let past = charged(&fixture).await;
+    let before = Call::new(Original).on(&fixture.client).await.unwrap();
+    waits_for(&before, "signal go").await;
+    worker.stop().await;
+
+    let worker = deploy::<Patched>(&fixture).await;
+    past.signal(DELIVERED, ()).await.unwrap();
+    past.result(TIMEOUT).await.unwrap();
+    before.signal(GO, ()).await.unwrap();
+    waits_for(&before, "signal delivered").await;
+    assert_eq!(fixture.probe.notes(), ["charge", "check", "charge"]);
+    worker.stop().await;
+
+    // A version without the old branch ignores the marker.
+    let worker = deploy::<Unguarded>(&fixture).await;
+    before.signal(DELIVERED, ()).await.unwrap();
+    before.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+}
+
+async fn code_beyond_the_end_of_the_history_needs_no_patch(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<Original>(&fixture).await;
+    let handle = charged(&fixture).await;
+    worker.stop().await;
+
+    let worker = deploy::<Extended>(&fixture).await;
+    handle.signal(Signal::new("unrelated"), ()).await.unwrap();
+    fixture.probe.wait_for("remind", 1).await;
+    waits_for(&handle, "signal delivered").await;
+    worker.stop().await;
+
+    // The old version meets the newer history, and leaves it to the new one.
+    let old = deploy::<Original>(&fixture).await;
+    handle.signal(DELIVERED, ()).await.unwrap();
+    assert!(blocked(&handle).await.contains("but the function did not issue it"));
+    let new = deploy::<Extended>(&fixture).await;
+    assert_eq!(fixture.runs_out(&handle).await.status, Status::Succeeded);
+    assert_eq!(fixture.probe.notes(), ["charge", "remind", "thank"]);
+    old.stop().await;
+    new.stop().await;
+}
+
+#[dtq::task]
+async fn step_configure(settings: serde_json::Value) -> bool {
+    settings.is_object()
+}
+
+async fn configure(flow: &Flow, settings: serde_json::Value) {
+    tokio::select! {
+        _ = flow.run(step_configure::enqueue(settings).queue("unread")) => {}
+        () = flow.signal(GO) => {}
+    }
+}
+
+version!(WithoutField, |flow| { configure(flow, json!({ "plan": "pro" })).await });
+version!(WithField, |flow| { configure(flow, json!({ "coupon": null, "plan": "pro" })).await });
+
+async fn a_new_optional_field_in_an_argument_does_not_block(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<WithoutField>(&fixture).await;
+    let handle = Call::new(WithoutField).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    worker.stop().await;
+
+    let worker = deploy::<WithField>(&fixture).await;
+    handle.signal(GO, ()).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+}
+
+on_both_stores! {
+    a_decided_race_stays_decided_when_the_deadline_changes,
+    an_unguarded_change_blocks_until_it_is_rolled_back,
+    a_patch_applies_to_workflows_that_have_not_passed_it,
+    code_beyond_the_end_of_the_history_needs_no_patch,
+    a_new_optional_field_in_an_argument_does_not_block,
+}

@@ -1,0 +1,169 @@
+//! Steps with idempotency keys and unique keys.
+
+use dtq::{OnConflict, Unique};
+
+use super::*;
+
+async fn a_step_that_another_task_has_done_ends_as_that_task_did(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let paid = step_pay::enqueue(17).on(&fixture.client).await.unwrap();
+    assert_eq!(paid.result(TIMEOUT).await.unwrap(), 17);
+    assert_eq!(flow_pay::enqueue(17).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap(), 17);
+    assert_eq!(fixture.probe.count("pays"), 1);
+    let unpaid = step_pay::enqueue(13).on(&fixture.client).await.unwrap();
+    fixture.reaches(&unpaid, Status::DeadLettered).await;
+    let error = flow_pay::enqueue(13).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap_err().to_string();
+    assert!(error.contains("step `step_pay` failed: no luck"), "{error}");
+    assert_eq!(fixture.probe.count("pays"), 2);
+    worker.stop().await;
+}
+
+async fn a_step_waits_for_the_holder_of_its_key_and_never_cancels_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let holder = step_pay::enqueue(18).delay(HOUR).on(&fixture.client).await.unwrap();
+    let patient = flow_pay::enqueue(18).on(&fixture.client).await.unwrap();
+    let cancelled = flow_pay::enqueue(18).on(&fixture.client).await.unwrap();
+    waits_for(&patient, "step_pay").await;
+    waits_for(&cancelled, "step_pay").await;
+
+    cancelled.cancel("").await.unwrap();
+    fixture.reaches(&cancelled, Status::Cancelled).await;
+    assert_eq!(w.status(holder.id()).await, Status::Delayed);
+    w.advance(2 * HOUR);
+    assert_eq!(patient.result(TIMEOUT).await.unwrap(), 18);
+    assert_eq!(fixture.probe.count("pays"), 1);
+    worker.stop().await;
+}
+
+async fn a_step_does_not_revive_a_cancelled_task(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let holder = step_pay::enqueue(18).on(&fixture.client).await.unwrap();
+    holder.cancel("fraud").await.unwrap();
+    let worker = fixture.worker().await;
+    let handle = flow_pay::enqueue(18).on(&fixture.client).await.unwrap();
+    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_pay` was cancelled: fraud");
+
+    requeue(&fixture).await;
+    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_pay` was cancelled: fraud");
+    assert_eq!((w.status(holder.id()).await, fixture.probe.count("pays")), (Status::Cancelled, 0));
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_charge_or_refund(flow: &Flow) -> Result<String, TaskError> {
+    flow.run(step_gated::enqueue(1).idempotency_key("order-1")).await.unwrap_err();
+    Ok(flow.run(step_note::enqueue("refund".into()).idempotency_key("order-1")).await?)
+}
+
+async fn the_keys_of_different_tasks_do_not_meet(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_charge_or_refund::enqueue().on(&fixture.client).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "refund!");
+    assert_eq!(fixture.probe.notes(), ["gated 1", "refund"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_pay_all(flow: &Flow, orders: Vec<u32>) -> Result<Vec<u32>, TaskError> {
+    Ok(flow.run_many(step_pay::enqueue_many(orders)).await.into_iter().collect::<Result<_, _>>()?)
+}
+
+async fn equal_keys_in_one_step_share_the_result(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_pay_all::enqueue(vec![1, 2, 1]).on(&fixture.client).await.unwrap();
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), [1, 2, 1]);
+    assert_eq!(fixture.probe.count("pays"), 2);
+    worker.stop().await;
+}
+
+async fn a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_pay_all::enqueue(vec![13, 2, 13]).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    requeue(&fixture).await;
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(fixture.probe.count("pays"), 3);
+
+    fixture.client.requeue([handle.id().clone()]).restart().send("").await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(fixture.probe.count("pays"), 4, "the task that has succeeded keeps its key");
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_keyed_note(flow: &Flow, text: String, merges: bool) -> Result<String, TaskError> {
+    let key = Unique::new("page").on_conflict(if merges { OnConflict::Replace } else { OnConflict::Skip });
+    Ok(flow.run(step_note::enqueue(text).queue("unread").unique(key)).await?)
+}
+
+async fn a_step_never_gets_the_result_for_other_arguments(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let start = |text: &str, merges| flow_keyed_note::enqueue(text.into(), merges).on(&fixture.client);
+    let first = start("first", false).await.unwrap();
+    waits_for(&first, "step_note").await;
+
+    let other = dead_letter(&fixture, &start("second", false).await.unwrap()).await;
+    assert!(other.ends_with("has its key and other arguments"), "{other}");
+    let merging = dead_letter(&fixture, &start("second", true).await.unwrap()).await;
+    assert!(merging.contains("enqueue it with `flow.enqueue(..)`"), "{merging}");
+
+    let replace = Unique::new("page").on_conflict(OnConflict::Replace);
+    let refused =
+        step_note::enqueue("third".into()).queue("unread").unique(replace).on(&fixture.client).await.unwrap_err();
+    assert!(matches!(refused, EnqueueError::Unique { .. }), "{refused}");
+    worker.stop().await;
+}
+
+async fn a_call_is_not_merged_into_a_task_that_a_step_waits_for(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let replace = |text: &str| {
+        let key = Unique::new("page").on_conflict(OnConflict::Replace);
+        step_note::enqueue(text.into()).queue("unread").unique(key).on(&fixture.client)
+    };
+    replace("first").await.unwrap();
+    let handle = flow_keyed_note::enqueue("first".into(), false).on(&fixture.client).await.unwrap();
+    waits_for(&handle, "step_note").await;
+    assert!(matches!(replace("second").await, Err(EnqueueError::Unique { .. })));
+
+    let reader = worker_for(&fixture, &["unread"]).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "first!");
+    reader.stop().await;
+    worker.stop().await;
+}
+
+#[dtq::task(idempotency_key = "{user}")]
+async fn flow_ancestor(flow: &Flow, user: u32) -> Result<(), TaskError> {
+    Ok(flow.run(flow_descendant::enqueue(user)).await?)
+}
+
+#[dtq::task]
+async fn flow_descendant(flow: &Flow, user: u32) -> Result<(), TaskError> {
+    Ok(flow.run(flow_ancestor::enqueue(user)).await?)
+}
+
+async fn a_step_with_the_key_of_an_ancestor_fails_instead_of_hanging(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_ancestor::enqueue(7).on(&fixture.client).await.unwrap();
+    assert!(dead_letter(&fixture, &handle).await.contains("which waits for it"));
+    worker.stop().await;
+}
+
+on_both_stores! {
+    a_call_is_not_merged_into_a_task_that_a_step_waits_for,
+    a_step_that_another_task_has_done_ends_as_that_task_did,
+    a_step_waits_for_the_holder_of_its_key_and_never_cancels_it,
+    a_step_does_not_revive_a_cancelled_task,
+    the_keys_of_different_tasks_do_not_meet,
+    equal_keys_in_one_step_share_the_result,
+    a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key,
+    a_step_never_gets_the_result_for_other_arguments,
+    a_step_with_the_key_of_an_ancestor_fails_instead_of_hanging,
+}

@@ -1,0 +1,126 @@
+//! Workflows on both stores, with workers in this process.
+
+mod cancellation;
+mod deployments;
+mod keys;
+mod property;
+mod requeues;
+mod resumptions;
+mod signals;
+mod steps;
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::{ErrorKind, Status};
+use dtq::{HistoryEvent, RunningWorker, Worker};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, queue};
+
+const GO: Signal<()> = Signal::new("go");
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Requeues the workflow that is a dead letter. The store refuses that until the steps that its failure cancelled have ended.
+async fn requeue(fixture: &WorkerFixture<'_>) {
+    let letters = fixture.client.queue("default").dead_letters();
+    let requeued = || async { (letters.requeue("repaired").await.unwrap().done == 1).then_some(()) };
+    eventually("the workflow is requeued", requeued).await;
+}
+
+/// Notes its call.
+#[dtq::task(max_attempts = 1)]
+async fn step_note(#[state] probe: &Probe, what: String) -> String {
+    probe.note(&what);
+    format!("{what}!")
+}
+
+#[dtq::task(queue = "elsewhere", max_attempts = 1)]
+async fn step_fail(what: String) -> Result<(), TaskError> {
+    Err(format!("no {what}").into())
+}
+
+/// Waits until the test opens the gate.
+#[dtq::task]
+async fn step_wait(ctx: &Context, #[state] probe: &Probe) -> Result<(), TaskError> {
+    probe.note("waits");
+    tokio::select! {
+            () = probe.gate() => Ok(()),
+            () = ctx.cancelled() => {
+     probe.note("cancelled");
+     Err("interrupted".into())
+    }
+        }
+}
+
+/// Fails until the test opens the gate.
+#[dtq::task(max_attempts = 1)]
+async fn step_gated(#[state] probe: &Probe, n: u32) -> Result<u32, TaskError> {
+    probe.note(format!("gated {n}"));
+    match probe.count("opened") {
+        0 if n % 2 == 1 => Err("not yet".into()),
+        _ => Ok(n),
+    }
+}
+
+/// Runs until its cancellation, and then for as long as the test wants.
+#[dtq::task]
+async fn step_stubborn(ctx: &Context, #[state] probe: &Probe) -> Result<(), TaskError> {
+    probe.note("stubborn");
+    ctx.cancelled().await;
+    probe.gate().await;
+    Err("interrupted".into())
+}
+
+/// Can be paid once.
+#[dtq::task(idempotency_key = "paid-{order}", max_attempts = 1)]
+async fn step_pay(#[state] probe: &Probe, order: u32) -> Result<u32, TaskError> {
+    probe.note("pays");
+    if order == 13 { Err("no luck".into()) } else { Ok(order) }
+}
+
+#[dtq::task]
+async fn flow_pay(flow: &Flow, order: u32) -> Result<u32, TaskError> {
+    Ok(flow.run(step_pay::enqueue(order)).await?)
+}
+
+#[dtq::task]
+async fn flow_chain(flow: &Flow, name: String) -> Result<String, TaskError> {
+    let one = flow.run(step_note::enqueue(format!("{name} 1"))).await?;
+    let two = flow.run(step_note::enqueue(format!("{one} 2"))).await?;
+    Ok(two)
+}
+
+async fn steps(fixture: &WorkerFixture<'_>, workflow: &TaskId) -> Vec<HistoryEvent> {
+    fixture.client.history(workflow).await.unwrap().steps().cloned().collect()
+}
+
+async fn log<T>(handle: &Handle<T>) -> Vec<String> {
+    handle.record().await.unwrap().unwrap().log.into_iter().map(|line| line.text).collect()
+}
+
+/// Waits until a workflow is suspended, and waits for exactly this.
+async fn waits_for<T>(handle: &Handle<T>, what: &str) {
+    let waits = || async { (handle.record().await.unwrap()?.waits_for? == what).then_some(()) };
+    eventually(&format!("{} waits for {what:?}", handle.id()), waits).await;
+}
+
+/// Waits until a workflow is blocked, and returns the reason.
+async fn blocked<T>(handle: &Handle<T>) -> String {
+    let is_blocked = || async {
+        let record = handle.record().await.unwrap().filter(|record| record.status == Status::Retrying)?;
+        record
+            .last_failure()
+            .filter(|failure| failure.kind == ErrorKind::Blocked)
+            .map(|failure| failure.message.clone())
+    };
+    eventually(&format!("{} is blocked", handle.id()), is_blocked).await
+}
+
+/// Waits until a workflow is a dead letter, and returns its error.
+async fn dead_letter<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) -> String {
+    fixture.reaches(handle, Status::DeadLettered).await.last_failure().unwrap().message.clone()
+}
+
+async fn worker_for(fixture: &WorkerFixture<'_>, queues: &[&str]) -> RunningWorker {
+    fixture.worker_with(WorkerFixture::config().queues(queues.iter().copied().map(queue))).await
+}

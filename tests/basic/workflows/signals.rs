@@ -1,0 +1,209 @@
+//! Signals, and workflows that continue as new.
+
+use dtq::SignalError;
+
+use super::*;
+
+#[dtq::task]
+async fn flow_approval(flow: &Flow) -> Result<String, TaskError> {
+    tokio::select! {
+        name = flow.signal(APPROVED) => Ok(format!("approved by {name}")),
+        () = flow.sleep(HOUR) => Ok("too late".into()),
+    }
+}
+
+async fn a_signal_or_a_time_resumes(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let early = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    early.signal(APPROVED, "ann".into()).await.unwrap();
+    let worker = fixture.worker().await;
+    assert_eq!(early.result(TIMEOUT).await.unwrap(), "approved by ann");
+    let refused = early.signal(APPROVED, "ann".into()).await.unwrap_err();
+    assert!(matches!(refused, SignalError::Finished { status: Status::Succeeded, .. }), "{refused}");
+
+    let asked = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    let late = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    fixture.reaches(&asked, Status::Waiting).await;
+    fixture.reaches(&late, Status::Waiting).await;
+    let record = asked.record().await.unwrap().unwrap();
+    assert_eq!((record.waits_for.as_deref(), record.due_at.is_some()), (Some("signal approved"), true));
+    let listed = fixture.client.queue("default").tasks().status(Status::Waiting).list(10).await.unwrap();
+    assert!(listed.len() == 2 && listed.iter().all(|task| task.waits_for == record.waits_for), "{listed:?}");
+    asked.signal(Signal::new("approved"), 17).await.unwrap();
+    asked.signal(APPROVED, "bob".into()).await.unwrap();
+    assert_eq!(asked.result(TIMEOUT).await.unwrap(), "approved by bob");
+    assert!(log(&asked).await[0].starts_with("discarded the signal \"approved\""));
+    w.advance(HOUR);
+    assert_eq!(late.result(TIMEOUT).await.unwrap(), "too late");
+    worker.stop().await;
+}
+
+/// A signal before the first start, and a limit.
+#[dtq::task(queue = "limited")]
+async fn flow_early(flow: &Flow) -> Result<(), TaskError> {
+    flow.signal(GO).await;
+    Ok(flow.run(step_wait::enqueue()).await?)
+}
+
+async fn an_early_signal_and_a_limit_keep_the_history(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let limits = dtq::types::limits::LimitChanges::new().concurrency(3);
+    fixture.client.queue("limited").set_limits(limits, "").await.unwrap();
+    let handle = flow_early::enqueue().on(&fixture.client).await.unwrap();
+    handle.signal(GO, ()).await.unwrap();
+    let worker = fixture.worker_with(WorkerFixture::config().queues(["default", "limited"].map(queue))).await;
+    fixture.probe.wait_for("waits", 1).await;
+    fixture.reaches(&handle, Status::Waiting).await;
+    handle.cancel("").await.unwrap();
+    fixture.probe.wait_for("cancelled", 1).await;
+    fixture.reaches(&handle, Status::Cancelled).await;
+    worker.stop().await;
+}
+
+const APPROVED: Signal<String> = Signal::new("approved");
+const NUMBER: Signal<u32> = Signal::new("number");
+
+async fn a_signal_before_the_deadline_wins_although_no_worker_ran_in_time(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let in_time = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    let late = flow_approval::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&in_time, "signal approved").await;
+    waits_for(&late, "signal approved").await;
+    worker.stop().await;
+
+    in_time.signal(APPROVED, "ann".into()).await.unwrap();
+    w.advance(2 * HOUR);
+    late.signal(APPROVED, "bob".into()).await.unwrap();
+    let worker = fixture.worker().await;
+    assert_eq!(in_time.result(TIMEOUT).await.unwrap(), "approved by ann");
+    assert_eq!(late.result(TIMEOUT).await.unwrap(), "too late");
+    assert_eq!(log(&late).await, ["ended with unread signals: approved"]);
+    worker.stop().await;
+}
+
+#[dtq::task(idempotency_key = "{user}")]
+async fn flow_monthly(flow: &Flow, user: u32, month: u32) -> Result<u32, TaskError> {
+    flow.run(step_note::enqueue("bill".into())).await?;
+    if month == 60 { Ok(month) } else { flow.continue_as_new(flow_monthly::enqueue(user, month + 1)).await }
+}
+
+async fn a_workflow_with_a_key_continues_as_new(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_monthly::enqueue(7, 1).on(&fixture.client).await.unwrap();
+    assert_eq!(flow_monthly::by_key("7").on(&fixture.client).result(TIMEOUT).await.unwrap(), 60);
+    assert_eq!(fixture.probe.count("bill"), 60);
+
+    let history = fixture.client.history(handle.id()).await.unwrap();
+    assert_eq!((history.round, history.events.len()), (59, 1));
+    assert_eq!(handle.record().await.unwrap().unwrap().payload, r#"{"user":7,"month":60}"#);
+    worker.stop().await;
+}
+
+#[dtq::task(idempotency_key = "{user}")]
+async fn flow_enqueues_itself(flow: &Flow, user: u32, month: u32) {
+    flow.enqueue(flow_enqueues_itself::enqueue(user, month + 1));
+}
+
+#[dtq::task]
+async fn flow_continues_as_another(flow: &Flow) -> Result<(), TaskError> {
+    flow.continue_as_new(flow_chain::enqueue("a".into())).await
+}
+
+async fn wrong_ways_to_continue_are_errors(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_enqueues_itself::enqueue(7, 1).on(&fixture.client).await.unwrap();
+    assert!(
+        dead_letter(&fixture, &handle).await.contains("write `flow.continue_as_new(flow_enqueues_itself::enqueue(..))")
+    );
+    let handle = flow_continues_as_another::enqueue().on(&fixture.client).await.unwrap();
+    assert!(dead_letter(&fixture, &handle).await.contains("not of `flow_chain`"));
+    worker.stop().await;
+}
+
+/// Handles two signals in each round.
+#[dtq::task(idempotency_key = "{wanted}")]
+async fn flow_collector(flow: &Flow, mut seen: Vec<u32>, wanted: usize) -> Vec<u32> {
+    for _ in 0..2 {
+        seen.push(flow.signal(NUMBER).await);
+        if seen.len() == wanted {
+            return seen;
+        }
+    }
+    flow.continue_as_new(flow_collector::enqueue(seen, wanted)).await
+}
+
+async fn unread_signals_survive_continue_as_new(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = flow_collector::enqueue(Vec::new(), 45).on(&fixture.client).await.unwrap();
+    let send = |n| flow_collector::by_key("45").on(&fixture.client).signal(NUMBER, n);
+    for n in 0..5 {
+        send(n).await.unwrap();
+    }
+    // The others arrive while it continues as new.
+    let worker = fixture.worker().await;
+    for n in 5..45 {
+        send(n).await.unwrap();
+    }
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), Vec::from_iter(0..45));
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_subscription(flow: &Flow) -> Result<u32, TaskError> {
+    flow.run(step_gated::enqueue(1)).await?;
+    Ok(flow.signal(NUMBER).await)
+}
+
+async fn a_dead_letter_keeps_signals_for_its_requeue(w: &World) {
+    for restart in [false, true] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let handle = flow_subscription::enqueue().on(&fixture.client).await.unwrap();
+        dead_letter(&fixture, &handle).await;
+        handle.signal(NUMBER, 17).await.unwrap();
+
+        fixture.probe.note("opened");
+        let requeue = fixture.client.requeue([handle.id().clone()]);
+        if restart { requeue.restart() } else { requeue }.send("").await.unwrap();
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), 17);
+        worker.stop().await;
+    }
+}
+
+#[dtq::task]
+async fn flow_reader(flow: &Flow) {
+    loop {
+        flow.signal(NUMBER).await;
+    }
+}
+
+async fn signals_are_bounded_and_errors_say_why(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = flow_reader::enqueue().on(&fixture.client).await.unwrap();
+    futures_util::future::try_join_all((0..1000).map(|n| handle.signal(NUMBER, n))).await.unwrap();
+    assert!(matches!(handle.signal(NUMBER, 0).await, Err(SignalError::TooManyUnread { .. })));
+    assert!(matches!(handle.signal(APPROVED, "x".repeat(70_000)).await, Err(SignalError::Invalid { .. })));
+    let unknown = "default:5-1796025140123-77".parse().unwrap();
+    assert!(matches!(fixture.client.signal(&unknown, GO, ()).await, Err(SignalError::NotFound { .. })));
+    let by_key = flow_collector::by_key("nobody").on(&fixture.client).signal(NUMBER, 1).await.unwrap_err();
+    assert!(by_key.to_string().contains("`flow_collector` with the key \"nobody\""), "{by_key}");
+
+    let worker = fixture.worker().await;
+    waits_for(&handle, "signal number").await;
+    handle.signal(NUMBER, 0).await.unwrap();
+    worker.stop().await;
+}
+
+on_both_stores! {
+    a_signal_or_a_time_resumes,
+    an_early_signal_and_a_limit_keep_the_history,
+    a_signal_before_the_deadline_wins_although_no_worker_ran_in_time,
+    a_workflow_with_a_key_continues_as_new,
+    wrong_ways_to_continue_are_errors,
+    unread_signals_survive_continue_as_new,
+    a_dead_letter_keeps_signals_for_its_requeue,
+    signals_are_bounded_and_errors_say_why,
+}
