@@ -152,13 +152,15 @@ impl Permits {
     }
 }
 
-/// Frees the permits of settled tasks in one step, so that the claim loop wakes once.
+/// Frees the permits of settled tasks in one step for each semaphore, so that a claim loop wakes once.
 pub(crate) fn free(permits: impl Iterator<Item = UnsettledPermit>) {
-    let all = permits.reduce(|mut all, one| {
-        all.merge(one);
-        all
-    });
-    drop(all);
+    let mut merged: Vec<UnsettledPermit> = Vec::new();
+    for permit in permits {
+        match merged.iter_mut().find(|all| Arc::ptr_eq(all.semaphore(), permit.semaphore())) {
+            Some(all) => all.merge(permit),
+            None => merged.push(permit),
+        }
+    }
 }
 
 #[cfg(test)]
