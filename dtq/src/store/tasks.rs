@@ -211,6 +211,17 @@ pub enum ClaimKind {
     Resumptions,
 }
 
+impl ClaimKind {
+    /// Returns the name of the operation in errors and fail points.
+    #[cfg(any(feature = "redis", feature = "sqlite"))]
+    pub(crate) fn operation(self) -> &'static str {
+        match self {
+            Self::Tasks => "claim",
+            Self::Resumptions => "claim_resumptions",
+        }
+    }
+}
+
 /// A request to claim tasks.
 #[derive(Debug, Clone)]
 pub struct Claim {
@@ -315,7 +326,7 @@ pub enum Transition {
         result: Option<Bytes>,
     },
     /// `running` to `retrying`. The task is due after `delay`; the attempt then increases by one. Event:
-    /// `RetryScheduled`.
+    /// `RetryScheduled`. A workflow is due at once if its cancellation was requested during the attempt, which may have missed it.
     Retry {
         /// Time until the next attempt.
         delay: Duration,

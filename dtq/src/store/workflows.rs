@@ -40,6 +40,8 @@ pub trait WorkflowStore: Send + Sync {
 
     /// Cancels unfinished steps, in one transition for each [`BATCH`](super::BATCH). A step that waits for the holder of its key
     /// ends as cancelled, and the holder continues. The audit log gets no entry.
+    ///
+    /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
 
     /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
@@ -169,8 +171,8 @@ pub struct Suspension {
 /// A request to cancel steps of a workflow.
 #[derive(Debug, Clone)]
 pub struct CancelStepsRequest {
-    /// The workflow.
-    pub workflow: TaskId,
+    /// The lease of the workflow's attempt.
+    pub lease: Lease,
     /// The numbers of the steps; `None` for all.
     pub numbers: Option<Vec<u32>>,
     /// The reason, which the records of the tasks keep.

@@ -19,7 +19,7 @@ use crate::internal::traces;
 use crate::store::{AdvanceRequest, CancelStepsRequest, HistoryCursor, Replacement, Store, StoreError, Suspension};
 use crate::task::definition::Task;
 use crate::task::outcome::AttemptOutcome;
-use crate::types::{ErrorKind, Failure, NewTask, Record, TaskId, Until};
+use crate::types::{ErrorKind, Failure, Lease, NewTask, Record, Until};
 
 /// The number of lost attempts in a row after which a workflow becomes a dead letter. Its attempts are otherwise
 /// unlimited, so it could crash workers forever.
@@ -49,9 +49,9 @@ fn start(ExecutionCall { ctx, payload, .. }: ExecutionCall, entry_point: EntryPo
 }
 
 /// Cancels the steps of a workflow that is about to end, so that none of them starts afterwards.
-pub(crate) async fn cancel_all_steps(store: &dyn Store, workflow: &TaskId) -> Result<(), StoreError> {
-    let reason = format!("its workflow {workflow} has ended");
-    store.cancel_steps(CancelStepsRequest { workflow: workflow.clone(), numbers: None, reason, force: false }).await
+pub(crate) async fn cancel_all_steps(store: &dyn Store, lease: &Lease) -> Result<(), StoreError> {
+    let reason = format!("its workflow {} has ended", lease.task_id);
+    store.cancel_steps(CancelStepsRequest { lease: lease.clone(), numbers: None, reason, force: false }).await
 }
 
 /// Why an attempt ends early.
@@ -331,9 +331,9 @@ impl Attempt<'_> {
     }
 
     async fn cancel_steps(&self, numbers: Option<Vec<Number>>, force: bool) -> Result<(), StoreError> {
-        let workflow = self.program.id.clone();
-        let reason = format!("its workflow {workflow} no longer needs it");
-        self.store.cancel_steps(CancelStepsRequest { workflow, numbers, reason, force }).await
+        let lease = self.ctx.lease().clone();
+        let reason = format!("its workflow {} no longer needs it", lease.task_id);
+        self.store.cancel_steps(CancelStepsRequest { lease, numbers, reason, force }).await
     }
 
     fn report_unread_signals(&self, journal: &Journal) {

@@ -85,7 +85,7 @@ impl Executor {
     /// not be cancelled.
     async fn end_workflow(&self, delivery: &Delivery, end: Transition) -> Transition {
         let mut outage = self.worker.outage("cancel the steps of a workflow");
-        let cancel = outage.until_answered(|| cancel_all_steps(self.worker.store(), &delivery.lease.task_id));
+        let cancel = outage.until_answered(|| cancel_all_steps(self.worker.store(), &delivery.lease));
         match self.worker.abort.run_until_cancelled(cancel).await {
             Some(Ok(())) => end,
             Some(Err(error)) => {

@@ -15,8 +15,6 @@ use crate::store::redis::task_format::Options;
 use crate::store::{BATCH, Claim, ClaimKind, ClaimReply, FunctionLimit, LostAttempt, Result};
 use crate::types::{Delivery, Lease, QueueName, Timestamp};
 
-const OPERATION: &str = "claim";
-
 pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimReply> {
     let mut call = LIBRARY.claim.call(&store.keys.root(&claim.queue));
     call.arg(store.router.options().event_log_size)
@@ -39,10 +37,10 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
         }
     }
 
-    let answer = store.router.call(OPERATION, &LIBRARY.claim, &call).await?;
+    let answer = store.router.call(claim.kind.operation(), &LIBRARY.claim, &call).await?;
     let (claimed, only_others) = read(claim, answer).ok_or_else(|| {
         let detail = format!("the tasks of queue {:?} cannot be read", claim.queue);
-        store.router.corrupt(OPERATION, detail)
+        store.router.corrupt(claim.kind.operation(), detail)
     })?;
     if only_others {
         store.waiting.ignore_unknown(&claim.queue);

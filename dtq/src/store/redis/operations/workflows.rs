@@ -149,7 +149,8 @@ fn read_steps(answer: Value, steps: &mut BTreeSet<(u32, u32, TaskId)>) -> Option
 
 pub(super) async fn cancel_steps(store: &RedisStore, request: &CancelStepsRequest) -> Result<()> {
     const OPERATION: &str = "cancel_steps";
-    let queue = request.workflow.queue();
+    let Some(token) = Token::of(&request.lease) else { return Ok(()) };
+    let queue = request.lease.task_id.queue();
     let numbers = match &request.numbers {
         Some(numbers) => numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(" "),
         None => "all".to_owned(),
@@ -159,8 +160,8 @@ pub(super) async fn cancel_steps(store: &RedisStore, request: &CancelStepsReques
     let mut cursor = SCAN_BOUNDARY.to_owned();
     loop {
         let mut call = LIBRARY.cancel_steps.call(&store.keys.root(queue));
-        call.arg(store.router.options().event_log_size).arg(task_format::place(&request.workflow)).arg(&cursor);
-        call.arg(&request.reason).arg(u8::from(request.force)).arg(&numbers);
+        call.arg(store.router.options().event_log_size).arg(token.task).arg(&cursor);
+        call.arg(&request.reason).arg(u8::from(request.force)).arg(&numbers).arg(token.entry);
         let answer = store.router.call(OPERATION, &LIBRARY.cancel_steps, &call).await?;
         let mut texts = reply::texts(answer).unwrap_or_default().into_iter();
         cursor = texts.next().ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;

@@ -93,7 +93,7 @@ impl TaskStore for SqliteStore {
     }
 
     async fn claim(&self, claim: Claim) -> Result<ClaimReply> {
-        self.write("claim", move |txn| claim::run(txn, &claim)).await
+        self.write(claim.kind.operation(), move |txn| claim::run(txn, &claim)).await
     }
 
     async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
@@ -158,11 +158,13 @@ impl WorkflowStore for SqliteStore {
     }
 
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()> {
-        let CancelStepsRequest { workflow, numbers, reason, force } = request;
+        let CancelStepsRequest { lease, numbers, reason, force } = request;
+        let workflow = lease.task_id.clone();
         let rows = self.read("cancel_steps", move |view| steps::rows(view, &workflow, numbers.as_deref())).await?;
         for rows in rows.chunks(BATCH).map(<[_]>::to_vec) {
             let reason = reason.clone();
-            self.write("cancel_steps", move |txn| steps::cancel(txn, &rows, &reason, force)).await?;
+            let lease = lease.clone();
+            self.write("cancel_steps", move |txn| steps::cancel(txn, &lease, &rows, &reason, force)).await?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, queue_name};
 use crate::store::{EnqueueOutcome, HistoryEntry, MAX_WAITING_STEPS, Refusal, StepEnd};
-use crate::types::{NewTask, Status, TaskId, WorkflowStep};
+use crate::types::{Lease, NewTask, Status, TaskId, WorkflowStep};
 
 /// A row of the table `steps`, without its task.
 struct Link {
@@ -81,8 +81,13 @@ pub(super) fn rows(view: &View<'_>, workflow: &TaskId, numbers: Option<&[u32]>) 
     Ok(all.into_iter().filter(is_wanted).map(|(seq, _)| (workflow, seq)).collect())
 }
 
-/// Cancels steps, unless they have ended meanwhile.
-pub(super) fn cancel(txn: &mut Txn<'_>, rows: &[StepRow], reason: &str, force: bool) -> JobResult<()> {
+/// Cancels steps, unless they have ended meanwhile or the lease of their workflow is not current.
+pub(super) fn cancel(txn: &mut Txn<'_>, lease: &Lease, rows: &[StepRow], reason: &str, force: bool) -> JobResult<()> {
+    let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(()) };
+    if !queue_txn.find_lease(lease)?.is_some_and(|(head, token)| head.held_by(lease, &token)) {
+        return Ok(());
+    }
+
     let sql = "SELECT workflow, number, part, shared, task, queues.name FROM steps JOIN tasks ON tasks.seq = task
                JOIN queues ON queues.id = queue WHERE workflow = ?1 AND steps.seq = ?2";
     let read = |row: &Row<'_>| Ok((Link::read(row)?, row.get(4)?, row.get::<_, String>(5)?));
