@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::Status;
+use dtq::types::{QueueStats, Status};
 use dtq_tests::{Cluster, Probe, TIMEOUT, WorkerFixture, World, eventually, replication};
 
 use super::{QUEUES, config, gated_anywhere, store, worker};
@@ -26,9 +26,39 @@ async fn sums_elsewhere(flow: &Flow, count: u32) -> Result<u32, TaskError> {
     Ok(flow.run_many(counts_elsewhere::enqueue_many(0..count)).await.into_iter().sum::<Result<_, _>>()?)
 }
 
+const STOP: Signal<()> = Signal::new("stop");
+
+/// Calls steps in queue `a` that are not due for a day, and compensates there if it is cancelled.
+#[dtq::task(queue = "b")]
+async fn books_elsewhere(flow: &Flow, count: u32) -> Result<(), TaskError> {
+    let steps = counts_elsewhere::enqueue_many(100..100 + count).delay(Duration::from_secs(86_400));
+    tokio::select! {
+        _ = flow.run_many(steps) => {}
+        () = flow.cancelled() => drop(flow.run(gated_anywhere::enqueue("refund".into()).queue("a")).await?),
+    }
+    Ok(())
+}
+
+/// Calls a step in queue `a` unless the signal has arrived before, and ends at the signal.
+#[dtq::task(queue = "b")]
+async fn calls_until_stopped(flow: &Flow, with_key: bool) {
+    let mut stopped = flow.signal(STOP);
+    tokio::select! {
+        () = &mut stopped => return,
+        () = flow.sleep(Duration::ZERO) => {}
+    }
+    let step = gated_anywhere::enqueue("step".into()).queue("a");
+    let _step = flow.run(if with_key { step.idempotency_key("step") } else { step });
+    stopped.await;
+}
+
 async fn has_one_ready(client: &Client, queue: &str) {
-    let is_ready = || async { client.queue(queue).stats().await.ok().filter(|stats| stats.queued == 1) };
-    eventually(&format!("{queue} has a ready task"), is_ready).await;
+    stats_reach(client, queue, |stats| stats.queued == 1).await;
+}
+
+async fn stats_reach(client: &Client, queue: &str, is_reached: impl Fn(&QueueStats) -> bool) -> QueueStats {
+    let reached = || async { client.queue(queue).stats().await.ok().filter(&is_reached) };
+    eventually(&format!("{queue} has the expected tasks"), reached).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,14 +100,140 @@ async fn a_workflow_cancels_a_step_that_has_not_reached_its_queue() {
     eventually("the workflow waits", waits).await;
     first.stop().await;
     moving.finish().unwrap();
-    // The worker that cancels the steps makes this call, possibly before its first heartbeat.
-    assert_eq!(client.store().unfinished_steps(handle.id()).await.unwrap().len(), 1);
     client.cancel(handle.id(), "").await.unwrap();
     let second = worker(store(&cluster.url()), &probe, config(&["b"])).await;
     handle.result(TIMEOUT).await.unwrap_err();
     let stats = client.queue("a").stats().await.unwrap();
     assert_eq!((stats.queued, stats.cancelled), (0, 1));
     second.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_workflow_in_a_paused_queue_cancels_its_steps_on_another_node_and_compensates() {
+    let w = World::cluster().await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker_with(config(&QUEUES)).await;
+    let handle = books_elsewhere::enqueue(300).on(&fixture.client).await.unwrap();
+    stats_reach(&fixture.client, "a", |stats| stats.delayed == 300).await;
+
+    w.pause("b").await;
+    handle.cancel("not needed").await.unwrap();
+    fixture.probe.wait_for("refund", 1).await;
+    let stats = w.stats_of("a").await;
+    assert_eq!((stats.delayed, stats.cancelled), (0, 300), "the steps end before the compensation starts");
+    fixture.probe.open(1);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.notes(), ["refund", "refund passed"]);
+    worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_cancellation_reaches_steps_on_another_node() {
+    let w = World::cluster().await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker_with(config(&QUEUES)).await;
+    let handle = books_elsewhere::enqueue(3).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Waiting).await;
+    handle.force_cancel("not needed").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    let stats = stats_reach(&fixture.client, "a", |stats| stats.cancelled == 3).await;
+    assert_eq!((stats.unfinished(), fixture.probe.notes()), (0, vec![]));
+    worker.stop().await;
+}
+
+/// Enqueues the task that holds the key of the step, and workflows on the two other nodes that wait for it.
+async fn share_a_step(fixture: &WorkerFixture<'_>) -> (Handle<String>, Vec<Handle<String>>) {
+    let client = &fixture.client;
+    let holder = gated_anywhere::enqueue("step".into()).queue("a").idempotency_key("step").on(client).await.unwrap();
+    let mut workflows = Vec::new();
+    for queue in ["b", "c"] {
+        let handle = calls_another_node::enqueue(true).queue(queue).on(client).await.unwrap();
+        let step = || async { client.store().unfinished_steps(handle.id()).await.unwrap().pop() };
+        assert_eq!(eventually("the workflow has its step", step).await.1, *holder.id());
+        workflows.push(handle);
+    }
+    (holder, workflows)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_holder_on_another_node_outlives_a_cancelled_workflow() {
+    let w = World::cluster().await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker_with(config(&QUEUES)).await;
+    let (holder, workflows) = share_a_step(&fixture).await;
+    workflows[0].cancel("not needed").await.unwrap();
+    fixture.reaches(&workflows[0], Status::Cancelled).await;
+    assert!(!holder.record().await.unwrap().unwrap().cancel_requested);
+
+    fixture.probe.open(9);
+    assert_eq!(workflows[1].result(TIMEOUT).await.unwrap(), "step");
+    let later = calls_another_node::enqueue(true).on(&fixture.client).await.unwrap();
+    assert_eq!(later.result(TIMEOUT).await.unwrap(), "step");
+    assert_eq!(fixture.probe.count("step"), 1);
+    worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn steps_end_as_cancelled_with_their_key_holder_on_another_node() {
+    let w = World::cluster().await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = fixture.worker_with(config(&["b", "c"])).await;
+    let (holder, workflows) = share_a_step(&fixture).await;
+    holder.cancel("by hand").await.unwrap();
+    for workflow in workflows {
+        let error = workflow.result(TIMEOUT).await.unwrap_err().to_string();
+        assert!(error.contains("was cancelled: by hand"), "{error}");
+    }
+    assert_eq!(w.stats_of("a").await.unfinished(), 0);
+    worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_orphan_is_cancelled_if_its_workflow_ends_without_calling_the_step_again() {
+    for with_key in [false, true] {
+        let mut cluster = Cluster::with_replicas(2).unwrap();
+        let probe = Probe::default();
+        let client = Client::with_store(store(&cluster.url()));
+        let node = cluster.node_of("b").unwrap();
+        let handle = calls_until_stopped::enqueue(with_key).on(&client).await.unwrap();
+        cluster.await_replicas().unwrap();
+        replication::cut(&cluster.replicas()[node]).unwrap();
+        let first = worker(store(&cluster.url()), &probe, config(&["b"])).await;
+        has_one_ready(&client, "a").await;
+        first.stop().await;
+        cluster.kill(node).unwrap();
+        cluster.fail_over(node).unwrap();
+
+        eventually("the signal is sent", || async { handle.signal(STOP, ()).await.ok() }).await;
+        // Only the heartbeats of queue `a` know that it has a peer. It is paused, so that the orphan does not start.
+        client.queue("a").pause("test").await.unwrap();
+        let second = worker(store(&cluster.url()), &probe, config(&QUEUES)).await;
+        handle.result(TIMEOUT).await.unwrap();
+        let stats = stats_reach(&client, "a", |stats| stats.unfinished() == 0).await;
+        assert_eq!((stats.cancelled, probe.count("step")), (1, 0), "with a key: {with_key}");
+        second.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cancellation_that_a_failover_lost_is_applied_again() {
+    let mut cluster = Cluster::with_replicas(2).unwrap();
+    let probe = Probe::default();
+    let client = Client::with_store(store(&cluster.url()));
+    let node = cluster.node_of("a").unwrap();
+    let worker = worker(store(&cluster.url()), &probe, config(&["b"])).await;
+    let handle = calls_until_stopped::enqueue(false).on(&client).await.unwrap();
+    has_one_ready(&client, "a").await;
+    cluster.await_replicas().unwrap();
+    replication::cut(&cluster.replicas()[node]).unwrap();
+    handle.signal(STOP, ()).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
+    stats_reach(&client, "a", |stats| stats.cancelled == 1).await;
+
+    cluster.kill(node).unwrap();
+    cluster.fail_over(node).unwrap();
+    assert_eq!(stats_reach(&client, "a", |stats| stats.unfinished() == 0).await.cancelled, 1);
+    worker.stop().await;
 }
 
 /// Lets a failover of one node lose that a workflow called its step. Returns how often the step ran.
@@ -167,13 +323,14 @@ async fn the_end_of_a_step_that_cannot_be_stored_is_repeated_after_a_repair() {
     fixture.probe.wait_for("step", 1).await;
     fixture.reaches(&handle, Status::Waiting).await;
 
-    let messages = handle.id().to_string().replace("b:", "dtq:{b}:messages:");
-    w.server_of("b").command::<()>(&["SET", &messages, "of the wrong type"]);
+    let history = handle.id().to_string().replace("b:", "dtq:{b}:history:");
+    w.server_of("b").command::<()>(&["RENAME", &history, "dtq:{b}:saved"]);
+    w.server_of("b").command::<()>(&["SET", &history, "of the wrong type"]);
     fixture.probe.open(1);
     let is_set_aside = || async { w.server_of("b").command::<bool>(&["EXISTS", "dtq:{b}:failed:a"]).then_some(()) };
     eventually("the transfer is set aside", is_set_aside).await;
 
-    w.server_of("b").command::<()>(&["DEL", &messages]);
+    w.server_of("b").command::<()>(&["RENAME", "dtq:{b}:saved", &history]);
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), "step");
     worker.stop().await;
 }

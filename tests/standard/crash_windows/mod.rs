@@ -67,6 +67,7 @@ rows! {
             after_the_acknowledgement;
         workflow:
             stored_steps_with_a_lost_reply,
+            a_later_step_with_a_lost_reply,
             before_the_workflow_is_suspended,
             suspended_with_a_lost_reply,
             before_a_step_is_settled,

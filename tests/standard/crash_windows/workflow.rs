@@ -56,3 +56,8 @@ pub(super) async fn after_the_workflow_has_returned_before_the_settle(w: &World)
     // Each step takes one suspension, and the next settlement ends the workflow.
     killed(w, &format!("settle.before:{}", STEPS + 1), "elsewhere").await;
 }
+
+pub(super) async fn a_later_step_with_a_lost_reply(w: &World) {
+    // The second attempt is the first resumption. It has read the result of the first step.
+    killed(w, "advance.applied:2", "elsewhere").await;
+}

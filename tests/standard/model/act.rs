@@ -4,7 +4,7 @@ use dtq::store::{ActionOutcome, RequeueFrom};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 
-use super::answers::Answer;
+use super::answers::{Answer, Entry};
 use super::operations::{Action, Ticks};
 use super::pure::{Model, Task};
 
@@ -20,8 +20,7 @@ impl Model {
         if let (Action::Requeue(_), Some(holder)) = (action, self.other_holder(number)) {
             return Answer::KeyConflict(holder);
         }
-        let queue = task.new.queue;
-        self.dead_letters[queue].retain(|&(dead, ..)| dead != number);
+        self.unlist(number);
         match action {
             Action::Requeue(_) => self.requeue(number),
             Action::RunNow if !self.promote_task(number) => {
@@ -34,9 +33,16 @@ impl Model {
         Answer::ActionOutcome(ActionOutcome::Done)
     }
 
+    fn unlist(&mut self, number: usize) {
+        let queue = self.task(number).new.queue;
+        self.dead_letters[queue].retain(|&(dead, ..)| dead != number);
+    }
+
     pub(super) fn requeue(&mut self, number: usize) {
+        self.unlist(number);
         let now = self.now;
         let task = self.task(number);
+        let restart = task.status == Status::Succeeded;
         task.lives = (task.lives.0 + 1, task.lives.1 + task.attempt);
         task.attempt = 1;
         task.status = Status::Queued;
@@ -48,13 +54,12 @@ impl Model {
         task.discarded = false;
         task.place = None;
         task.settled_by = None;
-        task.step = None;
         let queue = task.new.queue;
         self.stats[queue].queued += 1;
         self.hold_again(number);
         self.becomes_ready(number);
-        if self.has_called(number) {
-            self.send(number, false);
+        if self.has_started(number) {
+            self.append(number, Entry::Requeue { restart }, false);
         }
         self.event(number, EventKind::Requeued);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtq::store::ActionOutcome;
+use dtq::store::{ActionOutcome, SignalOutcome};
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, QueueStats, Status};
 
@@ -14,15 +14,29 @@ pub(super) enum Step {
     Enqueue(Vec<(usize, New)>),
     Claim(ClaimRequest),
     Settle(Vec<(usize, End)>),
-    Call(usize, Vec<(usize, New)>),
+    Call(Call),
+    ContinueAsNew(usize),
+    CancelSteps { grant: usize, number: Option<u32>, force: bool },
     Signal(usize),
     Renew { worker: usize, leases: Vec<usize>, lease: Ticks },
-    Cancel(usize),
+    Cancel { task: usize, force: bool },
     Pause { queue: usize, pause: bool },
     Purge(usize),
     TaskAction(usize, Action),
     Advance(Ticks),
     Reopen,
+}
+
+/// The attempt of a workflow calls tasks as one step.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Call {
+    pub(super) grant: usize,
+    /// The number of the step.
+    pub(super) number: u32,
+    pub(super) steps: Vec<(usize, New)>,
+    /// `WorkflowStep::previous` of the first task.
+    pub(super) previous: Option<usize>,
+    pub(super) first_after_requeue: u32,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -37,10 +51,9 @@ pub(super) enum Answer {
     },
     /// The status of each settled task; `None` for an old lease.
     Settled(Vec<Option<Status>>),
-    /// The tasks that became steps; `None` for an old lease.
+    /// The tasks that were created; `None` if the store refused the entry.
     Called(Option<Vec<usize>>),
-    /// Whether the task is unfinished.
-    Signalled(bool),
+    Signalled(SignalOutcome),
     Renewed(Vec<Renewed>),
     Cancelled(Cancelled),
     /// Whether that changed the task.
@@ -111,9 +124,41 @@ pub(super) struct SeenTask {
     pub(super) discarded: bool,
     /// True for a workflow that is suspended.
     pub(super) waits: bool,
-    /// The numbers of calls and of messages in the history of a workflow.
-    pub(super) history: (usize, usize),
+    /// The workflow whose step it is.
+    pub(super) parent: Option<usize>,
+    pub(super) history: SeenHistory,
 }
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(super) struct SeenHistory {
+    entries: Vec<Entry>,
+    writes: u64,
+    signals: u64,
+    /// The numbers and tasks of the unfinished steps.
+    steps: Vec<(u32, usize)>,
+}
+
+impl SeenHistory {
+    /// Sorts the entries between those of workers, because one operation may add several in any order.
+    pub(super) fn new(mut entries: Vec<Entry>, writes: u64, signals: u64, mut steps: Vec<(u32, usize)>) -> Self {
+        entries.split_mut(|entry| *entry == Entry::Worker).for_each(<[Entry]>::sort);
+        steps.sort_unstable();
+        Self { entries, writes, signals, steps }
+    }
+}
+
+/// An entry of a history.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Entry {
+    Worker,
+    Step { number: u32, part: Option<u32>, task: usize, shared: bool, status: &'static str, value: String },
+    Signal,
+    Cancel { force: bool },
+    Requeue { restart: bool },
+}
+
+/// How the message of a step begins if another task prevents it.
+pub(super) const REFUSED: &str = "not enqueued";
 
 /// The result of a task that gives one.
 pub(super) const RESULT: &str = "1";

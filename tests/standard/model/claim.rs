@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use dtq::store::ClaimKind;
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 
@@ -16,12 +17,15 @@ impl Model {
             Some(Answer::Claimed { delivered, .. }) => delivered.iter().map(|delivery| delivery.task).collect(),
             _ => vec![],
         };
+        if request.kind == ClaimKind::Resumptions {
+            return self.claim_resumptions(request, &actual);
+        }
         if self.paused[request.queue] {
             return Answer::Claimed { delivered: vec![], more: false, later: false, paused: true };
         }
         self.promote(request.queue);
         let mut lost = self.fail_exhausted(request.queue);
-        lost.retain(|&number| !self.set_aside_if_suspect(number));
+        lost.retain(|&number| !self.set_aside(number));
         let suspect = self.choose_suspect(request, &actual).filter(|_| lost.is_empty());
         let mut delivered = Vec::from_iter(suspect.map(|task| self.grant(task, request, true)));
         let actual = actual.get(delivered.len()..).unwrap_or_default();
@@ -67,9 +71,7 @@ impl Model {
         self.becomes_ready(number);
         let task = self.task(number);
         task.attempt += u32::from(is_retry);
-        if std::mem::take(&mut task.suspended) {
-            self.send(number, false);
-        }
+        task.suspended = false;
         self.event(number, if is_retry { EventKind::Retried } else { EventKind::Queued });
         true
     }
@@ -79,7 +81,7 @@ impl Model {
         let mut lost = self.lapsed(queue);
         lost.retain(|&number| {
             // A workflow cancels its steps first.
-            let may_go_on = self.has_called(number);
+            let may_go_on = self.has_started(number);
             let task = self.task(number);
             let asked = task.cancel_requested && !may_go_on;
             let last = task.attempt >= task.new.max_attempts;
@@ -95,16 +97,21 @@ impl Model {
         lost
     }
 
-    /// Makes a lost task a suspect if it was reclaimed before or has one attempt left. Returns whether it did.
-    fn set_aside_if_suspect(&mut self, number: usize) -> bool {
+    /// Makes a lost task a suspect if it was reclaimed before or has one attempt left, and any other started workflow a
+    /// resumption. Returns whether it did.
+    fn set_aside(&mut self, number: usize) -> bool {
         let task = self.task(number);
         let is_suspect = task.reclaimed || task.attempt + 1 == task.new.max_attempts;
-        if is_suspect {
-            self.lose_attempt(number);
-            self.change(number, Status::Queued);
-            self.task(number).suspect = true;
+        if !is_suspect && !task.has_started() {
+            return false;
         }
-        is_suspect
+        self.lose_attempt(number);
+        self.change(number, Status::Queued);
+        self.becomes_ready(number);
+        let task = self.task(number);
+        task.suspect = is_suspect;
+        task.reclaimed = true;
+        true
     }
 
     /// Returns the suspect that a claim delivers. The order of suspects is not defined.
@@ -114,10 +121,10 @@ impl Model {
         actual.first().filter(|first| suspects.contains(first)).or(suspects.first()).copied()
     }
 
-    /// The ready tasks in order, without suspects. Expires those past their time to live.
+    /// The ready tasks in order, without suspects and resumptions. Expires those past their time to live.
     fn ready(&mut self, queue: usize) -> Vec<usize> {
         let mut ready = self.of_status(queue, Status::Queued);
-        ready.retain(|&number| !self.task(number).suspect);
+        ready.retain(|&number| !self.task(number).suspect && !self.has_started(number));
         ready.retain(|&number| {
             let overdue = self.is_overdue(number);
             if overdue {
@@ -150,7 +157,7 @@ impl Model {
     /// Its priority, and its place there if the order is defined.
     fn rank(&self, number: usize) -> (Reverse<u8>, Option<u64>) {
         let task = self.tasks[number].as_ref().expect("a task that is not forgotten");
-        (Reverse(task.level), task.place)
+        (Reverse(task.new.priority), task.place)
     }
 
     fn lose_attempt(&mut self, number: usize) {
@@ -164,7 +171,7 @@ impl Model {
         self.grant(number, request, true)
     }
 
-    fn grant(&mut self, number: usize, request: &ClaimRequest, reclaimed: bool) -> Delivered {
+    pub(super) fn grant(&mut self, number: usize, request: &ClaimRequest, reclaimed: bool) -> Delivered {
         let suspect = self.task(number).suspect;
         self.change(number, Status::Running);
         self.event(number, EventKind::Started);

@@ -1,11 +1,13 @@
 //! Tests of the comparison itself, without a store: it must detect changed copies of the model.
 
-use super::answers::{Answer, Seen, Step};
-use super::operations::{End, Hold, New, Operation, UniqueKey};
+use proptest::strategy::Strategy;
+
+use super::answers::{Answer, Call, Seen, Step};
+use super::operations::{End, Hold, New, Operation, UniqueKey, sequence, task_sequence};
 use super::play::play;
 use super::pure::Model;
 use super::subject::Subject;
-use super::{CASES, search};
+use super::{CASES, LENGTH, search};
 
 /// A model with a fault in each step.
 struct Bent {
@@ -24,7 +26,14 @@ impl Subject for Bent {
 }
 
 fn try_copy(bend: fn(Step) -> Step) -> Result<(), (String, Vec<Operation>)> {
-    search(1, CASES, |operations| play(operations, &mut Bent { model: Model::default(), bend }).map(drop))
+    try_copy_with(&task_sequence(LENGTH), bend)
+}
+
+fn try_copy_with(
+    sequences: &impl Strategy<Value = Vec<Operation>>,
+    bend: fn(Step) -> Step,
+) -> Result<(), (String, Vec<Operation>)> {
+    search(sequences, 1, CASES, |operations| play(operations, &mut Bent { model: Model::default(), bend }).map(drop))
 }
 
 /// Renewals end leases at once.
@@ -69,9 +78,36 @@ fn keys_outlive_the_start(step: Step) -> Step {
     }
 }
 
+/// A reopened step always gets a new task.
+fn previous_tasks_are_ignored(step: Step) -> Step {
+    let Step::Call(call) = step else { return step };
+    Step::Call(Call { previous: None, ..call })
+}
+
+/// Failed steps keep their keys after a requeue.
+fn failed_steps_keep_their_keys(step: Step) -> Step {
+    let Step::Call(call) = step else { return step };
+    Step::Call(Call { first_after_requeue: 0, ..call })
+}
+
+/// Workflows among cancelled steps always compensate.
+fn steps_are_never_forced(step: Step) -> Step {
+    let Step::CancelSteps { grant, number, .. } = step else { return step };
+    Step::CancelSteps { grant, number, force: false }
+}
+
+#[test]
+fn the_sequences_reach_rare_states_of_workflows() {
+    let flaws: [fn(Step) -> Step; 3] =
+        [previous_tasks_are_ignored, failed_steps_keep_their_keys, steps_are_never_forced];
+    for (index, flaw) in flaws.into_iter().enumerate() {
+        assert!(try_copy_with(&sequence(LENGTH), flaw).is_err(), "flaw {index} was not found");
+    }
+}
+
 #[test]
 fn the_model_agrees_with_itself() {
-    assert_eq!(try_copy(|step| step), Ok(()));
+    assert_eq!(try_copy_with(&sequence(LENGTH), |step| step), Ok(()));
 }
 
 #[test]

@@ -24,11 +24,12 @@ pub(super) struct Held {
 impl Model {
     /// The reply to a task with a key that already has a task.
     pub(super) fn task_of_key(&mut self, number: usize, new: &New, due: Ticks, is_step: bool) -> Option<Reply> {
+        let payload = new.payload(number);
         if let Some(held) = new.key.and_then(|key| self.holder(false, new.queue, key)) {
             // A key whose task has no record is free.
             if let Some(status) = self.status_of(&held) {
                 let task = held.task;
-                let other_arguments = self.payload_differs(held.task, number);
+                let other_arguments = self.payload_differs(held.task, payload);
                 return Some(if status.is_terminal() {
                     Reply::Existing { task, other_arguments }
                 } else {
@@ -41,13 +42,13 @@ impl Model {
         let status = self.status_of(&held).filter(|status| !status.is_terminal());
         // A workflow that has begun is like a running task.
         let waits = status.is_some_and(|status| status != Status::Running) && self.task(held.task).flow.is_none();
-        let merges = waits && !is_step && !self.task(held.task).is_step;
+        let merges = waits && !is_step && self.task(held.task).parent.is_none() && !self.task(held.task).shared;
         match on_conflict {
             OnConflict::Skip => {}
             OnConflict::Replace if merges => {
                 let holder = self.task(held.task);
                 let would_expire = holder.status != Status::Queued && holder.due == holder.expires;
-                holder.payload = number;
+                holder.payload = payload;
                 self.merge(held.task, new);
                 if would_expire {
                     self.put_holder_off(held.task, due);
@@ -59,12 +60,12 @@ impl Model {
             }
             _ => return Some(Reply::Unique(held.task)),
         }
-        Some(Reply::Existing { task: held.task, other_arguments: self.payload_differs(held.task, number) })
+        Some(Reply::Existing { task: held.task, other_arguments: self.payload_differs(held.task, payload) })
     }
 
     /// Whether the task with this number has other arguments; false when it has no record.
-    fn payload_differs(&self, task: usize, number: usize) -> bool {
-        self.tasks[task].as_ref().is_some_and(|task| task.payload != number)
+    fn payload_differs(&self, task: usize, payload: usize) -> bool {
+        self.tasks[task].as_ref().is_some_and(|task| task.payload != payload)
     }
 
     /// Gives a task the time to live, the retention and the idempotency key of a call that is merged into it.
@@ -112,6 +113,10 @@ impl Model {
             self.unique.retain(|held| (held.queue, held.key) != (new.queue, key));
             self.unique.push(held(key, hold, ends));
         }
+    }
+
+    pub(super) fn release_idempotency(&mut self, number: usize) {
+        self.idempotency.retain(|held| held.task != number);
     }
 
     /// A task is delivered.

@@ -19,10 +19,12 @@ mod pure;
 mod report;
 mod settle;
 mod subject;
+mod workflows;
 
 use std::cell::Cell;
 
 use dtq_tests::World;
+use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
 use self::operations::Operation;
@@ -32,7 +34,7 @@ use self::subject::Store;
 /// The maximum length of a sequence; the average is half of that.
 const LENGTH: usize = 100;
 /// The sequences of a run have more than 10,000 operations.
-const CASES: u32 = 235;
+const CASES: u32 = 245;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name)
@@ -41,6 +43,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 /// Tries sequences until one fails. Returns the shortest one found, and the reason.
 fn search(
+    sequences: &impl Strategy<Value = Vec<Operation>>,
     seed: u64,
     cases: u32,
     test: impl Fn(&[Operation]) -> Result<(), Disagreement>,
@@ -49,7 +52,7 @@ fn search(
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 4000, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &bytes));
-    let result = runner.run(&operations::sequence(LENGTH), |operations| test(&operations).map_err(TestCaseError::fail));
+    let result = runner.run(sequences, |operations| test(&operations).map_err(TestCaseError::fail));
     match result {
         Ok(()) => Ok(()),
         Err(TestError::Fail(why, operations)) => Err(prune(why.message().to_owned(), operations, test)),
@@ -87,7 +90,7 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
     let seed = setting("DTQ_TEST_SEED", 1);
     let cases = u32::try_from(setting("DTQ_TEST_CASES", CASES.into())).expect("a number of cases");
     assert!(cases > 0, "DTQ_TEST_CASES must be 1 or more");
-    let result = search(seed, cases, |operations| {
+    let result = search(&operations::sequence(LENGTH), seed, cases, |operations| {
         let empty = runtime.block_on(async {
             match world.take() {
                 Some(used) if !sequences.get().is_multiple_of(200) => used.emptied().await,

@@ -1,6 +1,6 @@
 //! Random operations: how they are generated, and how they shrink.
 
-use dtq::store::RequeueFrom;
+use dtq::store::{ClaimKind, RequeueFrom};
 use dtq::types::OnConflict;
 use proptest::collection::vec;
 use proptest::option;
@@ -20,6 +20,9 @@ const KEYS: usize = 2;
 /// A claim with this limit returns all tasks.
 pub(super) const ALL: usize = 100;
 
+/// The arguments that several tasks have. Those of any other task are its number.
+pub(super) const COMMON_ARGUMENTS: usize = 1_000_000;
+
 /// Longer than the retention of a dead letter, in ticks of 50 seconds.
 const TWO_MONTHS: Ticks = 60 * 24 * 3600 / 50;
 
@@ -33,6 +36,25 @@ pub(super) enum Operation {
     /// The attempt of a workflow calls these tasks as one step.
     Call(usize, Vec<New>),
     Signal(usize),
+    /// One of the running tasks acts as a workflow: it calls these tasks as one step, unless there are none, and ends its
+    /// attempt.
+    Turn {
+        running: usize,
+        /// It continues its latest failed step, as after a requeue.
+        reopens: bool,
+        steps: Vec<New>,
+        end: Option<End>,
+    },
+    ContinueAsNew(usize),
+    /// An attempt of a workflow with unfinished steps cancels them.
+    CancelSteps {
+        back: usize,
+        may_be_stale: bool,
+        only_latest: bool,
+        force: bool,
+    },
+    /// An action on one of the started workflows.
+    OnWorkflow(usize, WorkflowAction),
     /// `None`: by the worker of the first lease.
     Renew {
         worker: Option<usize>,
@@ -62,6 +84,14 @@ pub(super) struct New {
     /// The number of its idempotency key.
     pub(super) key: Option<usize>,
     pub(super) unique: Option<UniqueKey>,
+    pub(super) has_common_arguments: bool,
+}
+
+impl New {
+    /// The arguments of the task with this number.
+    pub(super) fn payload(&self, number: usize) -> usize {
+        if self.has_common_arguments { COMMON_ARGUMENTS } else { number }
+    }
 }
 
 /// A unique key by its number.
@@ -90,6 +120,7 @@ pub(super) enum Delay {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct ClaimRequest {
+    pub(super) kind: ClaimKind,
     pub(super) queue: usize,
     pub(super) worker: usize,
     pub(super) max: usize,
@@ -115,11 +146,11 @@ pub(super) enum End {
     Fail,
     Drop,
     Release,
-    /// A workflow waits for messages, and until a time.
+    /// A workflow waits for entries of its history, and until a time.
     Suspend {
         until: Option<Ticks>,
-        /// A message came after the attempt had read the history.
-        misses_a_message: bool,
+        /// An entry came after the attempt had read the history.
+        misses_an_entry: bool,
     },
 }
 
@@ -132,6 +163,13 @@ pub(super) enum Action {
     Purge,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum WorkflowAction {
+    Signal,
+    Cancel { force: bool },
+    Requeue,
+}
+
 impl Operation {
     /// The same operation with any one task or lease removed.
     pub(super) fn lesser(&self) -> Vec<Self> {
@@ -140,6 +178,9 @@ impl Operation {
             Self::Settle(ends) if ends.len() > 1 => without_each(ends).map(Self::Settle).collect(),
             Self::Call(lease, steps) if steps.len() > 1 => {
                 without_each(steps).map(|steps| Self::Call(*lease, steps)).collect()
+            }
+            &Self::Turn { running, reopens, ref steps, end } => {
+                without_each(steps).map(|steps| Self::Turn { running, reopens, steps, end }).collect()
             }
             _ => vec![],
         }
@@ -158,16 +199,86 @@ impl End {
     }
 }
 
-/// A sequence of up to `most` operations.
+/// A sequence of up to `most` operations. Some are mostly about workflows, whose states take many operations to reach.
 pub(super) fn sequence(most: usize) -> impl Strategy<Value = Vec<Operation>> {
+    let resume = request(ClaimKind::Resumptions).prop_map(Operation::Claim);
+    let of_tasks = vec(prop_oneof![20 => operation(), 1 => resume], 1..=most);
+    let phrase =
+        prop_oneof![12 => workflow_operation().prop_map(|operation| vec![operation]), 1 => step_called_twice()];
+    let of_workflows = vec(phrase, 1..=most / 2).prop_map(|phrases| phrases.concat());
+    prop_oneof![3 => of_tasks, 2 => of_workflows]
+}
+
+/// A sequence without claims of resumptions.
+pub(super) fn task_sequence(most: usize) -> impl Strategy<Value = Vec<Operation>> {
     vec(operation(), 1..=most)
+}
+
+/// A workflow calls a step, which may become a workflow itself, and calls it again after it has ended.
+fn step_called_twice() -> impl Strategy<Value = Vec<Operation>> {
+    let step_end = prop_oneof![2 => Just(End::Fail), 1 => end()];
+    let resume = request(ClaimKind::Resumptions).prop_map(Operation::Claim);
+    let cancel = (resume, cancel_steps()).prop_map(<[_; 2]>::from).prop_map(Vec::from);
+    let operations =
+        (prop_oneof![2 => vec(workflow_operation(), 0..=1), 1 => cancel], vec(workflow_operation(), 0..=1));
+    (new(), vec(step(), 1..=2), any::<bool>(), step_end, operations).prop_map(
+        |(workflow, steps, is_nested, end, (before, after))| {
+            let claim =
+                |kind| Operation::Claim(ClaimRequest { kind, queue: 0, worker: 0, max: ALL, lease: 7, sweep: false });
+            let turn = |reopens, steps, end| Operation::Turn { running: 0, reopens, steps, end };
+            let suspend = End::Suspend { until: None, misses_an_entry: true };
+            let workflow = New { queue: 0, priority: 0, delay: Delay::Now, key: None, unique: None, ..workflow };
+
+            let mut all = vec![Operation::Enqueue(vec![workflow]), claim(ClaimKind::Tasks)];
+            all.extend([turn(false, steps.clone(), Some(suspend)), claim(ClaimKind::Tasks)]);
+            all.extend(is_nested.then(|| turn(false, Vec::new(), None)));
+            all.extend(before);
+            all.push(turn(false, Vec::new(), Some(end)));
+            all.extend(after);
+            all.extend([claim(ClaimKind::Resumptions), turn(true, steps, None)]);
+            all
+        },
+    )
+}
+
+fn cancel_steps() -> impl Strategy<Value = Operation> {
+    (0..2_usize, prop::bool::weighted(0.3), any::<(bool, bool)>()).prop_map(
+        |(back, may_be_stale, (only_latest, force))| Operation::CancelSteps { back, may_be_stale, only_latest, force },
+    )
+}
+
+fn workflow_operation() -> impl Strategy<Value = Operation> {
+    let action = prop_oneof![
+        2 => Just(WorkflowAction::Signal),
+        2 => prop::bool::weighted(0.3).prop_map(|force| WorkflowAction::Cancel { force }),
+        2 => Just(WorkflowAction::Requeue),
+    ];
+    let suspend = option::of(odd(3)).prop_map(|until| End::Suspend { until, misses_an_entry: false });
+    let end = option::weighted(0.8, prop_oneof![2 => suspend, 1 => Just(End::Fail), 3 => end()]);
+    let turn = (0..4_usize, any::<bool>(), vec(step(), 0..=3), end);
+    prop_oneof![
+        6 => operation(),
+        1 => vec(step(), 1..=3).prop_map(Operation::Enqueue),
+        2 => request(ClaimKind::Tasks).prop_map(Operation::Claim),
+        3 => request(ClaimKind::Resumptions).prop_map(Operation::Claim),
+        4 => turn.prop_map(|(running, reopens, steps, end)| Operation::Turn { running, reopens, steps, end }),
+        1 => (0..4_usize).prop_map(Operation::ContinueAsNew),
+        2 => cancel_steps(),
+        3 => (0..3_usize, action).prop_map(|(back, action)| Operation::OnWorkflow(back, action)),
+    ]
+}
+
+/// A task that often has the key and the arguments of another one.
+fn step() -> impl Strategy<Value = New> {
+    (new(), option::weighted(0.4, 0..KEYS), prop::bool::weighted(0.8))
+        .prop_map(|(new, key, has_common_arguments)| New { key, has_common_arguments, ..new })
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         4 => vec(new(), 1..=3).prop_map(Operation::Enqueue),
         3 => row().prop_map(Operation::Enqueue),
-        5 => request().prop_map(Operation::Claim),
+        5 => request(ClaimKind::Tasks).prop_map(Operation::Claim),
         4 => vec((recent(), end()), 1..=3).prop_map(Operation::Settle),
         3 => alike().prop_map(Operation::Settle),
         3 => (recent(), vec(new(), 1..=3)).prop_map(|(lease, steps)| Operation::Call(lease, steps)),
@@ -240,6 +351,7 @@ fn new() -> impl Strategy<Value = New> {
             ttl,
             key,
             unique,
+            has_common_arguments: false,
         },
     )
 }
@@ -255,16 +367,11 @@ fn unique() -> impl Strategy<Value = UniqueKey> {
     (0..KEYS, hold, on_conflict).prop_map(|(key, hold, on_conflict)| UniqueKey { key, hold, on_conflict })
 }
 
-fn request() -> impl Strategy<Value = ClaimRequest> {
+fn request(kind: ClaimKind) -> impl Strategy<Value = ClaimRequest> {
     let queue = prop_oneof![4 => Just(0_usize), 1 => Just(1_usize)];
     let max = prop_oneof![2 => Just(ALL), 2 => 0..4_usize];
-    (queue, 0..WORKERS.len(), max, lease(), any::<bool>()).prop_map(|(queue, worker, max, lease, sweep)| ClaimRequest {
-        queue,
-        worker,
-        max,
-        lease,
-        sweep,
-    })
+    (queue, 0..WORKERS.len(), max, lease(), any::<bool>())
+        .prop_map(move |(queue, worker, max, lease, sweep)| ClaimRequest { kind, queue, worker, max, lease, sweep })
 }
 
 /// A quarter of the longest lease is less than one step of the clock. So every claim after a step checks for lost
@@ -288,6 +395,6 @@ fn end() -> impl Strategy<Value = End> {
         1 => Just(End::Drop),
         1 => Just(End::Release),
         3 => (option::of(odd(3)), prop::bool::weighted(0.2))
-            .prop_map(|(until, misses_a_message)| End::Suspend { until, misses_a_message }),
+            .prop_map(|(until, misses_an_entry)| End::Suspend { until, misses_an_entry }),
     ]
 }

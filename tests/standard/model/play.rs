@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
+use dtq::store::{ClaimKind, RequeueFrom};
 use dtq::types::Status::Queued;
 
-use super::answers::{Answer, Seen, Step};
-use super::operations::{ALL, End, Operation, QUEUES};
+use super::answers::{Answer, Call, Seen, Step};
+use super::operations::{ALL, Action, End, New, Operation, QUEUES, WorkflowAction};
 use super::pure::Model;
 use super::report;
 use super::subject::Subject;
@@ -28,9 +29,14 @@ pub(super) fn play(operations: &[Operation], subject: &mut impl Subject) -> Resu
     let mut play = Play::default();
     let mut played = 0;
     for operation in operations {
-        if let Some(step) = play.resolve(operation) {
+        let mut next = play.resolve(operation);
+        while let Some(step) = next {
             play.compare(&step, subject).map_err(|what| play.report(&what))?;
             played += 1;
+            next = match (operation, step) {
+                (&Operation::Turn { end: Some(end), .. }, Step::Call(call)) => play.settle(call.grant, end),
+                _ => None,
+            };
         }
     }
     Ok(played)
@@ -50,7 +56,8 @@ impl Play {
                 // If not all lost and overdue tasks fit into the claim, the store may choose which ones it checks.
                 let lost = self.model.lapsed(request.queue);
                 let waiting = self.model.of_status(request.queue, Queued);
-                if !lost.is_empty() || waiting.iter().any(|&number| self.model.is_overdue(number)) {
+                let has_choice = !lost.is_empty() || waiting.iter().any(|&number| self.model.is_overdue(number));
+                if has_choice && request.kind == ClaimKind::Tasks {
                     request.max = ALL;
                 }
                 Step::Claim(request)
@@ -58,19 +65,29 @@ impl Play {
             Operation::Settle(ends) => Step::Settle(
                 ends.iter().map(|&(back, end)| self.end(self.grant(back)?, end)).collect::<Option<Vec<_>>>()?,
             ),
-            Operation::Call(back, steps) => {
-                let lease = self.grant(*back)?;
-                let first = self.tasks;
-                self.tasks += steps.len();
-                Step::Call(lease, (first..).zip(steps.iter().cloned()).collect())
+            Operation::Call(back, steps) => self.call(self.grant(*back)?, steps, false),
+            Operation::Turn { running, reopens, steps, end } => match (self.current_grant(*running)?, end) {
+                (grant, Some(end)) if steps.is_empty() => self.settle(grant, *end)?,
+                (grant, _) => self.call(grant, steps, *reopens),
+            },
+            Operation::ContinueAsNew(back) => Step::ContinueAsNew(self.current_grant(*back)?),
+            &Operation::CancelSteps { back, may_be_stale, only_latest, force } => {
+                let model = &self.model;
+                let fits = |&grant: &usize| {
+                    model.has_steps(model.grants[grant].task) && (may_be_stale || model.is_current(grant))
+                };
+                let grant = latest_of((0..model.grants.len()).filter(fits), back)?;
+                let number = only_latest.then(|| model.next_step(model.grants[grant].task) - 1);
+                Step::CancelSteps { grant, number, force }
             }
+            Operation::OnWorkflow(back, action) => self.on_workflow(*back, *action)?,
             Operation::Signal(back) => Step::Signal(latest(self.tasks, *back)?),
             Operation::Renew { worker, leases, lease } => {
                 let leases = leases.iter().map(|&back| self.grant(back)).collect::<Option<Vec<_>>>()?;
                 let worker = worker.unwrap_or(self.model.grants[leases[0]].worker);
                 Step::Renew { worker, leases, lease: *lease }
             }
-            Operation::Cancel(back) => Step::Cancel(latest(self.tasks, *back)?),
+            Operation::Cancel(back) => Step::Cancel { task: latest(self.tasks, *back)?, force: false },
             Operation::Pause(queue, pause) => Step::Pause { queue: *queue, pause: *pause },
             Operation::Purge(queue) => Step::Purge(*queue),
             Operation::TaskAction(back, action) => Step::TaskAction(latest(self.tasks, *back)?, *action),
@@ -79,9 +96,41 @@ impl Play {
         })
     }
 
-    /// Only a workflow that has called something is suspended.
+    fn call(&mut self, grant: usize, steps: &[New], reopens: bool) -> Step {
+        let workflow = self.model.grants[grant].task;
+        let number = self.model.next_step(workflow);
+        let first = self.tasks;
+        self.tasks += steps.len();
+        Step::Call(Call {
+            grant,
+            number,
+            steps: (first..).zip(steps.iter().cloned()).collect(),
+            previous: self.model.failed_step(workflow).filter(|_| reopens),
+            first_after_requeue: if reopens { number } else { 0 },
+        })
+    }
+
+    fn settle(&self, grant: usize, end: End) -> Option<Step> {
+        Some(Step::Settle(vec![self.end(grant, end)?]))
+    }
+
+    fn on_workflow(&self, back: usize, action: WorkflowAction) -> Option<Step> {
+        let workflow = latest_of((0..self.tasks).filter(|&number| self.model.has_started(number)), back)?;
+        Some(match action {
+            WorkflowAction::Signal => Step::Signal(workflow),
+            WorkflowAction::Cancel { force } => Step::Cancel { task: workflow, force },
+            WorkflowAction::Requeue => Step::TaskAction(workflow, Action::Requeue(RequeueFrom::Finished)),
+        })
+    }
+
+    /// The lease of a running task.
+    fn current_grant(&self, back: usize) -> Option<usize> {
+        latest_of((0..self.model.grants.len()).filter(|&grant| self.model.is_current(grant)), back)
+    }
+
+    /// Only a workflow that has started is suspended.
     fn end(&self, lease: usize, end: End) -> Option<(usize, End)> {
-        let may_suspend = self.model.has_called(self.model.grants[lease].task);
+        let may_suspend = self.model.has_started(self.model.grants[lease].task);
         Some((lease, if matches!(end, End::Suspend { .. }) && !may_suspend { End::Release } else { end }))
     }
 
@@ -112,10 +161,18 @@ impl Play {
     fn watched(&self, step: &Step) -> Vec<usize> {
         let named: Vec<usize> = match step {
             Step::Advance(_) | Step::Reopen => (0..self.tasks).collect(),
-            Step::Enqueue(tasks) | Step::Call(_, tasks) => tasks.iter().map(|&(number, _)| number).collect(),
+            Step::Enqueue(tasks) => tasks.iter().map(|&(number, _)| number).collect(),
+            Step::Call(call) => call.steps.iter().map(|&(number, _)| number).chain(call.previous).collect(),
             Step::Settle(ends) => ends.iter().map(|&(grant, _)| self.model.grants[grant].task).collect(),
-            Step::Cancel(number) | Step::Signal(number) | Step::TaskAction(number, _) => vec![*number],
-            Step::Claim(_) | Step::Renew { .. } | Step::Pause { .. } | Step::Purge(_) => vec![],
+            Step::Cancel { task: number, .. } | Step::Signal(number) | Step::TaskAction(number, _) => vec![*number],
+            Step::Claim(_)
+            | Step::ContinueAsNew(_)
+            | Step::CancelSteps { .. }
+            | Step::Renew { .. }
+            | Step::Pause { .. }
+            | Step::Purge(_) => {
+                vec![]
+            }
         };
         let mut watched = self.model.unfinished();
         watched.extend(named);
@@ -132,6 +189,11 @@ impl Play {
 /// The index of the `back`th latest item, or of the first one.
 fn latest(count: usize, back: usize) -> Option<usize> {
     (count > 0).then(|| (count - 1).saturating_sub(back))
+}
+
+fn latest_of(items: impl Iterator<Item = usize>, back: usize) -> Option<usize> {
+    let items: Vec<_> = items.collect();
+    latest(items.len(), back).map(|index| items[index])
 }
 
 /// Reports only the differences.

@@ -9,6 +9,7 @@ use dtq::types::{Attempt, ErrorKind, QueueStats, Status};
 use super::answers::{Answer, Cancelled, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN, Why};
 use super::keys::Held;
 use super::operations::{Delay, End, New, QUEUES, Ticks};
+use super::workflows::Flow;
 
 /// How long dead letters are kept: 30 days.
 const DEAD_LETTER_RETENTION: Ticks = 30 * 24 * 3600 / 50;
@@ -18,7 +19,7 @@ pub(super) struct Task {
     pub(super) new: New,
     pub(super) status: Status,
     pub(super) attempt: u32,
-    attempts: Vec<(u32, Why)>,
+    pub(super) attempts: Vec<(u32, Why)>,
     pub(super) due: Ticks,
     pub(super) expires: Ticks,
     /// When its time to live began.
@@ -27,7 +28,7 @@ pub(super) struct Task {
     /// The latest lease, and its end.
     pub(super) grant: Option<usize>,
     pub(super) lease_end: Ticks,
-    /// True while it runs after it was reclaimed.
+    /// True while it runs after it was reclaimed, or waits for that as a resumption.
     pub(super) reclaimed: bool,
     /// True while it waits as a suspect.
     pub(super) suspect: bool,
@@ -42,26 +43,20 @@ pub(super) struct Task {
     /// The number of requeues, and of the attempts before them.
     pub(super) lives: (u32, u32),
     pub(super) discarded: bool,
-    /// Its priority since it became ready.
-    pub(super) level: u8,
-    /// Its history, once it has called something or has a message.
+    /// The number of the operation in which it became ready.
+    pub(super) ready_since: u64,
+    /// Its history, once it has started as a workflow or has a signal.
     pub(super) flow: Option<Flow>,
-    /// True for a workflow that waits for a message.
+    /// True for a workflow that waits for an entry of its history.
     pub(super) suspended: bool,
-    /// Its workflow, and the number of the call there.
-    pub(super) step: Option<(usize, usize)>,
-    /// It was enqueued as a step.
-    pub(super) is_step: bool,
-}
-
-/// The history of a workflow.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Flow {
-    /// The number of unfinished tasks of each call.
-    calls: Vec<usize>,
-    messages: usize,
-    /// The number of messages that resume it.
-    wakes: usize,
+    /// The grant during which the cancellation of the workflow was requested.
+    pub(super) interrupted: Option<usize>,
+    /// True once a step has waited for it without creating it.
+    pub(super) shared: bool,
+    /// False if it was due at once when it got its due time.
+    pub(super) has_timer: bool,
+    /// The workflow and the number of the latest step that it performed.
+    pub(super) parent: Option<(usize, u32)>,
 }
 
 /// A lease that was issued at some time.
@@ -86,6 +81,7 @@ pub(super) struct Model {
     pub(super) dead_letters: [Vec<(usize, u32, ErrorKind, Ticks)>; QUEUES.len()],
     events: BTreeMap<usize, Vec<(EventKind, u32)>>,
     made: u64,
+    operations: u64,
     pub(super) idempotency: Vec<Held>,
     pub(super) unique: Vec<Held>,
 }
@@ -94,18 +90,25 @@ impl Model {
     /// Runs an operation. `actual` is the store's reply: the model follows its choices where they are allowed.
     pub(super) fn call(&mut self, step: &Step, actual: Option<&Answer>) -> Answer {
         self.events.clear();
+        self.operations += 1;
         match step {
             Step::Enqueue(tasks) => {
+                self.tasks.extend(tasks.iter().map(|_| None));
                 Answer::Enqueued(tasks.iter().map(|(task, new)| self.enqueue(*task, new, false)).collect())
             }
             Step::Claim(request) => self.claim(request, actual),
             Step::Settle(ends) => self.settle_all(ends, actual),
-            Step::Call(grant, steps) => Answer::Called(self.call_steps(*grant, steps)),
+            Step::Call(call) => Answer::Called(self.call_steps(call)),
+            Step::ContinueAsNew(grant) => Answer::Called(self.continue_as_new(*grant)),
+            &Step::CancelSteps { grant, number, force } => {
+                self.cancel_steps(grant, number, force);
+                Answer::Nothing
+            }
             Step::Signal(number) => Answer::Signalled(self.signal(*number)),
             Step::Renew { worker, leases, lease } => {
                 Answer::Renewed(leases.iter().map(|&grant| self.renew(grant, *worker, *lease)).collect())
             }
-            Step::Cancel(task) => Answer::Cancelled(self.cancel(*task)),
+            &Step::Cancel { task, force } => Answer::Cancelled(self.cancel(task, force)),
             Step::Pause { queue, pause } => {
                 let before = std::mem::replace(&mut self.paused[*queue], *pause);
                 Answer::Paused(before != *pause)
@@ -121,8 +124,7 @@ impl Model {
         }
     }
 
-    fn enqueue(&mut self, number: usize, new: &New, is_step: bool) -> Reply {
-        self.tasks.push(None);
+    pub(super) fn enqueue(&mut self, number: usize, new: &New, is_step: bool) -> Reply {
         let now = self.now;
         let due = match new.delay {
             Delay::Now => now,
@@ -151,16 +153,18 @@ impl Model {
             suspect: false,
             cancel_requested: false,
             result: false,
-            payload: number,
+            payload: new.payload(number),
             place: ready.then_some(self.made),
             settled_by: None,
             lives: (0, 0),
             discarded: false,
-            level: new.priority,
+            ready_since: self.operations,
             flow: None,
             suspended: false,
-            step: None,
-            is_step: false,
+            interrupted: None,
+            shared: false,
+            has_timer: false,
+            parent: None,
         });
         *count(&mut self.stats[new.queue], status) += 1;
         self.event(number, EventKind::Queued);
@@ -180,130 +184,33 @@ impl Model {
     }
 
     fn purge(&mut self, queue: usize) -> u64 {
-        let waiting = Status::BACKLOG.map(|status| self.of_status(queue, status));
-        waiting.concat().into_iter().filter(|&number| self.cancel(number) == Cancelled::Now).count() as u64
+        let mut waiting = Status::BACKLOG.map(|status| self.of_status(queue, status)).concat();
+        // A bulk cancellation skips the workflows that are already being cancelled.
+        waiting.retain(|&number| !self.task(number).cancel_requested);
+        waiting.into_iter().filter(|&number| self.cancel(number, false) == Cancelled::Now).count() as u64
     }
 
-    /// The attempt of a workflow calls tasks as one step. Returns those that are new.
-    fn call_steps(&mut self, grant: usize, steps: &[(usize, New)]) -> Option<Vec<usize>> {
-        if !self.is_current(grant) {
-            self.tasks.extend(steps.iter().map(|_| None));
-            return None;
-        }
-        let workflow = self.grants[grant].task;
-        let flow = self.task(workflow).flow.get_or_insert_default();
-        let call = flow.calls.len();
-        flow.calls.push(steps.len());
-        let mut new = Vec::new();
-        for (number, step) in steps {
-            let performed = match self.enqueue(*number, step, true) {
-                Reply::New(task) => {
-                    new.push(task);
-                    Some(task)
-                }
-                Reply::Existing { task, .. } | Reply::InProgress { task, .. } | Reply::Unique(task) => {
-                    self.run_again(task, *number, step)
-                }
-            };
-            match performed {
-                Some(task) => {
-                    let task = self.task(task);
-                    task.step = Some((workflow, call));
-                    task.is_step = true;
-                }
-                None => self.end_step(workflow, call),
-            }
-        }
-        Some(new)
-    }
-
-    /// Runs a failed task again with the arguments of a step that has all its keys.
-    fn run_again(&mut self, number: usize, payload: usize, step: &New) -> Option<usize> {
-        let task = self.tasks[number].as_ref()?;
-        let has_failed = task.status.is_terminal() && task.status != Status::Succeeded;
-        let keys = |new: &New| (new.key, new.unique.map(|unique| unique.key));
-        if !has_failed || keys(&task.new) != keys(step) || self.has_steps(number) || self.other_holder(number).is_some()
-        {
-            return None;
-        }
-        let queue = self.task(number).new.queue;
-        self.dead_letters[queue].retain(|&(dead, ..)| dead != number);
-        self.task(number).payload = payload;
-        self.requeue(number);
-        Some(number)
-    }
-
-    fn signal(&mut self, number: usize) -> bool {
-        let is_open = self.tasks[number].as_ref().is_some_and(|task| !task.status.is_terminal());
-        if is_open {
-            self.task(number).flow.get_or_insert_default();
-            self.send(number, true);
-        }
-        is_open
-    }
-
-    /// One of the tasks of a call has ended. The last one resumes the workflow.
-    fn end_step(&mut self, workflow: usize, call: usize) {
-        let Some(flow) = self.tasks[workflow].as_mut().and_then(|task| task.flow.as_mut()) else { return };
-        flow.calls[call] -= 1;
-        let is_last = flow.calls[call] == 0;
-        self.send(workflow, is_last);
-    }
-
-    /// Sends a message to a workflow.
-    pub(super) fn send(&mut self, workflow: usize, resumes: bool) {
-        let now = self.now;
-        let task = self.task(workflow);
-        let Some(flow) = &mut task.flow else { return };
-        flow.messages += 1;
-        flow.wakes += usize::from(resumes);
-        if resumes && std::mem::take(&mut task.suspended) {
-            task.due = now;
-        }
-    }
-
-    pub(super) fn wakes(&self, number: usize) -> usize {
-        self.tasks[number].as_ref().and_then(|task| task.flow.as_ref()).map_or(0, |flow| flow.wakes)
-    }
-
-    /// True for a workflow with unfinished steps.
-    pub(super) fn has_steps(&self, workflow: usize) -> bool {
-        self.tasks.iter().flatten().any(|task| task.step.is_some_and(|(of, _)| of == workflow))
-    }
-
-    /// True for a workflow that may have steps.
-    pub(super) fn has_called(&self, number: usize) -> bool {
-        let has_called = |task: &Task| task.flow.as_ref().is_some_and(|flow| !flow.calls.is_empty());
-        self.tasks[number].as_ref().is_some_and(has_called)
-    }
-
-    /// A task becomes ready again. Workflows that have begun start before others.
+    /// A task becomes ready again.
     pub(super) fn becomes_ready(&mut self, number: usize) {
+        let operation = self.operations;
         let task = self.task(number);
         task.place = None;
-        task.level = (task.new.priority + u8::from(task.flow.is_some())).min(9);
+        task.ready_since = operation;
     }
 
-    fn cancel(&mut self, number: usize) -> Cancelled {
-        let has_called = self.has_called(number);
-        let now = self.now;
+    pub(super) fn cancel(&mut self, number: usize, force: bool) -> Cancelled {
         let Some(task) = &mut self.tasks[number] else { return Cancelled::NotFound };
         match task.status {
-            status if status.is_terminal() => Cancelled::Finished(status),
-            status if status == Status::Running || has_called => {
-                if !task.cancel_requested && matches!(status, Status::Delayed | Status::Retrying | Status::Waiting) {
-                    task.suspended = false;
-                    task.due = now;
-                }
-                task.cancel_requested = true;
-                Cancelled::Asked
-            }
+            status if status.is_terminal() => return Cancelled::Finished(status),
+            _ if task.has_started() => self.cancel_workflow(number, force),
+            Status::Running => task.cancel_requested = true,
             _ => {
                 task.settled_by = None;
                 self.finish(number, Status::Cancelled, Some(WITHDRAWN));
-                Cancelled::Now
+                return Cancelled::Now;
             }
         }
+        Cancelled::Asked
     }
 
     /// The task with this number, which must have a record.
@@ -342,13 +249,14 @@ impl Model {
 
     /// Changes the status of a task, if the table of statuses allows it.
     pub(super) fn change(&mut self, number: usize, to: Status) {
-        let is_kept = self.has_called(number) && !to.is_terminal();
+        let is_kept = self.has_started(number) && !to.is_terminal();
         let task = self.task(number);
         let from = task.status;
         let queue = task.new.queue;
         assert!(dtq_tests::TRANSITIONS.contains(&(from, to)), "the model moves a task from {from} to {to}");
         task.status = to;
         task.suspect = false;
+        task.reclaimed = false;
         if to != Status::Running && !is_kept {
             task.cancel_requested = false;
         }
@@ -369,8 +277,8 @@ impl Model {
         let now = self.now;
         let task = self.task(number);
         // A requeue of its workflow may need it.
-        let is_needed = task.lives.0 > 0 || status != Status::Succeeded && task.flow.is_some();
-        let is_kept = status == Status::DeadLettered || task.is_step && is_needed;
+        let is_needed = task.lives.0 > 0 || status != Status::Succeeded && task.has_started();
+        let is_kept = status == Status::DeadLettered || task.parent.is_some() && is_needed;
         let kept = if is_kept { DEAD_LETTER_RETENTION } else { task.new.retention };
         task.forgotten = now + kept;
         if let (Status::DeadLettered, Some((kind, _))) = (status, failure) {
@@ -378,9 +286,7 @@ impl Model {
             let letter = (number, task.attempt, kind, task.forgotten);
             self.dead_letters[queue].push(letter);
         }
-        if let Some((workflow, call)) = self.task(number).step.take() {
-            self.end_step(workflow, call);
-        }
+        self.end_steps(number);
         self.forget();
     }
 
@@ -445,7 +351,8 @@ impl SeenTask {
             lives: task.lives,
             discarded: task.discarded,
             waits: task.suspended,
-            history: task.flow.as_ref().map_or((0, 0), |flow| (flow.calls.len(), flow.messages)),
+            parent: task.parent.map(|(workflow, _)| workflow),
+            history: task.flow.as_ref().map(Flow::seen).unwrap_or_default(),
         }
     }
 }

@@ -3,7 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::answers::{Answer, Delivered, Step};
+use dtq::store::ClaimKind;
+
+use super::answers::{Answer, Call, Delivered, Step};
 use super::operations::{ClaimRequest, Delay, End, New, QUEUES, Ticks, UniqueKey, WORKERS};
 use super::pure::Model;
 use super::subject::time;
@@ -18,16 +20,23 @@ pub(super) fn step(step: &Step, model: &Model) -> String {
         Step::Enqueue(tasks) => list(tasks.iter().map(|(number, new)| format!("enqueue task {number}{new}"))),
         Step::Claim(request) => request.to_string(),
         Step::Settle(ends) => list(ends.iter().map(|(grant, end)| format!("settle {}: {end}", lease(grant)))),
-        Step::Call(grant, steps) => {
+        Step::Call(Call { grant, number, steps, previous, first_after_requeue }) => {
             let steps = list(steps.iter().map(|(number, new)| format!("task {number}{new}")));
-            format!("{} calls {steps}", lease(grant))
+            let requeue = if *first_after_requeue > 0 { " after a requeue" } else { "" };
+            let previous = previous.map(|task| format!(", continuing task {task}")).unwrap_or_default();
+            format!("{} calls step {number}{requeue}{previous}: {steps}", lease(grant))
+        }
+        Step::ContinueAsNew(grant) => format!("{} continues as new", lease(grant)),
+        Step::CancelSteps { grant, number, force } => {
+            let steps = number.map_or("all steps".to_owned(), |number| format!("step {number}"));
+            format!("{} cancels {steps}{}", lease(grant), by_force(*force))
         }
         Step::Signal(number) => format!("signal to task {number}"),
         Step::Renew { worker, leases, lease: ticks } => {
             let leases = list(leases.iter().map(lease));
             format!("renew as {} for {}: {leases}", WORKERS[*worker], span(*ticks))
         }
-        Step::Cancel(number) => format!("cancel task {number}"),
+        Step::Cancel { task, force } => format!("cancel task {task}{}", by_force(*force)),
         Step::Pause { queue, pause: true } => format!("pause {}", QUEUES[*queue]),
         Step::Pause { queue, pause: false } => format!("resume {}", QUEUES[*queue]),
         Step::Purge(queue) => format!("purge {}", QUEUES[*queue]),
@@ -49,6 +58,10 @@ pub(super) fn answer(answer: &Answer, leases: usize) -> String {
 
 fn list(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join("; ")
+}
+
+fn by_force(force: bool) -> &'static str {
+    if force { " by force" } else { "" }
 }
 
 fn span(ticks: Ticks) -> String {
@@ -82,6 +95,9 @@ impl fmt::Display for New {
         if let Some(UniqueKey { key, hold, on_conflict }) = self.unique {
             write!(f, ", unique key {key} until {hold:?}, else {on_conflict:?}")?;
         }
+        if self.has_common_arguments {
+            write!(f, ", common arguments")?;
+        }
         if time(self.retention) < Duration::from_secs(3600) {
             write!(f, ", kept for {}", span(self.retention))?;
         }
@@ -95,7 +111,8 @@ impl fmt::Display for ClaimRequest {
         let worker = WORKERS[self.worker];
         let lease = span(self.lease);
         let sweep = if self.sweep { ", sweep" } else { "" };
-        write!(f, "claim up to {} of {queue} as {worker}, lease {lease}{sweep}", self.max)
+        let kind = if self.kind == ClaimKind::Resumptions { "resumptions" } else { "tasks" };
+        write!(f, "claim up to {} {kind} of {queue} as {worker}, lease {lease}{sweep}", self.max)
     }
 }
 
@@ -109,9 +126,9 @@ impl fmt::Display for End {
             Self::Fail => f.write_str("failure"),
             Self::Drop => f.write_str("dropped"),
             Self::Release => f.write_str("release"),
-            Self::Suspend { until, misses_a_message } => {
+            Self::Suspend { until, misses_an_entry } => {
                 let until = until.map_or("without a time".to_owned(), |until| format!("for {}", span(until)));
-                write!(f, "suspended {until}{}", if *misses_a_message { ", misses a message" } else { "" })
+                write!(f, "suspended {until}{}", if *misses_an_entry { ", misses an entry" } else { "" })
             }
         }
     }

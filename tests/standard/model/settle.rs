@@ -35,7 +35,7 @@ impl Model {
         )
     }
 
-    /// `wakes`: the messages that an attempt of a workflow has read.
+    /// `wakes`: the reasons to resume that an attempt of a workflow has read.
     fn settle(&mut self, grant: usize, end: End, wakes: usize, actual: Option<Status>) -> Option<Status> {
         if self.is_current(grant) {
             return Some(self.apply(grant, end, wakes));
@@ -64,6 +64,9 @@ impl Model {
             Some((before, _)) if task.flow.is_some() && keeps_attempt(before) && keeps_attempt(end) => {
                 Repeat::MayBeRecognised
             }
+            Some((End::Retry(_), _)) if task.has_started() && matches!(end, End::Suspend { .. }) => {
+                Repeat::MayBeRecognised
+            }
             // The task was cancelled instead, whatever the settlement was.
             Some((_, true)) if !matches!(end, End::Succeed { .. }) => Repeat::MayBeRecognised,
             _ => Repeat::Stale,
@@ -73,7 +76,7 @@ impl Model {
     fn apply(&mut self, grant: usize, end: End, wakes: usize) -> Status {
         let number = self.grants[grant].task;
         // A workflow cancels its steps first.
-        let may_go_on = self.has_called(number) && end != End::Drop;
+        let may_go_on = self.has_started(number) && end != End::Drop;
         let task = self.task(number);
         // Its cancellation was requested, so it is cancelled unless it succeeded.
         let obeys = task.cancel_requested && !matches!(end, End::Succeed { .. }) && !may_go_on;
@@ -89,10 +92,11 @@ impl Model {
             End::Drop => self.ended(number, Status::Cancelled, Some(MOOT)),
             End::Retry(delay) => {
                 self.note(number, AGAIN);
+                let delay = if self.task(number).interrupted == Some(grant) { 0 } else { delay };
                 self.delay_task(number, Status::Retrying, delay)
             }
             End::Snooze(delay) => self.delay_task(number, Status::Delayed, delay),
-            End::Suspend { until, misses_a_message } => self.suspend(number, until, misses_a_message, wakes),
+            End::Suspend { until, misses_an_entry } => self.suspend(number, until, misses_an_entry, wakes),
             End::Release => {
                 self.change(number, Status::Queued);
                 self.becomes_ready(number);
@@ -103,13 +107,11 @@ impl Model {
         }
     }
 
-    fn suspend(&mut self, number: usize, until: Option<Ticks>, misses_a_message: bool, wakes: usize) -> Status {
-        let is_awake = misses_a_message || self.wakes(number) != wakes;
+    fn suspend(&mut self, number: usize, until: Option<Ticks>, misses_an_entry: bool, wakes: usize) -> Status {
+        let is_awake = misses_an_entry || self.wakes(number) != wakes;
         let task = self.task(number);
-        task.expires = Ticks::MAX;
-        task.new.ttl = None;
         task.attempt = 1;
-        task.suspended = !is_awake && !task.cancel_requested;
+        task.suspended = !is_awake;
         let delay = if task.suspended { until } else { Some(0) };
         self.delay_task(number, Status::Waiting, delay.unwrap_or(Ticks::MAX))
     }
@@ -124,6 +126,7 @@ impl Model {
         self.change(number, status);
         let task = self.task(number);
         task.due = due.min(task.expires);
+        task.has_timer = delay > 0;
         self.event(number, EventKind::RetryScheduled);
         status
     }

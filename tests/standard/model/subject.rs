@@ -1,27 +1,28 @@
 //! The counterpart of the model: a store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::{
-    ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, Claim, ClaimKind, EnqueueOutcome,
-    EventQuery, HistoryCursor, PauseRequest, Refusal, RenewOutcome, Renewal, SettleOutcome, Settlement, SignalOutcome,
-    SignalRequest, StoreError, Suspension, TaskAction, TaskQuery, Transition,
+    ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, CancelStepsRequest, Claim, ClaimKind,
+    EnqueueOutcome, EventQuery, History, HistoryEntry, PauseRequest, Refusal, RenewOutcome, Renewal, Replacement,
+    SettleOutcome, Settlement, SignalRequest, StepEnd, StoreError, Suspension, TaskAction, TaskQuery, Transition,
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
     Actor, Delay, Delivery, Idempotency, NewTask, QueueName, Record, TaskId, Timestamp, Unique, Until, WorkflowStep,
 };
 use dtq_tests::{HEARTBEAT_TIMEOUT, World, failure, queue, task, unknown_id, worker};
-use futures_util::future::{try_join_all, try_join3};
+use futures_util::future::{try_join, try_join_all, try_join3};
 use tokio::runtime::Runtime;
 
 use super::answers::{
-    AGAIN, Answer, Cancelled, Delivered, LOST, MOOT, NO, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN,
+    AGAIN, Answer, Call, Cancelled, Delivered, Entry, LOST, MOOT, NO, REFUSED, RESULT, Renewed, Reply, Seen,
+    SeenHistory, SeenTask, Step, WITHDRAWN,
 };
 use super::keys::KEEP;
-use super::operations::{self, Action, ClaimRequest, End, Hold, New, QUEUES, Ticks, WORKERS};
+use super::operations::{self, Action, COMMON_ARGUMENTS, ClaimRequest, End, Hold, New, QUEUES, Ticks, WORKERS};
 use crate::advance::{first_advance, json};
 
 /// A store, or another model.
@@ -44,8 +45,8 @@ pub(super) struct Store<'r> {
     cursor: EventCursor,
     /// The number of signals sent.
     signals: usize,
-    /// The tasks that may have a history.
-    workflows: BTreeSet<TaskId>,
+    /// The tasks that may have a history, with its state before the latest entry of a worker.
+    histories: BTreeMap<TaskId, History>,
 }
 
 const TICK: Duration = Duration::from_secs(50);
@@ -66,7 +67,7 @@ impl<'r> Store<'r> {
             deliveries: vec![],
             cursor: EventCursor::start(),
             signals: 0,
-            workflows: BTreeSet::new(),
+            histories: BTreeMap::new(),
         }
     }
 
@@ -102,16 +103,11 @@ impl<'r> Store<'r> {
                 for &(grant, end) in ends {
                     let delivery = self.deliveries[grant].1.clone();
                     let verdict = match end {
-                        End::Suspend { until, misses_a_message } => {
-                            let history = store.history(&delivery.lease.task_id, &HistoryCursor::default()).await?;
-                            let wakes = if misses_a_message { u64::MAX } else { history.wakes };
+                        End::Suspend { until, misses_an_entry } => {
+                            let History { wakes, writes, .. } = self.history(&delivery.lease.task_id).await?;
+                            let wakes = if misses_an_entry { u64::MAX } else { wakes };
                             let until = until.map(|until| self.world().now().plus(time(until)));
-                            Transition::Suspend(Suspension {
-                                until,
-                                wakes,
-                                writes: history.writes,
-                                waits_for: "a".into(),
-                            })
+                            Transition::Suspend(Suspension { until, wakes, writes, waits_for: "a".into() })
                         }
                         end => verdict(end),
                     };
@@ -126,23 +122,36 @@ impl<'r> Store<'r> {
                         .collect(),
                 )
             }
-            Step::Call(grant, steps) => self.call_steps(*grant, steps).await?,
+            Step::Call(call) => self.call_steps(call).await?,
+            &Step::ContinueAsNew(grant) => Answer::Called(self.continue_as_new(grant).await?.then(Vec::new)),
+            &Step::CancelSteps { grant, number, force } => {
+                let lease = self.deliveries[grant].1.lease.clone();
+                let numbers = number.map(|number| vec![number]);
+                store.cancel_steps(CancelStepsRequest { lease, numbers, reason: WITHDRAWN.1.into(), force }).await?;
+                Answer::Nothing
+            }
             Step::Signal(number) => {
                 let workflow = self.ids[*number].clone();
                 let id = self.signals.to_string();
                 self.signals += 1;
-                self.workflows.insert(workflow.clone());
-                let signal = SignalRequest { workflow, id, name: "a".into(), value: json("1") };
-                Answer::Signalled(store.signal(signal).await? == SignalOutcome::Stored)
+                self.histories.entry(workflow.clone()).or_default();
+                Answer::Signalled(
+                    store.signal(SignalRequest { workflow, id, name: "a".into(), value: json("1") }).await?,
+                )
             }
             Step::Renew { worker: number, leases, lease } => {
                 let leases = leases.iter().map(|&grant| self.deliveries[grant].1.lease.clone()).collect();
                 let renewal = Renewal { worker: worker(WORKERS[*number]), leases, lease: time(*lease) };
                 Answer::Renewed(self.handle_of(*number).renew(renewal).await?.iter().map(renewed).collect())
             }
-            Step::Cancel(number) => {
-                let request = CancelRequest { id: self.ids[*number].clone(), actor: Actor::new("tests", WITHDRAWN.1) };
-                Answer::Cancelled(match store.cancel(request).await? {
+            &Step::Cancel { task, force } => {
+                let id = self.ids[task].clone();
+                let outcome = if force {
+                    dtq::Client::with_store(store).force_cancel(&id, WITHDRAWN.1).await?
+                } else {
+                    store.cancel(CancelRequest { id, actor: Actor::new("tests", WITHDRAWN.1) }).await?
+                };
+                Answer::Cancelled(match outcome {
                     CancelOutcome::Cancelled => Cancelled::Now,
                     CancelOutcome::Requested => Cancelled::Asked,
                     CancelOutcome::AlreadyFinished(status) => Cancelled::Finished(status),
@@ -188,37 +197,77 @@ impl<'r> Store<'r> {
         })
     }
 
-    /// Calls tasks as one step. The store does not return their ids, so each has its number as its timeout.
-    async fn call_steps(&mut self, grant: usize, steps: &[(usize, New)]) -> Result<Answer, StoreError> {
+    /// Returns a whole history. It reads only the entries that are new, as a worker does.
+    async fn history(&self, workflow: &TaskId) -> Result<History, StoreError> {
+        let known = self.histories.get(workflow).cloned().unwrap_or_default();
+        let mut history = self.world().store().history(workflow, &known.end).await?;
+        if history.start() > 0 {
+            history.entries.splice(..0, known.entries);
+        }
+        Ok(history)
+    }
+
+    /// Adds a worker's entry to the history of the task with this lease.
+    async fn advance(
+        &mut self,
+        grant: usize,
+        tasks: Vec<NewTask>,
+        replace: impl FnOnce(&History) -> Option<Replacement>,
+    ) -> Result<bool, StoreError> {
         let (worker, delivery) = &self.deliveries[grant];
-        let store = self.handle_of(*worker);
-        let lease = delivery.lease.clone();
-        let workflow = lease.task_id.clone();
-        self.workflows.insert(workflow.clone());
-        let history = store.history(&workflow, &HistoryCursor::default()).await?;
+        let history = self.history(&delivery.lease.task_id).await?;
+        let advance = AdvanceRequest {
+            read: history.end.clone(),
+            writes: history.writes,
+            replace: replace(&history),
+            ..first_advance(&delivery.lease, tasks)
+        };
+        self.histories.insert(delivery.lease.task_id.clone(), history);
+        self.handle_of(*worker).advance(advance).await
+    }
+
+    async fn continue_as_new(&mut self, grant: usize) -> Result<bool, StoreError> {
+        let replace = |history: &History| {
+            let mut kept = history.entries.clone();
+            kept.retain(|(_, entry)| matches!(entry, HistoryEntry::Signal { .. }));
+            Some(Replacement { kept, payload: Some(COMMON_ARGUMENTS.to_string().into()) })
+        };
+        self.advance(grant, Vec::new(), replace).await
+    }
+
+    /// Calls tasks as one step. The store does not return their ids, so each has its number as its timeout.
+    async fn call_steps(&mut self, call: &Call) -> Result<Answer, StoreError> {
+        let workflow = self.deliveries[call.grant].1.lease.task_id.clone();
+        let timeout = |number: usize| Some(time(number as u64 + 1));
         let step = |(part, (number, new)): (u32, &(usize, New))| {
             let mut task = self.new_task(*number, new);
-            task.policy.timeout = Some(time(*number as u64 + 1));
-            let number = u32::try_from(history.writes).expect("few calls");
-            task.step = Some(WorkflowStep { part: Some(part), ..WorkflowStep::new(workflow.clone(), number) });
+            task.policy.timeout = timeout(*number);
+            task.step = Some(WorkflowStep {
+                part: (call.steps.len() > 1).then_some(part),
+                previous: call.previous.filter(|_| part == 0).map(|previous| self.ids[previous].clone()),
+                first_after_requeue: call.first_after_requeue,
+                ..WorkflowStep::new(workflow.clone(), call.number)
+            });
             task
         };
-        let tasks = (0..).zip(steps).map(step).collect();
-        let advance =
-            AdvanceRequest { read: history.end.clone(), writes: history.writes, ..first_advance(&lease, tasks) };
-        let is_current = store.advance(advance).await?;
-        self.ids.extend(steps.iter().map(|(_, new)| unknown_id(QUEUES[new.queue])));
-        if !is_current {
+        let tasks = (0..).zip(&call.steps).map(step).collect();
+        let is_stored = self.advance(call.grant, tasks, |_| None).await?;
+        self.ids.extend(call.steps.iter().map(|(_, new)| unknown_id(QUEUES[new.queue])));
+        if !is_stored {
             return Ok(Answer::Called(None));
         }
+
+        let store = self.world().store();
         let mut new = Vec::new();
         for (_, id) in store.unfinished_steps(&workflow).await? {
-            let record = store.get(&id).await?.expect("the record of a step");
-            let is_it = |number: usize| record.policy.timeout == Some(time(number as u64 + 1));
-            if let Some(&(number, _)) = steps.iter().find(|(number, _)| is_it(*number)) {
-                self.ids[number] = id;
-                new.push(number);
+            if self.ids.contains(&id) {
+                continue;
             }
+            let record = store.get(&id).await?.expect("the record of a step");
+            let is_it = |(number, _): &&(usize, New)| record.policy.timeout == timeout(*number);
+            let &(number, _) = call.steps.iter().find(is_it).expect("a task of this call");
+            self.ids[number] = id;
+            new.push(number);
         }
         new.sort_unstable();
         Ok(Answer::Called(Some(new)))
@@ -239,7 +288,7 @@ impl<'r> Store<'r> {
     }
 
     fn new_task(&self, number: usize, new: &New) -> NewTask {
-        let mut outcome = task("a").queue(QUEUES[new.queue]).payload(number.to_string()).build();
+        let mut outcome = task("a").queue(QUEUES[new.queue]).payload(new.payload(number).to_string()).build();
         outcome.priority = dtq::types::Priority::new(new.priority).expect("a priority");
         outcome.delay = match new.delay {
             operations::Delay::Now => Delay::None,
@@ -267,7 +316,7 @@ impl<'r> Store<'r> {
 
     async fn claim(&mut self, request: &ClaimRequest) -> Result<Answer, StoreError> {
         let claim = Claim {
-            kind: ClaimKind::Tasks,
+            kind: request.kind,
             queue: queue(QUEUES[request.queue]),
             worker: worker(WORKERS[request.worker]),
             max: request.max,
@@ -288,7 +337,9 @@ impl<'r> Store<'r> {
         });
         let delivered = delivered.collect();
         self.deliveries.extend(claimed.deliveries.into_iter().map(|delivery| (request.worker, delivery)));
-        Ok(Answer::Claimed { delivered, more: claimed.more, later: claimed.next_due.is_some(), paused: claimed.paused })
+        // A worker that finds more resumptions claims again at once, so the next due time is not defined.
+        let later = claimed.next_due.is_some() && !(claimed.more && request.kind == ClaimKind::Resumptions);
+        Ok(Answer::Claimed { delivered, more: claimed.more, later, paused: claimed.paused })
     }
 
     fn number(&self, id: &TaskId) -> usize {
@@ -331,14 +382,34 @@ impl<'r> Store<'r> {
     async fn see_task(&self, id: &TaskId) -> Result<Option<SeenTask>, StoreError> {
         let store = self.world().store();
         let Some(record) = store.get(id).await? else { return Ok(None) };
-        if !self.workflows.contains(id) {
-            return Ok(Some(seen_task(record)));
+        let parent = record.parent.as_ref().map(|parent| self.number(parent));
+        let mut task = SeenTask { parent, ..seen_task(record) };
+        if self.histories.contains_key(id) {
+            let (history, steps) = try_join(self.history(id), store.unfinished_steps(id)).await?;
+            let entries = history.entries.iter().map(|(_, entry)| self.entry(entry)).collect();
+            let steps = steps.iter().map(|(number, id)| (*number, self.number(id))).collect();
+            task.history = SeenHistory::new(entries, history.writes, history.signals, steps);
         }
-        let history = store.history(id, &HistoryCursor::default()).await?;
-        Ok(Some(SeenTask {
-            history: (history.writes as usize, history.entries.len() - history.writes as usize),
-            ..seen_task(record)
-        }))
+        Ok(Some(task))
+    }
+
+    fn entry(&self, entry: &HistoryEntry) -> Entry {
+        match *entry {
+            HistoryEntry::Worker(_) => Entry::Worker,
+            HistoryEntry::Step(StepEnd { number, part, ref task, shared, status, ref value }) => {
+                let task = task.as_ref().map_or(usize::MAX, |id| self.number(id));
+                let value = match serde_json::from_str::<String>(value.get()) {
+                    Ok(message) if message.starts_with(REFUSED) => REFUSED.to_owned(),
+                    Ok(message) if message.starts_with("worker ") => LOST.1.to_owned(),
+                    Ok(message) => message,
+                    Err(_) => value.get().to_owned(),
+                };
+                Entry::Step { number, part, task, shared, status: status.as_str(), value }
+            }
+            HistoryEntry::Signal { .. } => Entry::Signal,
+            HistoryEntry::Cancel { force, .. } => Entry::Cancel { force },
+            HistoryEntry::Requeue { restart } => Entry::Requeue { restart },
+        }
     }
 
     /// The events since the last call.
@@ -390,7 +461,8 @@ fn seen_task(record: Record) -> SeenTask {
         lives: record.requeued.map_or((0, 0), |requeued| (requeued.times, requeued.attempts)),
         discarded: record.discarded_at.is_some(),
         waits: record.waits_for.is_some(),
-        history: (0, 0),
+        parent: None,
+        history: SeenHistory::default(),
     }
 }
 

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::store::{
-    AuditQuery, BeginOnceRequest, Claim, ClaimKind, DeclaredLimits, EndOnceRequest, HistoryCursor, LimitsDeclaration,
-    Measurement, OnceState, Report, SignalOutcome, SignalRequest, Suspension, Transition,
+    AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest, Claim, ClaimKind, DeclaredLimits, EndOnceRequest,
+    HistoryCursor, LimitsDeclaration, Measurement, OnceState, Replacement, Report, SignalOutcome, SignalRequest,
+    Suspension, Transition,
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
-use dtq::types::{Delivery, Fraction, NewTask, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
-use dtq_tests::{DEFAULT, NIGHTLY, World, claim_request, due_run, every, info, queue, task, with, worker};
+use dtq::types::{Delivery, Fraction, Status, TaskId, TaskSummary, Timestamp, WorkflowStep};
+use dtq_tests::{DEFAULT, NIGHTLY, TaskBuilder, World, claim_request, due_run, every, info, queue, task, with, worker};
 use futures_util::future::LocalBoxFuture;
 
 use crate::advance::{first_advance, json};
@@ -86,11 +87,12 @@ async fn enqueue(w: &World) -> String {
         task("delayed").delay(5 * MINUTE),
         task("expired").delay(2 * MINUTE).ttl(3 * MINUTE),
         task("workflow").queue(FLOWS).key("workflow"),
+        task("cancelled_workflow").queue(FLOWS).key("cancelled_workflow"),
         call("ann"),
         call("ann"),
         call("bob"),
     ];
-    format!("{:#?}", w.enqueue_new(tasks.map(dtq_tests::TaskBuilder::build).into()).await)
+    format!("{:#?}", w.enqueue_new(tasks.map(TaskBuilder::build).into()).await)
 }
 
 async fn first_attempts(w: &World) -> String {
@@ -115,14 +117,27 @@ async fn first_attempts(w: &World) -> String {
     format!("{all:#?}")
 }
 
+async fn claim_resumptions(w: &World) -> Vec<Delivery> {
+    w.drain(Claim { kind: ClaimKind::Resumptions, queue: queue(FLOWS), worker: worker("w2"), ..claim_request(20) })
+        .await
+}
+
+/// Both workflows call a step with the same key. The second has another step, and a timer.
 async fn start_workflow(w: &World) -> String {
-    let [held] = claim(w, FLOWS, "w1", ["workflow"]).await;
-    let mut step: NewTask = task("step").queue(FLOWS).build();
-    step.step = Some(WorkflowStep::new(held.lease.task_id.clone(), 0));
-    assert!(w.store().advance(first_advance(&held.lease, vec![step])).await.unwrap());
-    let suspension = Suspension { until: None, wakes: 0, writes: 1, waits_for: "step".into() };
-    w.settle_to(&held, Transition::Suspend(suspension), Status::Waiting).await;
-    format!("{held:#?}")
+    let all = claim(w, FLOWS, "w1", ["workflow", "cancelled_workflow"]).await;
+    for (held, has_more) in all.iter().zip([false, true]) {
+        let step = |task: TaskBuilder, number| {
+            let step = Some(WorkflowStep::new(held.lease.task_id.clone(), number));
+            with!(task.queue(FLOWS).build(), step = step)
+        };
+        let mut steps = vec![step(task("step").key("step"), 0)];
+        steps.extend(has_more.then(|| step(task("late_step").delay(HOUR), 1)));
+        assert!(w.store().advance(first_advance(&held.lease, steps)).await.unwrap());
+        let until = has_more.then(|| time_of(60));
+        let suspension = Suspension { until, wakes: 0, writes: 1, waits_for: "step".into() };
+        w.settle_to(held, Transition::Suspend(suspension), Status::Waiting).await;
+    }
+    format!("{all:#?}")
 }
 
 async fn start_groups(w: &World) -> String {
@@ -154,16 +169,29 @@ async fn later_attempts(w: &World) -> String {
     let workflow = id_of(w, FLOWS, "workflow").await;
     let signal = SignalRequest { workflow, id: "s1".into(), name: "go".into(), value: json("1") };
     assert_eq!(w.store().signal(signal).await.unwrap(), SignalOutcome::Stored);
+    w.cancel(&id_of(w, FLOWS, "cancelled_workflow").await).await;
     format!("{all:#?} {step:#?}")
 }
 
+/// The first workflow continues as new before it ends. The cancelled one cancels its other step.
 async fn end_workflow(w: &World) -> String {
-    let resumptions =
-        Claim { kind: ClaimKind::Resumptions, queue: queue(FLOWS), worker: worker("w2"), ..claim_request(20) };
-    let [held] = w.drain(resumptions).await.try_into().unwrap();
-    let history = w.store().history(&held.lease.task_id, &HistoryCursor::default()).await.unwrap();
+    let [cancelled, held] = claim_resumptions(w).await.try_into().unwrap();
+    let history =
+        async |held: &Delivery| w.store().history(&held.lease.task_id, &HistoryCursor::default()).await.unwrap();
+    let before = history(&held).await;
+    let replace = Some(Replacement { kept: before.entries[2..].to_vec(), payload: Some("2".into()) });
+    let advance = AdvanceRequest { read: before.end.clone(), writes: 1, replace, ..first_advance(&held.lease, vec![]) };
+    assert!(w.store().advance(advance).await.unwrap());
     w.succeed(&held).await;
-    format!("{held:#?} {history:#?}")
+
+    let lease = cancelled.lease.clone();
+    let steps = w.store().unfinished_steps(&lease.task_id).await.unwrap();
+    w.store()
+        .cancel_steps(CancelStepsRequest { lease, numbers: None, reason: "moot".into(), force: false })
+        .await
+        .unwrap();
+    w.drop_task(&cancelled).await;
+    format!("{cancelled:#?} {held:#?} {steps:#?} {:#?}", [before, history(&held).await, history(&cancelled).await])
 }
 
 async fn end_groups(w: &World) -> String {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dtq::prelude::*;
+use dtq::store::TaskAction;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, NewTask, Status};
 use dtq::{RunningWorker, Worker, WorkerConfig};
@@ -182,7 +183,8 @@ async fn each_change_of_the_recipe_works_while_both_versions_run(w: &World) {
 async fn waiting_journeys(fixture: &ProgramFixture) -> Vec<Handle<u64>> {
     let mut journeys = Vec::new();
     for photo in 0..10 {
-        journeys.push(enqueue::<u64>(fixture, "journey", json!({ "photo": photo })).await);
+        let journey = task("journey").payload(json!({ "photo": photo }).to_string()).max_attempts(u32::MAX);
+        journeys.push(fixture.send(journey.build()).await);
     }
     for journey in &journeys {
         let waits = || async { (journey.record().await.unwrap()?.waits_for? == "signal go").then_some(()) };
@@ -207,6 +209,15 @@ async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
             journey.signal(Signal::new("go"), ()).await.unwrap();
         }
         for (photo, journey) in (0..).zip(&journeys) {
+            // The old worker may get all quick retries by chance. The test does not wait for the later ones.
+            eventually("it ends", || async {
+                let record = journey.record().await.unwrap()?;
+                if record.status == Status::Retrying && record.attempt > 5 {
+                    w.act_on(journey.id(), TaskAction::RunNow).await;
+                }
+                record.status.is_terminal().then_some(())
+            })
+            .await;
             let result = journey.result(TIMEOUT).await.unwrap();
             assert!([photo, photo + 100].contains(&result), "{result}");
             let history = fixture.client.history(journey.id()).await.unwrap();

@@ -24,8 +24,8 @@ fn taken(w: &World) -> u64 {
     count.unwrap().trim().parse().unwrap()
 }
 
-/// The worker and the client share two connections: one for all commands, and one for blocking commands, here waiting
-/// for tasks. The thread that renews leases has two more, because a handler can block the main runtime: one for
+/// The worker and the client share three connections: one for all commands, one that waits for tasks, and one that waits
+/// for workflows to resume. The thread that renews leases has two more, because a handler can block the main runtime: one for
 /// commands, and one that waits for cancellations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_share_one_connection_and_waits_another_on_each_runtime() {
@@ -35,8 +35,8 @@ async fn commands_share_one_connection_and_waits_another_on_each_runtime() {
     // It has run a task, so it has opened all its connections.
     let first = occupies_a_connection::enqueue(0).on(&fixture.client).await.unwrap();
     let all = |connected: &[String]| {
-        let blocked = |command: &str| connected.iter().filter(|client| *client == command).count() == 1;
-        blocked("bzpopmin") && blocked("xread")
+        let blocked = |command: &str| connected.iter().filter(|client| *client == command).count();
+        blocked("bzpopmin") == 2 && blocked("xread") == 1
     };
     eventually("both kinds of waits are there", || async { all(&connected(&w)).then_some(()) }).await;
     let before = taken(&w);
@@ -55,9 +55,9 @@ async fn commands_share_one_connection_and_waits_another_on_each_runtime() {
     }
     assert_eq!(taken(&w), before + 1, "only this test has opened one meanwhile");
     let connected = connected(&w);
-    assert_eq!(connected.len(), 4, "{connected:?}");
+    assert_eq!(connected.len(), 5, "{connected:?}");
     assert_eq!(first.result(TIMEOUT).await.unwrap(), 0);
     worker.stop().await;
-    eventually("the worker's own connections are closed", || async { (self::connected(&w).len() <= 3).then_some(()) })
+    eventually("the worker's own connections are closed", || async { (self::connected(&w).len() <= 4).then_some(()) })
         .await;
 }

@@ -10,7 +10,8 @@ use dtq_tests::{LEASE, RETENTION, RedisServer, World, claim_request, task, worke
 
 /// Keys that remain when a queue is empty: see docs/internals/redis-keys.md. Those of producers and workers expire, or are
 /// removed by the next claim.
-const FIXED: [&str; 9] = ["events", "counters", "priorities", "wake", "dead", "audit", "sweep", "cleanup", "clock"];
+const FIXED: [&str; 10] =
+    ["events", "counters", "priorities", "wake", "resume", "dead", "audit", "sweep", "cleanup", "clock"];
 
 pub(super) fn is_fixed(key: &str) -> bool {
     let of_queue = key.strip_prefix("dtq:{default}:").unwrap_or_default();

@@ -10,6 +10,7 @@ mod idle_workers;
 mod keys;
 mod large_payloads;
 mod limits;
+mod lost_history;
 mod notifications;
 mod order;
 mod server_failures;

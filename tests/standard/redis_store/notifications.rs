@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::Claim;
-use dtq::{Client, RunningWorker, WorkerConfig};
+use dtq::{Client, RunningWorker, Worker, WorkerConfig};
 use dtq_tests::{
     Probe, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, eventually, on_both_stores, queue, worker,
 };
@@ -27,14 +27,12 @@ fn still() -> WorkerConfig {
     config
 }
 
-/// A worker with connections of its own.
+/// A worker with connections of its own. It has no workflows, so only its wait for tasks blocks a connection.
 async fn apart(fixture: &WorkerFixture<'_>, config: WorkerConfig) -> RunningWorker {
-    let apart = WorkerFixture {
-        client: Client::with_store(fixture.w.second_store().await),
-        probe: fixture.probe.clone(),
-        w: fixture.w,
-    };
-    apart.worker_with(config).await
+    let mut app = fixture.app();
+    app.only_registered().register::<is_noted>().register::<takes_the_slot>();
+    let client = Client::with_store(fixture.w.second_store().await);
+    Worker::new(client, app, config).unwrap().start().await.unwrap()
 }
 
 /// Starts this many workers, and waits until all are waiting for tasks.

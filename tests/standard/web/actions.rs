@@ -6,7 +6,7 @@ use super::*;
 
 #[dtq::task]
 async fn web_approval(flow: &Flow) -> Result<u128, TaskError> {
-    Ok(flow.signal(dtq::Signal::new("amount")).await)
+    Ok(flow.signal(Signal::new("amount")).await)
 }
 
 async fn a_task_is_cancelled_in_the_name_of_the_visitor(w: &World) {

@@ -22,7 +22,7 @@ end
 
 local function is_step(list)
   return type(list) == 'table' and is_text(list[1]) and is_id(list[2]) and is_count(list[3])
-    and (#list == 3 or #list == 5 and is_count(list[4]) and is_count(list[5]))
+    and (#list == 3 or #list == 4 and is_count(list[4]))
 end
 
 local function is_texts(list)
@@ -37,7 +37,7 @@ local CHECKS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
   enqueued = is_millis, merged_at = is_millis, requeued = is_requeued,
-  group = is_text, traceparent = is_text, step = is_step,
+  group = is_text, traceparent = is_text, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_millis,
 }
@@ -80,11 +80,15 @@ modules['queue'] = (function(...)
 --   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see retained.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
+--   resume     like `wake`, for the claims of resumptions (see resumptions.lua)
 --   audit      stream of manual actions
 --   clock      the time of a recent call that may have started a wait: see clock_steps.lua
 
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
+
+-- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.call_with`.
+local MAX_UNPACK = 4096
 
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
@@ -158,6 +162,20 @@ function queue.notify(q)
   q.notified = true
 end
 
+-- Notifies one worker that waits for resumptions at the end of the call.
+function queue.notify_resumptions(q)
+  q.has_resumptions = true
+end
+
+-- Sends a command with the values of a list after its first arguments, in as many parts as `unpack` needs. Pairs stay together.
+function queue.call_with(list, ...)
+  for first = 1, #list, MAX_UNPACK do
+    local command = { ... }
+    for i = first, math.min(#list, first + MAX_UNPACK - 1) do command[#command + 1] = list[i] end
+    redis.call(unpack(command))
+  end
+end
+
 -- Acknowledges and deletes an entry at the end of the call.
 function queue.acknowledge(q, stream, id)
   local ids = q.ended[stream] or {}
@@ -175,14 +193,14 @@ local function write_events(q)
   local events = q.events
   if not events[1] then return end
   for i = 2, #events, 2 do events[i] = table.concat(events[i], ' ') end
-  redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', unpack(events))
+  queue.call_with(events, 'XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*')
 end
 
 -- Writes everything that the call collected. Returns true if the call notifies a worker, but no worker has taken the
 -- previous notification yet.
 function queue.close(q)
   for key, fields in pairs(q.finished) do
-    redis.call('HSET', key, unpack(fields))
+    queue.call_with(fields, 'HSET', key)
     redis.call('PEXPIRE', key, q.finished_retention)
   end
   write_events(q)
@@ -191,9 +209,10 @@ function queue.close(q)
   end
   for _, callback in ipairs(q.deferred) do callback() end
   local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', 0, 'claim') == 0
+  if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', 0, 'claim') end
   for stream, ids in pairs(q.ended) do
-    redis.call('XACK', stream, queue.GROUP, unpack(ids))
-    redis.call('XDEL', stream, unpack(ids))
+    queue.call_with(ids, 'XACK', stream, queue.GROUP)
+    queue.call_with(ids, 'XDEL', stream)
   end
   return is_untaken
 end
@@ -206,6 +225,7 @@ modules['ready'] = (function(...)
 --   p9 .. p0     a stream for each priority, with one consumer group. Its pending list is the set of running tasks.
 --   p10          reclaimed tasks, which start before all others
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
+--   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
 --   large        exists while a payload in these streams may be larger than LARGE bytes. Then entries are read one by
 --                one.
@@ -216,7 +236,7 @@ modules['ready'] = (function(...)
 local queue = require('queue')
 
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
-local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, LARGE = 8192, BYTES = 524288 }
+local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, RESUMED = 12, CANCELLED = 13, LARGE = 8192, BYTES = 524288 }
 
 -- How far an id may be ahead of the time at which the call began, in ms.
 local CLOCK_TOLERANCE = 1000
@@ -238,15 +258,21 @@ function ready.is_ahead(q, entry)
   return not string.find(entry, '%-0$') and ready.time(entry) > q.now + CLOCK_TOLERANCE
 end
 
--- Finds the streams that exist. A queue has at most 12.
+-- Finds the streams that exist. A queue has at most 14.
 function ready.refresh(q)
   local found = {}
-  for priority = ready.SUSPECTS, 0, -1 do
+  for priority = ready.CANCELLED, 0, -1 do
     if redis.call('EXISTS', q.root .. 'p' .. priority) == 1 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
   if found[1] then redis.call('SET', q.root .. 'priorities', priorities) end
   return priorities
+end
+
+-- Divides a list of streams into those of ordinary tasks and those of resumptions.
+function ready.split(priorities)
+  local resumptions, others = string.match(priorities, '^(.*1[23]) ?(.*)$')
+  return others or priorities, resumptions or ''
 end
 
 -- Adds an entry to the end of a stream, and returns its id in it. `...` are its fields.
@@ -368,10 +394,10 @@ modules['reports'] = (function(...)
 --                  wrote)
 --   log:<id>       `l`. list of log lines
 --
--- The letter `c` means that there is a checkpoint, `f` that there are the keys of a workflow (see workflows.lua). The keys
--- expire if and only if the task is finished.
+-- The letter `c` means that there is a checkpoint. Three letters belong to workflows.lua: `f`, the task has the keys of a
+-- workflow; `h`, the workflow has started; `w`, steps wait for the task. The keys expire if and only if the task is finished.
 
-local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'entries:', 'messages:', 'steps:' } }
+local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } }
 
 -- Returns whether the record of a task has a letter.
 function reports.has(task, letter)
@@ -418,8 +444,9 @@ modules['tasks'] = (function(...)
 --                                entry.
 --                   lifetime       `ttl`, `merged_at` and `retention`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
+--                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
---                   suspended      what a workflow waits for until a message comes, see workflows.lua
+--                   suspended      what a workflow waits for, see workflows.lua
 --                   started        when the attempt began, if its lease was renewed
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
@@ -440,7 +467,7 @@ modules['tasks'] = (function(...)
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   traceparent                            the span that enqueued the task
---   step, was_step                         see workflows.lua; `was_step`: it was a step before it was requeued
+--   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 
 local parse_options = require('parse_options')
@@ -458,10 +485,20 @@ function tasks.decode(text)
   return text ~= '' and cjson.decode(text) or {}
 end
 
--- Returns the priority at which a task becomes ready. Workflows that have begun end before others begin.
+-- Returns whether a task is a workflow that has started.
+function tasks.is_started_workflow(task)
+  return reports.has(task, 'h')
+end
+
+-- Returns the priority with which a task was enqueued.
+function tasks.own_priority(task)
+  return tonumber(string.sub(task.id, 1, 1))
+end
+
+-- Returns the stream in which a task becomes ready.
 function tasks.priority(task)
-  local own = string.sub(task.id, 1, 1)
-  return reports.has(task, 'f') and math.min(own + 1, 9) or own
+  if not tasks.is_started_workflow(task) then return tasks.own_priority(task) end
+  return task.record.cancel and ready.CANCELLED or ready.RESUMED
 end
 
 -- Returns when a task was enqueued.
@@ -477,7 +514,7 @@ end
 
 -- Returns the time after which a task must not start, or nil.
 function tasks.deadline(task)
-  return task.options.ttl and task.options.ttl + ttl_start(task)
+  if task.options.ttl and not tasks.is_started_workflow(task) then return task.options.ttl + ttl_start(task) end
 end
 
 -- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
@@ -615,7 +652,7 @@ end
 -- Returns the retention of a task in ms. Steps that a requeue of their workflow may need are kept like dead letters: those that
 -- were requeued themselves, and workflows that did not succeed.
 local function retention_of(status, options, record)
-  local is_needed = options.requeued or status ~= 'succeeded' and reports.has({ record = record }, 'f')
+  local is_needed = options.requeued or status ~= 'succeeded' and tasks.is_started_workflow({ record = record })
   local is_kept = status == 'dead_lettered' or (options.step or options.was_step) and is_needed
   return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
 end
@@ -702,7 +739,7 @@ function tasks.make_ready(q, task, priority, time)
   tasks.write(q, task.id, {
     entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
   })
-  queue.notify(q)
+  if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
   return entry
 end
 
@@ -1045,13 +1082,15 @@ modules['due'] = (function(...)
 --   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
 --          that wait for a time, or `~` for a queue that does (see limits/eligible.lua)
 --   next   the first of these times. A claim reads only this string while nothing is due.
+--   timers sorted set: the started workflows in `due` that have a time, for the claims of resumptions. The score is 0 if the
+--          workflow is due and its cancellation was requested, because a pause does not stop it.
 
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 local tasks = require('tasks')
 
-local due = {}
+-- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
+local due = { NEVER = 99999999999999 }
 
 -- Updates `next`. Notifies an idle worker if it is earlier than before, because workers wait until the time that they
 -- know. `q.is_watched`: a worker learns of it from the reply.
@@ -1070,13 +1109,21 @@ function due.set(q, member, time)
     q.due = {}
     queue.record_time(q)
     queue.defer(q, function()
-      if q.due[1] then redis.call('ZADD', q.root .. 'due', unpack(q.due)) end
+      queue.call_with(q.due, 'ZADD', q.root .. 'due')
       q.due = nil -- A later deferred function may set other times.
       due.refresh(q)
     end)
   end
   q.due[#q.due + 1] = time
   q.due[#q.due + 1] = member
+end
+
+-- Sets the time of a started workflow in `timers`. Notifies a worker if the workflow is due or has the first time.
+function due.set_timer(q, task, time)
+  if time >= due.NEVER then return end
+  local is_due = time <= q.now
+  redis.call('ZADD', q.root .. 'timers', is_due and task.record.cancel and 0 or time, task.id)
+  if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
 end
 
 -- Takes back the times that this call has set for a member.
@@ -1109,6 +1156,7 @@ function due.add(q, task, status, time, delay)
   time = math.min(time, tasks.deadline(task) or time)
   tasks.write_delayed(q, task, status, time, delay)
   due.set(q, task.id, time)
+  if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
   queue.count(q, status, 1)
 end
 
@@ -1123,8 +1171,9 @@ function due.promote_task(q, task, expire)
 
   local is_retry = task.status == 'retrying'
   if is_retry then task.attempt = task.attempt + 1 end
-  if task.record.suspended then redis.call('RPUSH', q.root .. 'messages:' .. task.id, q.now .. ' "timer"') end
-  if is_retry or reports.has(task, 'f') then task.from = task.record.from end
+  local is_workflow = tasks.is_started_workflow(task)
+  if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end
+  if is_retry or is_workflow then task.from = task.record.from end
   tasks.make_ready(q, task, tasks.priority(task))
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
   return true
@@ -1250,6 +1299,15 @@ local function expire_idempotency(q, task, retention)
       if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, task.options.key_retention) end
     end
   end
+end
+
+-- Releases the idempotency key of a finished task before its retention is over. Returns false if the task did not hold one.
+function keys.release_idempotency(q, task)
+  local key = task.options.idempotency_key
+  local owner = key and keys.owner(q, task.name, task.options)
+  if not owner or owner.id ~= task.id then return false end
+  expire_idempotency(q, task, 0)
+  return true
 end
 
 -- Called when a task starts.
@@ -2461,7 +2519,8 @@ local function resolve(q, name, payload, options, how, holder, id)
   local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
   -- A workflow must get the result of exactly the call that it made.
-  if options.step or holder.options.step or holder.options.was_step then return 'unique ' .. id end
+  local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
+  if options.step or is_awaited then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.
   local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
@@ -2529,17 +2588,22 @@ modules['transfers'] = (function(...)
 -- then get lower ids than the peer expects. The queue notices that the peer is ahead of `passed`, and sends the transfer
 -- `rewind`, whose id is that of `passed`. The peer continues from there, and skips the transfers in `applied`.
 --
--- A step takes three transfers. The last column is its value in `steps:<id>` of the workflow (see workflows.lua).
+-- A step takes three transfers, and a fourth if it is cancelled. workflows.lua describes steps and links.
 --
---   JSON                                     payload             then
---   enqueue, priority, name, options, how    arguments           `<peer> - <id of this transfer>`
---   enqueued, step, id of the first          `<peer> <task id>`  `<peer> <task id> <id of the first>`
---   ended, step, task id                     message             deleted
+--   JSON                                         payload
+--   enqueue, priority, name, options, how        the arguments
+--   enqueued, step, link, whether it has a key
+--   ended, step, task id                         the entry for the history
+--   cancel, step, task id, reason and force
 --
--- If a key prevents the enqueue, there is no second transfer, and the third has the id of the first.
+-- If the step ends at once, there is no `enqueued`, and `ended` has the id of the first transfer in place of a task id.
+--
+-- An *orphan* is a task whose step was lost in a failover of the workflow's queue. It is cancelled, because the workflow calls
+-- the step again. If the orphan has a key, that call adopts it, so it is cancelled only when the workflow has ended.
 
 local queue = require('queue')
 local ready = require('ready')
+local reports = require('reports')
 local trim_before = require('trim_before')
 
 local transfers = { RETENTION = 60000, MAX_DIGESTS = 1024, DIGEST_TTL = 86400000 }
@@ -2549,12 +2613,40 @@ function transfers.is_peer(q, name)
   return redis.call('HEXISTS', q.root .. 'peers', name) == 1
 end
 
--- Stores a transfer and returns its id. Adds the peer to the set `q.peers`.
-function transfers.add(q, peer, transfer, payload)
+-- Adds a peer to the set `q.peers`, with which the caller starts an exchange.
+function transfers.expect(q, peer)
   q.peers = q.peers or {}
   if not q.peers[peer] then redis.call('HSETNX', q.root .. 'peers', peer, '0-0') end
   q.peers[peer] = true
+end
+
+-- Stores a transfer and returns its id.
+function transfers.add(q, peer, transfer, payload)
+  transfers.expect(q, peer)
   return redis.call('XADD', q.root .. 'outbox:' .. peer, '*', '', cjson.encode(transfer) .. '\n' .. payload)
+end
+
+local function cancel_orphan(q, peer, step, id)
+  transfers.add(q, peer, { 'cancel', step, id, { 'its workflow lost the step in a failover', false } }, '')
+end
+
+local function orphans_of(q, workflow)
+  return cjson.decode(redis.call('HGET', q.root .. 'flow:' .. workflow.id, 'orphans') or '[]')
+end
+
+-- Cancels an orphan. `workflow`: the unfinished workflow if it may adopt the task.
+function transfers.add_orphan(q, peer, step, id, workflow)
+  if not workflow then return cancel_orphan(q, peer, step, id) end
+  local orphans = orphans_of(q, workflow)
+  orphans[#orphans + 1] = { peer, step, id }
+  redis.call('HSET', q.root .. 'flow:' .. workflow.id, 'orphans', cjson.encode(orphans))
+end
+
+-- Called when a task finishes. Cancels the orphans of a workflow.
+function transfers.cancel_orphans(q, task)
+  local orphans = reports.has(task, 'f') and orphans_of(q, task) or {}
+  for _, orphan in ipairs(orphans) do cancel_orphan(q, orphan[1], orphan[2], orphan[3]) end
+  if orphans[1] then redis.call('HDEL', q.root .. 'flow:' .. task.id, 'orphans') end
 end
 
 -- Deletes the transfers that a peer applied long enough ago.
@@ -2615,18 +2707,20 @@ return transfers
 end)()
 modules['workflows'] = (function(...)
 -- workflows.lua: workflows. A workflow is a task that calls other tasks, its steps, and waits for them. While it waits, it is
--- *suspended*: a `waiting` task that a message resumes, or its due time if there is one.
+-- *suspended*: a `waiting` task that a new entry of its history resumes, or its due time if there is one.
 --
---   flow:<id>       hash, exists once the workflow has started or has a message: `wakes`, how often a message could resume
---                   it; `<number>`, how many tasks of a call of many have ended
---   entries:<id>    list: what the workflow has done, such as calls, written by its worker
---   messages:<id>   list: messages to the workflow, each after its time in ms
---   steps:<id>      hash: queue and id of each unfinished step, by the number of its call, or `<number>/<position>`.
---                   If a transfer enqueues it (see transfers.lua), the id is `-` at first, and that of the transfer follows.
+--   history:<id>    list: the entries of `HistoryEntry` in workflows.rs, each after its time in ms
+--   flow:<id>       hash: the counters `writes`, `wakes` and `signals` of `History`; `handled`, how many signals were read;
+--                   `generation`, how often the history was replaced; `open:<number>`, how many tasks of a step with many are
+--                   unfinished; `orphans`, see transfers.lua
+--   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
+--   waiters:<id>    set: the steps that wait for this task although they did not create it
 --
--- The record of the workflow has the letter `f` (see reports.lua). These keys expire if and only if the workflow is
--- finished. A step has the option `step`: queue and id of the workflow, number of the call; for one of many tasks also its
--- position and their number.
+-- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. On a cluster
+-- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
+--
+-- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
+-- step creates has it as the option `step`. reports.lua has the letters that mark these keys in the record of a task.
 
 local due = require('due')
 local queue = require('queue')
@@ -2634,51 +2728,54 @@ local reports = require('reports')
 local tasks = require('tasks')
 local transfers = require('transfers')
 
-local workflows = {}
+-- As `MAX_UNREAD_SIGNALS` and `MAX_WAITING_STEPS` in workflows.rs.
+local workflows = { MAX_UNREAD_SIGNALS = 1000, MAX_WAITERS = 10000 }
 
--- Returns whether a task is a workflow that may have steps. Any task may have messages.
-function workflows.has_history(q, task)
-  return reports.has(task, 'f') and redis.call('EXISTS', q.root .. 'entries:' .. task.id) == 1
+-- Returns the keys of a workflow's counters and of its history.
+function workflows.keys(q, id)
+  return q.root .. 'flow:' .. id, q.root .. 'history:' .. id
 end
 
--- Writes the changed record of an unfinished task, in any status.
+-- Returns the fingerprint of a cursor. `entry`: the last entry before it.
+function workflows.fingerprint(generation, entry)
+  return entry and (generation or 0) .. ' ' .. redis.sha1hex(entry) or ''
+end
+
+-- Writes the changed record of a task in any status.
 local function update(q, task)
+  if task.ended then return tasks.rewrite_finished(q, task) end
   if task.entry then tasks.update(q, task) else tasks.write(q, task.id, task.record, task.payload) end
 end
 
--- Makes the keys of a workflow.
-function workflows.begin(q, task)
-  if redis.call('HSETNX', q.root .. 'flow:' .. task.id, 'wakes', 0) == 0 then return end
-  task.record.reports = (task.record.reports or '') .. 'f'
+-- Adds a letter to the record of a task, see reports.lua.
+function workflows.mark(q, task, letter)
+  if reports.has(task, letter) then return end
+  task.record.reports = (task.record.reports or '') .. letter
   update(q, task)
 end
 
--- Makes a waiting workflow ready.
+-- Makes a workflow due that waits for an entry, a retry or a time.
 function workflows.resume(q, task)
-  task.record.suspended, task.record.due = nil, q.now
-  task.record.delay = 0
+  task.record.suspended, task.record.due, task.record.delay = nil, q.now, 0
   update(q, task)
   due.set(q, task.id, q.now)
+  due.set_timer(q, task, q.now)
 end
 
--- Sends a message to a workflow. `resumes`: it is a reason to resume.
-function workflows.send(q, id, message, resumes)
-  local state = q.root .. 'flow:' .. id
-  local messages = q.root .. 'messages:' .. id
-  if redis.call('RPUSH', messages, q.now .. ' ' .. message) == 1 then
-    local left = redis.call('PTTL', state)
-    if left > 0 then redis.call('PEXPIRE', messages, left) end -- The workflow is finished.
-  end
+-- Adds an entry to a history. `resumes`: it is a reason to resume the workflow.
+function workflows.append(q, id, entry, resumes)
+  local counters, history = workflows.keys(q, id)
+  redis.call('RPUSH', history, q.now .. ' ' .. entry)
   if not resumes then return end
-  redis.call('HINCRBY', state, 'wakes', 1)
-  local text = tasks.text(q, id)
-  local record, payload = queue.decode(text or '{}')
+
+  redis.call('HINCRBY', counters, 'wakes', 1)
+  local record, payload = queue.decode(tasks.text(q, id) or '{}')
   if record.suspended then workflows.resume(q, { id = id, record = record, payload = payload }) end
 end
 
 -- Returns whether a workflow has unfinished steps.
 function workflows.has_steps(q, task)
-  return reports.has(task, 'f') and redis.call('EXISTS', q.root .. 'steps:' .. task.id) == 1
+  return tasks.is_started_workflow(task) and redis.call('EXISTS', q.root .. 'steps:' .. task.id) == 1
 end
 
 -- Returns the state of a queue, which is written at the end of the call.
@@ -2694,62 +2791,86 @@ function workflows.queue(q, name)
   return q.others[root]
 end
 
--- Returns the key and the field of an unfinished step.
+-- Returns the key and the field of a link.
 local function field(q, step)
   return q.root .. 'steps:' .. step[2], step[4] and step[3] .. '/' .. step[4] or step[3]
 end
 
--- Returns where the task of an unfinished step is, or false. `q` is the queue of the workflow.
-function workflows.location(q, step)
-  return redis.call('HGET', field(q, step))
+-- Returns the link of an unfinished step, or false. Here and below, `q` is the queue of the workflow.
+function workflows.link(q, step)
+  local text = redis.call('HGET', field(q, step))
+  return text and cjson.decode(text)
 end
 
--- Stores where the task of an unfinished step is.
-function workflows.set_location(q, step, place)
+-- Stores the link of an unfinished step.
+function workflows.set_link(q, step, link)
   local key, name = field(q, step)
-  redis.call('HSET', key, name, place)
+  local is_new = redis.call('HSET', key, name, cjson.encode(link)) == 1
+  if is_new and step[4] then redis.call('HINCRBY', q.root .. 'flow:' .. step[2], 'open:' .. step[3], 1) end
 end
 
--- Returns the message that tells a workflow how its step ended. `task_id`: with its queue. `value`: JSON, the result or the
--- error message. `is_other`: this is another task, which has a key of the step.
-function workflows.end_message(step, task_id, status, value, is_other)
-  local kind = 'ended'
-  local which = step[3] .. ',' .. (step[4] or 'null')
-  if status ~= 'succeeded' then
-    kind = is_other and 'refused' or 'failed'
-    which = which .. ',"' .. task_id .. '","' .. status .. '"'
-  end
-  return '{"' .. kind .. '":[' .. which .. ',' .. value .. ']}'
+-- Returns the entry for the end of a step. `link`: its task, or nil if there is none. `value`: JSON, the result or the error
+-- message.
+function workflows.step_entry(step, link, status, value)
+  local task = link and '"' .. link.queue .. ':' .. link.id .. '"' or 'null'
+  return '{"step":{"number":' .. step[3] .. ',"part":' .. (step[4] or 'null') .. ',"task":' .. task
+    .. ',"shared":' .. tostring(link ~= nil and link.shared == true) .. ',"status":"' .. status .. '","value":' .. value .. '}}'
 end
 
--- Returns the message for a step that ended as a task of this queue did.
-function workflows.message_from_task(q, step, task, status, result, is_other)
+-- Returns the value of a step entry for a task that has ended.
+function workflows.value_of(task, status, result)
+  if status == 'succeeded' then return result or 'null' end
   local failures = task.record.failures
-  if status ~= 'succeeded' then result = cjson.encode(failures and failures[#failures][5] or '') end
-  return workflows.end_message(step, queue.name(q) .. ':' .. task.id, status, result or 'null', is_other)
+  return cjson.encode(failures and failures[#failures][5] or '')
 end
 
--- Ends a step of a workflow in this queue with a message.
-function workflows.end_step(q, step, message)
-  local _, id, number, _, parts = unpack(step)
-  local state = q.root .. 'flow:' .. id
-  if redis.call('EXISTS', state) == 0 then return end -- The record of the workflow is deleted.
-  -- The message is sent first, so that a transfer which fails here can be repeated.
-  workflows.send(q, id, message, not parts or (redis.call('HGET', state, number) or 0) + 1 >= parts)
-  if parts then redis.call('HINCRBY', state, number, 1) end
+-- Ends a step with an entry, unless it has ended before.
+function workflows.end_step(q, step, entry)
+  if redis.call('HEXISTS', field(q, step)) == 0 then return end
+  local counters = q.root .. 'flow:' .. step[2]
+  local open = step[4] and 'open:' .. step[3]
+  local is_last = not open or redis.call('HGET', counters, open) == '1'
+
+  -- The entry is added first, so that a transfer which fails here can be repeated.
+  workflows.append(q, step[2], entry, is_last)
+  if open and is_last then redis.call('HDEL', counters, open) elseif open then redis.call('HINCRBY', counters, open, -1) end
   redis.call('HDEL', field(q, step))
 end
 
--- Tells a workflow in any queue that the task of its step has ended.
-function workflows.task_ended(q, task, status, result)
-  local step = task.options.step
+-- Lets a step wait for an unfinished task of the queue `q`. Returns false if too many steps do.
+function workflows.add_waiter(q, task, step)
+  local waiters = q.root .. 'waiters:' .. task.id
+  if redis.call('SCARD', waiters) >= workflows.MAX_WAITERS then return false end
+  redis.call('SADD', waiters, cjson.encode(step))
+  workflows.mark(q, task, 'w')
+  return true
+end
+
+-- Tells a workflow in any queue that a task of the queue `q` has ended.
+local function report_end(q, step, link, status, value)
+  local entry = workflows.step_entry(step, link, status, value)
   local name = step[1]
-  local message = workflows.message_from_task(q, step, task, status, result)
-  if name ~= queue.name(q) and transfers.is_peer(q, name) then
-    transfers.add(q, name, { 'ended', step, task.id }, message)
+  if name ~= link.queue and transfers.is_peer(q, name) then
+    transfers.add(q, name, { 'ended', step, link.id }, entry)
   else
-    workflows.end_step(workflows.queue(q, name), step, message)
+    workflows.end_step(workflows.queue(q, name), step, entry)
   end
+end
+
+-- Called when a task finishes. Ends the steps that wait for it.
+function workflows.task_ended(q, task, status, result)
+  local has_waiters = reports.has(task, 'w')
+  if not task.options.step and not has_waiters then return end
+  local value = workflows.value_of(task, status, result)
+  local name = queue.name(q)
+  if task.options.step then report_end(q, task.options.step, { queue = name, id = task.id }, status, value) end
+  if not has_waiters then return end
+
+  local waiters = q.root .. 'waiters:' .. task.id
+  for _, step in ipairs(redis.call('SMEMBERS', waiters)) do
+    report_end(q, cjson.decode(step), { queue = name, id = task.id, shared = true }, status, value)
+  end
+  redis.call('DEL', waiters)
 end
 
 return workflows
@@ -2766,6 +2887,7 @@ local reports = require('reports')
 local retained = require('retained')
 local suspects = require('suspects')
 local tasks = require('tasks')
+local transfers = require('transfers')
 local workflows = require('workflows')
 
 local attempt = { MAX_ATTEMPTS = 5 }
@@ -2774,11 +2896,12 @@ local attempt = { MAX_ATTEMPTS = 5 }
 function attempt.finish(q, task, status, result)
   local retention, size = tasks.write_finished(q, task, status, result)
   retained.add(q, task, status, retention, size)
+  transfers.cancel_orphans(q, task)
   reports.finish(q, task, retention)
   keys.finish(q, task, status, retention)
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
-  if task.options.step then workflows.task_ended(q, task, status, result) end
+  workflows.task_ended(q, task, status, result)
 end
 
 -- Finishes a task whose time to live has ended.
@@ -2799,13 +2922,11 @@ function attempt.fail(q, task)
   return status
 end
 
--- Suspends a workflow until a time, unless a message came that it has not read. `seen`: the number of messages that could
--- resume it, as the attempt has read it. `known`: the number of its entries. If a failover has lost some, the workflow
--- would wait for steps that do not exist.
-local function suspend(q, task, time, seen, known, waits_for)
-  local is_awake = task.record.cancel or redis.call('HGET', q.root .. 'flow:' .. task.id, 'wakes') ~= seen
-    or redis.call('LLEN', q.root .. 'entries:' .. task.id) < tonumber(known)
-  task.suspended, task.options.ttl = not is_awake and waits_for or nil, nil
+-- Suspends a workflow until a time. For the other arguments see `Suspension` in workflows.rs.
+local function suspend(q, task, time, wakes, writes, waits_for)
+  local counters = redis.call('HMGET', q.root .. 'flow:' .. task.id, 'wakes', 'writes')
+  local is_awake = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
+  task.suspended = not is_awake and waits_for or nil
   task.attempt = 1 -- It has made progress, so the next failure is the first.
   due.add(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', task.id, task.attempt)
@@ -2817,7 +2938,7 @@ end
 -- started    when the attempt began
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
---            suspend `<seen> <known> <waits_for>`
+--            suspend `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, started, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
@@ -2828,12 +2949,13 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     attempt.finish(q, task, 'succeeded', text)
     return 'succeeded'
   end
-  if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
-  -- A workflow cancels its steps before it ends as cancelled.
-  if reason and not workflows.has_history(q, task) or outcome == 'cancelled' then
+  -- A workflow decides itself when it ends as cancelled.
+  local is_workflow = tasks.is_started_workflow(task)
+  if reason and not is_workflow or outcome == 'cancelled' then
     attempt.cancel(q, task, reason or text, started)
     return 'cancelled'
   end
+  if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'release' then
     task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
     local priority = task.options.suspect and ready.SUSPECTS or tasks.priority(task)
@@ -2856,6 +2978,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
 
   tasks.add_failure(q, task, started, kind, text)
   if outcome == 'retry' then
+    if task.record.interrupted then delay = 0 end
     due.add(q, task, 'retrying', q.now + delay, delay)
     queue.count(q, 'retries', 1)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
@@ -2866,14 +2989,84 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     queue.event(q, 'reclaimed', task.id, task.attempt)
     task.attempt, task.is_reclaimed = task.attempt + 1, true
     local is_suspect = task.options.reclaimed or task.attempt == max_attempts
-    tasks.make_ready(q, task, is_suspect and ready.SUSPECTS or ready.FRONT)
-    if not is_suspect then suspects.record_reclaim(q) end
+    local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
+    tasks.make_ready(q, task, priority)
+    if priority == ready.FRONT then suspects.record_reclaim(q) end
     return 'queued'
   end
   return attempt.fail(q, task)
 end
 
 return attempt
+end)()
+modules['cancellation'] = (function(...)
+-- cancellation.lua: cancels tasks in the backlog, and requests the cancellation of running tasks and of workflows.
+--
+--   cancelled   stream: ids of running tasks whose cancellation was requested. Workers read it, and then renew their
+--               leases.
+
+local attempt = require('attempt')
+local due = require('due')
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+local workflows = require('workflows')
+
+local REQUESTS, REQUEST_RETENTION = 1024, 3600000
+
+local cancellation = {}
+
+local function request_of_running(q, task, reason)
+  if task.record.cancel then return 'requested_before' end -- The first reason is kept.
+  task.record.cancel = reason
+  tasks.update(q, task)
+  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', REQUESTS, '*', 'id', task.id)
+  redis.call('PEXPIRE', q.root .. 'cancelled', REQUEST_RETENTION)
+  return 'requested'
+end
+
+local function withdraw(q, task)
+  limits.withdraw(q, task)
+  ready.remove(q, task.entry)
+end
+
+-- A workflow learns of the request from its history. It cancels its steps, and may compensate.
+local function request_of_workflow(q, task, reason, force)
+  local is_first = not task.record.cancel
+  task.record.cancel = task.record.cancel or reason
+  if task.status == 'running' then
+    task.record.interrupted = true
+    tasks.update(q, task)
+  elseif task.status ~= 'queued' then
+    workflows.resume(q, task)
+  elseif is_first then
+    withdraw(q, task)
+    tasks.make_ready(q, task, ready.CANCELLED)
+  end
+
+  if not is_first and not force then return 'requested_before' end
+  workflows.append(q, task.id, cjson.encode({ cancel = { reason = task.record.cancel, force = force } }), true)
+  return 'requested'
+end
+
+-- Cancels an unfinished task. `force`: a workflow ends without compensation. Returns `done`, `requested` or
+-- `requested_before`.
+function cancellation.apply(q, task, reason, force)
+  if tasks.is_started_workflow(task) then return request_of_workflow(q, task, reason, force) end
+  if task.status == 'running' then return request_of_running(q, task, reason) end
+
+  if task.status == 'queued' then
+    withdraw(q, task)
+  else
+    due.remove(q, task.id)
+    queue.count(q, task.status, -1)
+  end
+  attempt.cancel(q, task, reason)
+  return 'done'
+end
+
+return cancellation
 end)()
 modules['delivery'] = (function(...)
 -- delivery.lua: selects the tasks of a claim, and starts them. operations/claim.lua describes the argument `claim`.
@@ -3108,6 +3301,35 @@ function delivery.start_suspect(q, claim)
   return suspects.any_waiting(q), claim.slots < slots
 end
 
+-- Starts the workflows of some streams of resumptions. No limit applies to them. A workflow that the worker does not know moves
+-- to the stream of its priority, where it blocks no other task. Returns false if the claim is full before it has read them all.
+function delivery.start_resumptions(q, claim, priorities)
+  local function start(entry, fields)
+    local task = tasks.load(q, entry, fields)
+    if drop_if_unusable(q, task) then
+      claim.skips = claim.skips - 1
+    elseif claim.unknown[task.name] then
+      claim.skips = claim.skips - 1
+      ready.remove(q, entry)
+      tasks.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
+    else
+      keys.start(q, task)
+      queue.event(q, 'started', task.id, task.attempt)
+      deliver(claim, entry, fields, task.payload)
+    end
+  end
+
+  for priority in string.gmatch(priorities, '%d+') do
+    repeat
+      local wanted = math.min(claim.slots, claim.skips, claim.page_size)
+      if wanted <= 0 or claim.bytes <= 0 then return false end
+      local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
+      for _, found in ipairs(entries) do start(priority .. '-' .. found[1], found[2]) end
+    until #entries < wanted
+  end
+  return true
+end
+
 -- Redelivers the tasks that the worker owns but does not know of. Returns false if the claim is full before that is done.
 function delivery.redeliver(q, claim, priorities)
   for priority in string.gmatch(priorities, '%d+') do
@@ -3135,6 +3357,60 @@ function delivery.redeliver(q, claim, priorities)
 end
 
 return delivery
+end)()
+modules['resumptions'] = (function(...)
+-- resumptions.lua: the claim of started workflows. They have their own streams (see ready.lua), due times (`timers` in due.lua)
+-- and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua describes `claim`.
+
+local config = require('limits/config')
+local delivery = require('delivery')
+local due = require('due')
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+local resumptions = {}
+
+-- Promotes the workflows whose score in `timers` is at most `latest`. Returns whether there were any.
+local function promote(q, latest)
+  local timers = q.root .. 'timers'
+  local ids = redis.call('ZRANGEBYSCORE', timers, '-inf', latest, 'LIMIT', 0, queue.BATCH)
+  local bytes = 0
+  for _, id in ipairs(ids) do
+    local task = tasks.find_unfinished(q, id)
+    local time = task and task.record.due
+    if not time then
+      redis.call('ZREM', timers, id)
+    elseif time > q.now then
+      redis.call('ZADD', timers, time, id) -- The clock was set back.
+    else
+      due.remove(q, id)
+      due.promote_task(q, task)
+      bytes = bytes + #task.payload
+      if bytes >= ready.BYTES then break end
+    end
+  end
+  return ids[1] ~= nil
+end
+
+-- Promotes and starts workflows, and completes the reply. `read_state()` updates `claim` after tasks became ready.
+function resumptions.claim(q, claim, read_state)
+  local is_paused = config.read(q).paused
+  local latest = is_paused and 0 or q.now
+  if promote(q, latest) then read_state() end
+  local _, streams = ready.split(claim.streams)
+  if is_paused then streams = string.match(streams, tostring(ready.CANCELLED)) or '' end
+
+  local is_drained = delivery.start_resumptions(q, claim, streams)
+  local first = tonumber(redis.call('ZRANGE', q.root .. 'timers', 0, 0, 'WITHSCORES')[2] or math.huge)
+  claim.has_more = claim.has_more or first <= latest or not is_drained and ready.has_unread(q, streams)
+  if not is_paused and first < math.huge then claim.next_due = math.max(0, first - q.now) end
+
+  claim.status = claim.has_more and 'more' or is_paused and 'paused' or ''
+  q.has_resumptions = claim.has_more
+end
+
+return resumptions
 end)()
 modules['reclaim'] = (function(...)
 -- reclaim.lua: reclaims tasks of workers that are gone, and removes old data.
@@ -3499,7 +3775,6 @@ function actions.apply(q, name, ARGV, first, act)
     if bytes >= ready.BYTES then break end
   end
 
-  -- Workflows cancel their steps without an actor.
   if changed > 0 and ARGV[3] ~= '' then queue.audit(q, name, ARGV[2], changed, { ARGV[3], ARGV[4] }) end
   queue.close(q)
   return reply
@@ -3534,10 +3809,10 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Runs a finished task again. It keeps its id, and its attempts begin at 1. `payload`: new arguments, or nil. `step`: the step
--- of a workflow that it performs, or nil. Returns `done`, `unique <id>` if another task holds its unique key, `steps` if it
--- has steps that have not ended, or `pruned` if its payload is gone.
-function dead.requeue(q, task, payload, step)
+-- Runs a finished task again. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its new arguments;
+-- `step`, the step that it performs; and `restart`, if a workflow discards its history. Returns `done`, `unique <id>` if another
+-- task holds its unique key, `steps` if it has steps that have not ended, or `pruned` if its payload is gone.
+function dead.requeue(q, task, changes)
   local options = task.options
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
@@ -3548,13 +3823,15 @@ function dead.requeue(q, task, payload, step)
   local owner = options.idempotency_key and keys.owner(q, task.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
-  options.was_step = options.was_step or options.step ~= nil or nil
-  task.record.cancel, options.merged_at, options.step = nil, nil, step
-  task.attempt, task.payload = 1, payload or task.payload
+  options.was_step = options.step or options.was_step
+  task.record.cancel, options.merged_at, options.step = nil, nil, changes.step
+  task.attempt, task.payload = 1, changes.payload or task.payload
   tasks.delete_finished(q, task)
   dead.unlist(q, task)
   reports.keep(q, task)
-  if workflows.has_history(q, task) then workflows.send(q, task.id, '"requeued"', false) end
+  if tasks.is_started_workflow(task) then
+    workflows.append(q, task.id, cjson.encode({ requeue = { restart = changes.restart or task.status == 'succeeded' } }), false)
+  end
   tasks.make_ready(q, task, tasks.priority(task))
   keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
   queue.event(q, 'requeued', task.id, 1)
@@ -3570,81 +3847,136 @@ end
 return dead
 end)()
 modules['steps'] = (function(...)
--- steps.lua: enqueues the tasks that a workflow calls.
+-- steps.lua: enqueues and cancels the tasks of a workflow's steps. workflows.lua describes steps and links.
 
+local cancellation = require('cancellation')
 local create = require('create')
 local dead = require('dead')
+local keys = require('keys')
 local queue = require('queue')
 local tasks = require('tasks')
+local transfers = require('transfers')
 local workflows = require('workflows')
 
 local steps = {}
 
--- Why the end of another task is not the end of a step, by the last word of the reply.
-local REASONS = { other = 'has its key and other arguments', steps = 'has steps that have not ended' }
-
--- Returns the end of a step that another task does. `reason`: reason its end would not count, or nil.
-local function end_by_other(q, step, id, reason)
-  local task = tasks.find(q, id)
-  local task_id = queue.name(q) .. ':' .. id
-  local has_ended = task and task.ended
-  if has_ended and not reason then return workflows.message_from_task(q, step, task, task.status, task.result, true) end
-  local message = 'not enqueued, because task ' .. task_id .. ' ' .. (has_ended and reason or 'has not ended')
-  return workflows.end_message(step, task_id, 'failed', cjson.encode(message), true)
+-- Returns the end of a step that gets no task because of another one.
+local function refuse(q, step, id, reason)
+  local link = { queue = queue.name(q), id = id, shared = true }
+  local message = 'not enqueued, because task ' .. link.queue .. ':' .. id .. ' ' .. reason
+  return nil, workflows.step_entry(step, link, 'failed', cjson.encode(message))
 end
 
--- Returns whether a task has ended without success.
-local function has_failed(task) return task and task.ended and task.status ~= 'succeeded' end
+-- Returns the link of a step that has its own task.
+local function own(q, id)
+  return { queue = queue.name(q), id = id }
+end
+
+-- Lets a step end as another task does.
+local function share(q, step, task)
+  local link = { queue = queue.name(q), id = task.id, shared = true }
+  if task.ended then
+    return nil, workflows.step_entry(step, link, task.status, workflows.value_of(task, task.status, task.result))
+  end
+  if workflows.add_waiter(q, task, step) then return link end
+  return refuse(q, step, task.id, 'holds its key, and ' .. workflows.MAX_WAITERS .. ' steps already wait for that task')
+end
+
+local function has_failed(task)
+  return task.ended and task.status ~= 'succeeded'
+end
+
+-- Returns whether a task was created for a step.
+local function performs(task, step)
+  return task.options.step ~= nil and cjson.encode(task.options.step) == cjson.encode(step)
+end
 
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
-local function accepts_arguments(task, payload, options)
-  local own = task.options
-  return task.payload == payload
-    or own.group == options.group and own.idempotency_key == options.idempotency_key and own.unique_key == options.unique_key
+local function accepts_arguments(task, call)
+  local old, new = task.options, call.options
+  return task.payload == call.payload
+    or old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
 end
 
--- Runs a failed task again as a step, unless it runs already. Returns the reply of an enqueue (see enqueue.lua), and whether
--- it runs again.
-local function run_again(q, task, payload, step)
-  local answer = has_failed(task) and dead.requeue(q, task, payload, step)
-  if answer == 'done' then return task.id, true end
-  return answer == 'steps' and 'steps ' .. task.id or answer or 'existing ' .. task.id
+-- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new task.
+local function continue_previous(q, call, step, name, id)
+  local to = workflows.queue(q, name)
+  local task = tasks.find(to, id)
+  if not task then return end
+  if not has_failed(task) then return share(to, step, task) end
+  if not tasks.is_started_workflow(task) or not accepts_arguments(task, call) then return end
+
+  local reply = dead.requeue(to, task, { payload = call.payload, step = step })
+  if reply == 'done' then return own(to, id) end
+  if reply == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
+  return refuse(to, step, string.match(reply, '%S+$'), 'holds its unique key')
 end
 
--- Returns whether an unfinished task is this step. It is if a failover lost the call, but not the task.
-local function is_same(task, step, payload)
-  local own = task and not task.ended and task.options.step
-  return own and task.payload == payload and cjson.encode(own) == cjson.encode(step)
+-- Returns whether a task gives up its keys to a step, see `WorkflowStep::first_after_requeue`.
+local function gives_up_keys(task, step, how)
+  local old = task.options.step or task.options.was_step
+  return has_failed(task) and old and old[1] == step[1] and old[2] == step[2] and old[3] < (how.first_after_requeue or 0)
 end
 
--- Enqueues a task in the queue `name`. For the other arguments see enqueue.lua. Returns its option `step`, which is nil if
--- the workflow does not wait for it; then `<queue> <id>`, or nil and the message of its end if no task was enqueued.
-function steps.enqueue(q, name, priority, task_name, payload, text, how)
+local function create_task(q, call)
+  local reply, is_new = create.enqueue(q, call.priority, call.name, call.payload, call.options, call.text, call.how)
+  if is_new then queue.notify(q) end
+  return reply, is_new
+end
+
+local function create_step(q, call, step, how)
+  local reply, is_new = create_task(q, call)
+  if is_new then return own(q, reply) end
+
+  local word, id = string.match(reply, '^(%S+) (%S+)$')
+  local holder = tasks.find(q, id)
+  if not holder then return refuse(q, step, id, 'holds its unique key, and its record is deleted') end
+  if gives_up_keys(holder, step, how) and keys.release_idempotency(q, holder) then return create_step(q, call, step, how) end
+  if string.find(word, '_other$') then return refuse(q, step, id, 'has its key and other arguments') end
+  -- A failover has lost the call of the workflow, but not its task.
+  if not holder.ended and performs(holder, step) then return own(q, id) end
+  if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
+  return share(q, step, holder)
+end
+
+-- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a detached
+-- task. Otherwise returns the step, and then its link, or nil and its entry if it has already ended.
+function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
   local options = tasks.decode(text)
-  local repeats = tasks.decode(how).repeats
+  local call = { priority = priority, name = task_name, payload = payload, options = options, text = text, how = how_text }
   local step = options.step
-  local to = repeats and workflows.queue(q, repeats[1])
-  local answer, is_new
-  local failed = repeats and tasks.find(to, repeats[2])
-  -- A task with corrected arguments may have another key. A workflow keeps its history.
-  local is_repeatable = failed
-    and (failed.payload == payload or workflows.has_history(to, failed) and accepts_arguments(failed, payload, options))
-  if is_repeatable then
-    answer, is_new = run_again(to, failed, payload, step)
-  else
-    to = workflows.queue(q, name)
-    answer, is_new = create.enqueue(to, priority, task_name, payload, options, text, how)
-    local other = not is_new and step and tasks.find(to, string.match(answer, '%S+$'))
-    if is_same(other, step, payload) then return step, name .. ' ' .. other.id end
-    if has_failed(other) and accepts_arguments(other, payload, options) then
-      answer, is_new = run_again(to, other, payload, step)
-    end
+  if not step then
+    create_task(workflows.queue(q, name), call)
+    return
   end
-  if is_new then queue.notify(to) end
-  if not step then return end
-  if is_new then return step, queue.name(to) .. ' ' .. answer end
-  local word, other = string.match(answer, '^(%S+) (%S+)$')
-  return step, nil, end_by_other(to, step, other, REASONS[string.match(word, '[^_]+$')])
+
+  local how = tasks.decode(how_text)
+  if how.previous then
+    local link, entry = continue_previous(q, call, step, how.previous[1], how.previous[2])
+    if link or entry then return step, link, entry end
+  end
+  return step, create_step(workflows.queue(q, name), call, step, how)
+end
+
+-- Cancels a task of the queue `q` if it is unfinished and performs the step. `cancel`: the reason, and whether it is forced.
+function steps.cancel_task(q, step, id, cancel)
+  local task = tasks.find_unfinished(q, id)
+  if task and performs(task, step) then cancellation.apply(q, task, cancel[1], cancel[2]) end
+end
+
+-- Cancels an unfinished step of a workflow in the queue `q`.
+function steps.cancel(q, step, link, cancel)
+  if link.shared then
+    workflows.end_step(q, step, workflows.step_entry(step, link, 'cancelled', cjson.encode(cancel[1])))
+  elseif not link.transfer then
+    steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
+  else
+    -- The id of the task may be unknown, or change in a failover. exchange.lua calls this again when it learns the id.
+    link.cancel = link.cancel and link.cancel[2] and link.cancel or cancel
+    workflows.set_link(q, step, link)
+    transfers.expect(q, link.queue)
+    if link.id then transfers.add(q, link.queue, { 'cancel', step, link.id, link.cancel }, '') end
+  end
 end
 
 return steps
@@ -3753,7 +4085,8 @@ modules['operations/claim'] = (function(...)
 --        6 `sweep` to look for lost tasks now, or empty
 --        7 names of the tasks that the worker does not know, one on each line
 --        8 empty, or the number of threads for plain functions and then their names, one on each line
---        9 `suspect` if the worker accepts one (see suspects.lua), or empty
+--        9 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
+--          (see resumptions.lua), or empty
 --        10 if a reply to this worker may have been lost: `redeliver`, then the entries of all tasks that it runs
 -- Reply  1 time of the store
 --        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
@@ -3784,6 +4117,7 @@ local queue = require('queue')
 local rate = require('limits/rate')
 local ready = require('ready')
 local reclaim = require('reclaim')
+local resumptions = require('resumptions')
 local schedules = require('schedules')
 local suspects = require('suspects')
 local workers = require('workers')
@@ -3811,6 +4145,7 @@ local function new_claim(q, ARGV)
     unknown = set_of(ARGV[7], '[^\n]+'),
     functions = set_of(ARGV[8], '\n([^\n]+)'),
     accepts_suspect = ARGV[9] == 'suspect',
+    is_for_resumptions = ARGV[9] == 'resumptions',
     redelivers = ARGV[10] == 'redeliver',
     running = {}, -- the set of entries that the worker has received
 
@@ -3822,6 +4157,7 @@ local function new_claim(q, ARGV)
     page_size = 0, -- entries to read at once, see `read_state`
 
     -- What one phase tells the later ones.
+    streams = '', -- all streams of the queue, including those of resumptions
     is_limited = false, -- the limits of the queue permit fewer starts than the worker has slots
     is_at_limit = false, -- the claim has used all of these starts
     has_more = false, -- the worker should claim again at once
@@ -3857,8 +4193,9 @@ local function read_state(q, claim)
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
   claim.page_size = large and 1 or queue.BATCH
+  claim.streams = priorities or ''
   return {
-    next_due = tonumber(next_due or math.huge), priorities = priorities or '', sweep = tonumber(sweep or 0),
+    next_due = tonumber(next_due or math.huge), priorities = (ready.split(claim.streams)), sweep = tonumber(sweep or 0),
     backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
   }
 end
@@ -3866,7 +4203,7 @@ end
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function promote_and_reclaim(q, claim, state)
   local is_sweep = claim.may_reclaim and (claim.forces_sweep or q.now >= state.sweep)
-  if clock_steps.recover(q, state.priorities, state.restarting) then state = read_state(q, claim) end
+  if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
   limits.backfill(q)
 
   local is_due = state.next_due <= q.now
@@ -3879,15 +4216,15 @@ local function promote_and_reclaim(q, claim, state)
 
   local has_reclaimed = false
   if is_sweep then
-    state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, state.priorities, state.cleanup, claim.lost)
+    state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, claim.streams, state.cleanup, claim.lost)
   end
   return (is_due or has_reclaimed) and read_state(q, claim) or state
 end
 
--- Returns the number of running tasks in the queue, without those that end in this call.
+-- Returns the number of running tasks in some streams, without those that end in this call.
 local function count_running(q, priorities)
   local _, count = ready.count(q, priorities)
-  for _, ids in pairs(q.ended) do count = count - #ids end
+  for priority in string.gmatch(priorities, '%d+') do count = count - #(q.ended[q.root .. 'p' .. priority] or {}) end
   return count
 end
 
@@ -3995,10 +4332,21 @@ local function finish_paused(q, claim)
   return reply(q, claim)
 end
 
+-- Claims started workflows. This leaves limits, schedules and lost tasks to the other claims.
+local function claim_resumptions(q, claim)
+  local _, streams = ready.split(claim.streams)
+  if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, streams) end
+  resumptions.claim(q, claim, function() read_state(q, claim) end)
+  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
+  queue.close(q)
+  return reply(q, claim)
+end
+
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local claim = new_claim(q, ARGV)
   local state = read_state(q, claim)
+  if claim.is_for_resumptions then return claim_resumptions(q, claim) end
 
   if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end
@@ -4240,53 +4588,28 @@ return function(KEYS, ARGV)
 end
 end)()
 modules['operations/cancel'] = (function(...)
--- cancel.lua: cancels tasks in the backlog, and requests the cancellation of running ones.
+-- cancel.lua: cancels tasks, see ../cancellation.lua.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 reason for the records,
---        6 statuses that are meant, with a space after each (empty: all unfinished ones), then the tasks (see ../actions.lua)
+--        6 statuses that are meant, with a space after each (empty: all unfinished ones), 7 whether workflows end without
+--        compensation (1 or 0), then the tasks (see ../actions.lua)
 -- Reply  for each task, or for the first ones if the payloads are large: `done`, `requested`, `requested_before`,
 --        `not_found`, or its status if nothing changed
---
---   cancelled   stream: ids of running tasks whose cancellation was requested. Workers read it, and then renew their
---               leases.
 
 local actions = require('actions')
-local attempt = require('attempt')
-local due = require('due')
-local limits = require('limits')
+local cancellation = require('cancellation')
 local queue = require('queue')
-local ready = require('ready')
-local tasks = require('tasks')
-local workflows = require('workflows')
-
-local REQUESTS, REQUEST_RETENTION = 1024, 3600000
-
-local function request(q, task, reason)
-  if task.record.cancel then return 'requested_before' end -- The first reason is kept.
-  task.record.cancel = reason
-  if task.entry then tasks.update(q, task) else workflows.resume(q, task) end -- A workflow cancels its steps first.
-  redis.call('XADD', q.root .. 'cancelled', 'MAXLEN', REQUESTS, '*', 'id', task.id)
-  redis.call('PEXPIRE', q.root .. 'cancelled', REQUEST_RETENTION)
-  return 'requested'
-end
-
-local function cancel(q, task, reason, statuses)
-  if task.ended or statuses ~= '' and not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
-  if task.status == 'running' or workflows.has_history(q, task) then return request(q, task, reason) end
-  if task.status == 'queued' then
-    limits.withdraw(q, task)
-    ready.remove(q, task.entry)
-  else
-    due.remove(q, task.id)
-    queue.count(q, task.status, -1)
-  end
-  attempt.cancel(q, task, reason)
-  return 'done'
-end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  return actions.apply(q, 'cancel', ARGV, 7, function(task) return cancel(q, task, ARGV[5], ARGV[6]) end)
+  local statuses = ARGV[6]
+
+  local function cancel(task)
+    if task.ended or statuses ~= '' and not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
+    return cancellation.apply(q, task, ARGV[5], ARGV[7] == '1')
+  end
+
+  return actions.apply(q, 'cancel', ARGV, 8, cancel)
 end
 end)()
 modules['operations/requeue'] = (function(...)
@@ -4294,7 +4617,7 @@ modules['operations/requeue'] = (function(...)
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 statuses that are allowed,
 --        with a space after each, 6 whether discarded dead letters are allowed (1 or 0), 7 whether 8 replaces the
---        arguments (1 or 0), then the tasks (see ../actions.lua)
+--        arguments (1 or 0), 9 whether workflows discard their history (1 or 0), then the tasks (see ../actions.lua)
 -- Reply  for each task: `done`, `not_found`, `changed` (it finished again meanwhile), `discarded`, its status if that
 --        is not allowed, or why it cannot run again (see ../dead.lua)
 
@@ -4304,13 +4627,13 @@ local queue = require('queue')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local payload = ARGV[7] == '1' and ARGV[8] or nil
+  local changes = { payload = ARGV[7] == '1' and ARGV[8] or nil, restart = ARGV[9] == '1' }
 
   local function requeue(task)
-    return dead.refusal(task, ARGV[5], ARGV[6] == '1') or dead.requeue(q, task, payload)
+    return dead.refusal(task, ARGV[5], ARGV[6] == '1') or dead.requeue(q, task, changes)
   end
 
-  return actions.apply(q, 'requeue', ARGV, 9, requeue)
+  return actions.apply(q, 'requeue', ARGV, 10, requeue)
 end
 end)()
 modules['operations/run_now'] = (function(...)
@@ -4527,8 +4850,8 @@ end
 
 local function list_streams(q, listing, cursor)
   local priority, from = string.match(cursor, '^(%d+)%-(.+)$')
-  local first, last, step = ready.SUSPECTS, 0, -1
-  if listing.is_newest then first, last, step = 0, ready.SUSPECTS, 1 end
+  local first, last, step = ready.CANCELLED, 0, -1
+  if listing.is_newest then first, last, step = 0, ready.CANCELLED, 1 end
   local existing = redis.call('GET', q.root .. 'priorities')
   for p = tonumber(priority) or first, last, step do
     local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. p .. ' ', 1, true)
@@ -4684,12 +5007,13 @@ return function(KEYS, ARGV)
 end
 end)()
 modules['operations/advance'] = (function(...)
--- advance.lua: stores what an attempt of a workflow has done, and enqueues its steps.
+-- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 entry, 3 task id, 4 number of entries that the history has already, 5 number of
---        new ones, then these, then for each task: queue, priority, name, payload, options and how it is enqueued (see
---        enqueue.lua)
--- Reply  1 if the attempt holds its lease and the known entries exist, else 0, and then nothing changes
+-- ARGV   1 bound of the event stream, 2 stream entry of the attempt, 3 task id, 4 position and 5 fingerprint of the cursor,
+--        6 number of earlier writes, 7 number of handled signals, 8 the new entry of the history
+--        9 `append`, then for each task: queue, priority, name, payload, options and how it is enqueued (see enqueue.lua)
+--          or `replace`, then `=` and the new payload or empty, then the entries to keep, each after its time
+-- Reply  1, or 0 if nothing changed
 
 local queue = require('queue')
 local ready = require('ready')
@@ -4698,75 +5022,105 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
+local ARGS_PER_TASK = 6
+
 local function enqueue(q, name, priority, task_name, payload, text, how)
-  local step, place, ended
+  local step, link, entry
   if tasks.decode(how).transfer then
     local transfer = transfers.add(q, name, { 'enqueue', priority, task_name, text, how }, payload)
-    step, place = tasks.decode(text).step, name .. ' - ' .. transfer
+    step, link = tasks.decode(text).step, { queue = name, transfer = transfer }
   else
-    step, place, ended = steps.enqueue(q, name, priority, task_name, payload, text, how)
+    step, link, entry = steps.enqueue(q, name, priority, task_name, payload, text, how)
   end
-  if ended then return workflows.end_step(q, step, ended) end
-  if step then workflows.set_location(q, step, place) end
+  if entry then workflows.append(q, step[2], entry, true) elseif step then workflows.set_link(q, step, link) end
+end
+
+local function append(q, task, ARGV)
+  workflows.append(q, task.id, ARGV[8], false)
+  for i = 10, #ARGV, ARGS_PER_TASK do enqueue(q, unpack(ARGV, i, i + ARGS_PER_TASK - 1)) end
+end
+
+local function replace(q, task, ARGV)
+  local counters, history = workflows.keys(q, task.id)
+  redis.call('LTRIM', history, ARGV[4], -1)
+  for i = #ARGV, 11, -1 do redis.call('LPUSH', history, ARGV[i]) end
+  redis.call('LPUSH', history, q.now .. ' ' .. ARGV[8])
+  redis.call('HINCRBY', counters, 'generation', 1)
+  if ARGV[10] == '' then return end
+
+  task.new_payload = string.sub(ARGV[10], 2)
+  tasks.update(q, task)
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local entry = ARGV[2]
-  local id = ARGV[3]
-  local known = tonumber(ARGV[4])
-  local count = tonumber(ARGV[5])
-  if not ready.holder(q, entry) then return 0 end
-  local entries = q.root .. 'entries:' .. id
-  local stored = redis.call('LLEN', entries)
-  if stored < known then return 0 end -- A failover has lost an earlier call.
-  if stored > known then return 1 end -- This is a repeated call.
-  local task = { id = id, entry = entry, record = {} }
-  tasks.attach(task, tasks.text(q, id))
-  workflows.begin(q, task)
-  redis.call('RPUSH', entries, unpack(ARGV, 6, 5 + count))
-  for i = 6 + count, #ARGV, 6 do enqueue(q, unpack(ARGV, i, i + 5)) end
+  local task = { entry = ARGV[2], id = ARGV[3], record = {} }
+  if not ready.holder(q, task.entry) then return 0 end
+
+  local counters, history = workflows.keys(q, task.id)
+  local stored, generation = unpack(redis.call('HMGET', counters, 'writes', 'generation'))
+  local writes = tonumber(ARGV[6])
+  if tonumber(stored or 0) > writes then return 1 end -- This is a repeated call.
+  local last_read = ARGV[4] ~= '0' and redis.call('LINDEX', history, ARGV[4] - 1)
+  local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= ARGV[5]
+  if has_lost_entries then return 0 end
+
+  local is_replacement = ARGV[9] == 'replace'
+  if writes == 0 or is_replacement then tasks.attach(task, tasks.text(q, task.id)) end
+  if writes == 0 then
+    if task.record.cancel then return 0 end
+    workflows.mark(q, task, 'f')
+    workflows.mark(q, task, 'h')
+  end
+
+  redis.call('HSET', counters, 'writes', writes + 1, 'handled', ARGV[7])
+  if is_replacement then replace(q, task, ARGV) else append(q, task, ARGV) end
   queue.close(q)
   return 1
 end
 end)()
 modules['operations/history'] = (function(...)
--- history.lua: returns a part of the history of a workflow.
+-- history.lua: returns a part of the history of a workflow. See `History` in workflows.rs.
 -- KEYS   1 root
--- ARGV   1 task id, 2 number of entries and 3 number of messages that the caller has already
--- Reply  reason of a requested cancellation, or nil; number of messages that resume it; the next entries; the next messages
---        (see workflows.lua); 1 if there may be more, else 0
+-- ARGV   1 task id, 2 position and 3 fingerprint of the cursor
+-- Reply  time of the store; the counters `writes`, `wakes` and `signals`; position and fingerprint of the next cursor; 1 if
+--        there may be more entries, else 0; a list of the entries, each after its time
 
 local queue = require('queue')
 local ready = require('ready')
-local tasks = require('tasks')
+local workflows = require('workflows')
 
 local PAGE_SIZE = 16
-local MAX_ITEMS = 1024
+local MAX_ENTRIES = 1024
 
--- Returns values of a list, up to a number and an approximate size, and whether these are the last.
-local function read(key, first)
+-- Returns entries from a position, up to a number and an approximate size, and whether there may be more.
+local function read(history, position)
   local found = {}
   local bytes = 0
-  while #found < MAX_ITEMS and bytes < ready.BYTES do
-    local next = redis.call('LRANGE', key, first + #found, first + #found + PAGE_SIZE - 1)
-    for _, value in ipairs(next) do
-      found[#found + 1] = value
-      bytes = bytes + #value
+  while #found < MAX_ENTRIES and bytes < ready.BYTES do
+    local page = redis.call('LRANGE', history, position + #found, position + #found + PAGE_SIZE - 1)
+    for _, entry in ipairs(page) do
+      found[#found + 1] = entry
+      bytes = bytes + #entry
     end
-    if #next < PAGE_SIZE then return found, true end
+    if #page < PAGE_SIZE then return found, false end
   end
-  return found, false
+  return found, true
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
-  local id = ARGV[1]
-  local entries, is_last_entry = read(q.root .. 'entries:' .. id, ARGV[2])
-  local messages, is_last_message = read(q.root .. 'messages:' .. id, ARGV[3])
+  local counters, history = workflows.keys(q, ARGV[1])
+  local writes, wakes, signals, generation = unpack(redis.call('HMGET', counters, 'writes', 'wakes', 'signals', 'generation'))
+
+  local position = tonumber(ARGV[2])
+  local last = position > 0 and redis.call('LINDEX', history, position - 1)
+  if not last or workflows.fingerprint(generation, last) ~= ARGV[3] then position, last = 0, false end
+
+  local entries, has_more = read(history, position)
   return {
-    tasks.cancellation(tasks.text(q, id)) or false, redis.call('HGET', q.root .. 'flow:' .. id, 'wakes') or '0',
-    entries, messages, is_last_entry and is_last_message and 0 or 1,
+    q.now, tonumber(writes or 0), tonumber(wakes or 0), tonumber(signals or 0),
+    position + #entries, workflows.fingerprint(generation, entries[#entries] or last), has_more and 1 or 0, entries,
   }
 end
 end)()
@@ -4774,19 +5128,53 @@ modules['operations/steps'] = (function(...)
 -- steps.lua: returns a part of the unfinished steps of a workflow.
 -- KEYS   1 root
 -- ARGV   1 task id, 2 cursor, first 0
--- Reply  next cursor, or 0; a list with, for each step, number of the call and position, queue and task id (see workflows.lua)
+-- Reply  next cursor, or 0; a list with the field and the link of each step (see workflows.lua)
 
 return function(KEYS, ARGV)
   return redis.call('HSCAN', KEYS[1] .. 'steps:' .. ARGV[1], ARGV[2], 'COUNT', 1000)
 end
 end)()
+modules['operations/cancel_steps'] = (function(...)
+-- cancel_steps.lua: cancels a part of the unfinished steps of a workflow.
+-- KEYS   1 root
+-- ARGV   1 bound of the event stream, 2 task id, 3 cursor, first 0, 4 reason, 5 whether workflows end without compensation
+--        (1 or 0), 6 `all`, or the numbers of the steps, separated by spaces, 7 stream entry of the attempt
+-- Reply  next cursor, or 0; then the name of each peer that has new transfers (see transfers.lua)
+
+local queue = require('queue')
+local ready = require('ready')
+local steps = require('steps')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1], ARGV[1])
+  if not ready.holder(q, ARGV[7]) then return { '0' } end
+
+  local id = ARGV[2]
+  local cancel = { ARGV[4], ARGV[5] == '1' }
+  local wanted = {}
+  for number in string.gmatch(ARGV[6], '%S+') do wanted[number] = true end
+
+  local cursor, links = unpack(redis.call('HSCAN', q.root .. 'steps:' .. id, ARGV[3], 'COUNT', queue.BATCH))
+  for i = 1, #links, 2 do
+    local number, part = string.match(links[i], '^(%d+)/?(%d*)$')
+    local step = { queue.name(q), id, tonumber(number), tonumber(part) }
+    if wanted.all or wanted[number] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
+  end
+  queue.close(q)
+
+  local reply = { cursor }
+  for peer in pairs(q.peers or {}) do reply[#reply + 1] = peer end
+  return reply
+end
+end)()
 modules['operations/signal'] = (function(...)
 -- signal.lua: sends a signal to a workflow.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 task id, 3 a random text that identifies the call, 4 message (see workflows.lua)
--- Reply  1, or 0 if the task is finished or unknown
+-- ARGV   1 bound of the event stream, 2 task id, 3 a random text that identifies the call, 4 the entry for the history
+-- Reply  `stored`, `too_many`, `not_found`, or the status of a finished task
 
 local queue = require('queue')
+local reports = require('reports')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
@@ -4796,14 +5184,22 @@ return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local sent = q.root .. 'sent:' .. ARGV[3]
   -- A repeated call writes, too, so that WAIT covers the first one.
-  if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 1 end
-  local task = tasks.find_unfinished(q, ARGV[2])
-  if not task then return 0 end
+  if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 'stored' end
+
+  local task = tasks.find(q, ARGV[2])
+  if not task then return 'not_found' end
+  if task.ended and not task.record.dead then return task.status end
+  local counters = workflows.keys(q, task.id)
+  local signals, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
+  if (signals or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
+
   redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL)
-  workflows.begin(q, task)
-  workflows.send(q, task.id, ARGV[4], true)
+  workflows.mark(q, task, 'f')
+  redis.call('HINCRBY', counters, 'signals', 1)
+  workflows.append(q, task.id, ARGV[4], true)
+  if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
   queue.close(q)
-  return 1
+  return 'stored'
 end
 end)()
 modules['operations/pause'] = (function(...)
@@ -4817,6 +5213,7 @@ local config = require('limits/config')
 local holds = require('limits/holds')
 local limits = require('limits')
 local queue = require('queue')
+local ready = require('ready')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
@@ -4827,7 +5224,10 @@ return function(KEYS, ARGV)
   if not is_pause then limits.release_holds(q) end
   config.write(q)
   queue.audit(q, ARGV[1], ARGV[2], 0, { ARGV[3], ARGV[4] })
-  if not is_pause then queue.notify(q) end
+  if not is_pause then
+    queue.notify(q)
+    if redis.call('EXISTS', q.root .. 'timers', q.root .. 'p' .. ready.RESUMED) > 0 then queue.notify_resumptions(q) end
+  end
   queue.close(q)
   return 1
 end
@@ -5405,10 +5805,11 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
--- Returns whether a workflow waits for this task or transfer. After a failover it may have called the step again.
-local function is_awaited(q, peer, step, id)
-  local name, task_id, transfer = string.match(workflows.location(q, step) or '', '^(%S+) (%S+) (%S+)$')
-  return name == peer and (id == task_id or id == transfer)
+-- Returns the link of a step if it belongs to this task or transfer. After a failover, the workflow may have
+-- called the step again.
+local function link_of(q, peer, step, id)
+  local link = workflows.link(q, step)
+  return link and link.queue == peer and (id == link.id or id == link.transfer) and link
 end
 
 -- A function for each kind of transfer. It gets the id and the payload of the transfer, then the rest of its JSON.
@@ -5417,16 +5818,38 @@ local apply = {}
 function apply.rewind() end
 
 function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
-  local step, place, ended = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
-  if step then transfers.add(q, peer, { ended and 'ended' or 'enqueued', step, id }, ended or place) end
+  local step, link, entry = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
+  if entry then
+    transfers.add(q, peer, { 'ended', step, id }, entry)
+  elseif step then
+    local options = tasks.decode(text)
+    link.transfer = id
+    transfers.add(q, peer, { 'enqueued', step, link, (options.idempotency_key or options.unique_key) ~= nil }, '')
+  end
 end
 
-function apply.enqueued(q, peer, _, place, step, transfer)
-  if is_awaited(q, peer, step, transfer) then workflows.set_location(q, step, place .. ' ' .. transfer) end
+function apply.enqueued(q, peer, _, _, step, link, has_key)
+  local old = link_of(q, peer, step, link.transfer)
+  if old then
+    link.cancel = old.cancel
+    workflows.set_link(q, step, link)
+    if link.cancel then steps.cancel(q, step, link, link.cancel) end
+  elseif not link.shared then
+    local workflow = has_key and tasks.find_unfinished(q, step[2])
+    if workflow then workflows.mark(q, workflow, 'f') end
+    transfers.add_orphan(q, peer, step, link.id, workflow)
+  end
 end
 
-function apply.ended(q, peer, _, message, step, task_or_transfer)
-  if is_awaited(q, peer, step, task_or_transfer) then workflows.end_step(q, step, message) end
+function apply.ended(q, peer, _, entry, step, task_or_transfer)
+  if link_of(q, peer, step, task_or_transfer) then workflows.end_step(q, step, entry) end
+end
+
+function apply.cancel(q, _, _, _, step, id, cancel)
+  -- The task must have finished before a later transfer looks for the holder of its key.
+  local now = queue.open(q.root, q.max_events)
+  steps.cancel_task(now, step, id, cancel)
+  queue.close(now)
 end
 
 local function apply_text(q, peer, id, text)
@@ -5439,9 +5862,8 @@ local function fail_step(q, peer, id, text, reason)
   local transfer = queue.decode(text)
   local step = transfer[1] == 'enqueue' and tasks.decode(transfer[4]).step
   if not step then return false end
-  -- The step has no task, so the message names the workflow.
-  local message = workflows.end_message(step, step[1] .. ':' .. step[2], 'failed', cjson.encode('not enqueued: ' .. reason), true)
-  transfers.add(q, peer, { 'ended', step, id }, message)
+  local entry = workflows.step_entry(step, nil, 'failed', cjson.encode('not enqueued: ' .. reason))
+  transfers.add(q, peer, { 'ended', step, id }, entry)
   return true
 end
 
@@ -5513,6 +5935,7 @@ redis.register_function{ function_name = 'dtq_previous_end_once', callback = mod
 redis.register_function{ function_name = 'dtq_previous_advance', callback = modules['operations/advance'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_history', callback = modules['operations/history'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_steps', callback = modules['operations/steps'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_cancel_steps', callback = modules['operations/cancel_steps'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_signal', callback = modules['operations/signal'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_pause', callback = modules['operations/pause'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_set_limits', callback = modules['operations/set_limits'], flags = { 'allow-oom' } }
