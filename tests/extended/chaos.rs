@@ -39,6 +39,7 @@ fn assert_nothing_is_lost(line: &Value, code: Option<i32>) {
     assert_eq!(has_checked_starts, number(line, "failovers") == 0, "{line}");
     assert_eq!(sum(line, &["executed_once", "executed_more", "never_executed"]), TASKS);
     assert_eq!(sum(line, &["succeeded", "dead_lettered", "failed", "cancelled", "expired"]), TASKS);
+    assert_eq!(sum(&line["workflows"], &["continued as new", "requeued", "shared a step"]), 21, "{line}");
 }
 
 #[test]
@@ -67,6 +68,14 @@ fn moving_slots_and_a_failover_lose_no_replicated_task_on_a_cluster() {
     let (line, code) = result("--store cluster --seed 6");
     assert_nothing_is_lost(&line, code);
     assert_eq!((number(&line, "failovers"), number(&line, "slot_moves")), (1, 6), "{line}");
+}
+
+/// Without failovers, the tool also checks that a race stays decided and that no step is created twice.
+#[test]
+fn moving_slots_change_no_decision_of_a_workflow() {
+    let (line, code) = result("--store cluster --no-failovers --seed 2");
+    assert_nothing_is_lost(&line, code);
+    assert_eq!((number(&line, "failovers"), number(&line, "slot_moves")), (0, 6), "{line}");
 }
 
 #[test]

@@ -112,6 +112,11 @@ impl Part {
         self.ready.recv().await.context("another process of this program ended early")
     }
 
+    /// Returns the most memory that it has used, in bytes.
+    pub(crate) fn peak_resident(&self) -> u64 {
+        process::peak_resident_of(self.child.id())
+    }
+
     /// Stops it after it has settled its tasks. Returns its CPU time in microseconds.
     pub(crate) async fn stop(mut self) -> anyhow::Result<f64> {
         drop(self.input.take());

@@ -14,8 +14,17 @@ pub(crate) fn cpu_us_of(process: u32) -> f64 {
 
 /// The memory of this process in bytes.
 pub(crate) fn resident() -> u64 {
-    let status = read_to_string("/proc/self/status").unwrap_or_default();
-    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
+    memory("/proc/self/status", "VmRSS:")
+}
+
+/// The most memory that another process has used, in bytes.
+pub(crate) fn peak_resident_of(process: u32) -> u64 {
+    memory(&format!("/proc/{process}/status"), "VmHWM:")
+}
+
+fn memory(file: &str, field: &str) -> u64 {
+    let status = read_to_string(file).unwrap_or_default();
+    let value = status.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB"));
     value.and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 

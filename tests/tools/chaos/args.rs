@@ -173,6 +173,11 @@ impl Options {
         self.has_replicas() && !self.no_failovers
     }
 
+    /// True if a fault may lose an enqueue or a signal that the store has accepted.
+    pub(crate) fn may_lose_accepted(&self) -> bool {
+        self.power_loss || self.fails_over() && !self.is_replicated()
+    }
+
     /// How long tasks are enqueued and faults happen.
     pub(crate) fn span(&self) -> Duration {
         let seconds = self.seconds.or(self.minutes.map(|minutes| minutes * 60.0)).unwrap_or(30.0);

@@ -31,6 +31,7 @@ mod tail;
 mod tasks;
 mod topology;
 mod worker;
+mod workflows;
 
 use std::process::ExitCode;
 
@@ -83,6 +84,9 @@ fn print_plan(options: &Options) -> anyhow::Result<()> {
         for task in &submission.tasks {
             println!("           {task}");
         }
+    }
+    for scenario in workflows::plan(options) {
+        println!("{scenario}");
     }
     Ok(())
 }

@@ -40,6 +40,8 @@ pub(crate) struct Report {
     server_recovery_ms_max: Option<u64>,
     /// The causes of repeated runs.
     repeated_by: BTreeMap<&'static str, u64>,
+    /// The outcomes of the scenarios with workflows.
+    workflows: BTreeMap<&'static str, u64>,
     succeeded: u64,
     dead_lettered: u64,
     failed: u64,
@@ -69,6 +71,7 @@ pub(crate) struct Findings<'a> {
     pub(crate) balance: &'a Balance,
     pub(crate) observed: &'a Observed,
     pub(crate) diary: &'a Diary,
+    pub(crate) workflows: &'a BTreeMap<&'static str, u64>,
     pub(crate) drained: bool,
     pub(crate) tasks: Times,
     pub(crate) server: Times,
@@ -104,6 +107,7 @@ impl Report {
             server_recovery_ms_median: found.server.median(),
             server_recovery_ms_max: found.server.max(),
             repeated_by: balance.reasons.clone(),
+            workflows: found.workflows.clone(),
             succeeded: ended(Status::Succeeded),
             dead_lettered: ended(Status::DeadLettered),
             failed: ended(Status::Failed),
@@ -139,7 +143,9 @@ impl Report {
 
     pub(crate) fn print(&self) -> anyhow::Result<()> {
         let ms = |time: Option<u64>| time.map_or("-".into(), |time| format!("{time} ms"));
-        let repeated: Vec<_> = self.repeated_by.iter().map(|(what, count)| format!("{count} {what}")).collect();
+        let list = |counts: &BTreeMap<_, _>| {
+            counts.iter().map(|(what, count)| format!("{count} {what}")).collect::<Vec<_>>().join(", ")
+        };
         eprintln!("{} ({}), seed {}, {:.1} s", self.store, self.persistence, self.seed, self.seconds);
         eprintln!(
             "  faults      {} kills, {} stops, {} deploys, {} of the network, {} server restarts; {} stalls of the machine",
@@ -154,11 +160,12 @@ impl Report {
             "  executed    {} once, {} more than once, {} cancelled or expired before",
             self.executed_once, self.executed_more, self.never_executed
         );
-        eprintln!("  repeated by {}", repeated.join(", "));
+        eprintln!("  repeated by {}", list(&self.repeated_by));
         eprintln!(
             "  ended as    {} succeeded, {} dead-lettered, {} failed, {} cancelled, {} expired",
             self.succeeded, self.dead_lettered, self.failed, self.cancelled, self.expired
         );
+        eprintln!("  workflows   {}", list(&self.workflows));
         eprintln!("  starts      {} in turn, {} at a rate", self.starts_in_turn, self.starts_at_a_rate);
         eprintln!("  absorbed    {}; reclaimed {}", self.absorbed, self.reclaimed);
         eprintln!(

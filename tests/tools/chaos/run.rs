@@ -24,6 +24,7 @@ use crate::report::{Findings, Report};
 use crate::starts::Starts;
 use crate::tail::{Observed, Tail};
 use crate::tasks::step_key;
+use crate::workflows::{self, Checker};
 use crate::{leftovers, recovery, stalls};
 
 /// The number of problems that are printed in full. The ledgers have all of them.
@@ -50,7 +51,7 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
     let tail = Tail::start(client.clone(), queues.clone());
     let fleet = Arc::new(Fleet::start(options, &place, folder).await?);
     let injector = Injector { fleet: fleet.clone(), place: place.clone(), diary: diary.clone() };
-    injector.run(faults(options)).await?;
+    let scenarios = workflows::run_during(injector.run(faults(options)), &client, options).await?;
 
     let drained =
         fleet.producer_ends(options.drain()).await? && leftovers::drained(&client, &queues, options.drain()).await;
@@ -68,6 +69,9 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
     let explainer = Explainer { windows: diary.windows.clone(), forgets: forgets(options) };
     let mut balance = reconcile(options, &client, &histories.tasks, &observed, &explainer).await?;
     problems.append(&mut balance.problems);
+    let checker =
+        Checker { options, client: &client, ledgers: &histories.tasks, observed: &observed, explainer: &explainer };
+    let workflows = checker.check(&scenarios, &mut problems).await;
     problems.iter().take(SHOWN).for_each(|problem| eprintln!("PROBLEM {problem}"));
     let report = Report::of(&Findings {
         options,
@@ -75,6 +79,7 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
         balance: &balance,
         observed: &observed,
         diary: &diary,
+        workflows: &workflows,
         drained,
         tasks: recovery::of_tasks(&histories.tasks, &diary.windows),
         server: recovery::of_server(&histories.tasks, &diary.windows),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq::types::event::{Event, EventCursor, EventKind};
-use dtq::types::{QueueName, TaskId};
+use dtq::types::{QueueName, TaskId, Timestamp};
 use dtq::{Client, EventQuery};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -20,6 +20,8 @@ pub(crate) struct Observed {
     pub(crate) reclaimed: u64,
     /// The number of final events of each task.
     pub(crate) ends: HashMap<TaskId, u32>,
+    /// The time of the latest start of each task.
+    pub(crate) starts: HashMap<TaskId, Timestamp>,
 }
 
 /// A reader of events.
@@ -67,6 +69,7 @@ impl Observed {
         match event.kind {
             EventKind::DuplicateAbsorbed => self.absorbed += 1,
             EventKind::Reclaimed => self.reclaimed += 1,
+            EventKind::Started => self.starts.extend(event.task.map(|task| (task, event.at))),
             kind if kind.is_terminal() => {
                 if let Some(task) = event.task {
                     *self.ends.entry(task).or_default() += 1;

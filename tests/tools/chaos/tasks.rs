@@ -13,7 +13,7 @@ use crate::plan::{Design, Planned, QUEUES};
 
 /// Works for a while. The result names the run.
 #[dtq::task]
-async fn steady(ctx: &Context, #[state] ledger: &Ledger, key: String, ms: u64) -> String {
+pub(crate) async fn steady(ctx: &Context, #[state] ledger: &Ledger, key: String, ms: u64) -> String {
     let run = ledger.begin(key, ctx.attempt());
     sleep(Duration::from_millis(ms)).await;
     run.ends(End::Ok)
@@ -69,7 +69,12 @@ async fn panics(ctx: &Context, #[state] ledger: &Ledger, key: String, ms: u64, p
 
 /// Fails permanently in its first attempt.
 #[dtq::task]
-async fn permanent(ctx: &Context, #[state] ledger: &Ledger, key: String, ms: u64) -> Result<String, TaskError> {
+pub(crate) async fn permanent(
+    ctx: &Context,
+    #[state] ledger: &Ledger,
+    key: String,
+    ms: u64,
+) -> Result<String, TaskError> {
     let run = ledger.begin(key, ctx.attempt());
     sleep(Duration::from_millis(ms)).await;
     run.ends(End::Permanent);

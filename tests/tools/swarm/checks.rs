@@ -27,7 +27,10 @@ pub(crate) async fn all(run: &Run) -> anyhow::Result<()> {
     run.plan.faults.iter().filter(|fault| fault.kind == Kind::ClockBack).for_each(|_| run.clock.advance(STEP_BACK));
     eventually(async || are_done(run, &accepted.timed_keys).await).await?;
     eventually(async || only_the_poison_is_dead(run).await).await??;
-    recovered_values_are_fenced(&ledger::read(&run.folder))?;
+    let entries = ledger::read(&run.folder);
+    recovered_values_are_fenced(&entries)?;
+    races_stay_decided(run, &entries)?;
+    eventually(async || no_step_outlives_its_workflow(run).await).await?;
     logs_report_no_bug(run)
 }
 
@@ -40,7 +43,7 @@ async fn repeat_operator_actions(run: &Run) -> anyhow::Result<()> {
         }
         run.client.requeue(run.workload.accepted().requeued).send("swarm").await?;
     }
-    Ok(())
+    run.cancel_and_requeue_workflows().await
 }
 
 /// Returns an error while the poison task is unfinished, and an inner error if another task is a dead letter.
@@ -50,6 +53,7 @@ async fn only_the_poison_is_dead(run: &Run) -> anyhow::Result<anyhow::Result<()>
     for queue in run.plan.queues() {
         letters.extend(run.client.queue(queue).dead_letters().list(1000).await?);
     }
+    ensure!(letters.iter().all(|letter| letter.task != "requeued"), "a workflow has failed again after its requeue");
     let (poison, others): (Vec<_>, Vec<_>) = letters.into_iter().partition(|letter| letter.task == "poison");
     if let Some(first) = others.first() {
         let count = others.len();
@@ -132,6 +136,25 @@ async fn are_done(run: &Run, keys: &[String]) -> anyhow::Result<()> {
     missing.retain(|_, count| *count > 0);
     let examples: Vec<_> = missing.keys().take(10).collect();
     ensure!(missing.is_empty(), "{} accepted items were not completed, such as {examples:?}", missing.len());
+    Ok(())
+}
+
+/// Checks that no workflow has both shipped and refunded an order. A failover can take back its decision.
+fn races_stay_decided(run: &Run, entries: &[Entry]) -> anyhow::Result<()> {
+    if run.plan.faults.iter().any(|fault| fault.kind == Kind::Failover) {
+        return Ok(());
+    }
+    let is_done = |key: &String| entries.iter().any(|entry| matches!(&entry.event, Event::Done(done) if done == key));
+    for keys in run.workload.accepted().alternatives {
+        ensure!(keys.iter().filter(|key| is_done(key)).count() == 1, "not exactly one of {keys:?} ran");
+    }
+    Ok(())
+}
+
+/// Checks that the delayed steps of cancelled workflows are gone. All other delays take seconds.
+async fn no_step_outlives_its_workflow(run: &Run) -> anyhow::Result<()> {
+    let delayed = run.client.queue("other").stats().await?.delayed;
+    ensure!(delayed == 0, "{delayed} tasks are still delayed");
     Ok(())
 }
 

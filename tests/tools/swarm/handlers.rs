@@ -4,16 +4,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dtq::prelude::*;
-use futures_util::future::try_join;
 
 use crate::ledger::{Event, Ledger};
 use crate::plan::Feature;
+use crate::workflows;
 
 pub(crate) const STREAM: &str = "stream";
 pub(crate) const CLAIMING: &str = "claiming";
 pub(crate) const LIST: &str = "list";
-
-pub(crate) const APPROVED: Signal<()> = Signal::new("approved");
 
 /// The keys that the schedules write.
 pub(crate) const SCHEDULES: [&str; 2] = ["tick", "tock"];
@@ -30,7 +28,7 @@ pub(crate) fn register(app: &mut App, features: &[Feature]) {
             Feature::Batches => app.register::<batched>(),
             Feature::Debounce => app.register::<debounced>(),
             Feature::Checkpoints => app.register::<resumed>(),
-            Feature::Workflows => app.register::<order>(),
+            Feature::Workflows => workflows::register(app),
             Feature::Schedules => app.register::<tick>().register::<tock>().register::<nightly>(),
             Feature::Streams => app.subscribe::<on_entry>(),
             Feature::Claiming => app.subscribe::<on_claimed_entry>(),
@@ -105,16 +103,6 @@ pub(crate) async fn resumed(ctx: &Context, #[state] ledger: &Ledger, key: String
     }
     ledger.done(key);
     Ok(())
-}
-
-/// Runs steps in two queues, and waits for a signal and a timer. Only its last step completes the item.
-#[dtq::task(queue = "main")]
-pub(crate) async fn order(flow: &Flow, key: String, max_attempts: u32) -> Result<(), TaskError> {
-    let step = |key: String, queue| flow.run(work::enqueue(key, 50).queue(queue).max_attempts(max_attempts));
-    try_join(step(format!("{key}/1"), "main"), step(format!("{key}/2"), "other")).await?;
-    flow.signal(APPROVED).await;
-    flow.sleep(Duration::from_millis(200)).await;
-    Ok(step(key, "other").await?)
 }
 
 #[dtq::task(queue = "main", every = "1s", max_attempts = 100)]

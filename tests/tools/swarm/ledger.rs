@@ -31,6 +31,7 @@ pub(crate) struct Entry {
 
 /// Writes the events of one worker process.
 pub(crate) struct Ledger {
+    folder: PathBuf,
     file: File,
     process: String,
 }
@@ -42,7 +43,7 @@ fn path(folder: &Path) -> PathBuf {
 impl Ledger {
     pub(crate) fn open(folder: &Path, process: &str) -> std::io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path(folder))?;
-        Ok(Self { file, process: process.to_owned() })
+        Ok(Self { folder: folder.to_owned(), file, process: process.to_owned() })
     }
 
     /// Appends an event with one write, so that lines of several processes do not mix.
@@ -56,6 +57,11 @@ impl Ledger {
 
     pub(crate) fn done(&self, key: impl Into<String>) {
         self.write(Event::Done(key.into()));
+    }
+
+    /// Returns true if any process has completed the item with this key.
+    pub(crate) fn is_done(&self, key: &str) -> bool {
+        read(&self.folder).iter().any(|entry| matches!(&entry.event, Event::Done(done) if done == key))
     }
 }
 

@@ -17,6 +17,7 @@ mod plan;
 mod run;
 mod servers;
 mod worker;
+mod workflows;
 mod workload;
 
 use std::path::{Path, PathBuf};

@@ -12,7 +12,7 @@ use redis::FromRedisValue;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::handlers::{self, batched, debounced, flaky, grouped, order, plain, rated, resumed, work};
+use crate::handlers::{self, batched, debounced, flaky, grouped, plain, rated, resumed, work};
 use crate::plan::Feature;
 use crate::run::{Run, eventually};
 
@@ -28,10 +28,14 @@ pub(crate) struct Accepted {
     pub(crate) timed_keys: Vec<String>,
     /// Tasks that an operator has cancelled and requeued.
     pub(crate) requeued: Vec<TaskId>,
+    /// Pairs of keys of which the ledger must get only one.
+    pub(crate) alternatives: Vec<[String; 2]>,
+    pub(crate) workflows_to_cancel: Vec<TaskId>,
+    pub(crate) workflows_to_requeue: Vec<TaskId>,
 }
 
 impl Workload {
-    fn change(&self, change: impl FnOnce(&mut Accepted)) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Accepted)) {
         change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -100,12 +104,7 @@ impl Run {
                 self.workload.expect(owned());
                 Ok(())
             }
-            Feature::Workflows => {
-                let id = self.enqueue(|| order::enqueue(owned(), attempts).idempotency_key(key.as_str())).await?;
-                eventually(async || self.client.signal(&id, handlers::APPROVED, ()).await).await?;
-                self.workload.change(|accepted| accepted.timed_keys.push(owned()));
-                Ok(())
-            }
+            Feature::Workflows => self.start_workflow(&key, choice, Duration::from_millis(millis)).await,
             Feature::Schedules => Ok(()),
             Feature::Streams | Feature::Claiming => self.publish(feature, key).await,
             // Equal values, which only their deliveries distinguish.

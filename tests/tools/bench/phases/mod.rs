@@ -74,6 +74,10 @@ pub(crate) enum Phase {
     Groups,
     /// Workflows with ten steps one after another, and one with all steps at once: the costs are per step
     Workflows,
+    /// The cost of a step in a chain of 10,000, compared with chains of 200; with one worker and with four
+    LongWorkflows,
+    /// The memory of a worker process that has started and suspended workflows; try `--tasks 100000`
+    WaitingWorkflows,
     /// The memory of a task, and of a worker with ten thousand tasks
     Memory,
     /// Enqueue in batches and drain on clusters of one, two and three nodes without persistence, with a queue on each
@@ -115,6 +119,8 @@ pub(crate) async fn run(phase: Phase, args: &Args) -> anyhow::Result<Vec<Line>> 
         Phase::Idle => idle::run(args, &setting).await,
         Phase::Groups => groups::run(args, &setting).await,
         Phase::Workflows => workflows::run(args, &setting).await,
+        Phase::LongWorkflows => workflows::long(args).await,
+        Phase::WaitingWorkflows => workflows::waiting(args, &setting).await,
         Phase::Memory => memory::run(args, &setting).await,
         Phase::Cluster => cluster::run(args).await,
         Phase::Simulation => simulation::run(args, &setting).await,
