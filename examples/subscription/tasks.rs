@@ -33,12 +33,6 @@ impl Plan {
 /// If a payment fails permanently, the subscription becomes a dead letter. A requeue repeats the payment and continues from there.
 #[dtq::task(idempotency_key = "{user}", retention = "30d")]
 pub(crate) async fn subscription(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
-    // A program has only one function for each task name, so the tests switch versions here.
-    #[cfg(test)]
-    if crate::tests::runs_first_version(user) {
-        return crate::tests::first_version(flow, user, month, plan).await;
-    }
-
     let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;
     let paid_until = flow.now().plus(MONTH);
     let paid_month = async {

@@ -1,6 +1,5 @@
 //! Tests of the subscription workflow.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use dtq::SignalError;
@@ -9,15 +8,9 @@ use dtq::types::Status;
 
 use crate::tasks::{CHANGE_PLAN, MONTH, Plan, charge, next_plan, refund, send_invoice, subscription};
 
-/// The users for whom the current version is not deployed yet. Tests run in parallel, so each has its own user.
-static BEFORE_DEPLOYMENT: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
-
-pub(crate) fn runs_first_version(user: u64) -> bool {
-    BEFORE_DEPLOYMENT.lock().unwrap().contains(&user)
-}
-
 /// The workflow before it sent invoices.
-pub(crate) async fn first_version(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
+#[dtq::task]
+async fn first_version(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
     let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;
     let paid_until = flow.now().plus(MONTH);
     tokio::select! {
@@ -53,13 +46,13 @@ async fn a_customer_is_billed_for_ten_years(t: &TestApp) {
     accept_payments(t, &payments);
 
     // The first version bills two years.
-    BEFORE_DEPLOYMENT.lock().unwrap().insert(17);
+    t.replace::<subscription, first_version>();
     let handle = subscription::enqueue(17, 1, Plan::Basic).await.unwrap();
     t.drain().await.assert_ran::<charge>(1);
     bill_months(t, 23).await;
 
     // The current version is deployed in month 24, and the customer upgrades. Invoices begin with month 25.
-    BEFORE_DEPLOYMENT.lock().unwrap().remove(&17);
+    t.replace::<subscription, subscription>();
     subscription::by_key("17").signal(CHANGE_PLAN, Plan::Team).await.unwrap();
     t.drain().await.assert_ran::<send_invoice>(0);
     bill_months(t, 36).await;

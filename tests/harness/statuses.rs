@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{AdvanceRequest, HistoryCursor, Suspension, Transition};
+use dtq::store::{SignalOutcome, SignalRequest, Suspension, Transition};
 use dtq::types::{Delivery, Status, TaskId};
 
 use crate::{TaskBuilder, World, task};
@@ -65,23 +65,13 @@ impl World {
         created
     }
 
-    /// Turns a running task into a workflow without steps, and suspends it.
+    /// Suspends a running task. It has no history, so the store can cancel it without a worker.
     pub async fn suspend(&self, delivery: &Delivery, time: Duration) {
-        let history = self.store().history(&delivery.lease.task_id, &HistoryCursor::default()).await.expect("history");
-        let advance = AdvanceRequest {
-            lease: delivery.lease.clone(),
-            read: history.end,
-            writes: history.writes,
-            handled_signals: 0,
-            entry: serde_json::from_str(r#"{"progress":{}}"#).expect("JSON"),
-            tasks: Vec::new(),
-            replace: None,
-        };
-        assert!(self.store().advance(advance).await.expect("advance"));
-
-        let until = Some(self.now().plus(time));
-        let suspension =
-            Suspension { until, wakes: history.wakes, writes: history.writes + 1, ..Suspension::default() };
+        let workflow = delivery.lease.task_id.clone();
+        let value = serde_json::from_str("null").expect("JSON");
+        let signal = SignalRequest { id: workflow.to_string(), workflow, name: "unread".into(), value };
+        assert_eq!(self.store().signal(signal).await.expect("signal"), SignalOutcome::Stored);
+        let suspension = Suspension { until: Some(self.now().plus(time)), wakes: 1, ..Suspension::default() };
         self.settle_to(delivery, Transition::Suspend(suspension), Status::Waiting).await;
     }
 

@@ -68,6 +68,12 @@ impl Next {
         self.start().await
     }
 
+    /// Makes the rest of the chain end in the function of another task.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn redirect(&mut self, task: &Registration) {
+        self.handler = task.handler;
+    }
+
     fn start(mut self) -> HandlerFuture {
         let function = self.middleware.0.get(self.position).cloned();
         self.position += 1;

@@ -25,6 +25,7 @@ pub use report::{AttemptReport, DrainReport};
 use crate::client::{Client, ClientScope};
 use crate::internal::clock::{Clock, ManualClock};
 use crate::internal::lock;
+use crate::registry::Registration;
 use crate::store::connect;
 use crate::task::definition::Task;
 use crate::task::outcome::settled;
@@ -158,6 +159,37 @@ impl TestApp {
                     None => next.run().await,
                 }
             }
+        });
+        self
+    }
+
+    /// Runs the function of `V` for all calls of the task `T`, until the next call of this method. `V` must accept the stored
+    /// arguments of `T`.
+    ///
+    /// This tests a deployment while [workflows](crate::Flow) are running: keep the previous version as a task of the test, start
+    /// the workflows with it, and then call `t.replace::<checkout, checkout>()`.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// #[dtq::task]
+    /// async fn greet() -> String { "Hello".into() }
+    ///
+    /// #[dtq::task]
+    /// async fn previous_greet() -> String { "Hi".into() }
+    ///
+    /// # async fn test(t: &TestApp) {
+    /// t.replace::<greet, previous_greet>();
+    /// # t.scope(async { greet::enqueue().await }).await.unwrap();
+    /// # assert_eq!(t.drain().await.results::<greet>(), ["Hi"]);
+    /// # }
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(test(&TestApp::new()));
+    /// ```
+    pub fn replace<T: Task, V: Task>(&self) -> &Self {
+        lock(&self.app).middleware(|ctx, mut next| {
+            if ctx.task() == T::DEF.name {
+                next.redirect(&Registration::of::<V>());
+            }
+            next.run()
         });
         self
     }

@@ -9,7 +9,7 @@
 //! | `commands.rs` | commands, and how replayed ones are matched with recorded ones |
 //! | `journal.rs` | what workers write to a history, and the state that a history adds up to |
 //! | `futures.rs`, `function.rs` | the futures of a [`Flow`], and the polling of the function |
-//! | `execution.rs` | one execution of the function: replays recorded turns and takes new ones |
+//! | `execution/` | one execution of the function: replays recorded turns and takes new ones |
 //! | `mailbox.rs` | which result the function receives next |
 //! | `requeue.rs` | which failures a requeue reopens |
 //! | `runtime.rs` | the threads and the cached executions of a worker |

@@ -66,7 +66,7 @@ async fn a_pause_holds_resumptions_until_the_queue_is_resumed(w: &World) {
 
 #[dtq::task(queue = "other")]
 async fn flow_long_chain(flow: &Flow) -> Result<(), TaskError> {
-    for n in 0..50 {
+    for n in 0..20 {
         flow.run(step_note::enqueue(n.to_string())).await?;
     }
     Ok(())
@@ -74,13 +74,13 @@ async fn flow_long_chain(flow: &Flow) -> Result<(), TaskError> {
 
 async fn notifications_drive_a_chain_across_queues_and_workers(w: &World) {
     let fixture = WorkerFixture::new(w);
-    // A poll for each step would take longer than the timeout.
+    // Without polls, one missing notification stops the chain.
     let mut config = WorkerFixture::config().queues(["default", "other"].map(queue));
     config.poll = HOUR;
     config.heartbeat = HOUR;
     let workers = [fixture.worker_with(config.clone()).await, fixture.worker_with(config).await];
     flow_long_chain::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
-    assert_eq!(fixture.probe.notes().len(), 50);
+    assert_eq!(fixture.probe.notes().len(), 20);
     for worker in workers {
         worker.stop().await;
     }

@@ -92,6 +92,9 @@ async fn a_workflow_with_a_key_continues_as_new(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_monthly::enqueue(7, 1).on(&fixture.client).await.unwrap();
+    for months in 1..=60 {
+        fixture.probe.wait_for("bill", months).await;
+    }
     assert_eq!(flow_monthly::by_key("7").on(&fixture.client).result(TIMEOUT).await.unwrap(), 60);
     assert_eq!(fixture.probe.count("bill"), 60);
 

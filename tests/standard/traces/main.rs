@@ -51,7 +51,10 @@ async fn charge(ctx: &Context) -> Result<(), TaskError> {
 
 #[dtq::task]
 async fn order(flow: &Flow) -> Result<(), TaskError> {
-    Ok(flow.run(charge::enqueue()).await?)
+    tracing::info!("before the step");
+    flow.run(charge::enqueue()).await?;
+    tracing::info!("after the step");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,12 +67,17 @@ async fn each_attempt_is_linked_to_the_span_that_enqueued_its_task() {
         let client = Client::with_store(w.store());
         let enqueue = async { order::enqueue().on(&client).await.unwrap() };
         let handle = enqueue.instrument(tracing::info_span!("request")).await;
-        let worker = Worker::new(client, App::new(), WorkerConfig::new()).unwrap().start().await.unwrap();
+        let worker =
+            Worker::new(client, App::new(), WorkerConfig::new().workflow_cache(0)).unwrap().start().await.unwrap();
         handle.result(Duration::from_secs(20)).await.unwrap();
         worker.stop().await;
 
         let [request] = exported.spans(|span| span.name == "request").await;
-        let [begun, _resumed] = exported.spans(linked_to(&request)).await;
+        let [begun, resumed] = exported.spans(linked_to(&request)).await;
+        // The second attempt replays the first, without its events.
+        for (span, event) in [(&begun, "before the step"), (&resumed, "after the step")] {
+            assert_eq!(span.events.iter().map(|event| &*event.name).collect::<Vec<_>>(), [event]);
+        }
         assert!(begun.attributes.contains(&KeyValue::new("messaging.message.id", handle.id().to_string())));
         let [first, second] = exported.spans(linked_to(&begun)).await;
         assert!(first.attributes.contains(&KeyValue::new("error.type", "error")), "{first:?}");

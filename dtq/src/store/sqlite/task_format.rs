@@ -123,8 +123,10 @@ impl TaskFlags {
     pub(crate) const RESUMING: i64 = 1024;
     /// Steps that did not create the task wait for it, or did so.
     pub(crate) const SHARED: i64 = 2048;
+    /// The cancellation of the workflow was requested during this attempt, so a retry has no delay.
+    pub(crate) const INTERRUPTED: i64 = 4096;
     /// The bits that apply to one attempt.
-    pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING;
+    pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
     /// Decodes the stored bits.
     pub(crate) const fn read(bits: i64) -> Self {
@@ -141,6 +143,10 @@ impl TaskFlags {
 
     pub(crate) const fn is_started_workflow(self) -> bool {
         self.0 & Self::STARTED != 0
+    }
+
+    pub(crate) const fn is_interrupted(self) -> bool {
+        self.0 & Self::INTERRUPTED != 0
     }
 
     pub(crate) const fn is_resuming(self) -> bool {

@@ -91,7 +91,8 @@ impl<'w> Case<'w> {
 
     #[track_caller]
     fn check(&self, holds: bool, what: &str) {
-        assert!(holds, "{what}\n{}\n{:?}", self.trace.join("\n"), DEPLOYED.lock().unwrap()[&self.key].clone());
+        let program = DEPLOYED.lock().unwrap()[&self.key].clone();
+        assert!(holds, "{what}\n{}\n{program:?}", self.trace.join("\n"));
     }
 
     async fn stop_workers(&mut self) {

@@ -100,6 +100,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
 
   tasks.add_failure(q, task, started, kind, text)
   if outcome == 'retry' then
+    if task.record.interrupted then delay = 0 end
     due.add(q, task, 'retrying', q.now + delay, delay)
     queue.count(q, 'retries', 1)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)

@@ -34,6 +34,7 @@ local function request_of_workflow(q, task, reason, force)
   local is_first = not task.record.cancel
   task.record.cancel = task.record.cancel or reason
   if task.status == 'running' then
+    task.record.interrupted = true
     tasks.update(q, task)
   elseif task.status ~= 'queued' then
     workflows.resume(q, task)

@@ -84,7 +84,9 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
     // A workflow learns of the request from its history. It cancels its steps, and may compensate.
     if head.status.has_due_time() {
         txn.resume(head.seq)?;
-    } else if head.status == Status::Queued && is_first {
+    } else if head.status == Status::Running {
+        txn.set_flags(head.seq, TaskFlags::INTERRUPTED)?;
+    } else if is_first {
         txn.make_ready(&head, head.attempt, head.settled, txn.now)?;
     }
     if is_first || force {

@@ -1,5 +1,7 @@
 //! `settle`: records how attempts ended.
 
+use std::time::Duration;
+
 use super::suspects;
 use super::transitions::TaskEnd;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
@@ -50,7 +52,8 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     match transition {
         Transition::Retry { delay, failure } => {
             txn.add_attempt(head, head.started_at, failure)?;
-            delay_task(txn, head, Status::Retrying, *delay, settled)
+            let delay = if head.flags.is_interrupted() { Duration::ZERO } else { *delay };
+            delay_task(txn, head, Status::Retrying, delay, settled)
         }
         Transition::Snooze { delay } => delay_task(txn, head, Status::Delayed, *delay, settled),
         Transition::RateLimited { delay, failure } => {
@@ -107,13 +110,7 @@ fn task_end<'a>(head: &Head, settlement: &'a Settlement, settled: i64) -> Option
     }
 }
 
-fn delay_task(
-    txn: &mut QueueTxn<'_>,
-    head: &Head,
-    status: Status,
-    delay: std::time::Duration,
-    settled: i64,
-) -> JobResult<Status> {
+fn delay_task(txn: &mut QueueTxn<'_>, head: &Head, status: Status, delay: Duration, settled: i64) -> JobResult<Status> {
     let due = Timestamp::from_millis(txn.now.as_millis().saturating_add(millis(delay)));
     txn.delay(head, status, due, Some(delay), settled)?;
     txn.queue.event(EventKind::RetryScheduled, head.attempt, head.id());

@@ -1,29 +1,27 @@
 //! One execution of a workflow function: it replays the recorded turns, and then takes new ones.
 
+mod output;
+mod replay;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use bytes::Bytes;
 
-use super::commands::{Command, Invocation, Matching, has_swapped_timers};
+use super::commands::Command;
 use super::errors::Stop;
 use super::function::{Function, Program};
 use super::futures::{FutureId, Issued, Offer, Phase, Value};
-use super::journal::{Journal, Number, Progress, Received, Recorded, Tasks, Turn};
+use super::journal::{Journal, Number, Progress, Received, Recorded, Turn};
 use super::mailbox::Mailbox;
-use crate::store::BATCH;
 use crate::task::outcome::AttemptOutcome;
-use crate::types::{NewTask, Status, Timestamp, WorkflowStep};
+use crate::types::Timestamp;
+use output::Pending;
 
 /// The maximum number of turns in a history. A worker without the cached execution replays all of them.
 const MAX_TURNS: usize = 50_000;
 /// The maximum number of commands in a turn, which is written in one transition.
 const MAX_COMMANDS: usize = 10_000;
-/// The size of the arguments that one transition enqueues, in bytes.
-const BATCH_BYTES: usize = 512 << 10;
-
-const PATCH_REMEDY: &str = "deploy the previous version, or guard the change with `flow.patched(..)`; if the code has not changed, \
-                            it is not deterministic";
 
 /// What the workflow does after its new turns.
 pub(super) enum Next {
@@ -32,24 +30,6 @@ pub(super) enum Next {
     End(AttemptOutcome),
     /// It continues as new with these arguments.
     Continue(Bytes),
-}
-
-/// Tasks that the function has called, and that may not all be enqueued.
-struct Pending {
-    tasks: Vec<NewTask>,
-    is_step: bool,
-    is_workflow: bool,
-}
-
-/// The differences between a recorded turn and its replay.
-#[derive(Default)]
-pub(super) struct Differences {
-    /// True if the function did not await the recorded result.
-    pub(super) is_refused: bool,
-    pub(super) missing: Vec<Recorded>,
-    pub(super) extra: Vec<Issued>,
-    /// Steps that were reproduced with other arguments, with the new ones.
-    pub(super) corrected: Vec<(Number, Invocation)>,
 }
 
 pub(super) struct Execution {
@@ -108,97 +88,6 @@ impl Execution {
     pub(super) fn has_failed(&self) -> bool {
         let has_succeeded = |outcome: &AttemptOutcome| matches!(outcome, AttemptOutcome::Succeeded(_));
         self.function.returned.as_ref().is_some_and(|outcome| self.is_compensating || !has_succeeded(outcome))
-    }
-
-    /// Replays the recorded turns that are left. The function may issue further commands only in the last of them.
-    pub(super) fn replay(&mut self) -> Result<(), Stop> {
-        while let Some(turn) = self.journal.turns.pop_front() {
-            let is_last = self.journal.turns.is_empty();
-            let differences = self.replay_turn(&turn, is_last, |_| false)?;
-            if differences.is_refused || !differences.missing.is_empty() || !is_last && !differences.extra.is_empty() {
-                return Err(Stop::Blocked(self.describe(&turn, &differences)));
-            }
-
-            if differences.extra.is_empty() {
-                self.observe();
-            } else {
-                self.record(None, differences.extra)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Gives the function the result of a recorded turn, and opens the commands that it reproduces. The caller then calls
-    /// [`Self::observe`]. `may_correct` selects the steps that may have other arguments.
-    pub(super) fn replay_turn(
-        &mut self,
-        turn: &Turn,
-        is_last: bool,
-        may_correct: impl Fn(Number) -> bool,
-    ) -> Result<Differences, Stop> {
-        // A marker that the function no longer asks for is ignored.
-        let (markers, recorded): (Vec<_>, Vec<_>) =
-            turn.commands.iter().partition(|recorded| matches!(recorded.command, Command::Patch(_)));
-        let mut shared = self.function.flow.shared();
-        for marker in markers {
-            let Command::Patch(name) = &marker.command else { continue };
-            shared.patches.entry(name.clone()).or_insert(true);
-        }
-        let commands = recorded.iter().map(|recorded| recorded.command.clone());
-        shared.phase = if is_last { Phase::LastTurn(commands.collect()) } else { Phase::Replay };
-        drop(shared);
-
-        // An invalid call of a newer version must not fail a workflow that the previous version can continue.
-        match self
-            .deliver(turn.received, Timestamp::from_millis(turn.at))
-            .map_err(|stop| Stop::Blocked(stop.into_message()))?
-        {
-            Offer::Taken => {}
-            Offer::Open(..) => return Ok(Differences { is_refused: true, ..Differences::default() }),
-            Offer::Mistyped(error) => return Err(self.mistyped(turn.received, &error)),
-        }
-        let issued = self.function.flow.shared().take_issued();
-        self.reproduce(&recorded, issued, may_correct)
-    }
-
-    /// Matches issued commands with recorded ones, and opens those that match.
-    fn reproduce(
-        &mut self,
-        recorded: &[&Recorded],
-        issued: Vec<Issued>,
-        may_correct: impl Fn(Number) -> bool,
-    ) -> Result<Differences, Stop> {
-        let mut differences = Differences::default();
-        let mut matching = Matching::new(issued.iter().map(|issued| (&issued.command, issued.source)));
-        let mut found = Vec::new();
-        for part in recorded.chunk_by(|one, other| one.extension == other.extension) {
-            found.extend(matching.find(&part.iter().map(|recorded| &recorded.command).collect::<Vec<_>>()));
-        }
-        for (recorded, slot) in recorded.iter().zip(&mut found) {
-            if let (Command::Step(old), None, true) = (&recorded.command, *slot, may_correct(recorded.number)) {
-                *slot = matching.take(|issued| matches!(issued, Command::Step(new) if old.has_same_tasks(new)));
-                let new = slot.and_then(|index| issued[index].command.invocation().cloned());
-                differences.corrected.extend(new.map(|new| (recorded.number, new)));
-            }
-        }
-
-        let pairs = recorded.iter().zip(&found).filter_map(|(old, new)| Some((&old.command, &issued[(*new)?].command)));
-        if has_swapped_timers(pairs) {
-            return Err(Stop::Blocked(format!(
-                "timers that start together have changed places or exchanged their durations, so it is unclear which one is \
-                 which: {PATCH_REMEDY}"
-            )));
-        }
-
-        let mut issued: Vec<_> = issued.into_iter().map(Some).collect();
-        for (&recorded, index) in recorded.iter().zip(found) {
-            match index.and_then(|index| issued[index].take()) {
-                Some(issued) => self.open(issued, recorded.clone()),
-                None => differences.missing.push(recorded.clone()),
-            }
-        }
-        differences.extra = issued.into_iter().flatten().collect();
-        Ok(differences)
     }
 
     /// Replays the history, and then takes turns until the function waits or ends.
@@ -434,81 +323,6 @@ impl Execution {
         }
     }
 
-    /// Returns the new turns.
-    pub(super) fn take_progress(&mut self) -> Progress {
-        take(&mut self.progress)
-    }
-
-    /// Returns the new lines for the log of the task.
-    pub(super) fn take_lines(&mut self) -> Vec<String> {
-        take(&mut self.function.flow.shared().lines)
-    }
-
-    /// Returns the store's numbers of the unfinished steps that the function has dropped.
-    pub(super) fn take_abandoned(&mut self) -> Vec<Number> {
-        let tasks = take(&mut self.abandoned).into_iter().filter_map(|number| self.journal.tasks.remove(&number));
-        tasks.filter(Tasks::is_running).map(|tasks| tasks.number).collect()
-    }
-
-    /// Returns true, once, if all steps must be cancelled because of a cancellation request.
-    pub(super) fn must_cancel_steps(&mut self) -> bool {
-        self.is_being_cancelled() && !std::mem::replace(&mut self.has_cancelled_steps, true)
-    }
-
-    /// Returns the workflows with keys among the tasks to enqueue, and whether each is a step.
-    pub(super) fn keyed_workflow_calls(&self) -> impl Iterator<Item = (&NewTask, bool)> {
-        let workflows = self.pending.values().filter(|pending| pending.is_workflow);
-        workflows
-            .flat_map(|pending| pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step)))
-    }
-
-    /// Returns the next tasks to enqueue in one transition, and notes them in `progress`. No step starts while the workflow is
-    /// being cancelled, or after it has ended.
-    pub(super) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {
-        let starts_steps = !self.is_being_cancelled() && !self.has_ended();
-        let workflow = &self.function.program.id;
-        let first_after_requeue = self.journal.first_after_requeue;
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        let mut done = Vec::new();
-
-        for (&command, pending) in self.pending.iter().filter(|(_, pending)| starts_steps || !pending.is_step) {
-            let Some(stored) = self.journal.tasks.get_mut(&command) else { continue };
-            let before = stored.enqueued;
-            while let Some(task) =
-                pending.tasks.get(stored.enqueued as usize).filter(|_| batch.len() < BATCH && bytes < BATCH_BYTES)
-            {
-                let part = stored.enqueued;
-                stored.enqueued += 1;
-                // After a requeue, the tasks that have succeeded do not run again.
-                if stored.ends.get(&part).is_some_and(|end| end.status == Status::Succeeded) {
-                    continue;
-                }
-                let step = pending.is_step.then(|| WorkflowStep {
-                    part: (stored.count > 1).then_some(part),
-                    previous: stored.previous.get(&part).cloned(),
-                    first_after_requeue,
-                    ..WorkflowStep::new(workflow.clone(), stored.number)
-                });
-                bytes += task.payload.len();
-                batch.push(NewTask { step, ..task.clone() });
-            }
-
-            progress.enqueued.extend((stored.enqueued > before).then_some((command, stored.enqueued)));
-            if stored.enqueued < stored.count {
-                break;
-            }
-            done.push(command);
-        }
-
-        for command in done {
-            if self.pending.remove(&command).is_some_and(|pending| !pending.is_step) {
-                self.journal.tasks.remove(&command);
-            }
-        }
-        batch
-    }
-
     fn mistyped(&self, received: Option<Received>, error: &str) -> Stop {
         let open = received.and_then(|received| self.mailbox.get(received.command));
         let command =
@@ -517,41 +331,5 @@ impl Execution {
             "the recorded result of {command} does not fit the type that the function expects: {error}; change the type so that it \
              can read the old value"
         ))
-    }
-
-    /// Explains how a replay differs from a recorded turn.
-    pub(super) fn describe(&self, turn: &Turn, Differences { missing, extra, .. }: &Differences) -> String {
-        let with_source = |recorded: &Recorded| format!("{} ({})", recorded.command, recorded.source);
-        let awaited = self.mailbox.awaited().next();
-        let actual = match (extra.first(), &self.function.returned, awaited) {
-            (Some(issued), ..) => format!("issued {} ({})", issued.command, issued.source_line()),
-            (None, Some(outcome), _) => match outcome.failure() {
-                Some(failure) => format!("failed with {:?}", failure.message),
-                None => "returned".to_owned(),
-            },
-            _ if self.has_ended() => "continued as new".to_owned(),
-            (None, None, Some(awaited)) if missing.is_empty() => format!("awaits {}", with_source(awaited)),
-            _ => "did not issue it".to_owned(),
-        };
-        let refused = turn.received.and_then(|received| self.mailbox.get(received.command));
-        let expected = match (missing.first(), refused) {
-            (Some(missing), _) => with_source(missing),
-            (None, _) if !extra.is_empty() => "no further command at this point".to_owned(),
-            (None, Some(open)) => format!("the result of {} next", with_source(&open.recorded)),
-            (None, None) => "the result of a future that the function has dropped".to_owned(),
-        };
-
-        let old = missing.first().and_then(|recorded| recorded.command.invocation());
-        let mut new = extra.iter().filter_map(|issued| issued.command.invocation());
-        match old.and_then(|old| Some((old, new.find(|new| old.has_same_tasks(new) && new.name.is_none())?))) {
-            Some((old, new)) => format!(
-                "the history has {expected}, but the function called it with other arguments ({}): deploy the previous version, \
-                 or add `.named({:?})` to a step that must keep its recorded result; if the code has not changed, take times and \
-                 random values from `flow` or from a step, and replace `HashSet` with `BTreeSet`",
-                old.changed_arguments(new).collect::<Vec<_>>().join(", "),
-                old.name()
-            ),
-            None => format!("the history has {expected}, but the function {actual}: {PATCH_REMEDY}"),
-        }
     }
 }

@@ -1,0 +1,155 @@
+//! Replays recorded turns, and explains how a function differs from them.
+
+use super::Execution;
+use crate::types::Timestamp;
+use crate::workflow::commands::{Command, Invocation, Matching, has_swapped_timers};
+use crate::workflow::errors::Stop;
+use crate::workflow::futures::{Issued, Offer, Phase};
+use crate::workflow::journal::{Number, Recorded, Turn};
+
+const PATCH_REMEDY: &str = "deploy the previous version, or guard the change with `flow.patched(..)`; if the code has not changed, \
+                            it is not deterministic";
+
+/// The differences between a recorded turn and its replay.
+#[derive(Default)]
+pub(in crate::workflow) struct Differences {
+    /// True if the function did not await the recorded result.
+    pub(in crate::workflow) is_refused: bool,
+    pub(in crate::workflow) missing: Vec<Recorded>,
+    pub(in crate::workflow) extra: Vec<Issued>,
+    /// Steps that were reproduced with other arguments, with the new ones.
+    pub(in crate::workflow) corrected: Vec<(Number, Invocation)>,
+}
+
+impl Execution {
+    /// Replays the recorded turns that are left. The function may issue further commands only in the last of them.
+    pub(in crate::workflow) fn replay(&mut self) -> Result<(), Stop> {
+        while let Some(turn) = self.journal.turns.pop_front() {
+            let is_last = self.journal.turns.is_empty();
+            let differences = self.replay_turn(&turn, is_last, |_| false)?;
+            if differences.is_refused || !differences.missing.is_empty() || !is_last && !differences.extra.is_empty() {
+                return Err(Stop::Blocked(self.describe(&turn, &differences)));
+            }
+
+            if differences.extra.is_empty() {
+                self.observe();
+            } else {
+                self.record(None, differences.extra)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the function the result of a recorded turn, and opens the commands that it reproduces. The caller then calls
+    /// [`Self::observe`]. `may_correct` selects the steps that may have other arguments.
+    pub(in crate::workflow) fn replay_turn(
+        &mut self,
+        turn: &Turn,
+        is_last: bool,
+        may_correct: impl Fn(Number) -> bool,
+    ) -> Result<Differences, Stop> {
+        // A marker that the function no longer asks for is ignored.
+        let (markers, recorded): (Vec<_>, Vec<_>) =
+            turn.commands.iter().partition(|recorded| matches!(recorded.command, Command::Patch(_)));
+        let mut shared = self.function.flow.shared();
+        for marker in markers {
+            let Command::Patch(name) = &marker.command else { continue };
+            shared.patches.entry(name.clone()).or_insert(true);
+        }
+        let commands = recorded.iter().map(|recorded| recorded.command.clone());
+        shared.phase = if is_last { Phase::LastTurn(commands.collect()) } else { Phase::Replay };
+        drop(shared);
+
+        // An invalid call of a newer version must not fail a workflow that the previous version can continue.
+        match self
+            .deliver(turn.received, Timestamp::from_millis(turn.at))
+            .map_err(|stop| Stop::Blocked(stop.into_message()))?
+        {
+            Offer::Taken => {}
+            Offer::Open(..) => return Ok(Differences { is_refused: true, ..Differences::default() }),
+            Offer::Mistyped(error) => return Err(self.mistyped(turn.received, &error)),
+        }
+        let issued = self.function.flow.shared().take_issued();
+        self.reproduce(&recorded, issued, may_correct)
+    }
+
+    /// Matches issued commands with recorded ones, and opens those that match.
+    fn reproduce(
+        &mut self,
+        recorded: &[&Recorded],
+        issued: Vec<Issued>,
+        may_correct: impl Fn(Number) -> bool,
+    ) -> Result<Differences, Stop> {
+        let mut differences = Differences::default();
+        let mut matching = Matching::new(issued.iter().map(|issued| (&issued.command, issued.source)));
+        let mut found = Vec::new();
+        for part in recorded.chunk_by(|one, other| one.extension == other.extension) {
+            found.extend(matching.find(&part.iter().map(|recorded| &recorded.command).collect::<Vec<_>>()));
+        }
+        for (recorded, slot) in recorded.iter().zip(&mut found) {
+            if let (Command::Step(old), None, true) = (&recorded.command, *slot, may_correct(recorded.number)) {
+                *slot = matching.take(|issued| matches!(issued, Command::Step(new) if old.has_same_tasks(new)));
+                let new = slot.and_then(|index| issued[index].command.invocation().cloned());
+                differences.corrected.extend(new.map(|new| (recorded.number, new)));
+            }
+        }
+
+        let pairs = recorded.iter().zip(&found).filter_map(|(old, new)| Some((&old.command, &issued[(*new)?].command)));
+        if has_swapped_timers(pairs) {
+            return Err(Stop::Blocked(format!(
+                "timers that start together have changed places or exchanged their durations, so it is unclear which one is \
+                 which: {PATCH_REMEDY}"
+            )));
+        }
+
+        let mut issued: Vec<_> = issued.into_iter().map(Some).collect();
+        for (&recorded, index) in recorded.iter().zip(found) {
+            match index.and_then(|index| issued[index].take()) {
+                Some(issued) => self.open(issued, recorded.clone()),
+                None => differences.missing.push(recorded.clone()),
+            }
+        }
+        differences.extra = issued.into_iter().flatten().collect();
+        Ok(differences)
+    }
+
+    /// Explains how a replay differs from a recorded turn.
+    pub(in crate::workflow) fn describe(
+        &self,
+        turn: &Turn,
+        Differences { missing, extra, .. }: &Differences,
+    ) -> String {
+        let with_source = |recorded: &Recorded| format!("{} ({})", recorded.command, recorded.source);
+        let awaited = self.mailbox.awaited().next();
+        let actual = match (extra.first(), &self.function.returned, awaited) {
+            (Some(issued), ..) => format!("issued {} ({})", issued.command, issued.source_line()),
+            (None, Some(outcome), _) => match outcome.failure() {
+                Some(failure) => format!("failed with {:?}", failure.message),
+                None => "returned".to_owned(),
+            },
+            _ if self.has_ended() => "continued as new".to_owned(),
+            (None, None, Some(awaited)) if missing.is_empty() => format!("awaits {}", with_source(awaited)),
+            _ => "did not issue it".to_owned(),
+        };
+        let refused = turn.received.and_then(|received| self.mailbox.get(received.command));
+        let expected = match (missing.first(), refused) {
+            (Some(missing), _) => with_source(missing),
+            (None, _) if !extra.is_empty() => "no further command at this point".to_owned(),
+            (None, Some(open)) => format!("the result of {} next", with_source(&open.recorded)),
+            (None, None) => "the result of a future that the function has dropped".to_owned(),
+        };
+
+        let old = missing.first().and_then(|recorded| recorded.command.invocation());
+        let mut new = extra.iter().filter_map(|issued| issued.command.invocation());
+        match old.and_then(|old| Some((old, new.find(|new| old.has_same_tasks(new) && new.name.is_none())?))) {
+            Some((old, new)) => format!(
+                "the history has {expected}, but the function called it with other arguments ({}): deploy the previous version, \
+                 or add `.named({:?})` to a step that must keep its recorded result; if the code has not changed, take times and \
+                 random values from `flow` or from a step, and replace `HashSet` with `BTreeSet`",
+                old.changed_arguments(new).collect::<Vec<_>>().join(", "),
+                old.name()
+            ),
+            None => format!("the history has {expected}, but the function {actual}: {PATCH_REMEDY}"),
+        }
+    }
+}
