@@ -1,22 +1,25 @@
 //! One attempt of a workflow: reads its history, runs an execution, and stores the progress.
 
 use std::collections::BTreeSet;
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::commands::Command;
 use super::errors::Stop;
 use super::execution::{Execution, Next};
 use super::function::{EntryPoint, Program};
-use super::journal::{Cancellation, Entry, Journal, Number, Progress};
+use super::journal::{Entry, Journal, Number, Requeue};
 use super::requeue;
 use super::runtime::Runtime;
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
 use crate::internal::traces;
-use crate::store::{AdvanceRequest, CancelStepsRequest, HistoryCursor, Replacement, Store, StoreError, Suspension};
+use crate::store::{
+    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Replacement, Store, StoreError,
+    Suspension,
+};
 use crate::task::definition::Task;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure, Lease, NewTask, Record, Until};
@@ -92,7 +95,7 @@ impl Attempt<'_> {
                 let delay = (self.ctx.attempt() <= QUICK_RETRIES).then_some(QUICK_RETRY_DELAY);
                 retry(ErrorKind::Blocked, reason, delay)
             }
-            Abort::Stop(Stop::Invalid(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),
+            Abort::Stop(Stop::Failed(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),
             Abort::Store(error) => retry(ErrorKind::Error, error.to_string(), None),
             Abort::Refused => AttemptOutcome::Snooze(Duration::ZERO),
         })
@@ -103,23 +106,24 @@ impl Attempt<'_> {
             return self.store_progress(execution, next).await;
         }
 
-        let mut journal = self.read_journal().await?;
-        if let Some(Cancellation { reason, force: true, .. }) = journal.cancellation {
-            self.cancel_steps(None, true).await?;
-            return Ok(AttemptOutcome::Drop(reason));
+        let history = self.read_history().await?;
+        if let Some(reason) = forced_cancellation(&history) {
+            return self.end_by_force(reason).await;
         }
         self.check_crashes().await?;
+
+        let mut journal = Journal::new(history)?;
         let mut obstacle = None;
         if journal.requeue.is_some() {
-            obstacle = self.answer_requeue(journal).await?;
-            journal = self.read_journal().await?;
+            obstacle = self.carry_out_requeue(journal).await?;
+            journal = Journal::new(self.read_history().await?)?;
         }
 
         let (execution, next) = self.execute(Box::new(Execution::new(self.program.clone(), journal))).await?;
         let outcome = self.store_progress(execution, next).await?;
-        Ok(match obstacle {
-            Some(obstacle) => failed_again(&outcome, &obstacle),
-            None => outcome,
+        Ok(match (obstacle, &outcome) {
+            (Some(obstacle), AttemptOutcome::Failed(_) | AttemptOutcome::Drop(_)) => failed_again(&outcome, &obstacle),
+            _ => outcome,
         })
     }
 
@@ -137,8 +141,13 @@ impl Attempt<'_> {
         Ok(self.execute(execution).await.ok())
     }
 
-    async fn read_journal(&self) -> Result<Journal, Abort> {
-        Ok(Journal::new(self.store.history(&self.program.id, &HistoryCursor::default()).await?)?)
+    async fn read_history(&self) -> Result<History, StoreError> {
+        self.store.history(&self.program.id, &HistoryCursor::default()).await
+    }
+
+    async fn end_by_force(&self, reason: String) -> Result<AttemptOutcome, Abort> {
+        self.cancel_steps(None, true).await?;
+        Ok(AttemptOutcome::Drop(reason))
     }
 
     async fn execute(&self, mut execution: Box<Execution>) -> Result<(Box<Execution>, Next), Stop> {
@@ -155,15 +164,15 @@ impl Attempt<'_> {
         if crashes.count() < MAX_CRASHES as usize {
             return Ok(());
         }
-        Err(Abort::Stop(Stop::Invalid(format!(
+        Err(Abort::Stop(Stop::Failed(format!(
             "its worker was lost {MAX_CRASHES} times in a row: check whether the workflow function aborts the process or \
              overflows its stack, then requeue it"
         ))))
     }
 
     /// Restarts the workflow or reopens its failures. Returns the reason if it will fail again at once.
-    async fn answer_requeue(&self, mut journal: Journal) -> Result<Option<String>, Abort> {
-        if journal.requeue == Some(true) {
+    async fn carry_out_requeue(&self, mut journal: Journal) -> Result<Option<String>, Abort> {
+        if journal.requeue == Some(Requeue::Restart) {
             let next_number = journal.next_number;
             let begin = Entry::Begin { next_number, first_after_requeue: next_number, round: 0 };
             self.replace_history(&mut journal, &begin, None).await?;
@@ -173,9 +182,9 @@ impl Attempt<'_> {
         let program = self.program.clone();
         let whole = journal.clone();
         let plan = self.runtime.run(&self.program, move || requeue::plan(&program, whole)).await;
-        // A blocked workflow could not be requeued with other arguments, or be restarted.
+        // The workflow fails instead of being blocked, because only a dead letter can be requeued in another way.
         let plan = plan.map_err(|stop| {
-            Stop::Invalid(format!(
+            Stop::Failed(format!(
                 "the requeue cannot continue the workflow: {}; or {RESTART_REMEDY}",
                 stop.into_message()
             ))
@@ -196,16 +205,22 @@ impl Attempt<'_> {
         // The turns are stored before a step is cancelled, so that a race stays decided. New steps start after that.
         let mut progress = execution.take_progress();
         let abandoned = execution.take_abandoned();
-        let cancels_all = execution.must_cancel_steps();
+        let cancels_all = execution.take_cancellation();
+        let mut must_confirm = false;
         if cancels_all || !abandoned.is_empty() {
-            self.write_progress(&mut execution.journal, std::mem::take(&mut progress), Vec::new()).await?;
+            if !progress.is_empty() {
+                self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), Vec::new(), None).await?;
+            }
             self.cancel_steps((!cancels_all).then_some(abandoned), false).await?;
+            // The suspension notices lost writes, so a write after the cancellation reveals a failover that has lost it.
+            must_confirm = matches!(next, Next::Wait(..));
         }
         loop {
             let tasks = execution.take_batch(&mut progress);
-            if !self.write_progress(&mut execution.journal, std::mem::take(&mut progress), tasks).await? {
+            if !take(&mut must_confirm) && progress.is_empty() {
                 break;
             }
+            self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), tasks, None).await?;
         }
         execution.take_lines().into_iter().for_each(|line| self.ctx.log(line));
 
@@ -243,22 +258,17 @@ impl Attempt<'_> {
 
     /// Ends a blocked workflow whose cancellation was requested, unless it may have to compensate.
     async fn blocked(&self, reason: String) -> Result<AttemptOutcome, Abort> {
-        let journal = self.read_journal().await?;
+        let history = self.read_history().await?;
+        if let Some(reason) = forced_cancellation(&history) {
+            return self.end_by_force(reason).await;
+        }
+        let journal = Journal::new(history)?;
         let Some(request) = &journal.cancellation else { return Err(Stop::Blocked(reason).into()) };
-        let listens = journal.commands().any(|recorded| recorded.command == Command::Cancellation);
-        if request.force || !listens {
-            self.cancel_steps(None, request.force).await?;
+        if !journal.may_compensate() {
             return Ok(AttemptOutcome::Drop(request.reason.clone()));
         }
 
-        let waits: BTreeSet<_> = journal
-            .commands()
-            .filter(|recorded| recorded.command == Command::Cancellation)
-            .map(|wait| wait.number)
-            .collect();
-        let is_compensating =
-            journal.turns.iter().filter_map(|turn| turn.received).any(|one| waits.contains(&one.command));
-        if !is_compensating {
+        if !journal.has_received_cancellation() {
             self.cancel_steps(None, false).await?;
         }
         Err(Stop::Blocked(format!("{reason}; to cancel it without compensation, use `--force`")).into())
@@ -271,7 +281,7 @@ impl Attempt<'_> {
         while let Some(id) = holder.filter(|_| !calls.is_empty()) {
             let Some(record) = self.store.get(&id).await? else { break };
             if let Some((call, _)) = calls.iter().find(|(call, _)| holds_key(&record, call)) {
-                return Err(Abort::Stop(Stop::Invalid(if id == self.program.id {
+                return Err(Abort::Stop(Stop::Failed(if id == self.program.id {
                     format!(
                         "it calls `{0}` with its own key, so no task would be created: write \
                          `flow.continue_as_new({0}::enqueue(..)).await`",
@@ -290,21 +300,12 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Returns false if there is nothing to write.
-    async fn write_progress(
-        &self,
-        journal: &mut Journal,
-        progress: Progress,
-        tasks: Vec<NewTask>,
-    ) -> Result<bool, Abort> {
-        if progress.turns.is_empty() && progress.enqueued.is_empty() && progress.discarded.is_empty() {
-            return Ok(false);
-        }
-        self.write(journal, &Entry::Progress(progress), tasks, None).await?;
-        Ok(true)
-    }
-
     async fn replace_history(&self, journal: &mut Journal, begin: &Entry, payload: Option<Bytes>) -> Result<(), Abort> {
+        // Otherwise they would pile up until the workflow accepts no more signals.
+        for name in journal.remove_mistyped_signals() {
+            tracing::warn!(signal = name, "signal discarded: its value has another type");
+            self.ctx.log(format!("discarded the signal {name:?}, because its value has another type"));
+        }
         let replacement = Replacement { kept: journal.carried_over(), payload };
         self.write(journal, begin, Vec::new(), Some(replacement)).await
     }
@@ -317,7 +318,7 @@ impl Attempt<'_> {
         replace: Option<Replacement>,
     ) -> Result<(), Abort> {
         traces::set_traceparent(&mut tasks);
-        let (entry, writes) = journal.write(entry)?;
+        let (entry, writes) = journal.prepare_write(entry)?;
         let request = AdvanceRequest {
             lease: self.ctx.lease().clone(),
             read: journal.cursor.clone(),
@@ -348,6 +349,15 @@ impl Attempt<'_> {
             self.ctx.log(format!("ended with unread signals: {names}"));
         }
     }
+}
+
+/// Returns the reason if a forced cancellation was requested since the latest requeue. This needs no readable worker entries.
+fn forced_cancellation(history: &History) -> Option<String> {
+    history.entries.iter().rev().find_map(|(_, entry)| match entry {
+        HistoryEntry::Cancel { reason, force } => Some(force.then(|| reason.clone())),
+        HistoryEntry::Requeue { .. } => Some(None),
+        _ => None,
+    })?
 }
 
 /// Returns true if a running task holds a key of a call.

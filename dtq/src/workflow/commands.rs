@@ -53,6 +53,13 @@ pub(super) struct Timer {
     due: i64,
 }
 
+/// What the function asked a timer to wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Length {
+    Millis(u64),
+    Until(i64),
+}
+
 impl Command {
     pub(super) fn invocation(&self) -> Option<&Invocation> {
         match self {
@@ -61,7 +68,7 @@ impl Command {
         }
     }
 
-    fn timer(&self) -> Option<&Timer> {
+    pub(super) fn timer(&self) -> Option<&Timer> {
         if let Self::Timer(timer) = self { Some(timer) } else { None }
     }
 
@@ -167,9 +174,8 @@ impl Timer {
         Timestamp::from_millis(self.due)
     }
 
-    /// Returns what the function asked for: the duration, or else the instant.
-    pub(super) fn length(&self) -> Result<u64, i64> {
-        self.delay.ok_or(self.due)
+    pub(super) fn length(&self) -> Length {
+        self.delay.map_or(Length::Until(self.due), Length::Millis)
     }
 }
 
@@ -219,6 +225,8 @@ impl Fingerprint {
 pub(super) struct Matching<'a> {
     issued: Vec<&'a Command>,
     is_matched: Vec<bool>,
+    /// All commands before this position are matched.
+    first_unmatched: usize,
     /// False if two timers come from the same place in the source, such as a helper function.
     has_timer_order: bool,
 }
@@ -229,7 +237,7 @@ impl<'a> Matching<'a> {
         let mut seen = HashSet::new();
         let has_timer_order =
             issued.iter().zip(sources).all(|(command, source)| command.timer().is_none() || seen.insert(source));
-        Self { is_matched: vec![false; issued.len()], issued, has_timer_order }
+        Self { is_matched: vec![false; issued.len()], first_unmatched: 0, issued, has_timer_order }
     }
 
     /// Returns for each recorded command the position of the issued one that reproduces it.
@@ -257,22 +265,25 @@ impl<'a> Matching<'a> {
         let issued = self.unmatched().filter(|(_, command)| command.timer().is_some()).count();
         // Positions mean nothing if a timer was added or removed.
         let has_order = self.has_timer_order && issued == timers.len();
-        let mut match_by = |fits: fn(&Timer, &Timer) -> bool| {
-            for &(at, timer) in &timers {
+        let mut match_by = |applies: fn(&Timer) -> bool, fits: fn(&Timer, &Timer) -> bool| {
+            for &(at, timer) in timers.iter().filter(|(_, timer)| applies(timer)) {
                 found[at] =
                     found[at].or_else(|| self.take(|issued| issued.timer().is_some_and(|new| fits(timer, new))));
             }
         };
 
-        match_by(|old, new| old.name.is_some() && old.name == new.name);
+        match_by(|old| old.name.is_some(), |old, new| old.name == new.name);
         if !has_order {
-            match_by(|old, new| (old.name.is_none() || new.name.is_none()) && old.length() == new.length());
+            match_by(|_| true, |old, new| (old.name.is_none() || new.name.is_none()) && old.length() == new.length());
         }
-        match_by(|old, new| old.name.is_none() || new.name.is_none());
+        match_by(|_| true, |old, new| old.name.is_none() || new.name.is_none());
     }
 
     /// Matches the first remaining issued command that fits, and returns its position.
     pub(super) fn take(&mut self, fits: impl Fn(&Command) -> bool) -> Option<usize> {
+        while self.is_matched.get(self.first_unmatched) == Some(&true) {
+            self.first_unmatched += 1;
+        }
         let (index, _) = self.unmatched().find(|(_, command)| fits(command))?;
         self.is_matched[index] = true;
         Some(index)
@@ -280,7 +291,7 @@ impl<'a> Matching<'a> {
 
     /// Returns the issued commands that reproduce nothing, with their positions.
     pub(super) fn unmatched(&self) -> impl Iterator<Item = (usize, &'a Command)> + '_ {
-        self.issued.iter().copied().enumerate().filter(|(index, _)| !self.is_matched[*index])
+        self.issued.iter().copied().enumerate().skip(self.first_unmatched).filter(|(index, _)| !self.is_matched[*index])
     }
 }
 

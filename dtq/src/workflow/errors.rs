@@ -86,13 +86,13 @@ pub struct ReplayError {
 pub(super) enum Stop {
     /// Another version of the program may be able to continue, so workers retry.
     Blocked(String),
-    /// The function made a call that can never be stored, so the workflow fails.
-    Invalid(String),
+    /// A retry cannot help, for example because the function made an invalid call. The workflow fails.
+    Failed(String),
 }
 
 impl Stop {
     pub(super) fn into_message(self) -> String {
-        let (Self::Blocked(message) | Self::Invalid(message)) = self;
+        let (Self::Blocked(message) | Self::Failed(message)) = self;
         message
     }
 }

@@ -62,17 +62,6 @@ pub(super) enum Value {
     Steps(Vec<Result<Box<RawValue>, StepError>>),
 }
 
-/// What became of an offer.
-#[derive(Default)]
-pub(super) enum Offer {
-    #[default]
-    Taken,
-    /// The future has not been polled since.
-    Open(FutureId, Value),
-    /// The value has another type than the future returns.
-    Mistyped(String),
-}
-
 /// Where the execution is in the history.
 #[derive(Default)]
 pub(super) enum Phase {
@@ -88,8 +77,13 @@ pub(super) enum Phase {
 pub(super) struct Shared {
     pub(super) now: Timestamp,
     pub(super) phase: Phase,
-    pub(super) offer: Offer,
+    /// The value for one future, until that future is polled.
+    pub(super) offer: Option<(FutureId, Value)>,
+    /// The error of that future if it could not decode the value.
+    pub(super) rejection: Option<String>,
     pub(super) patches: HashMap<String, bool>,
+    /// The markers of the replayed turn that the function has not asked for.
+    pub(super) unused_markers: Vec<String>,
 
     /// The futures that have neither completed nor been dropped, with their wakers while they are awaited.
     futures: HashMap<FutureId, Option<Waker>>,
@@ -133,6 +127,7 @@ impl Shared {
 
     #[track_caller]
     pub(super) fn patched(&mut self, name: &str) -> bool {
+        self.unused_markers.retain(|marker| marker != name);
         if let Some(&is_patched) = self.patches.get(name) {
             return is_patched;
         }
@@ -170,13 +165,7 @@ impl Shared {
     }
 
     fn take_offer(&mut self, id: FutureId) -> Option<Value> {
-        match take(&mut self.offer) {
-            Offer::Open(to, value) if to == id => Some(value),
-            other => {
-                self.offer = other;
-                None
-            }
-        }
+        self.offer.take_if(|(to, _)| *to == id).map(|(_, value)| value)
     }
 
     /// Registers a future as awaited. Returns its previous waker.
@@ -234,7 +223,7 @@ impl<T> Future for FlowFuture<T> {
                 let _waker = self.flow.shared().futures.remove(&self.id);
                 return Poll::Ready(value);
             }
-            Some(Err(error)) => self.flow.shared().offer = Offer::Mistyped(error),
+            Some(Err(error)) => self.flow.shared().rejection = Some(error),
             None => {}
         }
         let _waker = self.flow.shared().register(self.id, cx.waker());

@@ -18,7 +18,7 @@ use crate::types::{Status, TaskId, Timestamp};
 pub struct WorkflowHistory {
     /// How often the workflow has continued as new.
     pub round: u32,
-    /// Its steps, timers, signals and other events, in the order in which they began. What a requeue took back is left out.
+    /// Its steps, timers, signals and other events, in the order in which they began. What a requeue has reopened is left out.
     pub events: Vec<HistoryEvent>,
 }
 

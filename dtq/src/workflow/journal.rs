@@ -28,7 +28,7 @@ pub(super) enum Entry {
         round: u32,
     },
     Progress(Progress),
-    /// The answer to a requeue.
+    /// Carries out a requeue.
     Reopen(Reopening),
 }
 
@@ -40,9 +40,15 @@ pub(super) struct Progress {
     /// Commands whose tasks are now enqueued up to a count.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) enqueued: Vec<(Number, u32)>,
-    /// Signals whose values had another type.
+    /// Signals that the function could not decode. They stay unread, because another version may be able to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) discarded: Vec<Position>,
+    pub(super) mistyped: Vec<Position>,
+}
+
+impl Progress {
+    pub(super) fn is_empty(&self) -> bool {
+        self.turns.is_empty() && self.enqueued.is_empty() && self.mistyped.is_empty()
+    }
 }
 
 /// One result that the function received, and what it did then.
@@ -85,9 +91,9 @@ pub(super) struct Recorded {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Reopening {
-    /// The turns that are taken back, by their positions among the turns.
+    /// The turns that are removed, by their positions among the turns.
     pub(super) turns: BTreeSet<usize>,
-    /// The commands of other turns that are taken back.
+    /// The commands of other turns that are removed.
     pub(super) commands: BTreeSet<Number>,
     /// The steps whose unsuccessful tasks run again, with their possibly corrected arguments.
     pub(super) steps: BTreeMap<Number, Invocation>,
@@ -160,6 +166,8 @@ pub(super) struct ReceivedSignal {
     pub(super) at: Timestamp,
     pub(super) name: String,
     pub(super) value: Box<RawValue>,
+    /// True once a worker has reported that it cannot decode the value.
+    pub(super) is_mistyped: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -167,6 +175,12 @@ pub(super) struct Cancellation {
     pub(super) at: Timestamp,
     pub(super) reason: String,
     pub(super) force: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requeue {
+    Reopen,
+    Restart,
 }
 
 /// The state of a history. An execution removes what it has consumed, so that the state does not grow with the history.
@@ -178,6 +192,8 @@ pub(super) struct Journal {
     pub(super) writes: u64,
     pub(super) wakes: u64,
     signal_count: u64,
+    /// The size of all results and signals so far, in bytes.
+    pub(super) value_bytes: usize,
 
     pub(super) turns: VecDeque<Turn>,
     pub(super) tasks: HashMap<Number, Tasks>,
@@ -186,8 +202,8 @@ pub(super) struct Journal {
     pub(super) completed: Vec<Number>,
     /// The request since the latest requeue.
     pub(super) cancellation: Option<Cancellation>,
-    /// Set while a requeue has no answer. True if it is a restart.
-    pub(super) requeue: Option<bool>,
+    /// A requeue that no worker has carried out yet.
+    pub(super) requeue: Option<Requeue>,
     pub(super) requeued_at: Vec<Timestamp>,
 
     pub(super) next_number: Number,
@@ -257,17 +273,19 @@ impl Journal {
                 let Some(tasks) = self.tasks.get_mut(&command).filter(|tasks| tasks.number == end.number) else {
                     return;
                 };
+                self.value_bytes += end.value.get().len();
                 tasks.ends.entry(end.part.unwrap_or(0)).or_insert(end);
                 tasks.last_end = (position, at);
                 self.completed.extend(tasks.is_complete().then_some(command));
             }
             HistoryEntry::Signal { name, value } => {
-                self.signals.insert(position, ReceivedSignal { at, name, value });
+                self.value_bytes += value.get().len();
+                self.signals.insert(position, ReceivedSignal { at, name, value, is_mistyped: false });
             }
             HistoryEntry::Cancel { reason, force } => self.cancellation = Some(Cancellation { at, reason, force }),
             HistoryEntry::Requeue { restart } => {
                 self.cancellation = None;
-                self.requeue = Some(restart);
+                self.requeue = Some(if restart { Requeue::Restart } else { Requeue::Reopen });
                 self.requeued_at.push(at);
             }
             HistoryEntry::Worker(_) => {}
@@ -281,12 +299,14 @@ impl Journal {
                 self.first_after_requeue = first_after_requeue;
                 self.round = round;
             }
-            Entry::Progress(Progress { turns, enqueued, discarded }) => {
+            Entry::Progress(Progress { turns, enqueued, mistyped }) => {
                 turns.into_iter().for_each(|turn| self.add_turn(turn));
                 for (number, count) in enqueued {
                     self.tasks.entry(number).and_modify(|tasks| tasks.enqueued = count);
                 }
-                discarded.iter().for_each(|position| drop(self.signals.remove(position)));
+                for position in mistyped {
+                    self.signals.entry(position).and_modify(|signal| signal.is_mistyped = true);
+                }
             }
             Entry::Reopen(reopening) => self.reopen(at, reopening),
         }
@@ -343,8 +363,9 @@ impl Journal {
         }
     }
 
-    /// Encodes an entry that the caller has applied and is about to write. Returns it with the number of earlier writes.
-    pub(super) fn write(&mut self, entry: &Entry) -> Result<(Box<RawValue>, u64), Stop> {
+    /// Encodes an entry that the caller is about to write, and returns it with the number of earlier writes. A later read skips
+    /// the entry: an execution has already applied its own progress, and other entries are followed by a new journal.
+    pub(super) fn prepare_write(&mut self, entry: &Entry) -> Result<(Box<RawValue>, u64), Stop> {
         let json =
             to_raw_value(entry).map_err(|error| Stop::Blocked(format!("its history cannot be encoded: {error}")))?;
         self.unconfirmed.push_back(json.clone());
@@ -366,11 +387,44 @@ impl Journal {
     /// Returns the entries that a new history takes over: the unread signals and a requested cancellation.
     pub(super) fn carried_over(&self) -> Vec<(Timestamp, HistoryEntry)> {
         let signals = self.unread_signals().cloned();
-        let signals = signals.map(|ReceivedSignal { at, name, value }| (at, HistoryEntry::Signal { name, value }));
+        let signals = signals.map(|ReceivedSignal { at, name, value, .. }| (at, HistoryEntry::Signal { name, value }));
         let cancellation = self.cancellation.clone();
         let cancellation =
             cancellation.map(|Cancellation { at, reason, force }| (at, HistoryEntry::Cancel { reason, force }));
         signals.chain(cancellation).collect()
+    }
+
+    /// Removes the signals that the function could not decode, and returns their names.
+    pub(super) fn remove_mistyped_signals(&mut self) -> Vec<String> {
+        let received: BTreeSet<_> = self.turns.iter().filter_map(|turn| turn.received?.signal).collect();
+        let is_removed =
+            |position: &Position, signal: &ReceivedSignal| signal.is_mistyped && !received.contains(position);
+        let (removed, kept): (BTreeMap<_, _>, _) =
+            take(&mut self.signals).into_iter().partition(|(position, signal)| is_removed(position, signal));
+        self.signals = kept;
+        removed.into_values().map(|signal| signal.name).collect()
+    }
+
+    /// Returns true if the function may still compensate: it has waited for its cancellation, or a step may succeed or has
+    /// succeeded without its knowledge.
+    pub(super) fn may_compensate(&self) -> bool {
+        let received = self.turns.iter().filter_map(|turn| Some(turn.received?.command));
+        let closed: BTreeSet<_> =
+            received.chain(self.turns.iter().flat_map(|turn| turn.dropped.iter().copied())).collect();
+        let may_succeed =
+            |tasks: &Tasks| tasks.is_running() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
+        self.commands().any(|Recorded { number, command, .. }| match command {
+            Command::Cancellation => true,
+            Command::Step(_) => !closed.contains(number) && self.tasks.get(number).is_some_and(may_succeed),
+            _ => false,
+        })
+    }
+
+    /// Returns true if the function has received its cancellation.
+    pub(super) fn has_received_cancellation(&self) -> bool {
+        let waits = self.commands().filter(|recorded| recorded.command == Command::Cancellation);
+        let waits: BTreeSet<_> = waits.map(|wait| wait.number).collect();
+        self.turns.iter().filter_map(|turn| turn.received).any(|received| waits.contains(&received.command))
     }
 
     /// Returns the recorded commands of the turns that are not consumed.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::commands::Command;
+use super::commands::{Command, Length};
 use super::futures::FutureId;
 use super::journal::{Journal, Number, Position, Received, Recorded, Tasks};
 use crate::types::{Status, Timestamp};
@@ -28,6 +28,8 @@ pub(super) struct Mailbox {
     timers: BTreeSet<(Timestamp, Number)>,
     signal_waits: BTreeSet<(String, Number)>,
     cancellation_waits: BTreeSet<Number>,
+    /// The signals that this version of the function cannot decode.
+    pub(super) skipped: BTreeSet<Position>,
 }
 
 impl Mailbox {
@@ -53,6 +55,15 @@ impl Mailbox {
 
     pub(super) fn open(&self) -> impl Iterator<Item = &Open> {
         self.open.values()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Returns the number of awaited steps and signals.
+    pub(super) fn count_awaited_messages(&self) -> usize {
+        self.awaited.len() - self.timers.len() - self.cancellation_waits.len()
     }
 
     pub(super) fn awaited(&self) -> impl Iterator<Item = &Recorded> {
@@ -121,15 +132,20 @@ impl Mailbox {
         let step = self.complete_steps.first().and_then(|&(position, command)| {
             Some((position, journal.tasks.get(&command)?.last_end.1, Received { command, signal: None }))
         });
-        let signal = journal.signals.iter().find_map(|(&position, signal)| {
-            let waits = self.signal_waits.range((signal.name.clone(), 0)..);
-            let &(_, command) = waits.take(1).find(|(name, _)| *name == signal.name)?;
-            Some((position, signal.at, Received { command, signal: Some(position) }))
-        });
+        let signal = journal.signals.iter().filter(|(position, _)| !self.skipped.contains(position)).find_map(
+            |(&position, signal)| {
+                let waits = self.signal_waits.range((signal.name.clone(), 0)..);
+                let &(_, command) = waits.take(1).find(|(name, _)| *name == signal.name)?;
+                Some((position, signal.at, Received { command, signal: Some(position) }))
+            },
+        );
         let message = step.into_iter().chain(signal).min_by_key(|&(position, ..)| position);
 
         // A timer of zero length loses against what has already arrived, even within the same millisecond.
-        let is_instant = |command| matches!(self.get(command), Some(Open { recorded: Recorded { command: Command::Timer(timer), .. }, .. }) if timer.length() == Ok(0));
+        let is_instant = |command| {
+            let timer = self.get(command).and_then(|open| open.recorded.command.timer());
+            timer.is_some_and(|timer| timer.length() == Length::Millis(0))
+        };
         let timer = self.timers.first().filter(|&&(due, command)| {
             due <= journal.now && message.is_none_or(|(_, at, _)| due < at || due == at && !is_instant(command))
         });

@@ -122,7 +122,8 @@ impl Flow {
     }
 
     /// Waits for the next signal with this name, and returns its value. Signals that arrive earlier are kept, and are received
-    /// in order. A signal whose value has another type is discarded, with a line in the log of the task.
+    /// in order. A signal whose value has another type is skipped, with a line in the log of the task. It stays unread, so that a
+    /// newer version can receive it, until the workflow continues as new.
     #[track_caller]
     pub fn signal<T: DeserializeOwned>(&self, signal: Signal<T>) -> FlowFuture<T> {
         self.wait(Issued::new(Command::Signal(signal.name().to_owned())), futures::signal)
@@ -176,6 +177,9 @@ impl Flow {
     /// Use it to add, remove or reorder commands while workflows are running. The first answer for a name is kept until the
     /// workflow [continues as new](Flow::continue_as_new). Remove the call and the old branch when no older workflow is left.
     ///
+    /// Call it directly before the changed command, after all other conditions. A worker of the previous version then notices the
+    /// difference, and leaves the workflow to the new one.
+    ///
     /// ```
     /// # use dtq::prelude::*;
     /// # #[dtq::task]
@@ -224,7 +228,7 @@ impl Flow {
         std::future::poll_fn(move |_| {
             match request.take() {
                 Some(Ok(payload)) => flow.shared().continuation = Some(payload),
-                Some(Err(reason)) => flow.shared().stop(Stop::Invalid(reason)),
+                Some(Err(reason)) => flow.shared().stop(Stop::Failed(reason)),
                 None => {}
             }
             Poll::Pending
@@ -263,7 +267,7 @@ impl Flow {
                 .is_some_and(|unique| !matches!(unique.on_conflict, OnConflict::Skip | OnConflict::Error))
         };
         if tasks.iter().any(merges) {
-            self.shared().stop(Stop::Invalid(format!(
+            self.shared().stop(Stop::Failed(format!(
                 "`{}` cannot be a step, because `debounce`, `replace` and `reschedule` merge calls, and its result could belong \
                  to other arguments: enqueue it with `flow.enqueue(..)`",
                 def.name
@@ -282,7 +286,7 @@ impl Flow {
         let limits = ClientLimits::default();
         let added = calls.add_to(&mut tasks, limits.max_payload);
         if let Err(error) = added.and_then(|()| tasks.iter().try_for_each(|task| limits.check(task))) {
-            self.shared().stop(Stop::Invalid(error.to_string()));
+            self.shared().stop(Stop::Failed(error.to_string()));
         }
         tasks
     }

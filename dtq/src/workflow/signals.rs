@@ -1,4 +1,4 @@
-//! Typed signals, and the methods that send them or cancel a workflow by force.
+//! What clients send to a workflow: typed signals, and forced cancellations.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -45,7 +45,7 @@ fn clients(client: &Client, id: &TaskId, ids: &[TaskId], query: EventQuery) {
         client.get(id),
         client.cancel(id, ""),
         client.history(id),
-        client.signal(id, dtq::Signal::new(""), "value")
+        client.signal(id, Signal::new(""), "value")
     );
     assert_send!(
         client.requeue(ids.iter().cloned()).send(""),
@@ -76,7 +76,7 @@ fn handlers(ctx: &Context, flow: &Flow, message: &Message, next: Next) {
     assert_send!(
         flow.run(call()),
         flow.run_many(calls(&[])),
-        flow.signal(dtq::Signal::<u32>::new("")),
+        flow.signal(Signal::<u32>::new("")),
         flow.sleep(Duration::ZERO)
     );
     assert_send!(message.cancelled(), message.ack(), message.retry(), message.discard(), next.run());

@@ -1,7 +1,9 @@
 //! Workflows that continue in another version of the program.
 
 use dtq::__private::{Fields, Payload, current_flow};
+use dtq::store::{Claim, Transition};
 use dtq::{AttemptOutcome, TaskDef};
+use dtq_tests::claim_request;
 use serde_json::json;
 
 use super::*;
@@ -220,7 +222,82 @@ async fn a_new_optional_field_in_an_argument_does_not_block(w: &World) {
     worker.stop().await;
 }
 
+version!(WithMail, |flow| {
+    flow.enqueue(step_note::enqueue("mail".into()));
+    flow.signal(GO).await;
+});
+version!(WithoutMail, |flow| {
+    if !flow.patched("no-mail") {
+        flow.enqueue(step_note::enqueue("mail".into()));
+    }
+    flow.signal(GO).await;
+});
+
+async fn an_old_worker_does_not_add_what_a_patch_has_removed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<WithoutMail>(&fixture).await;
+    let handle = Call::new(WithoutMail).on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal go").await;
+    worker.stop().await;
+
+    let worker = deploy::<WithMail>(&fixture).await;
+    handle.signal(GO, ()).await.unwrap();
+    blocked(&handle).await;
+    worker.stop().await;
+
+    let worker = deploy::<WithoutMail>(&fixture).await;
+    assert_eq!(fixture.runs_out(&handle).await.status, Status::Succeeded);
+    assert_eq!(fixture.probe.count("mail"), 0);
+    worker.stop().await;
+}
+
+version!(ReadsNumber, |flow| { flow.signal(Signal::<u32>::new("value")).await });
+version!(ReadsAnything, |flow| { flow.signal(Signal::<serde_json::Value>::new("value")).await });
+
+async fn a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = Call::new(ReadsNumber).on(&fixture.client).await.unwrap();
+    handle.signal(Signal::new("value"), "text").await.unwrap();
+    let worker = deploy::<ReadsNumber>(&fixture).await;
+    waits_for(&handle, "signal value").await;
+    worker.stop().await;
+
+    let worker = deploy::<ReadsAnything>(&fixture).await;
+    handle.signal(GO, ()).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+}
+
+version!(Refunding, |flow| {
+    flow.run(step_note::enqueue("charge".into()).queue("unread")).await.unwrap();
+    flow.cancelled().await;
+    note(flow, "refund").await;
+});
+
+async fn a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<Refunding>(&fixture).await;
+    let handle = Call::new(Refunding).on(&fixture.client).await.unwrap();
+    waits_for(&handle, "step_note").await;
+    let charge = w.claim_with(Claim { queue: queue("unread"), ..claim_request(1) }).await.deliveries.remove(0);
+    worker.stop().await;
+
+    let worker = deploy::<Original>(&fixture).await;
+    handle.cancel("").await.unwrap();
+    assert!(blocked(&handle).await.ends_with("use `--force`"));
+    w.settle(&charge, Transition::Succeeded { result: Some("\"receipt\"".into()) }).await;
+    worker.stop().await;
+
+    let worker = deploy::<Refunding>(&fixture).await;
+    assert_eq!(fixture.runs_out(&handle).await.status, Status::Cancelled);
+    assert_eq!(fixture.probe.notes(), ["refund"]);
+    worker.stop().await;
+}
+
 on_both_stores! {
+    an_old_worker_does_not_add_what_a_patch_has_removed,
+    a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one,
+    a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate,
     a_decided_race_stays_decided_when_the_deadline_changes,
     an_unguarded_change_blocks_until_it_is_rolled_back,
     a_patch_applies_to_workflows_that_have_not_passed_it,

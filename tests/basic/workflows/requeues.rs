@@ -440,7 +440,65 @@ async fn a_succeeded_workflow_runs_from_the_beginning(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn flow_months(flow: &Flow, month: u32) -> Result<u32, TaskError> {
+    flow.run(step_gated::enqueue(month)).await?;
+    if month == 5 {
+        Ok(month)
+    } else {
+        flow.continue_as_new(flow_months::enqueue(if month == 4 { 5 } else { month + 2 })).await
+    }
+}
+
+#[dtq::task]
+async fn flow_contract(flow: &Flow) -> Result<u32, TaskError> {
+    Ok(flow.run(flow_months::enqueue(0)).await?)
+}
+
+async fn a_child_that_has_continued_as_new_is_not_rewound(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_contract::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 5);
+    assert_eq!(fixture.probe.notes(), ["gated 0", "gated 2", "gated 4", "gated 5", "opened", "gated 5"]);
+    worker.stop().await;
+}
+
+/// Enqueues a task in the turn that handles a failure.
+#[dtq::task]
+async fn flow_payout(flow: &Flow) -> Result<(), TaskError> {
+    let _ = flow.run(step_gated::enqueue(1)).await;
+    flow.enqueue(step_note::enqueue("payout".into()).queue("unread"));
+    tokio::select! {
+        () = flow.signal(GO) => Ok(()),
+        () = flow.sleep(HOUR) => Err("too late".into()),
+    }
+}
+
+async fn a_handled_failure_with_a_detached_task_stays_closed_if_something_else_ended_the_workflow(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_payout::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal go").await;
+    handle.cancel("").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    fixture.client.requeue([handle.id().clone()]).send("").await.unwrap();
+    waits_for(&handle, "signal go").await;
+
+    w.advance(2 * HOUR);
+    dead_letter(&fixture, &handle).await;
+    requeue(&fixture).await;
+    waits_for(&handle, "signal go").await;
+    assert_eq!((fixture.probe.count("gated 1"), fixture.client.queue("unread").stats().await.unwrap().queued), (1, 1));
+    worker.stop().await;
+}
+
 on_both_stores! {
+    a_child_that_has_continued_as_new_is_not_rewound,
+    a_handled_failure_with_a_detached_task_stays_closed_if_something_else_ended_the_workflow,
     a_requeued_workflow_repeats_only_the_steps_that_failed,
     a_requeued_workflow_repeats_the_steps_that_its_failure_cancelled,
     a_requeue_continues_the_failed_workflow_within_a_workflow,

@@ -32,7 +32,7 @@ async fn a_signal_or_a_time_resumes(w: &World) {
     asked.signal(Signal::new("approved"), 17).await.unwrap();
     asked.signal(APPROVED, "bob".into()).await.unwrap();
     assert_eq!(asked.result(TIMEOUT).await.unwrap(), "approved by bob");
-    assert!(log(&asked).await[0].starts_with("discarded the signal \"approved\""));
+    assert!(log(&asked).await[0].starts_with("skipped the signal \"approved\""));
     w.advance(HOUR);
     assert_eq!(late.result(TIMEOUT).await.unwrap(), "too late");
     worker.stop().await;

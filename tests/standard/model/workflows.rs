@@ -14,6 +14,7 @@ pub(super) struct Flow {
     writes: u32,
     wakes: usize,
     signals: u64,
+    has_continued: bool,
     links: Vec<Link>,
 }
 
@@ -98,6 +99,7 @@ impl Model {
     pub(super) fn continue_as_new(&mut self, grant: usize) -> Option<Vec<usize>> {
         let workflow = self.advance(grant)?;
         self.task(workflow).payload = COMMON_ARGUMENTS;
+        self.flow_mut(workflow).has_continued = true;
         let entries = &mut self.flow_mut(workflow).entries;
         entries.retain(|entry| *entry == Entry::Signal);
         entries.insert(0, Entry::Worker);
@@ -124,7 +126,8 @@ impl Model {
     fn continue_previous(&mut self, workflow: usize, link: Link, new: &New, previous: usize) -> bool {
         let Some(task) = &self.tasks[previous] else { return false };
         let keys = |new: &New| (new.key, new.unique.map(|unique| unique.key));
-        let payload = new.payload(link.task);
+        let has_continued = task.flow.as_ref().is_some_and(|flow| flow.has_continued);
+        let payload = if has_continued { task.payload } else { new.payload(link.task) };
         let link = Link { task: previous, ..link };
         if !task.has_failed() {
             self.share(workflow, link);

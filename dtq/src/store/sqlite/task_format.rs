@@ -125,6 +125,8 @@ impl TaskFlags {
     pub(crate) const SHARED: i64 = 2048;
     /// The cancellation of the workflow was requested during this attempt, so a retry has no delay.
     pub(crate) const INTERRUPTED: i64 = 4096;
+    /// The workflow has continued as new.
+    pub(crate) const CONTINUED: i64 = 8192;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -147,6 +149,10 @@ impl TaskFlags {
 
     pub(crate) const fn is_interrupted(self) -> bool {
         self.0 & Self::INTERRUPTED != 0
+    }
+
+    pub(crate) const fn has_continued(self) -> bool {
+        self.0 & Self::CONTINUED != 0
     }
 
     pub(crate) const fn is_resuming(self) -> bool {

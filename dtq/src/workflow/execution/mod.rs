@@ -11,8 +11,8 @@ use bytes::Bytes;
 use super::commands::Command;
 use super::errors::Stop;
 use super::function::{Function, Program};
-use super::futures::{FutureId, Issued, Offer, Phase, Value};
-use super::journal::{Journal, Number, Progress, Received, Recorded, Turn};
+use super::futures::{FutureId, Issued, Phase, Value};
+use super::journal::{Journal, Number, Position, Progress, Received, Recorded, Turn};
 use super::mailbox::Mailbox;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::Timestamp;
@@ -32,13 +32,21 @@ pub(super) enum Next {
     Continue(Bytes),
 }
 
+/// What became of a result that was offered to the function.
+enum Delivery {
+    Received,
+    /// The function does not await its future.
+    Ignored,
+    /// The future cannot decode it.
+    Mistyped(String),
+}
+
 pub(super) struct Execution {
     pub(super) journal: Journal,
     pub(super) mailbox: Mailbox,
     function: Function,
-    /// The number of turns so far, and the size of their results in bytes.
+    /// The number of turns so far.
     turns: usize,
-    result_bytes: usize,
 
     pending: BTreeMap<Number, Pending>,
     /// The steps whose futures were dropped.
@@ -60,7 +68,6 @@ impl Execution {
             mailbox: Mailbox::default(),
             function: Function::new(program),
             turns: 0,
-            result_bytes: 0,
             pending: BTreeMap::new(),
             abandoned: BTreeSet::new(),
             progress: Progress::default(),
@@ -74,9 +81,10 @@ impl Execution {
         &self.function.program
     }
 
-    /// Returns the size of the data that the function has received, and so may hold.
+    /// Estimates the size of the arguments, results, signals and open commands that the execution may hold, in bytes.
     pub(super) fn data_size(&self) -> usize {
-        self.program().payload.len() + self.result_bytes
+        const OPEN_COMMAND_SIZE: usize = 1024;
+        self.program().payload.len() + self.journal.value_bytes + self.mailbox.len() * OPEN_COMMAND_SIZE
     }
 
     /// Returns true if the function has returned or continues as new.
@@ -133,35 +141,38 @@ impl Execution {
 
         let now = self.journal.now.max(self.function.flow.now());
         match (self.deliver(received, now)?, received.and_then(|received| received.signal)) {
-            (Offer::Taken, _) => {
+            (Delivery::Received, _) => {
                 let issued = self.function.flow.shared().take_issued();
                 return self.record(received, issued);
             }
-            // The function has stopped awaiting this future, although it still holds it.
-            (Offer::Open(..), _) => {}
-            (Offer::Mistyped(error), None) => return Err(self.mistyped(received, &error)),
-            (Offer::Mistyped(error), Some(position)) => {
-                let name = self.journal.signals.remove(&position).map(|signal| signal.name).unwrap_or_default();
-                tracing::warn!(signal = name, error, "signal discarded: its value has another type");
-                self.function
-                    .flow
-                    .log(format!("discarded the signal {name:?}, because its value has another type: {error}"));
-                self.progress.discarded.push(position);
-            }
+            (Delivery::Ignored, _) => {}
+            (Delivery::Mistyped(error), None) => return Err(self.mistyped(received, &error)),
+            (Delivery::Mistyped(error), Some(position)) => self.skip_signal(position, &error),
         }
         self.observe();
         Ok(())
     }
 
-    /// Starts the function, or offers it a result. Polls it until it waits again, and returns what became of the offer.
-    fn deliver(&mut self, received: Option<Received>, now: Timestamp) -> Result<Offer, Stop> {
+    /// Leaves a signal unread that the function cannot decode, and reports that once.
+    fn skip_signal(&mut self, position: Position, error: &str) {
+        self.mailbox.skipped.insert(position);
+        let Some(signal) = self.journal.signals.get_mut(&position).filter(|signal| !signal.is_mistyped) else { return };
+        signal.is_mistyped = true;
+        self.progress.mistyped.push(position);
+        tracing::warn!(signal = signal.name, error, "signal skipped: its value has another type");
+        self.function
+            .flow
+            .log(format!("skipped the signal {:?}, because its value has another type: {error}", signal.name));
+    }
+
+    /// Starts the function, or offers it a result. Polls it until it waits again.
+    fn deliver(&mut self, received: Option<Received>, now: Timestamp) -> Result<Delivery, Stop> {
         let flow = self.function.flow.clone();
         if let Some(received) = received {
-            let Some((future, value)) = self.value_of(received) else { return Ok(Offer::Open(0, Value::Unit)) };
             self.mailbox.set_awaited(received.command, false, &self.journal);
-            let waker = flow.shared().take_waker(future);
-            let Some(waker) = waker else { return Ok(Offer::Open(future, value)) };
-            flow.shared().offer = Offer::Open(future, value);
+            let Some((future, value)) = self.value_of(received) else { return Ok(Delivery::Ignored) };
+            let Some(waker) = flow.shared().take_waker(future) else { return Ok(Delivery::Ignored) };
+            flow.shared().offer = Some((future, value));
             waker.wake();
         }
 
@@ -172,14 +183,15 @@ impl Execution {
             return Err(stop);
         }
 
-        let offer = take(&mut shared.offer);
-        if matches!(offer, Offer::Taken) {
-            self.turns += 1;
-            received.into_iter().for_each(|received| self.consume(received));
-        } else {
+        let not_received =
+            shared.offer.take().map(|_| Delivery::Ignored).or(shared.rejection.take().map(Delivery::Mistyped));
+        if let Some(delivery) = not_received {
             shared.now = before;
+            return Ok(delivery);
         }
-        Ok(offer)
+        self.turns += 1;
+        received.into_iter().for_each(|received| self.consume(received));
+        Ok(Delivery::Received)
     }
 
     fn value_of(&self, received: Received) -> Option<(FutureId, Value)> {
@@ -198,11 +210,10 @@ impl Execution {
     /// Closes a command whose result the function has received.
     fn consume(&mut self, received: Received) {
         let Some(open) = self.mailbox.remove(received.command, &self.journal) else { return };
-        if let Some(signal) = received.signal.and_then(|position| self.journal.signals.remove(&position)) {
-            self.result_bytes += signal.value.get().len();
+        if let Some(position) = received.signal {
+            self.journal.signals.remove(&position);
         }
         if let Some(tasks) = self.journal.tasks.remove(&received.command) {
-            self.result_bytes += tasks.ends.values().map(|end| end.value.get().len()).sum::<usize>();
             self.has_failed_compensation |= self.is_compensating && !open.is_cancelled && !tasks.has_succeeded();
         }
         self.pending.remove(&received.command);
@@ -218,7 +229,7 @@ impl Execution {
     /// Adds a new turn.
     fn record(&mut self, received: Option<Received>, issued: Vec<Issued>) -> Result<(), Stop> {
         if issued.len() > MAX_COMMANDS {
-            return Err(Stop::Invalid(format!(
+            return Err(Stop::Failed(format!(
                 "it issued {} commands at once, and the limit is {MAX_COMMANDS}: use `flow.run_many(..)` for many equal steps",
                 issued.len()
             )));
@@ -311,13 +322,13 @@ impl Execution {
     /// Names the first of the awaited steps and signals.
     fn waits_for(&self) -> String {
         const SHOWN: usize = 5;
-        let mut names = self.mailbox.awaited().filter_map(|recorded| match &recorded.command {
+        let names = self.mailbox.awaited().filter_map(|recorded| match &recorded.command {
             Command::Step(invocation) => Some(("", invocation.name())),
             Command::Signal(name) => Some(("signal ", name.as_str())),
             _ => None,
         });
-        let shown: Vec<_> = names.by_ref().take(SHOWN).map(|(kind, name)| format!("{kind}{name}")).collect();
-        match names.count() {
+        let shown: Vec<_> = names.take(SHOWN).map(|(kind, name)| format!("{kind}{name}")).collect();
+        match self.mailbox.count_awaited_messages() - shown.len() {
             0 => shown.join(", "),
             others => format!("{} and {others} more", shown.join(", ")),
         }

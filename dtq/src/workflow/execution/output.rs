@@ -34,8 +34,8 @@ impl Execution {
         tasks.filter(Tasks::is_running).map(|tasks| tasks.number).collect()
     }
 
-    /// Returns true, once, if all steps must be cancelled because of a cancellation request.
-    pub(in crate::workflow) fn must_cancel_steps(&mut self) -> bool {
+    /// Returns true, only once, if all steps must be cancelled because of a cancellation request.
+    pub(in crate::workflow) fn take_cancellation(&mut self) -> bool {
         self.is_being_cancelled() && !std::mem::replace(&mut self.has_cancelled_steps, true)
     }
 

@@ -1,10 +1,10 @@
 //! Replays recorded turns, and explains how a function differs from them.
 
-use super::Execution;
+use super::{Delivery, Execution};
 use crate::types::Timestamp;
 use crate::workflow::commands::{Command, Invocation, Matching, has_swapped_timers};
 use crate::workflow::errors::Stop;
-use crate::workflow::futures::{Issued, Offer, Phase};
+use crate::workflow::futures::{Issued, Phase};
 use crate::workflow::journal::{Number, Recorded, Turn};
 
 const PATCH_REMEDY: &str = "deploy the previous version, or guard the change with `flow.patched(..)`; if the code has not changed, \
@@ -27,7 +27,10 @@ impl Execution {
         while let Some(turn) = self.journal.turns.pop_front() {
             let is_last = self.journal.turns.is_empty();
             let differences = self.replay_turn(&turn, is_last, |_| false)?;
-            if differences.is_refused || !differences.missing.is_empty() || !is_last && !differences.extra.is_empty() {
+            // With an unused marker, this may be the version before the patch, whose commands the patch has removed.
+            let may_extend = is_last && self.function.flow.shared().unused_markers.is_empty();
+            if differences.is_refused || !differences.missing.is_empty() || !may_extend && !differences.extra.is_empty()
+            {
                 return Err(Stop::Blocked(self.describe(&turn, &differences)));
             }
 
@@ -52,9 +55,11 @@ impl Execution {
         let (markers, recorded): (Vec<_>, Vec<_>) =
             turn.commands.iter().partition(|recorded| matches!(recorded.command, Command::Patch(_)));
         let mut shared = self.function.flow.shared();
+        shared.unused_markers.clear();
         for marker in markers {
             let Command::Patch(name) = &marker.command else { continue };
             shared.patches.entry(name.clone()).or_insert(true);
+            shared.unused_markers.push(name.clone());
         }
         let commands = recorded.iter().map(|recorded| recorded.command.clone());
         shared.phase = if is_last { Phase::LastTurn(commands.collect()) } else { Phase::Replay };
@@ -65,9 +70,9 @@ impl Execution {
             .deliver(turn.received, Timestamp::from_millis(turn.at))
             .map_err(|stop| Stop::Blocked(stop.into_message()))?
         {
-            Offer::Taken => {}
-            Offer::Open(..) => return Ok(Differences { is_refused: true, ..Differences::default() }),
-            Offer::Mistyped(error) => return Err(self.mistyped(turn.received, &error)),
+            Delivery::Received => {}
+            Delivery::Ignored => return Ok(Differences { is_refused: true, ..Differences::default() }),
+            Delivery::Mistyped(error) => return Err(self.mistyped(turn.received, &error)),
         }
         let issued = self.function.flow.shared().take_issued();
         self.reproduce(&recorded, issued, may_correct)

@@ -55,9 +55,11 @@ local function continue_previous(q, call, step, name, id)
   local task = tasks.find(to, id)
   if not task then return end
   if not has_failed(task) then return share(to, step, task) end
-  if not tasks.is_started_workflow(task) or not accepts_arguments(task, call) then return end
+  if not tasks.is_started_workflow(task) then return end
+  local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
+  if not has_continued and not accepts_arguments(task, call) then return end
 
-  local reply = dead.requeue(to, task, { payload = call.payload, step = step })
+  local reply = dead.requeue(to, task, { payload = not has_continued and call.payload or nil, step = step })
   if reply == 'done' then return own(to, id) end
   if reply == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
   return refuse(to, step, string.match(reply, '%S+$'), 'holds its unique key')
@@ -118,6 +120,7 @@ end
 -- Cancels an unfinished step of a workflow in the queue `q`.
 function steps.cancel(q, step, link, cancel)
   if link.shared then
+    if not link.transfer then workflows.remove_waiter(workflows.queue(q, link.queue), link.id, step) end
     workflows.end_step(q, step, workflows.step_entry(step, link, 'cancelled', cjson.encode(cancel[1])))
   elseif not link.transfer then
     steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)

@@ -3,8 +3,9 @@
 --
 --   history:<id>    list: the entries of `HistoryEntry` in workflows.rs, each after its time in ms
 --   flow:<id>       hash: the counters `writes`, `wakes` and `signals` of `History`; `handled`, how many signals were read;
---                   `generation`, how often the history was replaced; `open:<number>`, how many tasks of a step with many are
---                   unfinished; `orphans`, see transfers.lua
+--                   `last_write`, a digest of the latest write; `generation`, how often the history was replaced; `continued`,
+--                   set once it has continued as new; `open:<number>`, how many tasks of a step with many are unfinished;
+--                   `orphans`, see transfers.lua
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
 --
@@ -136,6 +137,11 @@ function workflows.add_waiter(q, task, step)
   redis.call('SADD', waiters, cjson.encode(step))
   workflows.mark(q, task, 'w')
   return true
+end
+
+-- Removes a step from the waiters of a task of the queue `q`.
+function workflows.remove_waiter(q, id, step)
+  redis.call('SREM', q.root .. 'waiters:' .. id, cjson.encode(step))
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.

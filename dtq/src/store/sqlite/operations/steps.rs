@@ -1,7 +1,5 @@
 //! Enqueues, cancels and ends the tasks of a workflow's steps.
 
-use std::collections::HashSet;
-
 use rusqlite::{Connection, OptionalExtension, Row, params};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -73,12 +71,17 @@ pub(super) type StepRow = (i64, i64);
 /// Returns the rows of a workflow's unfinished steps with these numbers, or of all.
 pub(super) fn rows(view: &View<'_>, workflow: &TaskId, numbers: Option<&[u32]>) -> JobResult<Vec<StepRow>> {
     let workflow = LocalId::of(workflow).seq;
-    let numbers: Option<HashSet<u32>> = numbers.map(|numbers| numbers.iter().copied().collect());
-    let mut select = view.conn.prepare_cached("SELECT seq, number FROM steps WHERE workflow = ?1 ORDER BY seq")?;
-    let all = select.query_map([workflow], |row| Ok((row.get(0)?, row.get(1)?)))?;
-    let all = all.collect::<rusqlite::Result<Vec<(i64, u32)>>>()?;
-    let is_wanted = |(_, number): &(i64, u32)| numbers.as_ref().is_none_or(|numbers| numbers.contains(number));
-    Ok(all.into_iter().filter(is_wanted).map(|(seq, _)| (workflow, seq)).collect())
+    let ranges =
+        numbers.map_or(vec![(0, u32::MAX)], |numbers| numbers.iter().map(|&number| (number, number)).collect());
+    let sql = "SELECT seq FROM steps WHERE workflow = ?1 AND number BETWEEN ?2 AND ?3";
+    let mut select = view.conn.prepare_cached(sql)?;
+    let mut rows = Vec::new();
+    for (first, last) in ranges {
+        for seq in select.query_map(params![workflow, first, last], |row| row.get(0))? {
+            rows.push((workflow, seq?));
+        }
+    }
+    Ok(rows)
 }
 
 /// Cancels steps, unless they have ended meanwhile or the lease of their workflow is not current.
@@ -136,16 +139,17 @@ fn end_value(status: Status, result: Option<&[u8]>, message: Option<&str>) -> Jo
 impl QueueTxn<'_> {
     /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new task.
     fn continue_previous(&mut self, call: &NewTask, step: &WorkflowStep, head: &Head) -> JobResult<bool> {
+        let payload = (!head.flags.has_continued()).then_some(&call.payload[..]);
         if !has_failed(head) {
             self.share(step, head)?;
-        } else if !head.flags.is_started_workflow() || !self.accepts_arguments(head, call)? {
+        } else if !head.flags.is_started_workflow() || payload.is_some() && !self.accepts_arguments(head, call)? {
             return Ok(false);
         } else if self.has_steps(head.seq)? {
             self.refuse(step, head.id(), "has steps that have not ended")?;
         } else if let Some(holder) = self.holder_of_unique(head)? {
             self.refuse(step, holder, "holds its unique key")?;
         } else {
-            actions::requeue(self, head, Some(&call.payload), false)?;
+            actions::requeue(self, head, payload, false)?;
             self.own(step, head.seq)?;
         }
         Ok(true)

@@ -170,6 +170,7 @@ impl QueueTxn<'_> {
         self.prepare("UPDATE workflows SET generation = generation + 1 WHERE task = ?1")?.execute([workflow])?;
         if let Some(payload) = &new.payload {
             self.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?.execute(params![workflow, &payload[..]])?;
+            self.set_flags(workflow, TaskFlags::CONTINUED)?;
         }
         Ok(())
     }

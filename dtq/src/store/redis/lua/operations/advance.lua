@@ -39,6 +39,7 @@ local function replace(q, task, ARGV)
   redis.call('HINCRBY', counters, 'generation', 1)
   if ARGV[10] == '' then return end
 
+  redis.call('HSET', counters, 'continued', 1)
   task.new_payload = string.sub(ARGV[10], 2)
   tasks.update(q, task)
 end
@@ -49,9 +50,11 @@ return function(KEYS, ARGV)
   if not ready.holder(q, task.entry) then return 0 end
 
   local counters, history = workflows.keys(q, task.id)
-  local stored, generation = unpack(redis.call('HMGET', counters, 'writes', 'generation'))
+  local stored, generation, last_write = unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write'))
   local writes = tonumber(ARGV[6])
-  if tonumber(stored or 0) > writes then return 1 end -- This is a repeated call.
+  local digest = redis.sha1hex(writes .. ARGV[8])
+  -- This is a repeated call, unless a failover has given the attempt to two workers and the other one has written.
+  if tonumber(stored or 0) > writes then return last_write == digest and 1 or 0 end
   local last_read = ARGV[4] ~= '0' and redis.call('LINDEX', history, ARGV[4] - 1)
   local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= ARGV[5]
   if has_lost_entries then return 0 end
@@ -64,7 +67,7 @@ return function(KEYS, ARGV)
     workflows.mark(q, task, 'h')
   end
 
-  redis.call('HSET', counters, 'writes', writes + 1, 'handled', ARGV[7])
+  redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', ARGV[7])
   if is_replacement then replace(q, task, ARGV) else append(q, task, ARGV) end
   queue.close(q)
   return 1

@@ -8,6 +8,25 @@ local queue = require('queue')
 local ready = require('ready')
 local steps = require('steps')
 
+-- Returns the next cursor, and the fields and links of some steps that include the wanted ones. A few steps with one task each
+-- are read directly, so that cancelling them does not cost more in a wide workflow.
+local function read_links(q, id, cursor, numbers)
+  local key = q.root .. 'steps:' .. id
+  local is_direct = cursor == '0' and numbers[1] ~= 'all' and #numbers <= queue.BATCH
+  local links = {}
+  for _, number in ipairs(is_direct and numbers or {}) do
+    local link = redis.call('HGET', key, number)
+    if link then
+      links[#links + 1] = number
+      links[#links + 1] = link
+    elseif redis.call('HEXISTS', q.root .. 'flow:' .. id, 'open:' .. number) == 1 then
+      is_direct = false
+    end
+  end
+  if is_direct then return '0', links end
+  return unpack(redis.call('HSCAN', key, cursor, 'COUNT', queue.BATCH))
+end
+
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   if not ready.holder(q, ARGV[7]) then return { '0' } end
@@ -15,9 +34,13 @@ return function(KEYS, ARGV)
   local id = ARGV[2]
   local cancel = { ARGV[4], ARGV[5] == '1' }
   local wanted = {}
-  for number in string.gmatch(ARGV[6], '%S+') do wanted[number] = true end
+  local numbers = {}
+  for number in string.gmatch(ARGV[6], '%S+') do
+    wanted[number] = true
+    numbers[#numbers + 1] = number
+  end
 
-  local cursor, links = unpack(redis.call('HSCAN', q.root .. 'steps:' .. id, ARGV[3], 'COUNT', queue.BATCH))
+  local cursor, links = read_links(q, id, ARGV[3], numbers)
   for i = 1, #links, 2 do
     local number, part = string.match(links[i], '^(%d+)/?(%d*)$')
     local step = { queue.name(q), id, tonumber(number), tonumber(part) }
