@@ -31,6 +31,8 @@ pub(crate) mod unavailable;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod unknown_tasks;
 pub(crate) mod views;
+#[cfg(any(feature = "cli", feature = "web"))]
+pub(crate) mod workflows;
 
 pub use bulk::{BulkError, BulkReport, KeyConflict};
 pub use by_id::{Requeue, RequeueError};

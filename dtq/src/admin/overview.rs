@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 
 use crate::admin::unavailable::{FLEET, Unavailable};
 use crate::admin::unknown_tasks::{self, UnknownTasks};
+use crate::admin::workflows::RetryingWorkflows;
 use crate::client::{Client, ScheduleInfo};
 use crate::store::{StoreError, StoreInfo};
 use crate::types::{
@@ -59,6 +60,7 @@ pub(crate) struct QueueState {
     pub(crate) schedules: Vec<ScheduleInfo>,
     /// The next tasks that no live worker has.
     pub(crate) unknown: Vec<UnknownTasks>,
+    pub(crate) retrying_workflows: RetryingWorkflows,
 }
 
 impl QueueState {
@@ -125,7 +127,8 @@ impl Overview {
         let ready_at = if stats.queued > 0 { queue.oldest_ready().await? } else { None };
         let oldest = ready_at.map(|at| self.now().since(at));
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
-        Ok(QueueState { name: name.clone(), stats, limits, oldest, minutes, schedules, unknown })
+        let retrying_workflows = RetryingWorkflows::read(client, name, &stats, self.sample_size).await?;
+        Ok(QueueState { name: name.clone(), stats, limits, oldest, minutes, schedules, unknown, retrying_workflows })
     }
 
     /// Returns what could not be read: queues, and [`FLEET`].

@@ -5,19 +5,21 @@ use serde_json::value::RawValue;
 use super::enqueue_by_name::Definition;
 use crate::client::Client;
 use crate::registry::Registry;
-use crate::store::StoreError;
 use crate::types::Record;
-use crate::workflow::{self, Signal};
+use crate::workflow::{Signal, SignalError};
 
 /// Why a signal was not sent.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SignalError {
+pub(crate) enum SendError {
     #[error("{0} is not a workflow, so it receives no signals")]
     NotAWorkflow(String),
     #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    NotSent(#[from] workflow::SignalError),
+    NotSent(#[from] SignalError),
+}
+
+/// Parses the value of a signal that a person has typed.
+pub(crate) fn parse_value(text: &str) -> Result<Box<RawValue>, String> {
+    serde_json::from_str(text).map_err(|error| format!("not JSON: {error}; put text in double quotes, as in \"yes\""))
 }
 
 /// Sends a signal, unless the task is known not to be a workflow. `registry` has the tasks of this program.
@@ -27,9 +29,10 @@ pub(crate) async fn send(
     task: &Record,
     name: &str,
     value: Option<&RawValue>,
-) -> Result<(), SignalError> {
-    if Definition::find(client, registry, &task.task).await?.is_workflow() == Some(false) {
-        return Err(SignalError::NotAWorkflow(task.task.clone()));
+) -> Result<(), SendError> {
+    let definition = Definition::find(client, registry, &task.task).await.map_err(SignalError::Store)?;
+    if definition.is_workflow() == Some(false) {
+        return Err(SendError::NotAWorkflow(task.task.clone()));
     }
     Ok(client.signal(&task.id, Signal::dynamic(name), value).await?)
 }

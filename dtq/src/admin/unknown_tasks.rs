@@ -13,6 +13,8 @@ use crate::types::{QueueName, QueueStats, Status, TaskSummary, Timestamp, Worker
 pub(crate) struct UnknownTasks {
     pub(crate) task: String,
     pub(crate) count: usize,
+    /// How many of them are steps of workflows.
+    pub(crate) steps: usize,
     /// When the oldest of them was enqueued.
     oldest: Timestamp,
 }
@@ -57,11 +59,12 @@ pub(crate) async fn find(
 }
 
 fn by_name(tasks: impl Iterator<Item = TaskSummary>) -> Vec<UnknownTasks> {
-    let mut names: BTreeMap<String, (usize, Timestamp)> = BTreeMap::new();
-    for task in tasks {
-        let (count, oldest) = names.entry(task.task).or_insert((0, task.enqueued_at));
-        *count += 1;
-        *oldest = task.enqueued_at.min(*oldest);
+    let mut names = BTreeMap::new();
+    for TaskSummary { task, enqueued_at, is_step, .. } in tasks {
+        let tasks = names.entry(task.clone()).or_insert(UnknownTasks { task, count: 0, steps: 0, oldest: enqueued_at });
+        tasks.count += 1;
+        tasks.steps += usize::from(is_step);
+        tasks.oldest = tasks.oldest.min(enqueued_at);
     }
-    names.into_iter().map(|(task, (count, oldest))| UnknownTasks { task, count, oldest }).collect()
+    names.into_values().collect()
 }

@@ -11,6 +11,8 @@ use crate::task::keys;
 use crate::task::keys::Keys;
 use crate::workflow;
 use crate::workflow::function::EntryPoint;
+use crate::workflow::runtime::Runtime;
+use crate::workflow::{HistoryExport, ReplayError};
 
 /// A registered task. The linker collects registrations, and an app can add some.
 #[derive(Debug, Clone, Copy)]
@@ -46,5 +48,15 @@ impl Registration {
             keys: keys::of_payload::<T>,
             identity: TypeId::of::<T>,
         }
+    }
+
+    /// Replays a history with the function of this task. Writes nothing.
+    pub(crate) async fn replay(&self, history: HistoryExport, runtime: &Runtime) -> Result<(), ReplayError> {
+        let name = self.def.name;
+        let Some(entry_point) = self.workflow else {
+            let message = format!("`{name}` is no longer a workflow: keep it until its workflows have ended");
+            return Err(ReplayError { message });
+        };
+        history.replay(name, entry_point, runtime).await
     }
 }

@@ -110,7 +110,7 @@ impl RequeueFrom {
 pub enum ActionOutcome {
     /// The action was applied.
     Done,
-    /// The task is running; its cancellation was requested.
+    /// The task is running, or is a workflow that has started. Its cancellation was requested.
     Requested,
     /// Nothing changed: the action does not apply to a task with this status.
     InvalidStatus(Status),

@@ -117,7 +117,7 @@ pub struct CancelRequest {
 pub enum CancelOutcome {
     /// The task is cancelled and will not run.
     Cancelled,
-    /// The task is running; its worker will be notified.
+    /// The task is running, and its worker will be notified; or it is a workflow that has started, and ends once its steps have.
     Requested,
     /// The task was already finished, with this status.
     AlreadyFinished(Status),

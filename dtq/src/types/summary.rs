@@ -28,6 +28,10 @@ pub struct TaskSummary {
     pub status_since: Option<Timestamp>,
     /// The first [`TaskSummary::PAYLOAD_PREVIEW`] bytes of the payload.
     pub payload_preview: String,
+    /// The idempotency key.
+    pub idempotency_key: Option<String>,
+    /// The unique key, whether the task still holds it or not.
+    pub unique_key: Option<String>,
     /// When a delayed, retrying or waiting task becomes ready.
     pub due_at: Option<Timestamp>,
     /// The steps and signals that a suspended [workflow](crate::Flow) waits for, for people. Empty if it only waits for a time.
@@ -50,6 +54,11 @@ impl TaskSummary {
     /// The maximum length of [`TaskSummary::payload_preview`] in bytes.
     pub const PAYLOAD_PREVIEW: usize = 160;
 
+    /// Returns the idempotency key, or else the unique key.
+    pub fn key(&self) -> Option<&str> {
+        self.idempotency_key.as_deref().or(self.unique_key.as_deref())
+    }
+
     /// Returns the start of a payload, up to the last whole character.
     pub(crate) fn start_of(payload: &[u8]) -> String {
         let start = &payload[..payload.len().min(Self::PAYLOAD_PREVIEW)];
@@ -69,6 +78,8 @@ impl From<&Record> for TaskSummary {
             enqueued_at: record.enqueued_at,
             status_since: None,
             payload_preview: Self::start_of(&record.payload),
+            idempotency_key: record.idempotency_key.clone(),
+            unique_key: record.unique_key.clone(),
             due_at: record.due_at,
             waits_for: record.waits_for.clone(),
             finished_at: record.finished_at,

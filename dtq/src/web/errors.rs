@@ -7,14 +7,15 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::admin::enqueue_by_name::KeyError;
-use crate::admin::signals::SignalError;
+use crate::admin::signals::SendError;
 use crate::admin::submission::SubmitError;
 use crate::admin::views::OutcomeName;
 use crate::admin::{BulkError, RequeueError};
 use crate::client::{EnqueueError, ScheduleError};
 use crate::registry::PayloadError;
-use crate::store::StoreError;
+use crate::store::{MAX_UNREAD_SIGNALS, StoreError};
 use crate::types::{Status, TaskId, Timestamp};
+use crate::workflow::SignalError;
 
 /// When a client should repeat a request that may succeed later, in seconds.
 const RETRY_AFTER: u32 = 5;
@@ -74,7 +75,7 @@ pub(super) struct Extensions {
     /// The size in bytes of what is too large.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) size: Option<usize>,
-    /// The size limit or depth limit that was exceeded.
+    /// The limit that was exceeded: a size, a depth, or a number of unread signals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) limit: Option<u64>,
     /// The depth of a full queue.
@@ -294,10 +295,20 @@ impl From<SubmitError> for HttpError {
     }
 }
 
-impl From<SignalError> for HttpError {
-    fn from(error: SignalError) -> Self {
+impl From<SendError> for HttpError {
+    fn from(error: SendError) -> Self {
+        let detail = error.to_string();
+        let SendError::NotSent(error) = error else { return Self::conflict(detail) };
         match error {
-            SignalError::NotAWorkflow(_) | SignalError::NotSent(_) => Self::conflict(error.to_string()),
+            SignalError::Finished { status, .. } => {
+                Self::conflict(detail).with(|problem| problem.task_status = Some(status))
+            }
+            SignalError::NotFound { .. } => Self::task_not_found(),
+            SignalError::TooManyUnread { .. } => Self::new(StatusCode::TOO_MANY_REQUESTS, detail).with(|problem| {
+                problem.retry_after_ms = Some(RETRY_AFTER * 1000);
+                problem.limit = Some(MAX_UNREAD_SIGNALS);
+            }),
+            SignalError::Invalid { .. } => Self::invalid(detail),
             SignalError::Store(error) => error.into(),
         }
     }

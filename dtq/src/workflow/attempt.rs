@@ -29,7 +29,7 @@ use crate::types::{ErrorKind, Failure, Lease, NewTask, Record, Until};
 const MAX_CRASHES: u32 = 5;
 
 /// The first retries of a blocked workflow are quick, because during a deployment another worker may have the right version.
-const QUICK_RETRIES: u32 = 5;
+pub(crate) const QUICK_RETRIES: u32 = 5;
 const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 const RESTART_REMEDY: &str = "requeue it with `--restart` to run it from the beginning";

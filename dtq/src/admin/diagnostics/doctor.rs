@@ -126,22 +126,18 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::Settings => "settings",
         Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
         Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
-        Kind::StuckWorkflow => "workflows",
+        Kind::BlockedWorkflow | Kind::StuckWorkflow => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",
     };
     let mut message = format!("{} {}", finding.headline, finding.detail);
-    if let Some(incident) = &finding.incident {
-        let start = incident.start;
-        let cause = incident.cause.as_ref();
-        let change = incident.change.as_ref();
-        message.extend(
-            cause.map(|cause| format!(" Cause: {:?} ({}), such as {}.", cause.error, cause.tasks, cause.latest)),
-        );
-        message
-            .extend(change.map(|change| {
-                format!(" It began {} {} {}.", change.distance(start), change.subject, change.predicate)
-            }));
+    if let Some(cause) = &finding.cause {
+        message += &format!(" Cause: {:?} ({}), such as {}.", cause.error, cause.tasks, cause.latest);
+    }
+    if let Some(incident) = &finding.incident
+        && let Some(change) = &incident.change
+    {
+        message += &format!(" It began {} {} {}.", change.distance(incident.start), change.subject, change.predicate);
     }
     CheckResult::problem(check, message, finding.remedy(program))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::workflows::FailedWorkflows;
 use crate::admin::ErrorGroup;
 use crate::admin::overview::{Overview, QueueState};
 use crate::client::{Client, Queue};
@@ -32,7 +33,7 @@ const CHANGE_WINDOW: Duration = Duration::from_secs(15 * 60);
 const MAX_COUNT_DELAY: Duration = Duration::from_secs(15);
 
 /// The number of dead letters, and of manual actions, that are read.
-const MAX_SCAN: usize = 200;
+pub(super) const MAX_SCAN: usize = 200;
 
 /// The number of retries that are read. They are fewer, because Redis reads them with their payloads.
 const MAX_RETRIES_SCANNED: usize = 25;
@@ -49,7 +50,11 @@ pub(crate) struct Incident {
     pub(crate) dead_letters: u64,
     /// Dead letters up to this age are those since the start.
     pub(crate) age: Duration,
-    pub(crate) cause: Option<Cause>,
+    pub(super) cause: Option<Cause>,
+    /// The workflows that have failed since the start, because of steps in this queue.
+    pub(super) workflows: Option<FailedWorkflows>,
+    /// True if most of the failures are retries of blocked workflows.
+    pub(super) is_blocked_workflows: bool,
     /// The last change before the start.
     pub(crate) change: Option<Change>,
 }
@@ -76,6 +81,8 @@ pub(crate) struct Change {
     /// Such as `started on 6 workers`.
     pub(crate) predicate: String,
     pub(crate) is_version: bool,
+    /// True for a version that has followed another one.
+    pub(super) can_roll_back: bool,
 }
 
 impl Change {
@@ -91,11 +98,12 @@ impl Change {
 /// A task whose last attempt failed: its id, its name and the error.
 type FailedTask = (TaskId, String, Failure);
 
-/// Returns the incident that lasts, or one of the last 8 hours that left dead letters.
+/// Returns the incident that lasts, or one of the last 8 hours that left dead letters, here or among workflows.
 pub(super) async fn find(
     client: &Client,
     overview: &Overview,
     state: &QueueState,
+    failed_workflows: &[FailedWorkflows],
 ) -> Result<Option<Incident>, StoreError> {
     let queue = client.queue(&state.name);
     let Some(period) = latest_period(&queue, state).await? else { return Ok(None) };
@@ -108,14 +116,20 @@ pub(super) async fn find(
         all => all as u64,
     };
     letters.retain(|letter| is_ongoing || letter.finished_at <= Some(end.plus(WINDOW)));
-    if !is_ongoing && letters.is_empty() {
+    let workflows = FailedWorkflows::because_of(failed_workflows, &state.name, None, from);
+    if !is_ongoing && letters.is_empty() && workflows.is_none() {
         return Ok(None);
     }
-    let cause = cause(&failed_tasks(&queue, letters, is_ongoing).await?);
+
+    let failed = failed_tasks(&queue, letters, is_ongoing).await?;
+    let blocked = failed.iter().filter(|(.., failure)| failure.kind == ErrorKind::Blocked).count();
+    let is_blocked_workflows = 2 * blocked > failed.len();
+    let cause = cause(&failed).or_else(|| workflows.as_ref().map(FailedWorkflows::cause));
     let change = last_change(&queue, overview, start).await?;
     let end = Some(end).filter(|_| !is_ongoing);
     let age = overview.now().since(from);
-    Ok(Some(Incident { start, end, failures: counts.failures(), dead_letters, age, cause, change }))
+    let failures = counts.failures();
+    Ok(Some(Incident { start, end, failures, dead_letters, age, cause, workflows, is_blocked_workflows, change }))
 }
 
 /// Returns the number of dead letters since an instant, without reading them. It is an estimate if there are many older ones.
@@ -238,7 +252,7 @@ fn cause(failed: &[FailedTask]) -> Option<Cause> {
 }
 
 /// Counts equal items. Returns the most frequent first.
-fn by_frequency<T: Ord>(items: impl IntoIterator<Item = T>) -> Vec<(T, u64)> {
+pub(super) fn by_frequency<T: Ord>(items: impl IntoIterator<Item = T>) -> Vec<(T, u64)> {
     let mut counts = BTreeMap::new();
     items.into_iter().for_each(|item| *counts.entry(item).or_default() += 1);
     let mut counts: Vec<_> = counts.into_iter().collect();
@@ -263,6 +277,7 @@ async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Re
         subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
         predicate: format!("by {}", entry.actor.name),
         is_version: false,
+        can_roll_back: false,
     });
     let versions = overview.versions.iter().map(|version| Change {
         at: version.since,
@@ -272,6 +287,7 @@ async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Re
             workers => format!("started on {}", count(workers as u64, "worker")),
         },
         is_version: true,
+        can_roll_back: overview.versions.iter().any(|other| other.since <= version.since && other.name != version.name),
     });
     // The start is rounded down to a step of its span. A version within that step may be the cause, while a manual action
     // there is more likely a response.

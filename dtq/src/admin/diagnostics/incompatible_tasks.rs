@@ -1,51 +1,68 @@
 //! Finds stored tasks that a program cannot run, for `tasks --check`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::admin::Tasks;
 use crate::admin::views::IncompatibleTasksView;
+use crate::admin::workflows::is_workflow;
 use crate::client::Client;
 use crate::handler;
 use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::types::{QueueName, Status, TaskSummary};
+use crate::workflow::runtime::Runtime;
 
 const PAGE_SIZE: usize = 512;
 
-/// The number of payloads that are read at the same time.
+/// The number of payloads or histories that are read at the same time.
 const CONCURRENT_READS: usize = 16;
 
 /// The statuses of unfinished tasks, in the order in which most tasks pass through them. A task whose status changes
 /// during the check is then found.
 const UNFINISHED: [Status; 5] = [Status::Retrying, Status::Delayed, Status::Waiting, Status::Queued, Status::Running];
 
-/// Returns the unfinished tasks of a queue that `registry` cannot run, grouped by name and reason.
+/// Returns the unfinished tasks of a queue that `registry` cannot run, grouped by name and reason. Workflows are replayed
+/// on `runtime`.
 pub(crate) async fn find(
     client: &Client,
     registry: &Registry,
+    runtime: &Runtime,
     queue: &QueueName,
 ) -> Result<Vec<IncompatibleTasksView>, StoreError> {
     let unfinished = UNFINISHED.into_iter().fold(client.queue(queue).tasks(), Tasks::status);
     let mut groups = BTreeMap::new();
+    let mut workflows = BTreeSet::new();
     let mut after = None;
     loop {
         let page = unfinished.page(after.as_deref(), PAGE_SIZE).await?;
         let reasons = stream::iter(page.tasks).map(|task| async move {
-            let reason = incompatibility(client, registry, &task).await?;
+            let reason = incompatibility(client, registry, runtime, &task).await?;
             Ok::<_, StoreError>(reason.map(|reason| (task, reason)))
         });
         let found: Vec<_> = reasons.buffered(CONCURRENT_READS).try_collect().await?;
 
-        for (TaskSummary { id, task, .. }, reason) in found.into_iter().flatten() {
+        for (TaskSummary { id, task, max_attempts, .. }, reason) in found.into_iter().flatten() {
             let key = (task.clone(), reason.clone());
-            let group = IncompatibleTasksView { queue: queue.clone(), task, count: 0, reason, example: id };
-            groups.entry(key).or_insert(group).count += 1;
+            let group = groups.entry(key).or_insert_with(|| IncompatibleTasksView {
+                queue: queue.clone(),
+                task,
+                count: 0,
+                reason,
+                example: id.clone(),
+                workflows: Vec::new(),
+            });
+            // A workflow that changes its status during the check is listed twice.
+            if is_workflow(max_attempts) && !workflows.insert(id.clone()) {
+                continue;
+            }
+            group.count += 1;
+            group.workflows.extend(is_workflow(max_attempts).then_some(id));
         }
         after = page.next;
         if after.is_none() {
-            return Ok(groups.into_values().collect());
+            return Ok(groups.into_values().filter(|group| group.count > 0).collect());
         }
     }
 }
@@ -54,6 +71,7 @@ pub(crate) async fn find(
 async fn incompatibility(
     client: &Client,
     registry: &Registry,
+    runtime: &Runtime,
     task: &TaskSummary,
 ) -> Result<Option<String>, StoreError> {
     let Some(registration) = registry.get(&task.task) else {
@@ -61,11 +79,16 @@ async fn incompatibility(
             "this program has no task of this name; if it was renamed, add the old name to its `aliases`".into(),
         ));
     };
-    if registration.def.arguments.is_empty() {
+    if !registration.def.arguments.is_empty()
+        && let Some(record) = client.get(&task.id).await?
+        && let Err(error) = (registration.keys)(&record.payload)
+    {
+        return Ok(Some(handler::undecodable_message(&error)));
+    }
+
+    if !is_workflow(task.max_attempts) {
         return Ok(None);
     }
-    let record = client.get(&task.id).await?;
-    Ok(record
-        .and_then(|record| (registration.keys)(&record.payload).err())
-        .map(|error| handler::undecodable_message(&error)))
+    let Some(history) = client.export_history(&task.id).await? else { return Ok(None) };
+    Ok(registration.replay(history, runtime).await.err().map(|error| format!("it would be blocked: {error}")))
 }

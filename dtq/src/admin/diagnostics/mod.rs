@@ -8,12 +8,16 @@ pub(crate) mod incompatible_tasks;
 mod queues;
 mod store;
 mod workers;
+mod workflows;
+
+use std::time::Duration;
 
 use crate::admin::overview::{Overview, read_each};
 use crate::client::Client;
 use crate::store::StoreError;
 use crate::types::QueueName;
-use incident::Incident;
+use incident::{Cause, Incident};
+use workflows::FailedWorkflows;
 
 /// The kinds of problems, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +34,8 @@ pub(crate) enum Kind {
     Failing,
     /// One task name fails in a queue that works otherwise.
     FailingTask,
+    /// Workflows cannot be replayed by the workers that run now.
+    BlockedWorkflow,
     Expiring,
     Behind,
     Paused,
@@ -68,8 +74,32 @@ pub(crate) struct Finding {
     pub(crate) detail: String,
     /// The remedy that the store's error names, for [`Kind::RejectedWrites`].
     store_remedy: Option<&'static str>,
-    /// The cause and the start, for [`Kind::Failing`] and [`Kind::Failed`].
+    /// The start, for [`Kind::Failing`] and [`Kind::Failed`].
     pub(crate) incident: Option<Incident>,
+    /// The most frequent error.
+    pub(crate) cause: Option<Cause>,
+    /// The workflows to requeue, if the failing tasks are steps.
+    pub(crate) workflows: Option<WorkflowRequeue>,
+}
+
+/// Dead letters of workflows that a problem has caused.
+#[derive(Debug, Clone)]
+pub(crate) struct WorkflowRequeue {
+    pub(crate) workflows: FailedWorkflows,
+    /// They have failed at most this long ago.
+    pub(crate) age: Duration,
+}
+
+impl WorkflowRequeue {
+    fn command(&self, program: &str) -> String {
+        let FailedWorkflows { queue, task, .. } = &self.workflows;
+        format!("{program} dlq requeue --queue {queue} --task {task} --finished-since {}m", minutes_to_cover(self.age))
+    }
+}
+
+/// Returns the age in minutes that still selects the same tasks when the command is run a little later.
+fn minutes_to_cover(age: Duration) -> u64 {
+    age.as_secs().div_ceil(60) + 1
 }
 
 impl Finding {
@@ -82,6 +112,8 @@ impl Finding {
             detail: detail.into(),
             store_remedy: None,
             incident: None,
+            cause: None,
+            workflows: None,
         }
     }
 
@@ -92,6 +124,8 @@ impl Finding {
     /// Returns what to do. `program` is the name of the command.
     pub(crate) fn remedy(&self, program: &str) -> String {
         let queue = self.queue.as_ref().map_or("", QueueName::as_str);
+        let dead_letters = self.incident.as_ref().map_or(0, |incident| incident.dead_letters);
+        let workflows = self.workflows.as_ref().map(|workflows| workflows.command(program));
         match self.kind {
             Kind::RejectedWrites => {
                 self.store_remedy.unwrap_or("repair the store: no task can be enqueued or executed until then").into()
@@ -102,17 +136,33 @@ impl Finding {
             Kind::Stalled => "check the log of these workers for store errors, then restart them".into(),
             Kind::Failing => {
                 let change = self.incident.as_ref().and_then(|incident| incident.change.as_ref());
-                let suspect = change.filter(|change| change.is_version);
+                let suspect = change.filter(|change| change.can_roll_back);
                 let roll_back = suspect.map(|version| format!("roll {} back or ", version.subject)).unwrap_or_default();
-                format!("pause the queue, {roll_back}remove the cause, then resume it and requeue its dead letters")
+                let requeue = match workflows {
+                    Some(command) => format!(" and requeue the workflows: {command}"),
+                    None if dead_letters > 0 => " and requeue its dead letters".into(),
+                    None => String::new(),
+                };
+                format!("pause the queue, {roll_back}remove the cause, then resume it{requeue}")
             }
-            Kind::FailingTask => "correct the task, then requeue its dead letters".into(),
+            Kind::FailingTask => match workflows {
+                Some(command) => format!("correct the task, then requeue the workflows: {command}"),
+                None => "correct the task, then requeue its dead letters".into(),
+            },
+            Kind::BlockedWorkflow => format!(
+                "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} --error-kind blocked`; \
+                 to give a workflow up, use `{program} cancel --force ID`"
+            ),
             Kind::Expiring | Kind::Behind => "start more workers, or raise the limits of the queue".into(),
             Kind::Paused => format!("{program} queue resume {queue}"),
             Kind::Stopped => format!("{program} queue limits {queue} --concurrency N"),
             Kind::Failed => {
-                let minutes = self.incident.as_ref().map_or(0, |incident| incident.age.as_secs().div_ceil(60));
-                format!("{program} dlq requeue --queue {queue} --newer-than {minutes}m")
+                let minutes = self.incident.as_ref().map_or(0, |incident| minutes_to_cover(incident.age));
+                let own = format!("{program} dlq requeue --queue {queue} --finished-since {minutes}m");
+                let elsewhere =
+                    self.workflows.as_ref().is_some_and(|requeue| requeue.workflows.queue.as_str() != queue);
+                let commands = [Some(own).filter(|_| dead_letters > 0), workflows.filter(|_| elsewhere)];
+                commands.into_iter().flatten().collect::<Vec<_>>().join("; ")
             }
             Kind::UnknownTask => {
                 "start a worker whose program has them; if a task was renamed, add the old name to its `aliases`".into()
@@ -143,7 +193,8 @@ impl Finding {
 pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Finding>, StoreError> {
     let mut found = store::find(client, overview).await?;
     found.extend(overview.unreadable.iter().map(|(queue, error)| unreadable(queue, error)));
-    let by_queue = read_each(&overview.queues, |queue| queues::find(client, overview, queue)).await;
+    let failed_workflows = workflows::failed(client, overview).await?;
+    let by_queue = read_each(&overview.queues, |queue| queues::find(client, overview, queue, &failed_workflows)).await;
     for (queue, findings) in overview.queues.iter().zip(by_queue) {
         match findings {
             Ok(findings) => found.extend(findings),

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use super::incident::{self, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
-use super::{Finding, Kind};
+use super::workflows::{self, FailedWorkflows};
+use super::{Finding, Kind, WorkflowRequeue};
 use crate::admin::overview::{Overview, QueueState};
 use crate::client::Client;
 use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
 use crate::store::StoreError;
 use crate::types::{
-    Actor, AttemptCounts, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status, TaskLimit, TaskSummary,
-    Timestamp, WorkerInfo, attempt_limit,
+    Actor, AttemptCounts, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, TaskLimit, Timestamp,
+    WorkerInfo,
 };
 
 /// Shorter waits and attempts are never reported.
@@ -25,13 +26,19 @@ const SLOW_FACTOR: u32 = 10;
 /// Fewer attempts do not show how long a task usually takes.
 const MIN_SAMPLE_SIZE: u64 = 10;
 
-/// The number of failed attempts after which a workflow is reported. An outage of the store causes fewer.
-const STUCK_AFTER: u32 = 3;
-
-pub(super) async fn find(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Vec<Finding>, StoreError> {
+pub(super) async fn find(
+    client: &Client,
+    overview: &Overview,
+    queue: &QueueState,
+    failed_workflows: &[FailedWorkflows],
+) -> Result<Vec<Finding>, StoreError> {
     let now = overview.now();
-    let incident = incident::find(client, overview, queue).await?.map(|incident| failure(queue, incident, now));
-    let failure = if incident.is_some() { incident } else { failing_task(client, queue).await? };
+    let failure = match incident::find(client, overview, queue, failed_workflows).await? {
+        // They have their own finding if they stay blocked.
+        Some(incident) if incident.is_blocked_workflows && incident.dead_letters == 0 => None,
+        Some(incident) => Some(failure(queue, incident, now)),
+        None => failing_task(client, queue, failed_workflows, now).await?,
+    };
     let found =
         [no_worker(overview, queue), failure, expiring(queue), paused(queue, now), stopped(queue), unknown(queue, now)];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
@@ -44,7 +51,8 @@ pub(super) async fn find(client: &Client, overview: &Overview, queue: &QueueStat
     if !found.iter().any(explains_backlog) {
         found.extend(stalled(overview, queue).or_else(|| behind(queue)));
     }
-    found.extend(stuck_workflows(client, overview, queue).await?);
+    found.extend(workflows::blocked(queue));
+    found.extend(workflows::stuck(queue));
     found.extend(long_running(client, overview, queue).await?);
     found.extend(late_schedules(queue, now));
     Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
@@ -94,11 +102,11 @@ fn may_wait_for_limit(limits: &QueueLimits, now: Timestamp) -> bool {
     limits.rate.is_some() || limits.tasks.iter().any(is_limited)
 }
 
-fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
+fn failure(queue: &QueueState, mut incident: Incident, now: Timestamp) -> Finding {
     let name = &queue.name;
     let start = minute(incident.start, now);
     let stats = &queue.stats;
-    let finding = if let Some(end) = incident.end {
+    let mut finding = if let Some(end) = incident.end {
         let left = format!("{} left.", count_are(incident.dead_letters, "dead letter"));
         Finding::new(Kind::Failed, format!("{name} failed from {start} to {}.", minute(end, now)), left)
     } else {
@@ -111,6 +119,17 @@ fn failure(queue: &QueueState, incident: Incident, now: Timestamp) -> Finding {
         let detail = share.map_or_else(|| format!("{damage}."), |share| format!("{damage}, {share}."));
         Finding::new(Kind::Failing, format!("{name} has been failing since {start}."), detail)
     };
+    finding.cause = incident.cause.take();
+    if let Some(workflows) = incident.workflows.take() {
+        // The steps are not dead letters, and their workflows may be the dead letters that the detail counts.
+        if incident.dead_letters == 0 || workflows.queue == *name && workflows.count() >= incident.dead_letters {
+            finding.detail = workflows.summary();
+        } else {
+            finding.detail += &format!(" {}", workflows.summary());
+        }
+        finding.workflows =
+            Some(WorkflowRequeue { age: now.since(workflows.since(now.minus(incident.age))), workflows });
+    }
     Finding { incident: Some(incident), ..finding }
 }
 
@@ -119,20 +138,34 @@ fn recent(queue: &QueueState) -> &[SeriesPoint] {
 }
 
 /// Reports the task name with the most failures, among those whose attempts mostly fail.
-async fn failing_task(client: &Client, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+async fn failing_task(
+    client: &Client,
+    queue: &QueueState,
+    failed_workflows: &[FailedWorkflows],
+    now: Timestamp,
+) -> Result<Option<Finding>, StoreError> {
     if recent(queue).iter().map(|point| point.counts.failures()).sum::<u64>() < MIN_FAILURES {
         return Ok(None);
     }
     let (time, tasks) = client.queue(&queue.name).task_counts().await?;
+    let is_blocked = |name: &str| queue.retrying_workflows.blocked.iter().any(|workflow| workflow.task == name);
     let failing = tasks
         .into_iter()
+        .filter(|(task, _)| !is_blocked(task))
         .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && 2 * counts.failures() > counts.attempts());
     Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
         let headline = format!("The task {task} is failing in {}.", queue.name);
         let failures = number(counts.failures());
         let attempts = number(counts.attempts());
         let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
-        Finding { task: Some(task), ..Finding::new(Kind::FailingTask, headline, detail) }
+        let mut finding = Finding::new(Kind::FailingTask, headline, detail);
+        let from = now.minus(time);
+        if let Some(workflows) = FailedWorkflows::because_of(failed_workflows, &queue.name, Some(&task), from) {
+            finding.detail += &format!(" {}", workflows.summary());
+            finding.cause = Some(workflows.cause());
+            finding.workflows = Some(WorkflowRequeue { age: now.since(workflows.since(from)), workflows });
+        }
+        Finding { task: Some(task), ..finding }
     }))
 }
 
@@ -165,7 +198,11 @@ fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let task = queue.unknown.first()?.task.clone();
     let headline = format!("No worker knows the task {task}.");
     let names = queue.unknown.iter().map(|tasks| tasks.line(now)).collect::<Vec<_>>().join(", ");
-    let detail = format!("Of the next tasks in {}, no live worker has {names}.", queue.name);
+    let mut detail = format!("Of the next tasks in {}, no live worker has {names}.", queue.name);
+    if let steps @ 1.. = queue.unknown.iter().map(|tasks| tasks.steps as u64).sum() {
+        let steps = count(steps, "such step");
+        detail += &format!(" Workflows wait for {steps}, as they do when a version with a new step is rolled back.");
+    }
     Some(Finding { task: Some(task), ..Finding::new(Kind::UnknownTask, headline, detail) })
 }
 
@@ -180,25 +217,6 @@ fn behind(queue: &QueueState) -> Option<Finding> {
             Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)
         },
     )
-}
-
-/// Reports workflows whose attempts fail again and again. They never become dead letters.
-async fn stuck_workflows(
-    client: &Client,
-    overview: &Overview,
-    queue: &QueueState,
-) -> Result<Option<Finding>, StoreError> {
-    if queue.stats.retrying == 0 {
-        return Ok(None);
-    }
-    let retrying = client.queue(&queue.name).tasks().status(Status::Retrying);
-    let mut tasks = retrying.page(None, overview.sample_size).await?.tasks;
-    tasks.retain(|task| attempt_limit(task.max_attempts).is_none() && task.attempt >= STUCK_AFTER);
-    Ok(tasks.first().map(|TaskSummary { id, task, last_failure: failure, .. }| {
-        let headline = format!("{} in {} cannot continue,", count(tasks.len() as u64, "workflow"), queue.name);
-        let error = failure.as_ref().map(ToString::to_string).unwrap_or_default();
-        Finding::new(Kind::StuckWorkflow, headline, format!("such as {task} {id}: {error}"))
-    }))
 }
 
 /// Reports the first task name whose attempts run much longer than on the last day.

@@ -38,6 +38,8 @@ struct QueueOverviewView {
     /// How long the oldest ready task has waited.
     oldest_queued_ms: Option<u64>,
     unknown_tasks: Vec<UnknownTasksView>,
+    /// The number of workflows that stay blocked, among the next retries. They also count as `retrying`.
+    blocked: usize,
 }
 
 /// Unfinished tasks whose task function no live worker has.
@@ -82,6 +84,7 @@ impl QueueOverviewView {
         Self {
             queue: QueueView::new(&queue.name, &queue.stats),
             oldest_queued_ms: queue.oldest.map(millis),
+            blocked: queue.retrying_workflows.blocked.len(),
             unknown_tasks: queue.unknown.iter().map(unknown_tasks).collect(),
         }
     }
@@ -222,4 +225,7 @@ pub(crate) struct IncompatibleTasksView {
     pub(crate) count: u64,
     pub(crate) reason: String,
     pub(crate) example: TaskId,
+    /// All of them, if they are workflows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) workflows: Vec<TaskId>,
 }

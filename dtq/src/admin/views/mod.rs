@@ -6,6 +6,7 @@
 mod actions;
 #[cfg(any(feature = "cli", feature = "web"))]
 mod fleet;
+mod history;
 #[cfg(any(feature = "cli", feature = "web"))]
 mod queues;
 mod record;
@@ -19,7 +20,7 @@ mod tasks;
 #[cfg(feature = "web")]
 pub(crate) use series::*;
 #[cfg(any(feature = "cli", feature = "web"))]
-pub(crate) use {actions::*, fleet::*, queues::*, record::*, schedules::*, tasks::*};
+pub(crate) use {actions::*, fleet::*, history::*, queues::*, record::*, schedules::*, tasks::*};
 
 use std::time::Duration;
 

@@ -3,19 +3,19 @@
 use serde::{Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::history::HistoryView;
 use super::millis;
 use crate::types::{Attempt, LogLine, Priority, Progress, QueueName, Record, Status, TaskId, Timestamp, attempt_limit};
-use crate::workflow::HistoryEvent;
 
 /// Serializes the record as one flat JSON object. Arguments, result and checkpoint are JSON values, times are RFC 3339
 /// texts in UTC, and durations are milliseconds.
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        RecordView::new(self, Vec::new()).serialize(serializer)
+        RecordView::new(self, None).serialize(serializer)
     }
 }
 
-/// All that the store has about a task. The `read` role gets no payload, result, checkpoint, log or keys.
+/// All that the store has about a task. The `read` role gets no payload, result, checkpoint, log, keys or values in the history.
 #[derive(Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Record))]
 pub(crate) struct RecordView {
@@ -37,6 +37,8 @@ pub(crate) struct RecordView {
     due_at: Option<Timestamp>,
     /// The steps and signals that a workflow waits for.
     waits_for: Option<String>,
+    /// The workflow that created this task as one of its steps.
+    parent: Option<TaskId>,
     finished_at: Option<Timestamp>,
     cancel_requested: bool,
     /// How often it was requeued by hand.
@@ -53,10 +55,12 @@ pub(crate) struct RecordView {
     /// The attempts that ended without success, oldest first.
     attempts: Vec<Attempt>,
     log: Vec<LogLine>,
+    /// `null` unless the task is a workflow that has started.
+    history: Option<HistoryView>,
 }
 
 impl RecordView {
-    pub(crate) fn new(record: &Record, _steps: Vec<HistoryEvent>) -> Self {
+    pub(crate) fn new(record: &Record, history: Option<HistoryView>) -> Self {
         Self {
             id: record.id.clone(),
             task: record.task.clone(),
@@ -72,6 +76,7 @@ impl RecordView {
             enqueued_at: record.enqueued_at,
             due_at: record.due_at,
             waits_for: record.waits_for.clone(),
+            parent: record.parent.clone(),
             finished_at: record.finished_at,
             cancel_requested: record.cancel_requested,
             requeues: record.requeued.map_or(0, |requeued| requeued.times),
@@ -84,6 +89,7 @@ impl RecordView {
             checkpoint: record.checkpoint.as_deref().map(RawJson::new),
             attempts: record.attempts.clone(),
             log: record.log.clone(),
+            history,
         }
     }
 
@@ -96,6 +102,7 @@ impl RecordView {
         self.unique_key = None;
         self.checkpoint = None;
         self.log.clear();
+        self.history.iter_mut().for_each(HistoryView::redact);
     }
 }
 

@@ -19,6 +19,10 @@ pub(crate) struct TaskView {
     /// `null` for a workflow.
     max_attempts: Option<u32>,
     priority: Priority,
+    /// `null` for the `read` role.
+    idempotency_key: Option<String>,
+    /// `null` for the `read` role.
+    unique_key: Option<String>,
     enqueued_at: Timestamp,
     due_at: Option<Timestamp>,
     /// The steps and signals that a workflow waits for.
@@ -42,6 +46,8 @@ impl TaskView {
             attempt: task.attempt,
             max_attempts: attempt_limit(task.max_attempts),
             priority: task.priority,
+            idempotency_key: task.idempotency_key.clone(),
+            unique_key: task.unique_key.clone(),
             enqueued_at: task.enqueued_at,
             due_at: task.due_at,
             waits_for: task.waits_for.clone(),
@@ -51,6 +57,12 @@ impl TaskView {
             unknown,
             error: task.last_failure.clone(),
         }
+    }
+
+    /// Removes the keys, which are built from arguments.
+    #[cfg(feature = "web")]
+    pub(crate) fn redacted(self) -> Self {
+        Self { idempotency_key: None, unique_key: None, ..self }
     }
 }
 

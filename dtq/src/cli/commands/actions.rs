@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::admin::bulk::{Action, BulkAction, Preview};
 use crate::admin::views::{self, ActionView, BulkReportView};
+use crate::admin::workflows::is_workflow;
 use crate::admin::{ActionOutcome, BulkError, BulkReport, RequeueError, TaskFilter};
 use crate::cli::confirm::Confirmation;
 use crate::cli::error::{CliError, CliResult, exit};
@@ -13,6 +14,7 @@ use crate::cli::output::note;
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
 use crate::internal::phrases::count;
+use crate::store::TaskAction;
 use crate::types::{QueueName, Status, TaskId};
 
 /// The number of error groups that a confirmation shows.
@@ -73,13 +75,24 @@ impl Selection {
 
     async fn run_with(&self, session: &mut Session, action: Action, filter: TaskFilter) -> CliResult {
         let ids = self.ids(session).await?;
-        let options = &self.options;
         if ids.is_empty() {
-            return options.apply_to_matching(session, action, filter).await;
+            return self.options.apply_to_matching(session, action, filter).await;
         }
+        self.run_on_ids(session, action, &action.by_id(), &ids).await
+    }
+
+    /// Applies an action to tasks with these ids. `request` is the action with its options.
+    async fn run_on_ids(
+        &self,
+        session: &mut Session,
+        action: Action,
+        request: &TaskAction,
+        ids: &[TaskId],
+    ) -> CliResult {
+        let options = &self.options;
         if options.dry_run {
             let mut selected = 0;
-            for id in &ids {
+            for id in ids {
                 let record = session.client.get(id).await?;
                 selected += u64::from(record.is_some_and(|record| action.statuses().contains(&record.status)));
             }
@@ -87,10 +100,10 @@ impl Selection {
         }
 
         if !matches!(action, Action::Requeue | Action::RunNow) {
-            options.confirmation.ask(&describe_ids(session, action, &ids).await?)?;
+            options.confirmation.ask(&describe_ids(session, action, ids).await?)?;
         }
-        let outcomes = session.client_with_actor().act_on_ids(&ids, &action.by_id(), &options.reason).await?;
-        options.print_outcomes(session, action, &ids, &outcomes)
+        let outcomes = session.client_with_actor().act_on_ids(ids, request, &options.reason).await?;
+        options.print_outcomes(session, action, ids, &outcomes).await
     }
 
     /// Returns the selected ids, or none if the tasks are selected by a filter.
@@ -152,7 +165,7 @@ impl ActionOptions {
 
     /// Prints the outcome for each task. The exit code is 1 if the action did not apply to one. Cancelling a finished task
     /// counts as a success.
-    fn print_outcomes(
+    async fn print_outcomes(
         &self,
         session: &mut Session,
         action: Action,
@@ -172,10 +185,22 @@ impl ActionOptions {
             } else if !succeeded {
                 note(&format!("{id}: {}", view.message));
             } else if !self.quiet {
-                session.out.line(&format!("{id}: {}", view.message))?;
+                let when = if *outcome == ActionOutcome::Requested { when_it_ends(session, id).await } else { "" };
+                session.out.line(&format!("{id}: {}{when}", view.message))?;
             }
         }
         if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
+    }
+}
+
+/// Explains why a workflow has not ended although it may not be running. Returns nothing for other tasks.
+async fn when_it_ends(session: &Session, id: &TaskId) -> &'static str {
+    // The request is stored, so an error of this read is not an error of the command.
+    match session.client.get(id).await {
+        Ok(Some(task)) if is_workflow(task.policy.max_attempts) => {
+            "; a worker ends the workflow after stopping its steps"
+        }
+        _ => "",
     }
 }
 
@@ -207,6 +232,31 @@ fn describe_preview(action: Action, filter: &TaskFilter, preview: &Preview) -> S
     lines.join("\n")
 }
 
+/// The tasks to cancel.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Cancel {
+    /// End workflows without compensation, and without waiting for their steps; needs ids or --key
+    #[arg(long)]
+    force: bool,
+
+    #[command(flatten)]
+    selection: Selection,
+}
+
+impl Cancel {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        if !self.force {
+            return self.selection.run(session, Action::Cancel).await;
+        }
+        let ids = self.selection.ids(session).await?;
+        if ids.is_empty() {
+            return Err(CliError::usage("--force applies to single workflows: give ids or --key"));
+        }
+        let request = TaskAction::Cancel { statuses: Vec::new(), force: true };
+        self.selection.run_on_ids(session, Action::Cancel, &request, &ids).await
+    }
+}
+
 /// The finished tasks to run again.
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct Requeue {
@@ -218,19 +268,23 @@ pub(in crate::cli) struct Requeue {
     #[arg(long, conflicts_with = "dry_run")]
     include_succeeded: bool,
 
+    /// Discard the history of workflows, so that all their steps run again; needs ids or --key
+    #[arg(long, conflicts_with = "dry_run")]
+    restart: bool,
+
     #[command(flatten)]
     selection: Selection,
 }
 
 impl Requeue {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
-        if self.arguments.is_none() && !self.include_succeeded {
+        if self.arguments.is_none() && !self.include_succeeded && !self.restart {
             return self.selection.run(session, Action::Requeue).await;
         }
         let ids = self.selection.ids(session).await?;
         if ids.is_empty() {
             return Err(CliError::usage(
-                "--arguments and --include-succeeded apply to single tasks: give ids or --key",
+                "--restart, --arguments and --include-succeeded apply to single tasks: give ids or --key",
             ));
         }
 
@@ -242,9 +296,12 @@ impl Requeue {
         if self.include_succeeded {
             requeue = requeue.include_succeeded();
         }
+        if self.restart {
+            requeue = requeue.restart();
+        }
         let options = &self.selection.options;
         let outcomes = requeue.send(&*options.reason).await?;
-        options.print_outcomes(session, Action::Requeue, &ids, &outcomes)
+        options.print_outcomes(session, Action::Requeue, &ids, &outcomes).await
     }
 }
 

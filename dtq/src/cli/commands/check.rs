@@ -11,6 +11,10 @@ use crate::client::Client;
 use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::types::QueueName;
+use crate::workflow::runtime::Runtime;
+
+/// The number of workflows that the text output names for each reason.
+const NAMED_WORKFLOWS: usize = 20;
 
 /// Lists the tasks that `registry` cannot run. The exit code is 1 when there are some. Without `queues`, it checks the
 /// queues of the program's tasks.
@@ -34,9 +38,10 @@ pub(in crate::cli) async fn run(
         }
     };
 
+    let runtime = Runtime::new(0).map_err(CliError::failure)?;
     let mut found = Vec::new();
     for queue in BTreeSet::from_iter(queues) {
-        found.extend(incompatible_tasks::find(&session.client, registry, &queue).await?);
+        found.extend(incompatible_tasks::find(&session.client, registry, &runtime, &queue).await?);
     }
     print(session, &found, json)?;
     if found.is_empty() { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
@@ -68,8 +73,22 @@ fn print(session: &mut Session, found: &[IncompatibleTasksView], json: bool) -> 
         name_column("example"),
         text_column("reason"),
     ]);
-    for IncompatibleTasksView { queue, task, count, reason, example } in found {
+    for IncompatibleTasksView { queue, task, count, reason, example, .. } in found {
         table.row([queue.into(), task.into(), count.into(), example.into(), reason.into()]);
     }
-    session.out.table(&table, "this program can run every task of the checked queues")
+    session.out.table(&table, "this program can run every task of the checked queues")?;
+    found.iter().filter(|tasks| !tasks.workflows.is_empty()).try_for_each(|tasks| name_workflows(session, tasks))
+}
+
+/// Prints the ids of workflows with the whole reason, which a table truncates before its remedy.
+fn name_workflows(session: &mut Session, tasks: &IncompatibleTasksView) -> CliResult {
+    session.out.write("\n")?;
+    session.out.line(&format!("{}: {}", tasks.task, tasks.reason))?;
+    for id in tasks.workflows.iter().take(NAMED_WORKFLOWS) {
+        session.out.line(&format!("  {id}"))?;
+    }
+    match tasks.workflows.len().saturating_sub(NAMED_WORKFLOWS) {
+        0 => Ok(()),
+        more => session.out.line(&format!("  and {more} more, which --json lists")),
+    }
 }

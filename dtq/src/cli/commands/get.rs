@@ -4,15 +4,22 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
-use crate::admin::views;
+use crate::admin::views::{HistoryView, RecordView};
+use crate::admin::workflows::{is_workflow, kind_name, state_name, task_counts};
 use crate::cli::error::{CliError, CliResult, exit};
-use crate::cli::output::{Cell, Output, Style, ago, instant, note, span};
+use crate::cli::output::{
+    Cell, Output, Style, Table, ago, instant, name_column, note, number_column, span, text_column,
+};
 use crate::cli::session::Session;
-use crate::internal::times::duration;
+use crate::internal::phrases::count;
+use crate::internal::times::{absolute, duration};
 use crate::types::{
     Attempt, ErrorKind, Failure, Progress, QueueName, Record, RequeueInfo, Status, TaskId, Timestamp, attempt_limit,
 };
-use crate::workflow::HistoryEvent;
+use crate::workflow::{HistoryEvent, HistoryEventState};
+
+/// The default number of history events in the text output.
+const SHOWN_EVENTS: usize = 100;
 
 /// The tasks to show.
 #[derive(Debug, Clone, Args)]
@@ -38,6 +45,14 @@ pub(in crate::cli) struct Get {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
 
+    /// Show only the latest N events of a workflow's history [default: 100, and all with --json]
+    #[arg(long, value_name = "N")]
+    events: Option<usize>,
+
+    /// Export the arguments and the history of a workflow as JSON, for `TestApp::replay`
+    #[arg(long, conflicts_with = "events")]
+    history: bool,
+
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -58,22 +73,44 @@ impl Get {
                 continue;
             };
             all_succeeded &= self.wait.is_none() || record.status == Status::Succeeded;
+            if self.history {
+                all_succeeded &= export(session, &record).await?;
+                continue;
+            }
+
+            let history = session.client.history(id).await?;
             if self.json {
-                let steps = session.client.history(id).await?.events;
-                session.out.json(&views::RecordView::new(&record, steps))?;
+                let history = HistoryView::new(history, None, self.events.unwrap_or(usize::MAX));
+                session.out.json(&RecordView::new(&record, history))?;
             } else {
                 // Read after the wait, so that all times in the record are in the past.
                 let now = session.now().await?;
                 session.out.write(if index > 0 { "\n" } else { "" })?;
-                let steps = session.client.history(id).await?.events;
-                show(&mut session.out, &record, &steps, now)?;
+                show(&mut session.out, &record, history.round, now)?;
+                show_history(&mut session.out, &record, &history.events, self.events.unwrap_or(SHOWN_EVENTS), now)?;
             }
         }
         if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
     }
 }
 
-fn show(out: &mut Output, record: &Record, steps: &[HistoryEvent], now: Timestamp) -> CliResult {
+/// Prints what a replay of a workflow needs. Returns false if there is no such workflow.
+async fn export(session: &mut Session, record: &Record) -> CliResult<bool> {
+    let id = &record.id;
+    if !is_workflow(record.policy.max_attempts) {
+        note(&format!("{id}: {} is not a workflow, so it has no history", record.task));
+        return Ok(false);
+    }
+    let Some(history) = session.client.export_history(id).await? else {
+        note(&format!("{id} is unknown: its retention is over"));
+        return Ok(false);
+    };
+    session.out.json(&history)?;
+    Ok(true)
+}
+
+/// `round`: how often a workflow has continued as new.
+fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliResult {
     let text = |bytes: &[u8]| Cell::from(String::from_utf8_lossy(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
     let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
@@ -89,7 +126,9 @@ fn show(out: &mut Output, record: &Record, steps: &[HistoryEvent], now: Timestam
     ];
     rows.extend(record.idempotency_key.as_ref().map(|key| ("idempotency key", key.into())));
     rows.extend(record.unique_key.as_ref().map(|key| ("unique key", key.into())));
+    rows.extend(record.parent.as_ref().map(|parent| ("step of", parent.into())));
     rows.push(("enqueued", at(record.enqueued_at)));
+    rows.extend((round > 0).then(|| ("continued as new", count(round.into(), "time").into())));
     rows.extend(record.requeued.map(|requeue| ("requeued", requeued(requeue, now))));
     let waits_for = record.waits_for.as_ref().filter(|names| !names.is_empty());
     rows.extend(waits_for.map(|names| ("waits for", names.into())));
@@ -100,7 +139,6 @@ fn show(out: &mut Output, record: &Record, steps: &[HistoryEvent], now: Timestam
     rows.extend(
         ttl.map(|ttl| ("expires", at(record.requeued.map_or(record.enqueued_at, |requeue| requeue.at).plus(ttl)))),
     );
-    rows.extend(steps.iter().map(|entry| ("step", step(entry))));
     rows.extend(record.progress.as_ref().map(|latest| ("progress", progress(latest, now))));
     rows.extend(record.checkpoint.as_ref().map(|state| ("checkpoint", text(state))));
     rows.extend(record.result.as_ref().map(|result| ("result", text(result))));
@@ -120,18 +158,57 @@ fn show(out: &mut Output, record: &Record, steps: &[HistoryEvent], now: Timestam
     out.key_values(&rows)
 }
 
-/// Formats a step of a workflow.
-fn step(HistoryEvent { name, tasks, ended, error, failed, .. }: &HistoryEvent) -> Cell {
-    let state = match (tasks, ended) {
-        (1, 0) => "has not ended".to_owned(),
-        (1, _) if error.is_none() => "succeeded".to_owned(),
-        (1, _) => String::new(),
-        _ if error.is_none() => format!("{ended} of {tasks} tasks have ended"),
-        _ => format!("{ended} of {tasks} tasks have ended, {failed} without success, such as "),
-    };
-    let error = error.as_ref().map(|error| format!("{}: {} ({:?})", error.status, error.message, error.id));
-    let style = if error.is_some() { Style::Error } else { Style::Plain };
-    Cell::styled(format!("{name} {state}{}", error.unwrap_or_default()), style)
+/// Prints the latest `limit` events of a workflow's history.
+fn show_history(out: &mut Output, record: &Record, events: &[HistoryEvent], limit: usize, now: Timestamp) -> CliResult {
+    let earlier = events.len().saturating_sub(limit);
+    if earlier == events.len() {
+        return Ok(());
+    }
+
+    let mut table = Table::new(&[
+        number_column("event"),
+        name_column("kind"),
+        name_column("name"),
+        name_column("state"),
+        name_column("started"),
+        number_column("duration"),
+        name_column("id"),
+        text_column("result or error"),
+    ]);
+    for (number, event) in (1_usize..).zip(events).skip(earlier) {
+        let end = event.ended_at.or(record.finished_at).unwrap_or(now);
+        let style = match event.state {
+            HistoryEventState::Failed => Style::Error,
+            HistoryEventState::Open | HistoryEventState::Unread => Style::Warning,
+            HistoryEventState::Done | HistoryEventState::Cancelled => Style::Plain,
+        };
+        table.row([
+            number.into(),
+            kind_name(event.kind).into(),
+            (&event.name).into(),
+            Cell::styled(state_name(event), style),
+            absolute(event.started_at).into(),
+            span(end.since(event.started_at)).into(),
+            event.task.as_ref().map(ToString::to_string).unwrap_or_default().into(),
+            outcome(event, now).into(),
+        ]);
+    }
+    out.write("\n")?;
+    out.table(&table, "")?;
+    if earlier > 0 {
+        note(&format!("only the latest {limit} events are shown: --events {} shows all", events.len()));
+    }
+    Ok(())
+}
+
+/// Formats the error or the value of an event, or the due time of a timer that has not fired.
+fn outcome(event: &HistoryEvent, now: Timestamp) -> String {
+    let error = event.error.as_ref().map(|error| error.message.clone());
+    let value = event.value.clone().filter(|value| value != "null");
+    let due = event.due_at.filter(|_| event.state == HistoryEventState::Open);
+    let due = due.map(|due| format!("due {}", instant(due, now)));
+    let parts: Vec<_> = task_counts(event).into_iter().chain(error.or(value).or(due)).collect();
+    parts.join(": ")
 }
 
 /// Formats the number of started attempts and the maximum. While the task waits, the record's `attempt` is the next

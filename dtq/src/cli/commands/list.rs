@@ -77,6 +77,7 @@ fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -
     let headings = [
         name_column("id"),
         name_column("task"),
+        text_column("key"),
         name_column("status"),
         name_column("attempts"),
         name_column("enqueued"),
@@ -88,11 +89,11 @@ fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -
         let waits_for = task.waits_for.as_deref().unwrap_or_default();
         let next = match (task.due_at, task.finished_at) {
             _ if unknown(task) => "no live worker has it".to_owned(),
+            _ if task.cancel_requested => "cancellation requested".to_owned(),
             (Some(due), _) if waits_for.is_empty() => format!("due {}", relative(due, now)),
             (Some(due), _) => format!("waits for {waits_for}, or until {}", relative(due, now)),
             _ if !waits_for.is_empty() => format!("waits for {waits_for}"),
             (None, Some(finished)) => format!("ended {}", ago(finished, now)),
-            (None, None) if task.cancel_requested => "cancellation requested".to_owned(),
             (None, None) => String::new(),
         };
         // Errors of earlier attempts are not shown for a task that succeeded.
@@ -100,6 +101,7 @@ fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -
         table.row([
             (&task.id).into(),
             (&task.task).into(),
+            task.key().unwrap_or_default().into(),
             Cell::styled(task.status, style(task.status)),
             attempts(task).into(),
             ago(task.enqueued_at, now).into(),
@@ -107,6 +109,7 @@ fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -
             failure.map(ToString::to_string).unwrap_or_default().into(),
         ]);
     }
+    table.hide_if_empty("key");
     table
 }
 

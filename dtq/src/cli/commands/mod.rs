@@ -29,12 +29,12 @@ use crate::admin::bulk::Action;
 pub(super) enum StoreCommand {
     /// Enqueue one task and print its id
     Enqueue(enqueue::Enqueue),
-    /// Show the records of tasks: status, arguments, result, failed attempts
+    /// Show the records of tasks: status, arguments, result, failed attempts, the history of a workflow
     Get(get::Get),
     /// List the tasks that match a filter
     List(list::List),
     /// Cancel tasks: some by id, or all that match
-    Cancel(actions::Selection),
+    Cancel(actions::Cancel),
     /// Queue delayed and retrying tasks now, instead of at their due time
     RunNow(actions::Selection),
     /// Requeue finished tasks; their attempts start again at 1
@@ -85,7 +85,7 @@ impl StoreCommand {
             Self::Enqueue(command) => command.run(session).await,
             Self::Get(command) => command.run(session).await,
             Self::List(command) => command.run(session).await,
-            Self::Cancel(selection) => selection.run(session, Action::Cancel).await,
+            Self::Cancel(command) => command.run(session).await,
             Self::RunNow(selection) => selection.run(session, Action::RunNow).await,
             Self::Requeue(command) => command.run(session).await,
             Self::Dlq(command) => command.run(session).await,

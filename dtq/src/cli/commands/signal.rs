@@ -3,10 +3,12 @@
 use clap::Args;
 use serde_json::value::RawValue;
 
-use crate::admin::signals;
+use crate::admin::signals::{self, SendError};
 use crate::cli::error::{CliError, CliResult};
+use crate::cli::output::note;
 use crate::cli::session::Session;
-use crate::types::TaskId;
+use crate::types::{Status, TaskId};
+use crate::workflow::SignalError;
 
 /// The signal to send.
 #[derive(Debug, Clone, Args)]
@@ -19,12 +21,8 @@ pub(in crate::cli) struct Signal {
     name: String,
 
     /// Its value as JSON, such as '{"by":"ann"}'
-    #[arg(value_name = "JSON", default_value = "null", value_parser = value)]
+    #[arg(value_name = "JSON", default_value = "null", value_parser = signals::parse_value)]
     value: Box<RawValue>,
-}
-
-fn value(text: &str) -> Result<Box<RawValue>, String> {
-    serde_json::from_str(text).map_err(|error| format!("not JSON: {error}; write text with quotes: '\"yes\"'"))
 }
 
 impl Signal {
@@ -35,6 +33,15 @@ impl Signal {
         };
         let sent =
             signals::send(&session.client, session.registry.as_ref(), &task, &self.name, Some(&self.value)).await;
-        sent.map_err(|error| CliError::failure(format!("{id}: {error}")))
+        sent.map_err(|error| match error {
+            SendError::NotAWorkflow(_) => CliError::failure(format!("{id}: {error}")),
+            SendError::NotSent(SignalError::Invalid { .. }) => CliError::usage(error),
+            SendError::NotSent(_) => CliError::failure(error),
+        })?;
+
+        if task.status == Status::DeadLettered {
+            note(&format!("{id} is a dead letter: it receives the signal after `{} requeue {id}`", session.program));
+        }
+        Ok(())
     }
 }

@@ -11,6 +11,7 @@ use crate::admin::views::OverviewView;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::{Table, ago, name_column, number_column, span, text_column};
 use crate::cli::session::Session;
+use crate::internal::phrases::count_are;
 use crate::internal::signals::Signals;
 use crate::internal::times::{absolute, duration};
 use crate::types::{QueueName, Timestamp, WorkerInfo};
@@ -80,8 +81,16 @@ impl Status {
             session.out.line("no queue ever held a task")?;
         } else {
             session.out.table(&queue_table(queues), "")?;
-            for QueueState { name: queue, limits, unknown: tasks, .. } in queues {
+            for QueueState { name: queue, limits, unknown: tasks, retrying_workflows, .. } in queues {
                 queue::print_pauses(session, queue, limits, store.now)?;
+                if let blocked @ 1.. = retrying_workflows.blocked.len() {
+                    let at_least = if retrying_workflows.is_partial { "at least " } else { "" };
+                    let workflows = count_are(blocked as u64, "workflow");
+                    let program = session.program;
+                    session
+                        .out
+                        .line(&format!("{queue}: {at_least}{workflows} blocked; `{program} doctor` shows why"))?;
+                }
                 if tasks.is_empty() {
                     continue;
                 }

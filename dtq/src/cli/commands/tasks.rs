@@ -22,8 +22,8 @@ pub(in crate::cli) struct Tasks {
     #[arg(long)]
     pub(in crate::cli) set_up: bool,
 
-    /// List stored tasks that this program cannot run, for use before a deployment; the exit code is 1 when there are
-    /// some
+    /// List stored tasks that this program cannot run and workflows that it cannot replay, for use before a deployment;
+    /// the exit code is 1 when there are some
     #[arg(long)]
     pub(in crate::cli) check: bool,
 

@@ -117,6 +117,15 @@ impl Table {
         self.rows.push(cells.into());
     }
 
+    /// Removes the column with this heading if all its cells are empty.
+    pub(in crate::cli) fn hide_if_empty(&mut self, heading: &str) {
+        let Some(index) = self.columns.iter().position(|column| column.0 == heading) else { return };
+        if self.rows.iter().all(|cells| cells[index].text.is_empty()) {
+            self.columns.remove(index);
+            self.rows.iter_mut().for_each(|cells| drop(cells.remove(index)));
+        }
+    }
+
     pub(in crate::cli) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

@@ -19,16 +19,25 @@ use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, SiteState, TaskPath};
 use crate::web::{Access, Site};
 
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct CancelRequest {
+    /// For the audit log.
+    reason: Option<String>,
+    /// End a workflow without compensation, and without waiting for its steps.
+    force: Option<bool>,
+}
+
 /// Cancels a task.
 #[utoipa::path(
     post,
     path = "/tasks/{id}/cancel",
     operation_id = "cancelTask",
     params(TaskPath),
-    request_body = Option<Reason>,
+    request_body = Option<CancelRequest>,
     responses(
         (status = 200, body = CancellationView, description = "The task is finished."),
-        (status = 202, body = CancellationView, description = "The task is running. Its cancellation was requested."),
+        (status = 202, body = CancellationView, description = "The cancellation was requested. A running task ends with its attempt, and a workflow once its steps have ended."),
     )
 )]
 pub(super) async fn cancel(
@@ -38,7 +47,14 @@ pub(super) async fn cancel(
     Body(body): Body,
 ) -> HandlerResult {
     let id = path.id()?;
-    let outcome = site.client_for(&access).cancel(&id, body.into_request::<Reason>()?).await?;
+    let request: CancelRequest = body.into_request()?;
+    let client = site.client_for(&access);
+    let reason = request.reason.unwrap_or_default();
+    let outcome = if request.force == Some(true) {
+        client.force_cancel(&id, reason).await?
+    } else {
+        client.cancel(&id, reason).await?
+    };
     let status = match outcome {
         CancelOutcome::NotFound => return Err(HttpError::task_not_found()),
         CancelOutcome::Requested => StatusCode::ACCEPTED,
@@ -57,6 +73,8 @@ struct RequeueRequest {
     payload: Option<Box<RawValue>>,
     /// Also requeue the task if it succeeded. Its result is then deleted.
     include_succeeded: Option<bool>,
+    /// Discard the history of a workflow, so that all its steps run again.
+    restart: Option<bool>,
 }
 
 /// Requeues a finished task.
@@ -85,6 +103,9 @@ pub(super) async fn requeue(
     }
     if request.include_succeeded == Some(true) {
         requeue = requeue.include_succeeded();
+    }
+    if request.restart == Some(true) {
+        requeue = requeue.restart();
     }
     let outcome = requeue.send(request.reason.unwrap_or_default()).await?.pop().unwrap_or(ActionOutcome::NotFound);
     reply(&id, Action::Requeue, &outcome, record.status)
@@ -180,7 +201,7 @@ struct SentSignal {
     signal: String,
 }
 
-/// Sends a signal to a workflow. The body is its value.
+/// Sends a signal to a workflow. The body is its value, of at most 64 KiB.
 #[utoipa::path(
     post,
     path = "/tasks/{id}/signals/{name}",
@@ -188,8 +209,9 @@ struct SentSignal {
     params(TaskPath, SignalPath),
     request_body = Option<RawJson>,
     responses(
-        (status = 202, body = SentSignal, description = "The signal was stored."),
-        (status = 409, description = "The task is finished, or is not a workflow."),
+        (status = 202, body = SentSignal, description = "The signal was stored. A dead letter receives it after its requeue."),
+        (status = 409, description = "The workflow has ended and is not a dead letter, or the task is not a workflow."),
+        (status = 429, description = "The workflow has 1,000 unread signals."),
     )
 )]
 pub(super) async fn signal(

@@ -7,12 +7,27 @@ use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::admin::views::{RawJson, RecordView};
+use super::fields::parse_field;
+use crate::admin::views::{HistoryView, RawJson, RecordView};
 use crate::types::{Record, Status};
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, QueryParams, SiteState, TaskPath};
 use crate::web::permits::parse_wait;
 use crate::web::{Access, Role, Site};
+
+/// The maximum number of history events in one response.
+const MAX_EVENTS: usize = 1000;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RecordParams {
+    /// How long to wait for the end of the task: a duration of at most `50s`.
+    wait: Option<String>,
+    /// The history has the latest 1,000 events whose `number` is less than this one.
+    #[param(value_type = Option<u32>)]
+    history_before: Option<String>,
+}
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -29,9 +44,9 @@ struct Unfinished {
 }
 
 /// Returns a task when it is finished, or after the wait.
-async fn find(site: &Site, access: &Access, path: &TaskPath, params: &WaitParams) -> Result<Record, HttpError> {
+async fn find(site: &Site, access: &Access, path: &TaskPath, wait: Option<&String>) -> Result<Record, HttpError> {
     let id = path.id()?;
-    let wait = parse_wait(params.wait.as_ref())?;
+    let wait = parse_wait(wait)?;
     // The access is checked before the wait, whose length would reveal that the task exists.
     let record = site.visible_task(access, &id).await?;
     if wait.is_zero() || record.status.is_terminal() {
@@ -47,17 +62,24 @@ async fn find(site: &Site, access: &Access, path: &TaskPath, params: &WaitParams
     get,
     path = "/tasks/{id}",
     operation_id = "getTask",
-    params(TaskPath, WaitParams),
+    params(TaskPath, RecordParams),
     responses((status = 200, body = RecordView))
 )]
 pub(super) async fn one(
     State(site): SiteState,
     Extension(access): Extension<Access>,
     PathParams(path): PathParams<TaskPath>,
-    QueryParams(params): QueryParams<WaitParams>,
+    QueryParams(params): QueryParams<RecordParams>,
 ) -> HandlerResult {
-    let record = find(&site, &access, &path, &params).await?;
-    let mut view = RecordView::new(&record, site.client.history(&record.id).await?.events);
+    let before = parse_field("history_before", params.history_before.as_deref(), str::parse)?;
+    let record = find(&site, &access, &path, params.wait.as_ref()).await?;
+    let mut history = HistoryView::new(site.client.history(&record.id).await?, before, MAX_EVENTS);
+    // A submitter owns the task, but not what its steps return or what others signal.
+    if access.role() == Role::Submit {
+        history.iter_mut().for_each(HistoryView::redact);
+    }
+
+    let mut view = RecordView::new(&record, history);
     if access.role() == Role::Read {
         view.redact();
     }
@@ -82,7 +104,7 @@ pub(super) async fn result(
     PathParams(path): PathParams<TaskPath>,
     QueryParams(params): QueryParams<WaitParams>,
 ) -> HandlerResult {
-    let record = find(&site, &access, &path, &params).await?;
+    let record = find(&site, &access, &path, params.wait.as_ref()).await?;
     match record.status {
         Status::Succeeded => Ok(Json(record.result.as_deref().map(RawJson::new)).into_response()),
         status if !status.is_terminal() => Ok((StatusCode::ACCEPTED, Json(Unfinished { status })).into_response()),

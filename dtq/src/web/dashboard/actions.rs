@@ -5,11 +5,12 @@ use axum::response::{IntoResponse, Redirect, Response};
 use super::bulk::Progress;
 use super::fields::{Fields, task_link};
 use super::visit::Visit;
-use crate::admin::ActionOutcome;
 use crate::admin::bulk::Action;
+use crate::admin::{ActionOutcome, signals};
 use crate::client::{NewSchedule, ScheduleError};
 use crate::internal::times::duration;
 use crate::schedule::Recurrence;
+use crate::store::{RequeueFrom, TaskAction};
 use crate::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
 use crate::web::errors::HttpError;
 
@@ -30,20 +31,33 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "resume-schedule" => schedules.resume(&schedule()?).await?,
         "change-schedule" => schedules.change(changed_schedule(&visit, schedule()?).await?).await?,
         "requeue-changed" => requeue_changed(&visit).await?,
-        _ => return on_tasks(&visit, fields.action()?).await,
+        "signal" => send_signal(&visit).await?,
+        "force-cancel" => {
+            return on_tasks(&visit, Action::Cancel, TaskAction::Cancel { statuses: Vec::new(), force: true }).await;
+        }
+        "restart" => {
+            let restart = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: true };
+            return on_tasks(&visit, Action::Requeue, restart).await;
+        }
+        _ => {
+            let action = fields.action()?;
+            return on_tasks(&visit, action, action.by_id()).await;
+        }
     }
     Ok(Redirect::to(&back).into_response())
 }
 
-/// Applies an action to the tasks in the fields `id`.
-async fn on_tasks(visit: &Visit, action: Action) -> Result<Response, HttpError> {
+/// Applies an action to the tasks in the fields `id`. `request` is the action with its options.
+async fn on_tasks(visit: &Visit, action: Action, request: TaskAction) -> Result<Response, HttpError> {
     let ids: Vec<TaskId> = visit.fields.all("id")?;
-    match visit.client().act_on_ids(&ids, &action.by_id(), visit.fields.text("reason")).await?.as_slice() {
+    match visit.client().act_on_ids(&ids, &request, visit.fields.text("reason")).await?.as_slice() {
         [] => Err(HttpError::invalid("select at least one task")),
         [outcome] => check_applied(action, outcome).map(|()| Redirect::to(&visit.here).into_response()),
         outcomes => {
-            let done = outcomes.iter().filter(|outcome| outcome.is_applied()).count() as u64;
-            Ok(Progress { action, done, skipped: outcomes.len() as u64 - done }.finished(visit))
+            let count = |counted| outcomes.iter().filter(|outcome| **outcome == counted).count() as u64;
+            let done = count(ActionOutcome::Done);
+            let requested = count(ActionOutcome::Requested);
+            Ok(Progress { action, done, requested, skipped: outcomes.len() as u64 - done - requested }.finished(visit))
         }
     }
 }
@@ -67,6 +81,16 @@ async fn requeue_changed(visit: &Visit) -> Result<(), HttpError> {
         .await?
         .iter()
         .try_for_each(|outcome| check_applied(Action::Requeue, outcome))
+}
+
+/// Sends a signal to a workflow. An empty value is `null`.
+async fn send_signal(visit: &Visit) -> Result<(), HttpError> {
+    let task = super::pages::task::requested(visit).await?;
+    let text = Some(visit.fields.text("value")).filter(|text| !text.is_empty());
+    let value = text.map(signals::parse_value).transpose();
+    let value = value.map_err(|error| HttpError::invalid(format!("the value is {error}")))?;
+    let name = visit.fields.text("signal");
+    Ok(signals::send(&visit.client(), visit.site.registry(), &task, name, value.as_deref()).await?)
 }
 
 /// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile.

@@ -31,12 +31,14 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         return Err(HttpError::conflict(format!("{queue} cannot be read; nothing was changed")));
     }
     let so_far = |name| fields.optional::<u32>(name).map(|count| u64::from(count.unwrap_or(0)));
-    let mut progress = Progress { action, done: so_far("done")?, skipped: so_far("skipped")? };
+    let mut progress =
+        Progress { action, done: so_far("done")?, requested: so_far("requested")?, skipped: so_far("skipped")? };
 
     let as_of = visit.site.as_of(Some(Timestamp::from_millis(fields.required("as_of")?))).await?;
     let bulk = BulkAction::begin(visit.client().tasks_matching(filter), action, Some(as_of)).await?;
     let (report, next) = bulk.run_part(fields.text("reason"), fields.get("after"), TIME_LIMIT).await?;
-    progress.done += report.done + report.requested;
+    progress.done += report.done;
+    progress.requested += report.requested;
     progress.skipped += report.skipped + report.skipped_steps + report.key_conflicts.len() as u64;
     Ok(match next {
         Some(next) => progress.continues(&visit, &next),
@@ -48,6 +50,8 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
 pub(super) struct Progress {
     pub(super) action: Action,
     pub(super) done: u64,
+    /// Running tasks and workflows, which end later.
+    pub(super) requested: u64,
     pub(super) skipped: u64,
 }
 
@@ -64,8 +68,9 @@ impl Progress {
     /// Returns the page with the form for the next part.
     fn continues(&self, visit: &Visit, cursor: &str) -> Response {
         let done = self.done.to_string();
+        let requested = self.requested.to_string();
         let skipped = self.skipped.to_string();
-        let state = [("after", cursor), ("done", &done), ("skipped", &skipped)];
+        let state = [("after", cursor), ("done", &done), ("requested", &requested), ("skipped", &skipped)];
         let request = visit.fields.iter().filter(|(name, _)| state.iter().all(|(other, _)| other != name));
         let buttons = html! {
             form #next-part method="post" action="bulk" {
@@ -78,7 +83,12 @@ impl Progress {
     }
 
     fn page(&self, visit: &Visit, detail: &str, buttons: maud::Markup) -> Response {
-        let headline = format!("{} {}.", number(self.done), self.action.past_participle());
+        let done = format!("{} {}", number(self.done), self.action.past_participle());
+        let headline = match (self.done, self.requested) {
+            (_, 0) => format!("{done}."),
+            (0, requested) => format!("Cancellation requested for {}.", number(requested)),
+            (_, requested) => format!("{done}, cancellation requested for {}.", number(requested)),
+        };
         let page = Page::new("", &headline, sentence(Severity::Plain, &headline, detail, next(buttons)));
         visit.render(Page { is_live: false, ..page }).into_response()
     }

@@ -3,12 +3,13 @@
 use maud::{Markup, html};
 
 use super::fields::{queue_link, task_link, tasks_link};
-use super::forms::{Form, pause_or_resume, requeue_all};
-use super::parts::{Severity, fact, next, sentence};
+use super::forms::{Form, pause_or_resume, requeue_all, requeue_workflows};
+use super::parts::{Severity, excerpt, fact, next, sentence};
 use super::visit::Visit;
 use crate::admin::diagnostics::incident::Incident;
 use crate::admin::diagnostics::{Finding, Kind};
 use crate::internal::phrases::minute;
+use crate::types::QueueName;
 
 pub(super) fn severity(finding: &Finding) -> Severity {
     match finding.kind {
@@ -18,6 +19,7 @@ pub(super) fn severity(finding: &Finding) -> Severity {
         | Kind::NoWorker
         | Kind::Stalled
         | Kind::StalledWorker
+        | Kind::BlockedWorkflow
         | Kind::Failing => Severity::Bad,
         _ => Severity::Warning,
     }
@@ -26,7 +28,8 @@ pub(super) fn severity(finding: &Finding) -> Severity {
 /// Returns the first problem of a page.
 pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
     let facts = html! {
-        @if let Some(incident) = &finding.incident { (cause_and_start(visit, incident)) }
+        @if let Some(cause) = &finding.cause { (fact("Cause", html! { code { (cause.error) } " " span { (cause.tasks) } })) }
+        @if let Some(incident) = &finding.incident { (fact("Started", start(visit, incident))) }
         // The buttons of these kinds are their remedy.
         @if !matches!(finding.kind, Kind::Paused | Kind::Failed) { (fact("Remedy", finding.remedy("dtq"))) }
         (next(buttons))
@@ -38,7 +41,10 @@ pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Mar
 pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
     html! {
         section.problem.(severity(finding).class()) {
-            h2 { b { (finding.headline) } " " (detail(visit, finding)) }
+            h2 {
+                b { (finding.headline) } " " (detail(visit, finding))
+                @if let Some(cause) = &finding.cause { " " code { (excerpt(&cause.error)) } }
+            }
             div.actions { (buttons) }
         }
     }
@@ -50,8 +56,8 @@ fn detail<'a>(visit: &Visit, finding: &'a Finding) -> &'a str {
     if may_have_address && !visit.is_operator() { "The role operate sees the details." } else { &finding.detail }
 }
 
-fn cause_and_start(visit: &Visit, incident: &Incident) -> Markup {
-    let started = html! {
+fn start(visit: &Visit, incident: &Incident) -> Markup {
+    html! {
         (minute(incident.start, visit.now())) ", "
         @if let Some(change) = &incident.change {
             (change.distance(incident.start)) " "
@@ -59,24 +65,39 @@ fn cause_and_start(visit: &Visit, incident: &Incident) -> Markup {
         } @else {
             "no change before"
         }
-    };
-    html! {
-        @if let Some(cause) = &incident.cause { (fact("Cause", html! { code { (cause.error) } " " span { (cause.tasks) } })) }
-        (fact("Started", started))
     }
 }
 
 /// Returns the buttons that lead to the tasks or workers of a problem, or that requeue its dead letters.
 pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
+    // The button for all dead letters of a queue also requeues its workflows.
+    let is_covered = |queue: &QueueName| finding.kind == Kind::Failed && finding.queue.as_ref() == Some(queue);
+    html! {
+        (buttons_of_kind(visit, finding))
+        @if let Some(requeue) = finding.workflows.as_ref().filter(|requeue| !is_covered(&requeue.workflows.queue)) {
+            (requeue_workflows(visit, requeue, finding.kind != Kind::Failed))
+        }
+    }
+}
+
+fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
     let open = |link: &str, label: &str| html! { a.button href=(link) { (label) } };
     let queue = finding.queue.as_ref().and_then(|name| visit.queue(name));
-    let latest = finding.incident.as_ref().and_then(|incident| incident.cause.as_ref()).map(|cause| &cause.latest);
+    let latest = finding.cause.as_ref().map(|cause| &cause.latest);
     match (finding.kind, queue, latest) {
-        (Kind::Failing, _, Some(id)) => html! { a.button.primary href=(task_link(id)) { "Open latest failure" } },
+        (Kind::BlockedWorkflow, Some(queue), _) => {
+            let filter = format!("queue:{} status:retrying error_kind:blocked", queue.name);
+            html! { a.button.primary href=(tasks_link(&filter)) { "Open blocked workflows" } }
+        }
+        (Kind::Failing | Kind::FailingTask, _, Some(id)) => {
+            html! { a.button.primary href=(task_link(id)) { "Open latest failure" } }
+        }
         (Kind::Failed, Some(queue), Some(id)) => html! {
             // The page of the task shows whether the cause is gone.
             (Form::new(visit).leading_to(&task_link(id)).hidden("id", id).button("requeue", "Requeue one"))
-            @if let Some(incident) = &finding.incident { (requeue_all(visit, &queue.name, incident)) }
+            @if let Some(incident) = finding.incident.as_ref().filter(|incident| incident.dead_letters > 0) {
+                (requeue_all(visit, &queue.name, incident))
+            }
         },
         (Kind::UnknownTask | Kind::FailingTask | Kind::StuckWorkflow, Some(queue), _) => {
             let task = finding.task.as_ref().map(|name| format!(" task:{name}")).unwrap_or_default();
@@ -119,6 +140,7 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::NoWorker => ("failing", "no worker", None),
         Kind::Stalled => ("failing", "stalled", None),
         Kind::Stopped => ("paused", "limit is 0", None),
+        Kind::BlockedWorkflow => ("failing", "blocked workflows", None),
         Kind::FailingTask => ("retrying", "failing task", None),
         Kind::Expiring => ("retrying", "tasks expire", None),
         Kind::Behind => ("retrying", "falling behind", None),

@@ -3,10 +3,12 @@
 use maud::{Markup, html};
 
 use super::visit::Visit;
+use crate::admin::TaskFilter;
+use crate::admin::diagnostics::WorkflowRequeue;
 use crate::admin::diagnostics::incident::Incident;
 use crate::admin::overview::QueueState;
 use crate::internal::phrases::{count, minute, number, time_of_day};
-use crate::types::QueueName;
+use crate::types::{QueueName, Status};
 
 /// An action on more tasks asks for the name of the queue.
 const CONFIRMATION_THRESHOLD: u64 = 1000;
@@ -82,6 +84,11 @@ impl<'a> Form<'a> {
 
     /// Returns a button that first shows the effect and asks for a reason. `actions` are names with their labels.
     pub(super) fn ask(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
+        self.with(html! { label { "Reason" input name="reason" required; } }).dialog(label, effect, actions)
+    }
+
+    /// Returns a button that opens the form.
+    pub(super) fn dialog(self, label: &str, effect: &str, actions: &[(&str, &str)]) -> Markup {
         html! {
             @if self.visit.is_operator() {
                 details.ask name="ask" {
@@ -89,7 +96,6 @@ impl<'a> Form<'a> {
                     form id=[self.id] method="post" action=(self.path) {
                         p { (effect) }
                         (self.inputs())
-                        label { "Reason" input name="reason" required; }
                         @for (index, (action, label)) in actions.iter().enumerate() {
                             button.primary[index == 0] name="action" value=(action) { (label) }
                         }
@@ -126,6 +132,33 @@ pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, incident: &Incident)
         &number(incident.dead_letters),
         &format!("All dead letters of {queue} from {from} until {until}."),
     )
+}
+
+/// Returns the button that requeues the workflows whose steps have failed.
+pub(super) fn requeue_workflows(visit: &Visit, requeue: &WorkflowRequeue, is_still_failing: bool) -> Markup {
+    let WorkflowRequeue { workflows, age } = requeue;
+    let queue = &workflows.queue;
+    let filter = TaskFilter {
+        queue: vec![queue.clone()],
+        status: vec![Status::DeadLettered],
+        task: Some(workflows.task.clone()),
+        finished_since: Some((*age).into()),
+        ..TaskFilter::default()
+    };
+    let (label, most) = if workflows.is_partial {
+        ("Requeue the workflows".to_owned(), visit.queue(queue).map_or(0, |queue| queue.stats.dead_letters))
+    } else {
+        (format!("Requeue {}", count(workflows.count(), "workflow")), workflows.count())
+    };
+
+    let from = minute(visit.now().minus(*age), visit.now());
+    let warning = if is_still_failing { " These steps may still be failing." } else { "" };
+    let effect = format!(
+        "All dead letters of {} in {queue} from {from} until {}. They repeat only their failed steps.{warning}",
+        workflows.task,
+        time_of_day(visit.now())
+    );
+    Form::bulk(visit, &filter.to_string(), most, queue.as_str()).ask(&label, &effect, &[("requeue", &label)])
 }
 
 pub(super) fn requeue_or_discard(form: Form<'_>, letters: &str, effect: &str) -> Markup {

@@ -102,6 +102,10 @@ impl Cell {
         Self { tooltip: Some(absolute(at)), ..Self::text(duration(now.since(at))) }
     }
 
+    pub(super) fn tooltip(self, text: String) -> Self {
+        Self { tooltip: Some(text), ..self }
+    }
+
     pub(super) fn on_phones(self, label: &'static str) -> Self {
         Self { label: Some(label), ..self }
     }

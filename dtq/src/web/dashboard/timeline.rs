@@ -17,6 +17,9 @@ const DAY: i64 = 86_400;
 /// The distances between labels that an axis can have, in seconds. Longer ones are whole days.
 const LABEL_INTERVALS: [i64; 13] = [1, 2, 5, 15, 30, 60, 120, 300, 600, 1800, 3600, 7200, 14_400];
 
+/// The same in milliseconds, for an axis of less than two seconds.
+const SHORT_LABEL_INTERVALS: [i64; 6] = [10, 20, 50, 100, 200, 500];
+
 /// The maximum number of labels.
 const MAX_LABELS: i64 = 7;
 
@@ -62,7 +65,7 @@ impl Timeline {
 
     /// Creates an axis of any length, for lines. It marks the current time.
     pub(super) fn starting(start: Timestamp, length: Duration, now: Timestamp) -> Self {
-        let width = 600;
+        let width = length.as_millis().clamp(1, 600) as usize;
         let step = (length.as_millis().div_ceil(width as u128) as i64).max(1);
         let events = Vec::from_iter((now.since(start) < length).then(|| (now, "now".to_owned())));
         Self { start, step, width, events, choice: html! {} }
@@ -148,11 +151,14 @@ impl Timeline {
         let start = self.start.as_millis();
         let length = self.step * self.width as i64;
         let least = length / 1000 / MAX_LABELS;
-        let distance =
+        let seconds =
             LABEL_INTERVALS.into_iter().find(|distance| *distance > least).unwrap_or((least + DAY - 1) / DAY * DAY);
-        let first = start + (-start).rem_euclid(distance * 1000);
-        (first..start + length).step_by(distance as usize * 1000).map(Timestamp::from_millis).map(move |at| {
-            match distance {
+        let short = SHORT_LABEL_INTERVALS.into_iter().find(|distance| length < 2000 && *distance > length / MAX_LABELS);
+        let distance = short.unwrap_or(seconds * 1000);
+        let first = start + (-start).rem_euclid(distance);
+        (first..start + length).step_by(distance as usize).map(Timestamp::from_millis).map(move |at| {
+            match distance / 1000 {
+                0 => (at, format!("{}.{:03}", &time_of_day(at)[5..], at.as_millis().rem_euclid(1000))),
                 ..60 => (at, time_of_day(at)),
                 60..DAY => (at, time_of_day(at)[..5].to_owned()),
                 _ => (at, date(at)),

@@ -3,7 +3,7 @@
 use rusqlite::{OptionalExtension, Row, params};
 
 use super::inspect::read_failure;
-use super::workflows;
+use super::{task_keys, workflows};
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{HEAD, Head, PARKED, head, status_code};
@@ -113,6 +113,7 @@ fn statement(status: Status, newest: bool) -> String {
 
 fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> JobResult<TaskSummary> {
     let finished_at = head.status.is_terminal().then_some(row.get(HEAD + 1).map(Timestamp::from_millis)?);
+    let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
     Ok(TaskSummary {
         id: head.id().in_queue(&query.queue),
         task: row.get(HEAD)?,
@@ -126,6 +127,8 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
             _ => finished_at.or(Some(head.started_at)),
         },
         payload_preview: TaskSummary::start_of(payload(row)?),
+        idempotency_key,
+        unique_key,
         due_at: head.due_at(),
         waits_for: workflows::waits_for(view, &head)?,
         finished_at,

@@ -10,7 +10,7 @@ use crate::internal::phrases::{count, count_are, duration, number};
 use crate::store::StoreError;
 use crate::types::{SeriesPoint, SeriesSpan};
 use crate::web::dashboard::charts::{Bars, Row, Series};
-use crate::web::dashboard::fields::queue_link;
+use crate::web::dashboard::fields::{queue_link, tasks_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, Severity, fact, heads, or_notice, sentence};
@@ -32,7 +32,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         None => ("No tasks", no_tasks(&visit)),
     };
     let queues = or_notice("The queues", queues(&visit, span).await);
-    Ok(Page::new("Overview", title, html! { (head) @if has_queues { (queues) } }))
+    Ok(Page::new("Overview", title, html! { (head) (workflows(&visit)) @if has_queues { (queues) } }))
 }
 
 fn problems(visit: &Visit) -> Markup {
@@ -56,6 +56,31 @@ fn no_problems(visit: &Visit) -> Markup {
     let queues = count(overview.queues.len() as u64, "queue");
     let detail = format!("{workers}, {queues}, {} succeeded in the last hour.", count(tasks, "task"));
     sentence(Severity::Plain, "No problems.", &detail, html! {})
+}
+
+/// Returns the numbers of waiting and of blocked workflows, if there are any.
+fn workflows(visit: &Visit) -> Markup {
+    let queues = &visit.overview().queues;
+    let waiting: u64 = queues.iter().map(|queue| queue.stats.waiting).sum();
+    let retrying = || queues.iter().map(|queue| &queue.retrying_workflows);
+    let blocked: u64 = retrying().map(|workflows| workflows.blocked.len() as u64).sum();
+    let is_partial = retrying().any(|workflows| workflows.is_partial && !workflows.blocked.is_empty());
+    html! {
+        @if waiting + blocked > 0 {
+            dl.workflows {
+                (fact("Workflows", html! {
+                    a href=(tasks_link("status:waiting")) { (number(waiting)) " waiting" } ", "
+                    @if blocked > 0 {
+                        a.bad href=(tasks_link("status:retrying error_kind:blocked")) {
+                            @if is_partial { "at least " } (number(blocked)) " blocked"
+                        }
+                    } @else {
+                        "0 blocked"
+                    }
+                }))
+            }
+        }
+    }
 }
 
 fn no_tasks(visit: &Visit) -> Markup {

@@ -161,7 +161,7 @@ pub(super) fn table(visit: &Visit, tasks: &[TaskSummary]) -> Markup {
     html! {
         @if !tasks.is_empty() {
             table.tasks {
-                thead { tr { th { "Task" } th { "Status" } th { "Queue" } (heads(&["Attempt", "Age"])) th { "Error or payload" } } }
+                thead { tr { th { "Task" } th { "Status" } th { "Queue" } (heads(&["Attempt", "Age"])) th { "Key, and error or payload" } } }
                 tbody { @for task in tasks { (task_row(visit, task)) } }
             }
         }
@@ -200,7 +200,11 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
             (Cell::optional(has_started.then(|| format!("{}{limit}", task.attempt))))
             (Cell::age(task.enqueued_at, visit.now()).on_phones("old"))
             td.detail {
-                @if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {
+                // Keys are built from arguments.
+                @if let Some(key) = task.key().filter(|_| visit.is_operator()) { code.task-key title="Key" { (excerpt(key)) } " " }
+                @if task.cancel_requested {
+                    "cancellation requested"
+                } @else if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {
                     "waits for " (excerpt(waits))
                 } @else if let Some(failure) = task.last_failure.as_ref().filter(|_| task.status != Status::Succeeded) {
                     @if let Some(due) = task.due_at { "due at " (minute(due, visit.now())) " " }

@@ -1,8 +1,10 @@
 //! Task: what happened to one task?
 
 mod attempts;
+mod history;
 mod json;
-mod steps;
+
+use std::collections::BTreeSet;
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
@@ -11,21 +13,26 @@ use maud::{Markup, html};
 
 use super::activity::describe;
 use crate::admin::bulk::Action;
+use crate::admin::workflows::is_workflow;
 use crate::internal::phrases::{count, duration, minute, number, time_of_day};
 use crate::internal::times::absolute;
 use crate::store::StoreError;
-use crate::types::{Record, Status, Timestamp, attempt_limit};
+use crate::types::{ErrorKind, Record, Status, Timestamp, attempt_limit};
 use crate::web::Role;
-use crate::web::dashboard::fields::{link, queue_link};
+use crate::web::dashboard::fields::{link, queue_link, task_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::Form;
 use crate::web::dashboard::layout::Page;
-use crate::web::dashboard::parts::{Severity, fact, next, or_notice, sentence};
+use crate::web::dashboard::parts::{Severity, fact, next, or_notice, sentence, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
+use crate::workflow::{HistoryEventKind, HistoryEventState, WorkflowHistory};
 
 /// Longer JSON is a download.
 const SHOWN_BYTES: usize = 16 << 10;
+
+/// The number of signal names that the form suggests.
+const MAX_SUGGESTIONS: usize = 20;
 
 /// Returns the task in the field `id`.
 pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record, HttpError> {
@@ -34,12 +41,25 @@ pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let task = requested(&visit).await?;
-    let steps = visit.client().history(&task.id).await;
+    let (history, unreadable) = match visit.client().history(&task.id).await {
+        Ok(history) => (history, html! {}),
+        Err(error) => (WorkflowHistory::default(), or_notice("The history", Err(error))),
+    };
+    let events = history::selected(&visit, &history)?;
+    let parent = match &task.parent {
+        // The link works without the name of the workflow.
+        Some(id) => visit.client().get(id).await.ok().flatten(),
+        None => None,
+    };
     let actions = manual_actions(&visit, &task).await;
     let main = html! {
-        (head(&visit, &task))
-        (attempts::table(&visit, &task))
-        (or_notice("The steps", steps.map(|steps| steps::section(&steps.events))))
+        (head(&visit, &task, parent.as_ref(), &history))
+        (unreadable)
+        (history::waterfall(&visit, &task, &history, events))
+        // The attempts of a workflow say something only if they have failed.
+        @if history.events.is_empty() || task.status == Status::Retrying || task.attempts.len() > 1 {
+            (attempts::table(&visit, &task))
+        }
         (or_notice("Manual actions", actions))
         (data(&visit, &task))
     };
@@ -62,20 +82,29 @@ fn stored_json(task: &Record) -> impl Iterator<Item = (&'static str, &Bytes)> {
     parts.into_iter().filter_map(|(name, json)| Some((name, json?)))
 }
 
-fn head(visit: &Visit, task: &Record) -> Markup {
+fn head(visit: &Visit, task: &Record, parent: Option<&Record>, history: &WorkflowHistory) -> Markup {
     let (severity, state, detail) = state(task, visit.now());
     let queue = task.id.queue();
     let facts = html! {
-        @if let Some(failure) = task.last_failure().filter(|_| task.status != Status::Succeeded) {
+        @if let Some(failure) = task.last_failure().filter(|_| !matches!(task.status, Status::Succeeded | Status::Waiting)) {
             @let label = if task.status == Status::Cancelled { "Reason" } else { "Error" };
             (fact(label, html! { code { (failure.message) } }))
         }
         @if let Some(progress) = &task.progress { (fact("Progress", format!("{} {}", progress.done, progress.message))) }
+        @if let Some(id) = &task.parent {
+            (fact("Step of", html! {
+                a href=(task_link(id)) { @if let Some(parent) = parent { (parent.task) } @else { (id) } }
+                @if let Some(parent) = parent { " " (status(parent.status)) }
+            }))
+        }
+        @if history.round > 0 {
+            (fact("History", format!("It has continued as new {}. Only the current round is kept.", count(history.round.into(), "time"))))
+        }
         (fact("Queue", html! {
             a href=(queue_link(queue)) { (queue) }
             @for finding in visit.findings_of(queue).take(2) { " " (findings::hint(visit, finding)) }
         }))
-        (next(buttons(visit, task)))
+        (next(buttons(visit, task, history)))
     };
     sentence(severity, &format!("{} {state}.", task.task), &detail, facts)
 }
@@ -88,7 +117,15 @@ fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
     let limit = attempt_limit(task.policy.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
     let attempts = count(task.total_attempts(), "attempt");
     let plain = |state: &str, detail: &str| (Severity::Plain, state.to_owned(), detail.to_owned());
+    let is_blocked = task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Blocked);
     match (task.status, task.waits_for.as_deref()) {
+        (Status::Retrying, _) if is_blocked => {
+            let cancellation = if task.cancel_requested { " Its cancellation was requested." } else { "" };
+            (Severity::Bad, "is blocked".into(), format!("A worker tries again at {due}.{cancellation}"))
+        }
+        _ if task.cancel_requested && is_workflow(task.policy.max_attempts) => {
+            plain("is being cancelled", "It ends once its steps, and any compensation, have ended.")
+        }
         (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
         (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
         (Status::Waiting, Some(waits)) => plain("is waiting", &format!("It waits for {waits}.")),
@@ -109,12 +146,24 @@ fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
     }
 }
 
-fn buttons(visit: &Visit, task: &Record) -> Markup {
+fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
+    let is_workflow = is_workflow(task.policy.max_attempts);
+    let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
     html! {
         @if !task.status.is_terminal() {
             @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
-            (form().ask("Cancel", "The task does not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
+            @if is_workflow {
+                (signal_form(form(), task, history))
+                @let effect = "Its steps are cancelled, and it may compensate before it ends. \
+                               A forced cancellation neither compensates nor waits for the steps.";
+                (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
+            } @else {
+                (form().ask("Cancel", "The task does not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
+            }
+        } @else if let Some(parent) = task.parent.as_ref().filter(|_| task.status != Status::Succeeded) {
+            // A requeue of the workflow repeats the step. A step that runs by itself returns its result to nobody.
+            a.button.primary href=(task_link(parent)) { "Open workflow" }
         } @else if task.status != Status::Succeeded {
             (form().button("requeue", "Requeue"))
             @if task.payload.len() <= SHOWN_BYTES {
@@ -122,9 +171,34 @@ fn buttons(visit: &Visit, task: &Record) -> Markup {
                 @let effect = "The task runs again with these arguments.";
                 (form().with(payload).ask("Requeue with another payload", effect, &[("requeue-changed", "Requeue with this payload")]))
             }
-            @if task.status == Status::DeadLettered && task.discarded_at.is_none() { (form().button("discard", "Discard")) }
+            @if is_workflow {
+                @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again.";
+                (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
+                @if is_dead_letter { (signal_form(form(), task, history)) }
+            }
+            @if is_dead_letter { (form().button("discard", "Discard")) }
         }
     }
+}
+
+/// Returns the form that sends a signal. It suggests the signals that the workflow waits for.
+fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Markup {
+    let waits = history.events.iter().filter(|event| event.kind == HistoryEventKind::Signal);
+    let waits = waits.filter(|event| event.state == HistoryEventState::Open);
+    let awaited: BTreeSet<_> = waits.map(|event| &event.name).take(MAX_SUGGESTIONS).collect();
+    // With a default among several, a hasty visitor could approve what they meant to reject.
+    let only = awaited.first().filter(|_| awaited.len() == 1);
+    let inputs = html! {
+        label { "Signal" input name="signal" value=[only] list="signals" required autocomplete="off" autocapitalize="off"; }
+        datalist #signals { @for name in &awaited { option value=(name) {} } }
+        label { "Value as JSON" textarea name="value" rows="3" placeholder="null" autocapitalize="off" {} }
+    };
+    let effect = if task.status.is_terminal() {
+        "The workflow receives the signal after its requeue."
+    } else {
+        "The workflow keeps the signal until it waits for one with this name."
+    };
+    form.with(inputs).dialog("Send signal", effect, &[("signal", "Send")])
 }
 
 /// Returns the recent manual actions that name the task.

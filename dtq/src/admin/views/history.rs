@@ -1,0 +1,92 @@
+//! The view of a workflow's history.
+
+use serde::Serialize;
+
+use super::record::RawJson;
+use crate::types::{TaskId, Timestamp};
+#[cfg(any(feature = "cli", feature = "web"))]
+use crate::workflow::{HistoryEvent, WorkflowHistory};
+use crate::workflow::{HistoryEventKind, HistoryEventState, StepError};
+
+/// What a workflow has done since it started, or since it last continued as new.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = History))]
+pub(crate) struct HistoryView {
+    /// How often the workflow has continued as new.
+    round: u32,
+    /// The number of events in the history, including those that are not in `events`.
+    total: usize,
+    /// Steps, timers, signals and other events, in the order in which they began.
+    events: Vec<HistoryEventView>,
+}
+
+/// A step, timer, signal or other event in the history of a workflow.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = HistoryEvent))]
+struct HistoryEventView {
+    /// The position in the history. The first is 1.
+    number: usize,
+    kind: HistoryEventKind,
+    /// The name of the step, task, timer, signal or patch, or the reason for a cancellation. It may be empty.
+    name: String,
+    state: HistoryEventState,
+    started_at: Timestamp,
+    ended_at: Option<Timestamp>,
+    /// The due time of a timer.
+    due_at: Option<Timestamp>,
+    /// The task of a step. Of many tasks, it is the first that failed, or else one that is unfinished, or else the first.
+    task_id: Option<TaskId>,
+    /// The number of tasks of a step.
+    tasks: u32,
+    /// How many of them have ended.
+    tasks_ended: u32,
+    /// How many of these have not succeeded.
+    tasks_failed: u32,
+    /// The result of a step with one task, or the value of a signal. Only the `operate` role gets it.
+    value: Option<RawJson>,
+    /// The error of the first task that has not succeeded.
+    error: Option<StepError>,
+    /// The file and the line of the call.
+    source: Option<String>,
+}
+
+#[cfg(any(feature = "cli", feature = "web"))]
+impl HistoryView {
+    /// Returns the latest `limit` events whose number is less than `before`, or `None` if the task has no history.
+    pub(crate) fn new(history: WorkflowHistory, before: Option<usize>, limit: usize) -> Option<Self> {
+        let WorkflowHistory { round, events } = history;
+        let total = events.len();
+        let end = before.map_or(total, |before| before.saturating_sub(1).min(total));
+        let shown = (1..).zip(events).take(end).skip(end.saturating_sub(limit));
+        let events = shown.map(|(number, event)| HistoryEventView::new(number, event)).collect();
+        (total > 0 || round > 0).then_some(Self { round, total, events })
+    }
+
+    /// Removes the results of steps and the values of signals.
+    #[cfg(feature = "web")]
+    pub(crate) fn redact(&mut self) {
+        self.events.iter_mut().for_each(|event| event.value = None);
+    }
+}
+
+#[cfg(any(feature = "cli", feature = "web"))]
+impl HistoryEventView {
+    fn new(number: usize, event: HistoryEvent) -> Self {
+        Self {
+            number,
+            kind: event.kind,
+            name: event.name,
+            state: event.state,
+            started_at: event.started_at,
+            ended_at: event.ended_at,
+            due_at: event.due_at,
+            task_id: event.task,
+            tasks: event.tasks,
+            tasks_ended: event.ended,
+            tasks_failed: event.failed,
+            value: event.value.map(|json| RawJson::new(json.as_bytes())),
+            error: event.error,
+            source: event.source,
+        }
+    }
+}

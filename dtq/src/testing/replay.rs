@@ -1,0 +1,35 @@
+//! Replays the exported history of a workflow, in a test.
+
+use super::TestApp;
+use crate::workflow::runtime::Runtime;
+use crate::workflow::{HistoryExport, ReplayError};
+
+impl TestApp {
+    /// Checks that this program can continue a [workflow](crate::Flow) whose history `app get ID --history` has printed.
+    ///
+    /// The workflow function is replayed as a worker would replay it. No step runs, and nothing is stored.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # async fn test(t: &TestApp) -> Result<(), Box<dyn std::error::Error>> {
+    /// t.replay(&std::fs::read_to_string("tests/histories/subscription.json")?).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns an error if a worker would block the workflow, if the program has no workflow with its name, or if the text is not
+    /// one exported history.
+    pub async fn replay(&self, json: &str) -> Result<(), ReplayError> {
+        let failure = |message| ReplayError { message };
+        let history: HistoryExport = serde_json::from_str(json)
+            .map_err(|error| failure(format!("this is not the output of `get ID --history`: {error}")))?;
+        let registry = self.app().registry().map_err(|error| failure(error.to_string()))?;
+        let name = history.task();
+        let task = registry.get(name).ok_or_else(|| {
+            failure(format!("this program has no task `{name}`; if it was renamed, add the old name to its `aliases`"))
+        })?;
+
+        let runtime = Runtime::new(0).map_err(|error| failure(format!("no thread can be started: {error}")))?;
+        task.replay(history, &runtime).await
+    }
+}
