@@ -14,5 +14,6 @@ mod outage;
 mod previous_version;
 mod program;
 mod redis_store;
+mod sample_workflows;
 mod settlement;
 mod web;

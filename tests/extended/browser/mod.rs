@@ -1,13 +1,21 @@
 //! The `dashboard` example in a real browser.
 
+mod workflow;
+
+use std::process::Command;
+
 use dtq_tests::{build_example, stdout_of, workspace_dir};
 
 use crate::installed::python;
 
-fn run_script(name: &str) {
+fn script(name: &str) -> Command {
     let mut command = python("playwright");
     command.current_dir(workspace_dir()).arg(format!("tests/extended/browser/{name}"));
-    stdout_of(command.env("DASHBOARD_EXAMPLE", build_example("dashboard")));
+    command
+}
+
+fn run_script(name: &str) {
+    stdout_of(script(name).env("DASHBOARD_EXAMPLE", build_example("dashboard")));
 }
 
 #[test]

@@ -14,11 +14,9 @@ TIMEOUT = 120_000  # ms; the machine may be busy
 expect.set_options(timeout=TIMEOUT)
 
 
-class Shop:
-    def __init__(self, process, browser):
-        self.process, self.browser, self.errors = process, browser, []
-        port = re.search(r"http://127.0.0.1:(\d+)", process.stdout.readline())[1]
-        process.stdout.readline()
+class Dashboard:
+    def __init__(self, browser, port):
+        self.browser, self.errors = browser, []
         # Browsers trust localhost like HTTPS. Another name shows what works over plain HTTP.
         self.url = f"http://shop.test:{port}/"
 
@@ -32,6 +30,13 @@ class Shop:
         page.goto(self.url + path)
         return page
 
+
+class Shop(Dashboard):
+    def __init__(self, process, browser):
+        super().__init__(browser, re.search(r"http://127.0.0.1:(\d+)", process.stdout.readline())[1])
+        process.stdout.readline()
+        self.process = process
+
     def roll_back(self):
         print(file=self.process.stdin, flush=True)
         assert "Rolled back" in self.process.stdout.readline()
@@ -42,13 +47,19 @@ class Shop:
 
 
 @contextlib.contextmanager
+def chromium():
+    with sync_playwright() as playwright:
+        hosts = "--host-resolver-rules=MAP shop.test 127.0.0.1, MAP * ~NOTFOUND"
+        arguments = [hosts, "--no-proxy-server", "--disable-gpu", "--disable-quic"]
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=arguments)
+
+
+@contextlib.contextmanager
 def running():
     program = os.environ["DASHBOARD_EXAMPLE"]
     with subprocess.Popen([program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
-            with sync_playwright() as playwright:
-                hosts = "--host-resolver-rules=MAP shop.test 127.0.0.1, MAP * ~NOTFOUND"
-                arguments = [hosts, "--no-proxy-server", "--disable-gpu", "--disable-quic"]
-                yield Shop(process, playwright.chromium.launch(executable_path=shutil.which("chromium"), args=arguments))
+            with chromium() as browser:
+                yield Shop(process, browser)
         finally:
             process.send_signal(signal.SIGINT)

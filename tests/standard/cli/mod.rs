@@ -16,6 +16,7 @@ mod schedules;
 mod signal;
 mod status;
 mod unchecked;
+mod workflows;
 
 use dtq_tests::{ProcessOutput, Program, ProgramFixture, TIMEOUT, World, dtq_command, json_lines, on_both_stores, run};
 use serde_json::Value;

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtq::types::Status;
-use dtq::{Flow, TaskError};
-use dtq_tests::{WorkerFixture, every, info, on_both_stores, task, with};
+use dtq_tests::{every, info, on_both_stores, task, with};
 
 use super::*;
 
@@ -121,30 +120,7 @@ async fn activity_shows_new_events(w: &World) {
     get(&site, "/activity?again").await.shows(&format!("queued{id}"));
 }
 
-#[dtq::task(max_attempts = 1)]
-async fn dashboard_ship(street: String) -> Result<(), TaskError> {
-    if street.is_empty() { Err("unknown street".into()) } else { Ok(()) }
-}
-
-#[dtq::task]
-async fn dashboard_fulfill(flow: &Flow) -> Result<(), TaskError> {
-    flow.run(dashboard_ship::enqueue("High Street".to_owned())).await?;
-    Ok(flow.run(dashboard_ship::enqueue(String::new())).await?)
-}
-
-async fn a_workflow_shows_its_steps(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let workflow = dashboard_fulfill::enqueue().on(&fixture.client).await.unwrap();
-    fixture.reaches(&workflow, Status::DeadLettered).await;
-    worker.stop().await;
-    let page = open(w, &format!("/task?id={}", workflow.id())).await;
-    let steps: Vec<_> = between(&page.html, "<li ", "</li>").map(text).collect();
-    assert!(steps.len() == 2 && steps[0] == "dashboard_ship" && steps[1].contains("unknown street"), "{steps:?}");
-}
-
 on_both_stores!(
-    a_workflow_shows_its_steps,
     no_text_injects_html_and_no_site_can_frame_a_page,
     readers_see_no_payload_no_address_and_no_button,
     the_search_finds_ids_keys_queues_names_and_text,

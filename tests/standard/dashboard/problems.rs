@@ -23,7 +23,7 @@ async fn minutes(w: &World, count: usize, succeeded: u64, failed: u64) {
 
 /// Returns the problems on the overview, after checking that `doctor` has the same in the same order. Leaves out that the
 /// servers of the tests have no append-only file.
-async fn problems(w: &World) -> Vec<String> {
+pub(super) async fn problems(w: &World) -> Vec<String> {
     let page = open(w, "/overview?problems=all").await;
     let doctor = open(w, "/api/v1/doctor").await;
     let sections = between(&page.html, "<section class=\"problem ", "</b>").filter(|section| !section.starts_with('"'));
@@ -57,6 +57,7 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     let page = open(w, "/").await;
     page.shows("10 dead letters, 90 % with the same error.").shows("timed out after # s 7 charge, 2 refund");
     page.shows(" min after version 1.8.0 started on 1 worker");
+    assert!(!page.html.contains("roll version"), "no other version ever ran");
     page.follow("Open latest failure").await.shows(&latest.to_string());
 
     minutes(w, 1, 50, 0).await;

@@ -193,6 +193,27 @@ async fn waiting_journeys(fixture: &ProgramFixture) -> Vec<Handle<u64>> {
     journeys
 }
 
+async fn a_rollback_that_blocks_workflows_is_found_before_and_after(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let new = start_version(&fixture, NEW, &[]).await;
+    let journeys = waiting_journeys(&fixture).await;
+    drop(new);
+    let before = w.get(journeys[0].id()).await;
+    assert_eq!(run_command(&fixture, NEW, &["tasks", "--check"]).code, Some(0));
+    let check = run_command(&fixture, OLD, &["tasks", "--check"]);
+    assert!(check.code == Some(1) && check.out.contains("it would be blocked: the history has"), "{check:?}");
+    assert!(journeys.iter().all(|journey| check.out.contains(&format!("  {}\n", journey.id()))), "{check:?}");
+    assert_eq!(w.get(journeys[0].id()).await, before);
+
+    let _old = Program::start(Program::command_of(OLD, &[]).env("DTQ_URL", &fixture.url));
+    journeys[0].signal(Signal::new("go"), ()).await.unwrap();
+    eventually("doctor reports the workflow", || async {
+        let doctor = run_command(&fixture, OLD, &["doctor"]).out;
+        (doctor.contains("1 workflow is blocked in default.") && doctor.contains("the history has")).then_some(())
+    })
+    .await;
+}
+
 async fn workflows_go_on_in_either_version_and_call_no_step_twice(w: &World) {
     let fixture = ProgramFixture::new(w);
     let old = start_version(&fixture, OLD, &[]).await;
@@ -333,6 +354,7 @@ on_both_stores! {
     a_new_program_lists_stored_tasks_that_it_could_not_run,
     each_change_of_the_recipe_works_while_both_versions_run,
     workflows_go_on_in_either_version_and_call_no_step_twice,
+    a_rollback_that_blocks_workflows_is_found_before_and_after,
     arguments_that_do_not_decode_name_the_remedy,
     one_new_worker_gets_its_tasks_among_many_old_ones,
     a_task_that_a_live_worker_knows_never_becomes_a_dead_letter,

@@ -6,6 +6,7 @@ mod bulk;
 mod enqueue;
 mod events;
 mod routes;
+mod workflows;
 
 use std::collections::BTreeSet;
 

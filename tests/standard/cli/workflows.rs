@@ -1,0 +1,107 @@
+//! What the commands show about workflows, and `--history`, `--force` and `--restart`.
+
+use dtq::prelude::*;
+use dtq_tests::task;
+
+use super::*;
+use crate::sample_workflows::{block, run_until, started_order};
+
+async fn get_prints_the_history_and_list_prints_keys(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = started_order(w, 7).await.id().to_string();
+    let text = tidy(&fixture.stdout(&["get", &id]));
+    for line in [
+        "1 step sample_charge succeeded AT SPAN default:ID \"receipt-7\"\n",
+        "2 timer waiting AT SPAN due AT",
+        "3 signal approved waiting AT SPAN\n",
+    ] {
+        assert!(text.contains(line), "{line:?} is not in {text}");
+    }
+    let latest = fixture.dtq(&["get", &id, "--events", "1"]);
+    assert!(!latest.out.contains("sample_charge") && latest.err.contains("--events 3"), "{latest:?}");
+
+    let record = fixture.json(&["get", &id]).remove(0);
+    let step = record["history"]["events"][0]["task_id"].as_str().unwrap();
+    assert!(tidy(&fixture.stdout(&["get", step])).contains("step of: default:ID\n"));
+    assert_eq!(fixture.json(&["get", step])[0]["parent"], id);
+
+    assert!(tidy(&fixture.stdout(&["list", "--status", "waiting"])).contains("sample_order order-7 waiting"));
+    assert_eq!(fixture.json(&["list", "--status", "waiting"])[0]["idempotency_key"], "order-7");
+}
+
+async fn an_exported_history_is_replayed_in_a_test(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = started_order(w, 7).await.id().to_string();
+    let export = fixture.stdout(&["get", &id, "--history"]);
+    let t = TestApp::new();
+    assert_eq!(t.replay(&export).await, Ok(()));
+
+    for (changed, words) in [
+        (export.replace("sample_charge", "sample_invoice"), "the history has the step `sample_invoice`"),
+        (export.replace("\"sample_order\"", "\"removed\""), "no task `removed`"),
+        (export.replace("\"sample_order\"", "\"sample_charge\""), "no longer a workflow"),
+        (fixture.stdout(&["get", &id, "--json"]), "not the output of `get ID --history`"),
+    ] {
+        let error = t.replay(&changed).await.unwrap_err();
+        assert!(error.message.contains(words), "{error}");
+    }
+    let plain = fixture.dtq(&["get", &w.enqueue(task("a")).await.to_string(), "--history"]);
+    assert!(plain.code == Some(1) && plain.err.contains("not a workflow"), "{plain:?}");
+}
+
+async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let order = started_order(w, 7).await;
+    let id = order.id().to_string();
+    let first_step = || fixture.json(&["get", &id])[0]["history"]["events"][0]["task_id"].take();
+    let before = first_step();
+    let requested = fixture.stdout(&["cancel", &id, "--yes"]);
+    assert!(requested.contains("cancellation requested; a worker ends the workflow"), "{requested}");
+    run_until(w, order.id(), "refunded").await;
+    fixture.stdout(&["cancel", "--key", "order-7", "--force", "--yes"]);
+    run_until(w, order.id(), "cancelled").await;
+
+    fixture.stdout(&["requeue", &id, "--restart"]);
+    run_until(w, order.id(), "approved").await;
+    assert_ne!(first_step(), before);
+    for (command, option) in [("cancel", "--force"), ("requeue", "--restart")] {
+        let refused = fixture.dtq(&[command, option, "--queue", "default", "--yes"]);
+        assert!(refused.code == Some(2) && refused.err.contains("give ids or --key"), "{refused:?}");
+    }
+}
+
+async fn a_dead_letter_accepts_a_signal(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = started_order(w, 100).await.id().to_string();
+    let sent = fixture.dtq(&["signal", &id, "approved", "\"ann\""]);
+    assert!(sent.code == Some(0) && sent.err.contains("after `dtq requeue"), "{sent:?}");
+    let text = tidy(&fixture.stdout(&["get", &id]));
+    assert!(
+        text.contains("failed AT SPAN default:ID card 100 was declined\n") && text.contains("approved unread"),
+        "{text}"
+    );
+    assert_eq!(fixture.dtq(&["signal", &id, ""]).code, Some(2));
+}
+
+async fn the_remedy_for_blocked_workflows_is_a_valid_command(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.enqueue(task("fulfill").max_attempts(u32::MAX)).await;
+    for delay in [0, 0, 0, 0, 0, 3600] {
+        block(w, std::time::Duration::from_secs(delay)).await;
+    }
+    assert!(fixture.stdout(&["status"]).contains("default: 1 workflow is blocked"));
+    assert_eq!(fixture.json(&["status"])[0]["queues"][0]["blocked"], 1);
+
+    let doctor = fixture.dtq(&["doctor"]).out;
+    let command = doctor.split('`').find_map(|part| part.strip_prefix("dtq run-now")).expect(&doctor);
+    let arguments: Vec<_> = ["run-now", "--yes"].into_iter().chain(command.split_whitespace()).collect();
+    assert_eq!(fixture.stdout(&arguments), "1 queued\n");
+}
+
+on_both_stores!(
+    get_prints_the_history_and_list_prints_keys,
+    an_exported_history_is_replayed_in_a_test,
+    a_workflow_is_cancelled_by_force_and_restarted,
+    a_dead_letter_accepts_a_signal,
+    the_remedy_for_blocked_workflows_is_a_valid_command,
+);

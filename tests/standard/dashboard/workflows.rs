@@ -1,0 +1,187 @@
+//! The page of a workflow, and what the overview says about workflows.
+
+use dtq::prelude::*;
+use dtq::types::Status;
+use dtq_tests::{WorkerFixture, info, on_both_stores, task, with};
+use futures_util::future::join_all;
+
+use super::problems::problems;
+use super::*;
+use crate::sample_workflows::{APPROVED, block, run_until, sample_charge, started_order};
+
+/// Runs steps at the same time, of which one fails.
+#[dtq::task]
+async fn dashboard_import(flow: &Flow, steps: u32) {
+    join_all((0..steps).map(|step| flow.run(sample_charge::enqueue(if step == 70 { 100 } else { 1 })))).await;
+}
+
+#[dtq::task]
+async fn dashboard_bill(flow: &Flow, order: u32) -> Result<String, TaskError> {
+    Ok(flow.run(sample_charge::enqueue(order).queue("billing")).await?)
+}
+
+/// Hides the error of its step, which is a workflow.
+#[dtq::task]
+async fn dashboard_renew(flow: &Flow, order: u32) -> Result<String, TaskError> {
+    flow.run(dashboard_bill::enqueue(order)).await.map_err(|_| "not renewed".into())
+}
+
+fn path(id: &TaskId) -> String {
+    format!("/task?id={id}")
+}
+
+/// Returns the rows of the history.
+fn rows(page: &Page) -> Vec<String> {
+    let table = between(&page.html, "<div class=\"history\">", "</table>").next().expect("a history");
+    between(table, "<tr class", "</tr>").map(text).collect()
+}
+
+async fn the_page_shows_steps_timers_and_signals(w: &World) {
+    let order = started_order(w, 7).await;
+    let page = open(w, &path(order.id())).await;
+    let waiting = rows(&page);
+    assert!(waiting[0].starts_with("sample_charge") && waiting[0].ends_with("\"receipt-7\""), "{waiting:?}");
+    assert!(waiting[1].starts_with("timer") && waiting[1].contains("waiting until"), "{waiting:?}");
+    assert!(waiting[2].starts_with("signal approved") && waiting.len() == 3, "{waiting:?}");
+    let step = page.follow("sample_charge").await;
+    step.shows("sample_charge succeeded").follow("sample_order").await.shows("sample_order is waiting.");
+
+    assert_eq!(page.press("Send", &[("value", "ann")]).await.shows("not JSON").status, 422);
+    page.press("Send", &[("value", "\"ann-from-sales\"")]).await.shows("unread \"ann-from-sales\"");
+    run_until(w, order.id(), "succeeded").await;
+    open(w, &path(order.id())).await.shows("received \"ann-from-sales\"").shows("abandoned");
+    assert_eq!(page.press("Send", &[]).await.shows("has ended as succeeded").status, 409);
+}
+
+async fn readers_see_no_result_no_signal_value_and_no_key(w: &World) {
+    let order = started_order(w, 7).await;
+    let reader = site(w, Role::Read);
+    open(w, "/tasks").await.shows("order-7 waits for");
+    assert!(!get(&reader, "/tasks").await.shows("waits for").html.contains("order-7"));
+
+    order.signal(APPROVED, "ann-from-sales".into()).await.unwrap();
+    let page = get(&reader, &path(order.id())).await;
+    page.shows("sample_charge").shows("unread");
+    for secret in ["receipt-7", "ann-from-sales", "order-7", "Send signal"] {
+        assert!(!page.html.contains(secret), "{secret}");
+    }
+}
+
+async fn a_long_history_is_folded_around_its_failure(w: &World) {
+    let import = dashboard_import::enqueue(160).on(&w.client()).await.unwrap();
+    run_until(w, import.id(), "succeeded").await;
+    let page = open(w, &path(import.id())).await;
+    let folded = rows(&page);
+    let starts = ["1–50", "51–70", "sample_charge", "72–100", "101–150", "151–157", "sample", "sample", "sample"];
+    assert!(
+        folded.len() == starts.len() && folded.iter().zip(starts).all(|(row, start)| row.starts_with(start)),
+        "{folded:?}"
+    );
+    assert!(folded[0].ends_with("50 sample_charge") && folded[2].ends_with("card 100 was declined"), "{folded:?}");
+
+    let part = page.follow("101–150").await;
+    assert_eq!(rows(part.shows("Events 101–150 of 160")).len(), 50);
+    assert_eq!(rows(&part.follow("Later").await).len(), 10);
+    part.follow("Earlier").await.shows("Events 51–100").shows("card 100 was declined");
+    assert_eq!(rows(&open(w, &format!("{}&from=900&to=0", path(import.id()))).await), folded);
+}
+
+async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
+    let order = started_order(w, 100).await;
+    let page = open(w, &path(order.id())).await;
+    let step = page.follow("sample_charge").await;
+    assert!(!step.html.contains("Requeue"), "a step is repeated by its workflow");
+    step.follow("Open workflow").await.shows("sample_order failed permanently");
+
+    page.press("Send", &[("signal", "approved"), ("value", "\"ann\"")]).await.shows("unread \"ann\"");
+    page.press("Restart workflow", &[]).await.shows("sample_order is queued.");
+    let export = serde_json::to_string(&w.client().export_history(order.id()).await.unwrap()).unwrap();
+    assert!(export.contains(r#""restart":true"#), "{export}");
+}
+
+async fn a_cancellation_is_requested_and_then_forced(w: &World) {
+    let order = started_order(w, 7).await;
+    assert_eq!(open(w, "/tasks").await.press("Cancel all", &[]).await.headline(), "Cancellation requested for 1.");
+    run_until(w, order.id(), "refunded").await;
+    open(w, "/tasks").await.shows("order-7 cancellation requested");
+
+    open(w, &path(order.id())).await.shows("sample_order is being cancelled.").press("Force cancellation", &[]).await;
+    run_until(w, order.id(), "cancelled").await;
+}
+
+async fn a_workflow_is_reported_if_it_stays_blocked(w: &World) {
+    started_order(w, 7).await;
+    w.heartbeat(info("w1"), ALIVE).await;
+    let id = w.enqueue(task("fulfill").max_attempts(u32::MAX)).await;
+    for _ in 0..5 {
+        block(w, Duration::ZERO).await;
+    }
+    count_attempts(w, "default", 0, 5).await;
+    assert_eq!(problems(w).await, [""; 0], "the quick retries may reach another version");
+    open(w, "/").await.shows("1 waiting, 0 blocked");
+
+    block(w, HOUR).await;
+    assert_eq!(problems(w).await, ["1 workflow is blocked in default."]);
+    let page = open(w, "/").await;
+    page.shows("1 waiting, 1 blocked").shows("the history has the step `charge`").shows("tasks --check");
+    let list = page.follow("Open blocked workflows").await;
+    list.follow("fulfill").await.shows("fulfill is blocked.").shows(&id.to_string());
+}
+
+async fn a_step_that_no_worker_knows_is_reported(w: &World) {
+    let bill = dashboard_bill::enqueue(1).on(&w.client()).await.unwrap();
+    run_until(w, bill.id(), "waiting").await;
+    let queues = vec![queue("default"), queue("billing")];
+    w.heartbeat(with!(info("old"), queues = queues, tasks = vec!["dashboard_bill".into()]), ALIVE).await;
+    assert_eq!(problems(w).await, ["No worker knows the task sample_charge."]);
+    open(w, "/").await.shows("Workflows wait for 1 such step");
+}
+
+/// Lets six workflows fail because of a step in another queue, in the only version that ever ran.
+async fn fail_renewals(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let config = WorkerFixture::config().queues([queue("default"), queue("billing")]).version("1.0.0");
+    let worker = fixture.worker_with(config).await;
+    for order in 100..106 {
+        let renewal = dashboard_renew::enqueue(order).on(&fixture.client).await.unwrap();
+        fixture.reaches(&renewal, Status::DeadLettered).await;
+    }
+    worker.stop().await;
+}
+
+async fn failed_steps_show_their_error_and_lead_to_their_workflows(w: &World) {
+    fail_renewals(w).await;
+    let page = open(w, "/queue?name=billing").await;
+    assert!(page.headline().ends_with("6 workflows in default have failed."), "{}", page.headline());
+    page.shows("card # was declined the step sample_charge of dashboard_renew");
+    page.shows("requeue the workflows: dtq dlq requeue --queue default --task dashboard_renew --finished-since");
+    let doctor = open(w, "/api/v1/doctor").await.html;
+    assert!(doctor.contains("card # was declined") && !doctor.contains("roll "), "{doctor}");
+
+    w.advance(10 * MINUTE);
+    let page = open(w, "/").await;
+    page.shows("billing failed from").shows("card # was declined");
+    assert_eq!(page.press("Requeue 6 workflows", &[]).await.headline(), "6 requeued.");
+    assert_eq!(problems(w).await, ["No worker reads default."]);
+}
+
+async fn a_failing_step_is_explained_in_a_busy_queue(w: &World) {
+    fail_renewals(w).await;
+    let others = Measurement::Counts([("other".into(), with!(AttemptCounts::default(), succeeded = 500))].into());
+    w.store().add_to_series(&queue("billing"), others).await.unwrap();
+    let page = open(w, "/queue?name=billing").await;
+    page.shows("The task sample_charge is failing in billing.").shows("card # was declined");
+    assert_eq!(page.press("Requeue 6 workflows", &[]).await.headline(), "6 requeued.");
+}
+
+on_both_stores!(
+    the_page_shows_steps_timers_and_signals,
+    readers_see_no_result_no_signal_value_and_no_key,
+    a_long_history_is_folded_around_its_failure,
+    a_dead_letter_gets_a_signal_and_is_restarted,
+    a_cancellation_is_requested_and_then_forced,
+    a_workflow_is_reported_if_it_stays_blocked,
+    a_step_that_no_worker_knows_is_reported,
+    failed_steps_show_their_error_and_lead_to_their_workflows,
+    a_failing_step_is_explained_in_a_busy_queue,
+);

@@ -1,0 +1,54 @@
+//! The workflows that the tests of the front ends look at.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::{ErrorKind, Failure, Status};
+use dtq_tests::{WorkerFixture, World, eventually};
+
+pub(crate) const APPROVED: Signal<String> = Signal::new("approved");
+
+#[dtq::task(max_attempts = 1)]
+pub(crate) async fn sample_charge(order: u32) -> Result<String, TaskError> {
+    if order >= 100 { Err(format!("card {order} was declined").into()) } else { Ok(format!("receipt-{order}")) }
+}
+
+/// Charges an order, and waits a day for its approval. Orders from 100 on fail. A cancellation compensates without an end.
+#[dtq::task(idempotency_key = "order-{order}")]
+pub(crate) async fn sample_order(flow: &Flow, order: u32) -> Result<String, TaskError> {
+    flow.run(sample_charge::enqueue(order)).await?;
+    let deadline = flow.sleep(Duration::from_secs(86_400));
+    tokio::select! {
+        approver = flow.signal(APPROVED) => Ok(approver),
+        () = deadline => Err("not approved".into()),
+        () = flow.cancelled() => Ok(flow.signal(Signal::new("refunded")).await),
+    }
+}
+
+/// Enqueues a `sample_order`, and runs it until it waits for its approval or has failed.
+pub(crate) async fn started_order(w: &World, order: u32) -> Handle<String> {
+    let handle = sample_order::enqueue(order).on(&w.client()).await.unwrap();
+    run_until(w, handle.id(), if order >= 100 { "dead_lettered" } else { "approved" }).await;
+    handle
+}
+
+/// Runs a worker until a workflow has this status, or waits for the signal with this name.
+pub(crate) async fn run_until(w: &World, id: &TaskId, goal: &str) {
+    let worker = WorkerFixture::new(w).worker().await;
+    eventually(goal, || async {
+        let record = w.get(id).await?;
+        (record.status.as_str() == goal || record.waits_for?.contains(goal)).then_some(())
+    })
+    .await;
+    worker.stop().await;
+}
+
+/// Ends the next attempt of a workflow as a worker does whose function does not reproduce the history.
+pub(crate) async fn block(w: &World, delay: Duration) {
+    let delivery = w.claim_one().await;
+    let id = delivery.lease.task_id.clone();
+    let failure = Failure::new(ErrorKind::Blocked, "the history has the step `charge`, but the function returned");
+    let transition = dtq::store::Transition::Retry { delay, failure };
+    w.store().settle(vec![dtq::store::Settlement { delivery, transition }]).await.unwrap();
+    assert_eq!(w.get(&id).await.unwrap().status, Status::Retrying);
+}

@@ -1,0 +1,78 @@
+//! The history, the signals and the actions of workflows.
+
+use super::*;
+use crate::sample_workflows::{run_until, started_order};
+
+async fn the_record_has_the_history_and_a_step_has_its_parent(w: &World) {
+    let api = Api::new(w).await;
+    let id = started_order(w, 7).await.id().clone();
+    let history = api.get(&format!("/tasks/{id}")).await["history"].take();
+    let step = &history["events"][0];
+    assert_eq!(json!([history["round"], history["total"]]), json!([0, 3]));
+    assert_eq!(
+        json!([step["number"], step["kind"], step["state"], step["value"]]),
+        json!([1, "step", "done", "receipt-7"])
+    );
+    let record = api.get(&format!("/tasks/{}", step["task_id"].as_str().unwrap())).await;
+    assert_eq!(json!([record["parent"], record["history"]]), json!([id, null]));
+
+    assert_eq!(api.get(&format!("/tasks/{id}?history_before=2")).await["history"]["events"], json!([step]));
+    assert_eq!(api.send(&format!("GET /tasks/{id}?history_before=x"), &OPERATOR, "").await.status, 422);
+}
+
+async fn only_operators_get_keys_and_the_values_in_a_history(w: &World) {
+    let api = Api::new(w).await;
+    let submitter = ["role: submit", "Content-Type: application/json"];
+    let call = json!({ "task": "sample_order", "payload": { "order": 7 } }).to_string();
+    let id = id_of(&api.send("POST /tasks", &submitter, &call).await.body);
+    run_until(w, &id, "approved").await;
+    api.expect(202, &format!("POST /tasks/{id}/signals/note"), json!("from-sales")).await;
+
+    for (role, sees) in [("role: operate", true), ("role: submit", false), ("role: read", false)] {
+        let record = api.send(&format!("GET /tasks/{id}"), &[role], "").await;
+        assert_eq!(record.body["history"]["total"], 4, "{role}");
+        assert_eq!([record.text.contains("receipt-7"), record.text.contains("from-sales")], [sees; 2], "{role}");
+    }
+    for (role, sees) in [("role: operate", true), ("role: read", false)] {
+        let list = api.send("GET /tasks?status=unfinished", &[role], "").await;
+        assert_eq!((id_of(&list.body["items"][0]), list.text.contains("order-7")), (id.clone(), sees), "{role}");
+    }
+}
+
+async fn each_refused_signal_has_its_status(w: &World) {
+    let api = Api::new(w).await;
+    let dead_letter = started_order(w, 100).await;
+    let signal = |name: &str| format!("POST /tasks/{}/signals/{name}", dead_letter.id());
+    api.expect(202, &signal("approved"), json!("ann")).await;
+    api.expect(422, &signal(&"n".repeat(257)), json!(1)).await;
+    api.expect(422, &signal("approved"), json!("x".repeat(64 << 10))).await;
+    let signals = (1..1000).map(|number| dead_letter.signal(Signal::new("number"), number));
+    futures_util::future::try_join_all(signals).await.unwrap();
+    assert_eq!(api.expect(429, &signal("approved"), json!("ben")).await["limit"], 1000);
+    let history = api.get(&format!("/tasks/{}", dead_letter.id())).await["history"].take();
+    assert_eq!(json!([history["total"], history["events"][0]["number"]]), json!([1001, 2]));
+
+    api.expect(200, &format!("POST /tasks/{}/discard", dead_letter.id()), json!({})).await;
+    assert_eq!(api.expect(409, &signal("approved"), json!("ben")).await["task_status"], "dead_lettered");
+}
+
+async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
+    let api = Api::new(w).await;
+    let id = started_order(w, 7).await.id().clone();
+    let first_step = async || api.get(&format!("/tasks/{id}")).await["history"]["events"][0]["task_id"].take();
+    let before = first_step().await;
+    let reply = api.expect(202, &format!("POST /tasks/{id}/cancel"), json!({ "force": true })).await;
+    assert_eq!(reply["outcome"], "requested");
+    run_until(w, &id, "cancelled").await;
+
+    api.expect(200, &format!("POST /tasks/{id}/requeue"), json!({ "restart": true })).await;
+    run_until(w, &id, "approved").await;
+    assert_ne!(first_step().await, before);
+}
+
+on_both_stores!(
+    the_record_has_the_history_and_a_step_has_its_parent,
+    only_operators_get_keys_and_the_values_in_a_history,
+    each_refused_signal_has_its_status,
+    a_workflow_is_cancelled_by_force_and_restarted,
+);
