@@ -59,6 +59,13 @@ pub(crate) struct Incident {
     pub(crate) change: Option<Change>,
 }
 
+impl Incident {
+    /// Returns the time of its first dead letter at the earliest.
+    pub(super) fn dead_letters_since(&self) -> Timestamp {
+        self.start.minus(MAX_COUNT_DELAY)
+    }
+}
+
 /// The most frequent error of some failed tasks.
 #[derive(Debug, Clone)]
 pub(crate) struct Cause {

@@ -8,9 +8,7 @@ pub(crate) mod incompatible_tasks;
 mod queues;
 mod store;
 mod workers;
-mod workflows;
-
-use std::time::Duration;
+pub(crate) mod workflows;
 
 use crate::admin::overview::{Overview, read_each};
 use crate::client::Client;
@@ -79,27 +77,7 @@ pub(crate) struct Finding {
     /// The most frequent error.
     pub(crate) cause: Option<Cause>,
     /// The workflows to requeue, if the failing tasks are steps.
-    pub(crate) workflows: Option<WorkflowRequeue>,
-}
-
-/// Dead letters of workflows that a problem has caused.
-#[derive(Debug, Clone)]
-pub(crate) struct WorkflowRequeue {
-    pub(crate) workflows: FailedWorkflows,
-    /// They have failed at most this long ago.
-    pub(crate) age: Duration,
-}
-
-impl WorkflowRequeue {
-    fn command(&self, program: &str) -> String {
-        let FailedWorkflows { queue, task, .. } = &self.workflows;
-        format!("{program} dlq requeue --queue {queue} --task {task} --finished-since {}m", minutes_to_cover(self.age))
-    }
-}
-
-/// Returns the age in minutes that still selects the same tasks when the command is run a little later.
-fn minutes_to_cover(age: Duration) -> u64 {
-    age.as_secs().div_ceil(60) + 1
+    pub(crate) workflows: Option<FailedWorkflows>,
 }
 
 impl Finding {
@@ -125,7 +103,7 @@ impl Finding {
     pub(crate) fn remedy(&self, program: &str) -> String {
         let queue = self.queue.as_ref().map_or("", QueueName::as_str);
         let dead_letters = self.incident.as_ref().map_or(0, |incident| incident.dead_letters);
-        let workflows = self.workflows.as_ref().map(|workflows| workflows.command(program));
+        let workflows = self.workflows.as_ref().map(|workflows| workflows.requeue_command(program));
         match self.kind {
             Kind::RejectedWrites => {
                 self.store_remedy.unwrap_or("repair the store: no task can be enqueued or executed until then").into()
@@ -157,10 +135,9 @@ impl Finding {
             Kind::Paused => format!("{program} queue resume {queue}"),
             Kind::Stopped => format!("{program} queue limits {queue} --concurrency N"),
             Kind::Failed => {
-                let minutes = self.incident.as_ref().map_or(0, |incident| minutes_to_cover(incident.age));
-                let own = format!("{program} dlq requeue --queue {queue} --finished-since {minutes}m");
-                let elsewhere =
-                    self.workflows.as_ref().is_some_and(|requeue| requeue.workflows.queue.as_str() != queue);
+                let since = self.incident.as_ref().map(Incident::dead_letters_since).unwrap_or_default();
+                let own = format!("{program} dlq requeue --queue {queue} --finished-since {since}");
+                let elsewhere = self.workflows.as_ref().is_some_and(|workflows| workflows.queue.as_str() != queue);
                 let commands = [Some(own).filter(|_| dead_letters > 0), workflows.filter(|_| elsewhere)];
                 commands.into_iter().flatten().collect::<Vec<_>>().join("; ")
             }

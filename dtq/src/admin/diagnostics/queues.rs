@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::incident::{self, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
 use super::workflows::{self, FailedWorkflows};
-use super::{Finding, Kind, WorkflowRequeue};
+use super::{Finding, Kind};
 use crate::admin::overview::{Overview, QueueState};
 use crate::client::Client;
 use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
@@ -127,8 +127,7 @@ fn failure(queue: &QueueState, mut incident: Incident, now: Timestamp) -> Findin
         } else {
             finding.detail += &format!(" {}", workflows.summary());
         }
-        finding.workflows =
-            Some(WorkflowRequeue { age: now.since(workflows.since(now.minus(incident.age))), workflows });
+        finding.workflows = Some(workflows);
     }
     Finding { incident: Some(incident), ..finding }
 }
@@ -163,7 +162,7 @@ async fn failing_task(
         if let Some(workflows) = FailedWorkflows::because_of(failed_workflows, &queue.name, Some(&task), from) {
             finding.detail += &format!(" {}", workflows.summary());
             finding.cause = Some(workflows.cause());
-            finding.workflows = Some(WorkflowRequeue { age: now.since(workflows.since(from)), workflows });
+            finding.workflows = Some(workflows);
         }
         Finding { task: Some(task), ..finding }
     }))

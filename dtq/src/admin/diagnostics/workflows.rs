@@ -60,6 +60,8 @@ pub(super) fn stuck(queue: &QueueState) -> Option<Finding> {
 pub(crate) struct FailedWorkflows {
     pub(crate) queue: QueueName,
     pub(crate) task: String,
+    /// They have failed at this time or later.
+    pub(crate) since: Timestamp,
     /// When they failed, newest first.
     failed_at: Vec<Timestamp>,
     /// True if there may be more than were read.
@@ -78,6 +80,7 @@ impl FailedWorkflows {
         let candidates =
             all.iter().filter(|workflows| is_cause(&workflows.step)).cloned().filter_map(|mut workflows| {
                 workflows.is_partial &= workflows.failed_at.last().is_some_and(|oldest| *oldest >= from);
+                workflows.since = from;
                 workflows.failed_at.retain(|at| *at >= from);
                 (!workflows.failed_at.is_empty()).then_some(workflows)
             });
@@ -88,12 +91,12 @@ impl FailedWorkflows {
         self.failed_at.len() as u64
     }
 
-    /// Returns the earliest time at which one of them may have failed. `start` is that of the steps' failures.
-    pub(super) fn since(&self, start: Timestamp) -> Timestamp {
-        self.failed_at.last().copied().filter(|_| !self.is_partial).unwrap_or(start)
+    pub(super) fn requeue_command(&self, program: &str) -> String {
+        let Self { queue, task, since, .. } = self;
+        format!("{program} dlq requeue --queue {queue} --task {task} --finished-since {since}")
     }
 
-    /// Formats `12 workflows in orders have failed`.
+    /// Formats `12 workflows in orders have failed.`.
     pub(super) fn summary(&self) -> String {
         let at_least = if self.is_partial { "At least " } else { "" };
         let have = if self.count() == 1 { "has" } else { "have" };
@@ -154,6 +157,7 @@ async fn failed_in(client: &Client, queue: &QueueName, now: Timestamp) -> Result
         found.extend(failed_step(client, latest).await?.map(|step| FailedWorkflows {
             queue: queue.clone(),
             task: task.clone(),
+            since: now.minus(MAX_AGE),
             failed_at: failed_at[task].clone(),
             is_partial,
             latest: latest.clone(),

@@ -74,8 +74,8 @@ pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
     let is_covered = |queue: &QueueName| finding.kind == Kind::Failed && finding.queue.as_ref() == Some(queue);
     html! {
         (buttons_of_kind(visit, finding))
-        @if let Some(requeue) = finding.workflows.as_ref().filter(|requeue| !is_covered(&requeue.workflows.queue)) {
-            (requeue_workflows(visit, requeue, finding.kind != Kind::Failed))
+        @if let Some(workflows) = finding.workflows.as_ref().filter(|workflows| !is_covered(&workflows.queue)) {
+            (requeue_workflows(visit, workflows, finding.kind != Kind::Failed))
         }
     }
 }

@@ -4,8 +4,8 @@ use maud::{Markup, html};
 
 use super::visit::Visit;
 use crate::admin::TaskFilter;
-use crate::admin::diagnostics::WorkflowRequeue;
 use crate::admin::diagnostics::incident::Incident;
+use crate::admin::diagnostics::workflows::FailedWorkflows;
 use crate::admin::overview::QueueState;
 use crate::internal::phrases::{count, minute, number, time_of_day};
 use crate::types::{QueueName, Status};
@@ -135,14 +135,13 @@ pub(super) fn requeue_all(visit: &Visit, queue: &QueueName, incident: &Incident)
 }
 
 /// Returns the button that requeues the workflows whose steps have failed.
-pub(super) fn requeue_workflows(visit: &Visit, requeue: &WorkflowRequeue, is_still_failing: bool) -> Markup {
-    let WorkflowRequeue { workflows, age } = requeue;
+pub(super) fn requeue_workflows(visit: &Visit, workflows: &FailedWorkflows, is_still_failing: bool) -> Markup {
     let queue = &workflows.queue;
     let filter = TaskFilter {
         queue: vec![queue.clone()],
         status: vec![Status::DeadLettered],
         task: Some(workflows.task.clone()),
-        finished_since: Some((*age).into()),
+        finished_since: Some(workflows.since.into()),
         ..TaskFilter::default()
     };
     let (label, most) = if workflows.is_partial {
@@ -151,7 +150,7 @@ pub(super) fn requeue_workflows(visit: &Visit, requeue: &WorkflowRequeue, is_sti
         (format!("Requeue {}", count(workflows.count(), "workflow")), workflows.count())
     };
 
-    let from = minute(visit.now().minus(*age), visit.now());
+    let from = minute(workflows.since, visit.now());
     let warning = if is_still_failing { " These steps may still be failing." } else { "" };
     let effect = format!(
         "All dead letters of {} in {queue} from {from} until {}. They repeat only their failed steps.{warning}",
