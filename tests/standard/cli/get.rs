@@ -54,7 +54,8 @@ async fn a_workflow_is_shown_with_what_it_waits_for(w: &World) {
     let shown = tidy(&fixture.stdout(&["get", &id]));
     assert!(shown.contains("status: waiting\nattempts: 0\n"), "{shown}");
     assert!(
-        shown.contains("waits for: errand_step\n") && shown.contains("step: errand_step has not ended\n"),
+        shown.contains("waits for: errand_step\n")
+            && shown.contains("1 step errand_step unfinished AT SPAN unread:ID\n"),
         "{shown}"
     );
     assert!(fixture.stdout(&["list"]).contains(" waits for errand_step"));
