@@ -26,9 +26,9 @@ const MAX_UNFOLDED: usize = 50;
 /// The number of parts into which more events are divided at most.
 const MAX_FOLDS: usize = 20;
 
-/// The last events, and the last ones that are open or have failed, always have their own rows.
+/// The last events, and the last failed, open and unread ones, always have their own rows.
 const LATEST: usize = 3;
-const NOTABLE: usize = 8;
+const NOTABLE: usize = 4;
 
 /// The number of names in a folded row.
 const MAX_NAMES: usize = 3;
@@ -82,9 +82,9 @@ fn fold(events: &[HistoryEvent], range: Range<usize>) -> Vec<Range<usize>> {
         size *= 10;
     }
 
-    let is_notable =
-        |index: &usize| !matches!(events[*index].state, HistoryEventState::Done | HistoryEventState::Cancelled);
-    let notable = range.clone().rev().filter(is_notable).take(NOTABLE);
+    let notable = [HistoryEventState::Failed, HistoryEventState::Open, HistoryEventState::Unread]
+        .into_iter()
+        .flat_map(|state| range.clone().rev().filter(move |&index| events[index].state == state).take(NOTABLE));
     let latest = range.clone().filter(|index| index + LATEST >= events.len());
     // The borders are multiples of the size, so that the rows stay the same while the history grows.
     let mut borders: BTreeSet<_> = range.clone().filter(|index| index % size == 0).collect();
