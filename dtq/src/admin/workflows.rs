@@ -7,7 +7,8 @@ use crate::types::{ErrorKind, QueueName, QueueStats, Status, TaskSummary, attemp
 use crate::workflow::attempt::QUICK_RETRIES;
 use crate::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState};
 
-/// Returns true if a task is a workflow. Only workflows have no limit of attempts.
+/// Returns true if a task was stored as a workflow, which has no limit of attempts. A workflow that was enqueued by name, without
+/// its definition, has a limit. Callers that have the history or the registration check these, too.
 pub(crate) fn is_workflow(max_attempts: u32) -> bool {
     attempt_limit(max_attempts).is_none()
 }

@@ -61,7 +61,8 @@ async fn a_workflow_is_shown_with_what_it_waits_for(w: &World) {
     assert!(fixture.stdout(&["list"]).contains(" waits for errand_step"));
     let record = fixture.json(&["get", &id]).remove(0);
     assert_eq!((&record["waits_for"], &record["max_attempts"]), (&"errand_step".into(), &Value::Null));
-    assert_eq!((&record["steps"][0]["name"], &record["steps"][0]["ended"]), (&"errand_step".into(), &0.into()));
+    let step = &record["history"]["events"][0];
+    assert_eq!((&step["name"], &step["tasks_ended"]), (&"errand_step".into(), &0.into()));
     w.claim_one_of("unread").await;
 }
 

@@ -196,7 +196,12 @@ async fn waiting_journeys(fixture: &ProgramFixture) -> Vec<Handle<u64>> {
 async fn a_rollback_that_blocks_workflows_is_found_before_and_after(w: &World) {
     let fixture = ProgramFixture::new(w);
     let new = start_version(&fixture, NEW, &[]).await;
-    let journeys = waiting_journeys(&fixture).await;
+    // A workflow that is enqueued without its definition has a limit of attempts.
+    let limited = enqueue::<u64>(&fixture, "journey", json!({ "photo": 10 })).await;
+    let waits = || async { (limited.record().await.unwrap()?.waits_for? == "signal go").then_some(()) };
+    eventually("it waits for the signal", waits).await;
+    let mut journeys = waiting_journeys(&fixture).await;
+    journeys.push(limited);
     drop(new);
     let before = w.get(journeys[0].id()).await;
     assert_eq!(run_command(&fixture, NEW, &["tasks", "--check"]).code, Some(0));

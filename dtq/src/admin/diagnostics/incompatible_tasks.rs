@@ -44,6 +44,7 @@ pub(crate) async fn find(
         let found: Vec<_> = reasons.buffered(CONCURRENT_READS).try_collect().await?;
 
         for (TaskSummary { id, task, max_attempts, .. }, reason) in found.into_iter().flatten() {
+            let is_workflow = is_workflow(max_attempts) || registry.get(&task).is_some_and(|task| task.def.workflow);
             let key = (task.clone(), reason.clone());
             let group = groups.entry(key).or_insert_with(|| IncompatibleTasksView {
                 queue: queue.clone(),
@@ -54,11 +55,11 @@ pub(crate) async fn find(
                 workflows: Vec::new(),
             });
             // A workflow that changes its status during the check is listed twice.
-            if is_workflow(max_attempts) && !workflows.insert(id.clone()) {
+            if is_workflow && !workflows.insert(id.clone()) {
                 continue;
             }
             group.count += 1;
-            group.workflows.extend(is_workflow(max_attempts).then_some(id));
+            group.workflows.extend(is_workflow.then_some(id));
         }
         after = page.next;
         if after.is_none() {
@@ -86,7 +87,7 @@ async fn incompatibility(
         return Ok(Some(handler::undecodable_message(&error)));
     }
 
-    if !is_workflow(task.max_attempts) {
+    if !is_workflow(task.max_attempts) && !registration.def.workflow {
         return Ok(None);
     }
     let Some(history) = client.export_history(&task.id).await? else { return Ok(None) };

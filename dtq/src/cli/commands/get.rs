@@ -97,7 +97,7 @@ impl Get {
 /// Prints what a replay of a workflow needs. Returns false if there is no such workflow.
 async fn export(session: &mut Session, record: &Record) -> CliResult<bool> {
     let id = &record.id;
-    if !is_workflow(record.policy.max_attempts) {
+    if !is_workflow(record.policy.max_attempts) && session.client.history(id).await?.events.is_empty() {
         note(&format!("{id}: {} is not a workflow, so it has no history", record.task));
         return Ok(false);
     }

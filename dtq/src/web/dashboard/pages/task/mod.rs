@@ -148,7 +148,7 @@ fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
 
 fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
-    let is_workflow = is_workflow(task.policy.max_attempts);
+    let is_workflow = is_workflow(task.policy.max_attempts) || !history.events.is_empty();
     let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
     html! {
         @if !task.status.is_terminal() {
