@@ -112,12 +112,16 @@ pub(super) async fn waiting(args: &Args, setting: &Setting) -> anyhow::Result<Ve
     let mut part = Part::start(args, setting, &ledger).await?;
     part.go()?;
     ledger.all_ran().await;
-    // The last workflows start their timers meanwhile.
-    tokio::time::sleep(QUIET).await;
+    // The resumptions may lag behind the steps.
+    let mut left = u64::MAX;
+    while left > 0 {
+        tokio::time::sleep(QUIET).await;
+        let stats = client.queue("bench").stats().await?;
+        let before = std::mem::replace(&mut left, stats.unfinished() - stats.waiting);
+        anyhow::ensure!(left != before, "{left} workflows do not reach their timer");
+    }
 
     let spent = span.end(setting)?;
-    let waiting = client.queue("bench").stats().await?.waiting;
-    anyhow::ensure!(waiting == args.tasks as u64, "only {waiting} workflows are waiting");
     let peak = part.peak_resident();
     part.stop().await?;
     let line = spent.line("waiting", args, args.tasks).reconciled(ledger.reconcile());
