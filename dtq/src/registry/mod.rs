@@ -253,6 +253,7 @@ mod tests {
     #[track_caller]
     fn task<T: 'static>(name: &'static str) -> Registration {
         Registration {
+            workflow: None,
             def: TaskDef::new(name),
             state: &[],
             handler: |_| Box::pin(async { AttemptOutcome::Succeeded(None) }),

@@ -16,7 +16,7 @@ pub const MAX_WAITING_STEPS: u64 = 10_000;
 
 /// The operations that a workflow needs in addition to those of a task.
 ///
-/// A workflow has *started* with its first [`advance`](Self::advance). From then on it has no time to live, it is claimed as a
+/// A workflow has *started* with its first [`advance`](Self::advance). From then on it has no time to live and no limit of attempts, it is claimed as a
 /// [resumption](super::ClaimKind::Resumptions), and only a worker ends it.
 #[async_trait]
 pub trait WorkflowStore: Send + Sync {

@@ -38,7 +38,7 @@ pub struct WorkerConfig {
     pub heartbeat: Duration,
     /// The largest encoded result in bytes; 16 MiB by default. A larger result fails its task.
     pub max_result: usize,
-    /// The size of the cache of suspended [workflows](crate::Flow) in bytes; 32 MiB by default, or about 4,000 workflows. The
+    /// The size of the cache of suspended [workflows](crate::Flow) in bytes; 16 MiB by default, or about 1,500 workflows. The
     /// worker replays the whole history of a workflow that is not cached. Zero turns the cache off.
     pub workflow_cache: usize,
     /// How long an idle worker waits before it polls the store; 3 s by default. The interval is shorter if
@@ -101,7 +101,7 @@ impl Default for WorkerConfig {
             cancel_grace: Duration::from_secs(10),
             heartbeat: Duration::from_secs(2),
             max_result: 16 * 1024 * 1024,
-            workflow_cache: 32 * 1024 * 1024,
+            workflow_cache: 16 * 1024 * 1024,
             poll: Duration::from_secs(3),
             ready_threshold: Duration::from_secs(10),
             stall_timeout: Duration::from_secs(120),

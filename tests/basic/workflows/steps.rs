@@ -342,7 +342,16 @@ async fn the_history_shows_steps_timers_and_signals(w: &World) {
     worker.stop().await;
 }
 
+async fn a_blocked_workflow_outlives_the_attempts_of_a_caller_without_its_definition(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let id = w.enqueue(dtq_tests::task("flow_awaits").payload("{}").max_attempts(1)).await;
+    let worker = fixture.worker().await;
+    blocked(&fixture.client.handle::<()>(id)).await;
+    worker.stop().await;
+}
+
 on_both_stores! {
+    a_blocked_workflow_outlives_the_attempts_of_a_caller_without_its_definition,
     a_chain_passes_results_on_and_calls_each_step_once,
     parallel_steps_all_end,
     many_steps_return_their_results_in_order,

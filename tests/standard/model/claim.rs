@@ -84,7 +84,7 @@ impl Model {
             let may_go_on = self.has_started(number);
             let task = self.task(number);
             let asked = task.cancel_requested && !may_go_on;
-            let last = task.attempt >= task.new.max_attempts;
+            let last = !task.has_started() && task.attempt >= task.new.max_attempts;
             let dead_letter = task.new.dead_letter;
             if asked {
                 self.finish(number, Status::Cancelled, Some(WITHDRAWN));
@@ -101,7 +101,7 @@ impl Model {
     /// resumption. Returns whether it did.
     fn set_aside(&mut self, number: usize) -> bool {
         let task = self.task(number);
-        let is_suspect = task.reclaimed || task.attempt + 1 == task.new.max_attempts;
+        let is_suspect = task.reclaimed || !task.has_started() && task.attempt + 1 == task.new.max_attempts;
         if !is_suspect && !task.has_started() {
             return false;
         }

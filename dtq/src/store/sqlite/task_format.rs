@@ -273,6 +273,11 @@ impl Head {
         }
     }
 
+    /// Returns the number of attempts after which a lost task fails. Only a worker ends a workflow that has started.
+    pub(crate) fn max_attempts(&self) -> u32 {
+        if self.flags.is_started_workflow() { u32::MAX } else { self.policy.max_attempts }
+    }
+
     /// Returns when the task is due, unless it has no due time or waits without a timer.
     pub(crate) fn due_at(&self) -> Option<Timestamp> {
         let due = Timestamp::from_millis(self.key);

@@ -16,7 +16,7 @@ use super::{policy, run_handler};
 use crate::context::Context;
 use crate::handler::ExecutionCall;
 use crate::handler::panics;
-use crate::internal::traces;
+use crate::internal::{lock, traces};
 use crate::registry::Registration;
 use crate::store::{Settlement, Transition};
 use crate::task::definition::BatchOptions;
@@ -49,9 +49,13 @@ impl Executor {
     }
 
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
-    pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
+    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         let may_be_workflow = def.is_none_or(|def| def.workflow);
+        if let Some(workflow) = def.filter(|def| def.workflow) {
+            // A caller without its definition has stored the default, but a blocked workflow must not run out of attempts.
+            delivery.policy.max_attempts = workflow.policy().max_attempts;
+        }
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let isolation = self.worker.isolation.guard(&delivery);
         let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
@@ -304,6 +308,9 @@ impl Executor {
         let failure = ended.failure().cloned();
         let transition = policy::decide(ended, lease.attempt, &delivery.policy, backoff, fastrand::f64());
         if let Some(failure) = failure {
+            if failure.kind == ErrorKind::Blocked {
+                *lock(&self.worker.blocked_at) = Some(Instant::now());
+            }
             let retry_in = match &transition {
                 Transition::Retry { delay, .. } | Transition::RateLimited { delay, .. } => {
                     Some(format_millis(*delay).to_string())

@@ -17,7 +17,7 @@ use super::health::outage::Outage;
 use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
-use crate::internal::failpoint;
+use crate::internal::{failpoint, lock};
 use crate::store::{
     BATCH, Claim, ClaimKind, ClaimReply, DueSchedule, FunctionLimit, LostAttempt, Result, StoreError, WaitRequest,
 };
@@ -43,6 +43,11 @@ const MAX_ROUNDS: usize = 4;
 
 /// How long a stopping worker tries to notify another one.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// An idle worker that has just blocked a workflow gives the others a head start. One of them may have the right version for its
+/// quick retry.
+const RECENTLY_BLOCKED: Duration = Duration::from_millis(500);
+const HEAD_START: Duration = Duration::from_millis(50);
 
 impl ClaimLoop {
     /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others. The
@@ -185,6 +190,9 @@ impl ClaimLoop {
         let _pending = worker.liveness.blocking_call("wait for tasks", timeout);
         let waited = worker.stopping.run_until_cancelled(woken).await.transpose()?;
         self.monitor.call_succeeded();
+        if !self.claims_tasks() && lock(&worker.blocked_at).is_some_and(|at| at.elapsed() < RECENTLY_BLOCKED) {
+            tokio::time::sleep(HEAD_START).await;
+        }
         Ok(waited.is_some())
     }
 

@@ -7,8 +7,9 @@ pub(crate) mod slots;
 mod unknown_tasks;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -51,6 +52,8 @@ pub(crate) struct WorkerState {
     pub(crate) shared_outage: Arc<SharedOutage>,
     pub(crate) liveness: Liveness,
     pub(crate) pruner: Pruner,
+    /// When an attempt of a workflow was last blocked.
+    pub(crate) blocked_at: Mutex<Option<Instant>>,
     /// Attempts, and other work that a shutdown waits for.
     pub(crate) tracker: TaskTracker,
     /// Fires when shutdown begins. Attempts that have not started release their tasks.
@@ -91,6 +94,7 @@ impl WorkerState {
             shared_outage: Arc::default(),
             liveness: Liveness::new(config.stall_timeout),
             pruner: Pruner::new(config.retention_size),
+            blocked_at: Mutex::default(),
             tracker: TaskTracker::new(),
             stopping: CancellationToken::new(),
             abort: CancellationToken::new(),
