@@ -16,7 +16,7 @@ use crate::store::{
     AdminStore, Claim, ClaimKind, EnqueueOutcome, EventQuery, SettleOutcome, Settlement, TaskQuery, TaskStore,
     TelemetryStore, WaitRequest,
 };
-use crate::store::{CancelOutcome, CancelRequest, ClaimKind, Transition};
+use crate::store::{CancelOutcome, CancelRequest, Transition};
 use crate::types::{Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, Policy, Priority, Status, Timestamp};
 use crate::types::{NewTask, QueueName, TaskId, WorkerId};
 
