@@ -72,6 +72,10 @@ fn param(input: &PatType, context_type: &str, errors: &mut Errors) -> Option<Par
         {
             Some(Param::Flow(ty.span()))
         }
+        Some(reference) if !state && context_type == "Context" && types::is_called(&reference.elem, &["Flow"]) => {
+            errors.at(ty, "a workflow shares its handle between its branches: take `&Flow`");
+            None
+        }
         Some(reference) if state || types::is_called(&reference.elem, &[context_type]) => {
             let is_static = reference.lifetime.as_ref().is_some_and(|lifetime| lifetime.ident == "static");
             if reference.mutability.is_some() || is_static {

@@ -197,7 +197,8 @@ impl World {
 
     /// Requeues a task that did not succeed.
     pub async fn requeue(&self, id: &TaskId) {
-        let action = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false };
+        let action =
+            TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
         assert_eq!(self.act_on(id, action).await, ActionOutcome::Done);
     }
 

@@ -55,7 +55,9 @@ impl Action {
         match self {
             Self::Cancel => TaskAction::Cancel { statuses: Vec::new(), force: false },
             Self::RunNow => TaskAction::RunNow,
-            Self::Requeue => TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false },
+            Self::Requeue => {
+                TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false }
+            }
             Self::Discard => TaskAction::Discard,
             Self::Purge => TaskAction::Purge,
         }
@@ -331,7 +333,7 @@ impl BulkAction {
                 TaskAction::Cancel { statuses: selected.clone(), force: false }
             }
             Action::Requeue if listed == Status::DeadLettered => {
-                TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false }
+                TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false }
             }
             action => action.by_id(),
         }

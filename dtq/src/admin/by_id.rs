@@ -54,6 +54,7 @@ pub struct Requeue {
     from: RequeueFrom,
     payload: Option<Bytes>,
     restart: bool,
+    cancel: bool,
 }
 
 impl Requeue {
@@ -72,6 +73,13 @@ impl Requeue {
     /// are kept. A step with an idempotency key does not run again while a succeeded task holds that key.
     pub fn restart(mut self) -> Self {
         self.restart = true;
+        self
+    }
+
+    /// Cancels the tasks as they are requeued. A failed [workflow](crate::Flow) then
+    /// [compensates](crate::Flow::cancelled) as if it had been cancelled before the failure, and no failed step runs again.
+    pub fn cancel(mut self) -> Self {
+        self.cancel = true;
         self
     }
 
@@ -94,7 +102,8 @@ impl Requeue {
                 }
             }
         }
-        let action = TaskAction::Requeue { from: self.from, payload: self.payload, restart: self.restart };
+        let action =
+            TaskAction::Requeue { from: self.from, payload: self.payload, restart: self.restart, cancel: self.cancel };
         Ok(self.client.act_on_ids(&self.ids, &action, &reason.into()).await?)
     }
 }
@@ -115,7 +124,14 @@ impl Client {
     /// ```
     pub fn requeue(&self, ids: impl IntoIterator<Item = TaskId>) -> Requeue {
         let ids = ids.into_iter().collect();
-        Requeue { client: self.clone(), ids, from: RequeueFrom::Unsuccessful, payload: None, restart: false }
+        Requeue {
+            client: self.clone(),
+            ids,
+            from: RequeueFrom::Unsuccessful,
+            payload: None,
+            restart: false,
+            cancel: false,
+        }
     }
 
     /// Queues a delayed or retrying task now, instead of at its due time. A retrying task starts its next attempt.

@@ -51,6 +51,8 @@ pub enum TaskAction {
         payload: Option<Bytes>,
         /// True if a workflow discards its history.
         restart: bool,
+        /// True to cancel the task in the same transition. A workflow then compensates instead of repeating its failed steps.
+        cancel: bool,
     },
     /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. A
     /// task whose time to live has ended expires instead.

@@ -350,7 +350,8 @@ pub enum Transition {
     /// `running` to `waiting`: a workflow waits. It is due at the given time, or when an entry of its history resumes it. Its
     /// attempts count from 1 again. Event: `RetryScheduled`.
     Suspend(Suspension),
-    /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters.
+    /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. A step that is a workflow, and whose
+    /// cancellation was requested, always becomes a dead letter.
     Failed {
         /// Why the attempt failed.
         failure: Failure,

@@ -11,7 +11,7 @@ use crate::context::shared_state::States;
 use crate::internal::lock;
 use crate::registry::{Registry, RegistryError};
 use crate::store::{ClaimReply, EventQuery};
-use crate::types::{Delivery, EventCursor, EventKind, Lease, TaskId};
+use crate::types::{Delivery, ErrorKind, EventCursor, EventKind, Lease, TaskId};
 use crate::worker::{ManualWorker, WorkerConfig};
 
 /// How long handlers may run, in real time, before the test fails.
@@ -58,6 +58,12 @@ impl TestApp {
         async move {
             let mut all = self.drained(DRAIN_TIMEOUT, caller).await;
             for _ in 0..MAX_CLOCK_STEPS {
+                let is_blocked = |ran: &&AttemptReport| {
+                    ran.failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked)
+                };
+                if let Some(AttemptReport { task, failure: Some(failure), .. }) = all.ran.iter().find(is_blocked) {
+                    panic!("{caller}: the workflow `{task}` is blocked: {}", failure.message);
+                }
                 let Some(next) = all.next_due() else { return all };
                 self.advance(next).await;
                 let more = self.drained(DRAIN_TIMEOUT, caller).await;

@@ -31,6 +31,8 @@ const MAX_CRASHES: u32 = 5;
 /// The first retries of a blocked workflow are quick, because during a deployment another worker may have the right version.
 pub(crate) const QUICK_RETRIES: u32 = 5;
 const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The delays of the later retries double from one second up to this.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 const RESTART_REMEDY: &str = "requeue it with `--restart` to run it from the beginning";
 
@@ -92,8 +94,7 @@ impl Attempt<'_> {
         };
         outcome.unwrap_or_else(|abort| match abort {
             Abort::Stop(Stop::Blocked(reason)) => {
-                let delay = (self.ctx.attempt() <= QUICK_RETRIES).then_some(QUICK_RETRY_DELAY);
-                retry(ErrorKind::Blocked, reason, delay)
+                retry(ErrorKind::Blocked, reason, Some(blocked_delay(self.ctx.attempt())))
             }
             Abort::Stop(Stop::Failed(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),
             Abort::Store(error) => retry(ErrorKind::Error, error.to_string(), None),
@@ -215,7 +216,16 @@ impl Attempt<'_> {
             // The suspension notices lost writes, so a write after the cancellation reveals a failover that has lost it.
             must_confirm = matches!(next, Next::Wait(..));
         }
-        loop {
+        let mut seen = execution.journal.cursor.clone();
+        for batch in 0.. {
+            // A wide step takes many batches. If the workflow is cancelled meanwhile, its suspension makes it resume at once.
+            if batch > 0
+                && execution.has_pending_tasks()
+                && matches!(next, Next::Wait(..))
+                && self.is_cancelled(&mut seen).await?
+            {
+                break;
+            }
             let tasks = execution.take_batch(&mut progress);
             if !take(&mut must_confirm) && progress.is_empty() {
                 break;
@@ -239,6 +249,13 @@ impl Attempt<'_> {
                 Ok(outcome)
             }
         }
+    }
+
+    /// Returns true if a cancellation follows a cursor, which moves to the end of the history.
+    async fn is_cancelled(&self, after: &mut HistoryCursor) -> Result<bool, StoreError> {
+        let history = self.store.history(&self.program.id, after).await?;
+        *after = history.end;
+        Ok(history.entries.iter().any(|(_, entry)| matches!(entry, HistoryEntry::Cancel { .. })))
     }
 
     async fn continue_as_new(&self, journal: &mut Journal, payload: Bytes) -> Result<AttemptOutcome, Abort> {
@@ -348,6 +365,14 @@ impl Attempt<'_> {
             );
             self.ctx.log(format!("ended with unread signals: {names}"));
         }
+    }
+}
+
+/// Returns the time until the next attempt of a blocked workflow.
+fn blocked_delay(attempt: u32) -> Duration {
+    match attempt.checked_sub(QUICK_RETRIES + 1) {
+        Some(doublings) => Duration::from_secs(2_u64.saturating_pow(doublings)).min(MAX_RETRY_DELAY),
+        None => QUICK_RETRY_DELAY,
     }
 }
 

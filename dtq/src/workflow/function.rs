@@ -91,7 +91,7 @@ impl Executing {
 
         // Otherwise each replay would enqueue another task.
         let flow = flow.clone();
-        let reason = "it awaited a call: write `flow.run(charge::enqueue(..))`, or `flow.enqueue(..)`";
+        let reason = "it awaited a call: write `flow.run(..)` or `flow.enqueue(..)` around the call of `enqueue`";
         Self { _calls: CallGuard::new(move || flow.shared().stop(Stop::Blocked(reason.to_owned()))) }
     }
 }

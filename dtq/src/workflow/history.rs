@@ -153,7 +153,7 @@ impl<'a> Events<'a> {
         let journal = self.journal;
         let mut events = Vec::new();
         events.extend(journal.requeued_at.iter().map(|&at| HistoryEvent::instant(HistoryEventKind::Requeue, "", at)));
-        if let Some(request) = &journal.cancellation {
+        for request in journal.earlier_cancellations.iter().chain(&journal.cancellation) {
             events.push(HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at));
         }
         for turn in &journal.turns {

@@ -202,6 +202,7 @@ pub(super) struct Journal {
     pub(super) completed: Vec<Number>,
     /// The request since the latest requeue.
     pub(super) cancellation: Option<Cancellation>,
+    pub(super) earlier_cancellations: Vec<Cancellation>,
     /// A requeue that no worker has carried out yet.
     pub(super) requeue: Option<Requeue>,
     pub(super) requeued_at: Vec<Timestamp>,
@@ -284,7 +285,7 @@ impl Journal {
             }
             HistoryEntry::Cancel { reason, force } => self.cancellation = Some(Cancellation { at, reason, force }),
             HistoryEntry::Requeue { restart } => {
-                self.cancellation = None;
+                self.earlier_cancellations.extend(self.cancellation.take());
                 self.requeue = Some(if restart { Requeue::Restart } else { Requeue::Reopen });
                 self.requeued_at.push(at);
             }

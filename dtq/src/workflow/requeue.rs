@@ -173,8 +173,10 @@ impl Recording<'_> {
             }
 
             let lost = if reopening.turns.contains(&index) { &turn.commands } else { &missing };
-            let is_alert =
-                |recorded: &Recorded| alerts.contains(&index) && matches!(recorded.command, Command::Enqueue(_));
+            // A detached task in answer to a cancellation is a compensation.
+            let is_cancellation = self.received(turn).is_some_and(|recorded| recorded.command == Command::Cancellation);
+            let may_alert = alerts.contains(&index) && !is_cancellation;
+            let is_alert = |recorded: &Recorded| may_alert && matches!(recorded.command, Command::Enqueue(_));
             if let Some(effect) = lost.iter().find(|recorded| self.has_run(recorded.number) && !is_alert(recorded)) {
                 return Ok(Trial::rejected(format!(
                     "the workflow ran {}, which a requeue cannot undo",

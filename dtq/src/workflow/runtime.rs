@@ -132,7 +132,10 @@ fn blocks_thread() -> Stop {
 fn panicked(outcome: &AttemptOutcome) -> Stop {
     let message = outcome.failure().map(|failure| failure.message.as_str()).unwrap_or_default();
     Stop::Blocked(if message.contains("Tokio 1.x") {
-        format!("it used Tokio: put this work into a task, and call it with `flow.run(..)`: {message}")
+        let location = message.split(": ").next().unwrap_or_default();
+        format!(
+            "it used Tokio, and {location}: wait with `flow.sleep(..)`, and put I/O into a task that `flow.run(..)` calls"
+        )
     } else {
         message.to_owned()
     })

@@ -11,7 +11,7 @@ use dtq_tests::{DEFAULT, World, failure, on_both_stores, promptly, queue, task, 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 fn from(from: RequeueFrom) -> TaskAction {
-    TaskAction::Requeue { from, payload: None, restart: false }
+    TaskAction::Requeue { from, payload: None, restart: false, cancel: false }
 }
 
 fn finished() -> impl Iterator<Item = Status> {
@@ -137,6 +137,7 @@ async fn new_arguments_are_kept_byte_for_byte(w: &World) {
             from: RequeueFrom::DeadLetters,
             payload: Some(Bytes::from_static(payload)),
             restart: false,
+            cancel: false,
         };
         assert_eq!(w.act_on(&dead.lease.task_id, action).await, ActionOutcome::Done);
         assert_eq!(w.record(&dead.lease.task_id).await.payload, payload);

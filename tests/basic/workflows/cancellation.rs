@@ -191,7 +191,82 @@ async fn no_step_outlives_its_workflow_whatever_ends_it(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn flow_drops_its_order(flow: &Flow) {
+    tokio::select! {
+        _ = flow.run(flow_order::enqueue()) => {}
+        () = flow.signal(GO) => {}
+    }
+}
+
+async fn a_failed_compensation_of_an_abandoned_child_is_a_dead_letter(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let parent = flow_drops_its_order::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.open(1);
+    waits_for(&parent, "flow_order, signal go").await;
+    let child = fixture.client.handle::<()>(steps(&fixture, parent.id()).await.remove(0).task.unwrap());
+    waits_for(&child, "step_note").await;
+
+    parent.signal(GO, ()).await.unwrap();
+    parent.result(TIMEOUT).await.unwrap();
+    assert_eq!(dead_letter(&fixture, &child).await, "step `step_gated` failed: not yet");
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_shipment(flow: &Flow) -> Result<(), TaskError> {
+    tokio::select! {
+        shipped = flow.run(step_fail::enqueue("parcel".into())) => shipped?,
+        () = flow.cancelled() => drop(flow.run(step_note::enqueue("refund".into())).await?),
+    }
+    Ok(())
+}
+
+async fn a_cancellation_hides_no_failure_and_a_dead_letter_can_still_compensate(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_shipment::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&handle, "step_fail").await;
+    w.pause("default").await;
+    let shipper = worker_for(&fixture, &["elsewhere"]).await;
+    let elsewhere = fixture.client.queue("elsewhere");
+    eventually("the shipment fails", || async { (elsewhere.stats().await.unwrap().failed == 1).then_some(()) }).await;
+    handle.cancel("").await.unwrap();
+    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_fail` failed: no parcel");
+
+    w.resume("default").await;
+    fixture.client.requeue([handle.id().clone()]).cancel().send("given up").await.unwrap();
+    assert_eq!(fixture.reaches(&handle, Status::Cancelled).await.last_failure().unwrap().message, "given up");
+    assert_eq!((fixture.probe.count("refund"), elsewhere.stats().await.unwrap().failed), (1, 1));
+    shipper.stop().await;
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_detached_refund(flow: &Flow) {
+    tokio::select! {
+        () = flow.signal(GO) => {}
+        () = flow.cancelled() => flow.enqueue(step_note::enqueue("refund".into())),
+    }
+}
+
+async fn a_requeue_does_not_take_a_detached_compensation_for_an_alert(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_detached_refund::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal go").await;
+    handle.cancel("").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    fixture.client.requeue([handle.id().clone()]).send("").await.unwrap();
+    assert!(dead_letter(&fixture, &handle).await.contains("ran the detached task `step_note`"));
+    worker.stop().await;
+}
+
 on_both_stores! {
+    a_failed_compensation_of_an_abandoned_child_is_a_dead_letter,
+    a_cancellation_hides_no_failure_and_a_dead_letter_can_still_compensate,
+    a_requeue_does_not_take_a_detached_compensation_for_an_alert,
     a_cancellation_reaches_running_steps_at_any_depth,
     a_cancelled_workflow_compensates_and_cannot_be_continued,
     a_step_that_succeeds_after_the_cancellation_is_compensated,

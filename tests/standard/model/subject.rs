@@ -173,7 +173,7 @@ impl<'r> Store<'r> {
                 let targets = vec![id.into()];
                 let actor = Actor::new("tests", "by hand");
                 let action = match *action {
-                    Action::Requeue(from) => TaskAction::Requeue { from, payload: None, restart: false },
+                    Action::Requeue(from) => TaskAction::Requeue { from, payload: None, restart: false, cancel: false },
                     Action::RunNow => TaskAction::RunNow,
                     Action::Discard => TaskAction::Discard,
                     Action::Purge => TaskAction::Purge,

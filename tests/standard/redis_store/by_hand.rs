@@ -7,7 +7,7 @@ use dtq::types::{Status, TaskId};
 use dtq_tests::{DEFAULT, Monitor, World, claim_request, failure, queue, task};
 
 fn requeue() -> TaskAction {
-    TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false }
+    TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false }
 }
 
 async fn dead(w: &World) -> TaskId {

@@ -185,21 +185,26 @@ impl ActionOptions {
             } else if !succeeded {
                 note(&format!("{id}: {}", view.message));
             } else if !self.quiet {
-                let when = if *outcome == ActionOutcome::Requested { when_it_ends(session, id).await } else { "" };
-                session.out.line(&format!("{id}: {}{when}", view.message))?;
+                let hint = if action == Action::Cancel { workflow_hint(session, id, outcome).await } else { "" };
+                session.out.line(&format!("{id}: {}{hint}", view.message))?;
             }
         }
         if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
     }
 }
 
-/// Explains why a workflow has not ended although it may not be running. Returns nothing for other tasks.
-async fn when_it_ends(session: &Session, id: &TaskId) -> &'static str {
-    // The request is stored, so an error of this read is not an error of the command.
-    match session.client.get(id).await {
-        Ok(Some(task)) if is_workflow(task.policy.max_attempts) => {
-            "; a worker ends the workflow after stopping its steps"
+/// Explains what a cancellation means for a workflow. Returns nothing for other tasks.
+async fn workflow_hint(session: &Session, id: &TaskId, outcome: &ActionOutcome) -> &'static str {
+    let hint = match outcome {
+        ActionOutcome::Requested => "; a worker ends the workflow after stopping its steps",
+        ActionOutcome::InvalidStatus(Status::DeadLettered) => {
+            "; to let the workflow compensate, use `requeue --cancel`"
         }
+        _ => return "",
+    };
+    // An error of this read is not an error of the command.
+    match session.client.get(id).await {
+        Ok(Some(task)) if is_workflow(task.policy.max_attempts) => hint,
         _ => "",
     }
 }
@@ -272,19 +277,23 @@ pub(in crate::cli) struct Requeue {
     #[arg(long, conflicts_with = "dry_run")]
     restart: bool,
 
+    /// Cancel the tasks as they are requeued, so that a failed workflow compensates instead of trying again
+    #[arg(long, conflicts_with = "restart")]
+    cancel: bool,
+
     #[command(flatten)]
     selection: Selection,
 }
 
 impl Requeue {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
-        if self.arguments.is_none() && !self.include_succeeded && !self.restart {
+        if self.arguments.is_none() && !self.include_succeeded && !self.restart && !self.cancel {
             return self.selection.run(session, Action::Requeue).await;
         }
         let ids = self.selection.ids(session).await?;
         if ids.is_empty() {
             return Err(CliError::usage(
-                "--restart, --arguments and --include-succeeded apply to single tasks: give ids or --key",
+                "--restart, --cancel, --arguments and --include-succeeded apply to single tasks: give ids or --key",
             ));
         }
 
@@ -295,6 +304,9 @@ impl Requeue {
         }
         if self.include_succeeded {
             requeue = requeue.include_succeeded();
+        }
+        if self.cancel {
+            requeue = requeue.cancel();
         }
         if self.restart {
             requeue = requeue.restart();

@@ -96,8 +96,9 @@ fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -
             (None, Some(finished)) => format!("ended {}", ago(finished, now)),
             (None, None) => String::new(),
         };
-        // Errors of earlier attempts are not shown for a task that succeeded.
-        let failure = task.last_failure.as_ref().filter(|_| task.status != Status::Succeeded);
+        // Errors of earlier attempts are not shown for a task that succeeded, or a workflow that has recovered.
+        let failure =
+            task.last_failure.as_ref().filter(|_| !matches!(task.status, Status::Succeeded | Status::Waiting));
         table.row([
             (&task.id).into(),
             (&task.task).into(),

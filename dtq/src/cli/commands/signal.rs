@@ -41,7 +41,14 @@ impl Signal {
 
         if task.status == Status::DeadLettered {
             note(&format!("{id} is a dead letter: it receives the signal after `{} requeue {id}`", session.program));
+        } else if let Some(awaited) = task.waits_for.filter(|awaited| is_for_other_signals(awaited, &self.name)) {
+            note(&format!("{id} waits for {awaited}: the signal {:?} stays unread until it waits for that", self.name));
         }
         Ok(())
     }
+}
+
+/// Returns true if the text of what a workflow waits for has signals, but not this one. Its name may be mistyped.
+fn is_for_other_signals(waits_for: &str, name: &str) -> bool {
+    waits_for.contains("signal ") && !waits_for.split(", ").any(|awaited| awaited.strip_prefix("signal ") == Some(name))
 }

@@ -75,6 +75,8 @@ struct RequeueRequest {
     include_succeeded: Option<bool>,
     /// Discard the history of a workflow, so that all its steps run again.
     restart: Option<bool>,
+    /// Cancel the task as it is requeued, so that a failed workflow compensates instead of trying again.
+    cancel: Option<bool>,
 }
 
 /// Requeues a finished task.
@@ -103,6 +105,9 @@ pub(super) async fn requeue(
     }
     if request.include_succeeded == Some(true) {
         requeue = requeue.include_succeeded();
+    }
+    if request.cancel == Some(true) {
+        requeue = requeue.cancel();
     }
     if request.restart == Some(true) {
         requeue = requeue.restart();

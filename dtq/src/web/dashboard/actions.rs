@@ -36,7 +36,8 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
             return on_tasks(&visit, Action::Cancel, TaskAction::Cancel { statuses: Vec::new(), force: true }).await;
         }
         "restart" => {
-            let restart = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: true };
+            let restart =
+                TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: true, cancel: false };
             return on_tasks(&visit, Action::Requeue, restart).await;
         }
         _ => {

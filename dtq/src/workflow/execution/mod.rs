@@ -299,7 +299,6 @@ impl Execution {
         Ok(match (returned, continuation) {
             (Some(failed), _) if self.has_failed_compensation && failed.failure().is_some() => Next::End(failed),
             (Some(_), _) | (_, Some(_)) if self.is_compensating => cancelled(),
-            (Some(failed), _) if self.is_being_cancelled() && failed.failure().is_some() => cancelled(),
             (Some(outcome), _) => Next::End(outcome),
             (None, Some(payload)) => Next::Continue(payload),
             (None, None) if self.is_being_cancelled() => {

@@ -46,6 +46,10 @@ impl Execution {
             .flat_map(|pending| pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step)))
     }
 
+    pub(in crate::workflow) fn has_pending_tasks(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     /// Returns the next tasks to enqueue in one transition, and notes them in `progress`. No step starts while the workflow is
     /// being cancelled, or after it has ended.
     pub(in crate::workflow) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {

@@ -149,7 +149,7 @@ impl Execution {
         match old.and_then(|old| Some((old, new.find(|new| old.has_same_tasks(new) && new.name.is_none())?))) {
             Some((old, new)) => format!(
                 "the history has {expected}, but the function called it with other arguments ({}): deploy the previous version, \
-                 or add `.named({:?})` to a step that must keep its recorded result; if the code has not changed, take times and \
+                 guard a new call with `flow.patched(..)`, or add `.named({:?})` if it is the same step; if the code has not changed, take times and \
                  random values from `flow` or from a step, and replace `HashSet` with `BTreeSet`",
                 old.changed_arguments(new).collect::<Vec<_>>().join(", "),
                 old.name()

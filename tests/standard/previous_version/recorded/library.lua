@@ -2711,8 +2711,9 @@ modules['workflows'] = (function(...)
 --
 --   history:<id>    list: the entries of `HistoryEntry` in workflows.rs, each after its time in ms
 --   flow:<id>       hash: the counters `writes`, `wakes` and `signals` of `History`; `handled`, how many signals were read;
---                   `generation`, how often the history was replaced; `open:<number>`, how many tasks of a step with many are
---                   unfinished; `orphans`, see transfers.lua
+--                   `last_write`, a digest of the latest write; `generation`, how often the history was replaced; `continued`,
+--                   set once it has continued as new; `open:<number>`, how many tasks of a step with many are unfinished;
+--                   `orphans`, see transfers.lua
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
 --
@@ -2844,6 +2845,11 @@ function workflows.add_waiter(q, task, step)
   redis.call('SADD', waiters, cjson.encode(step))
   workflows.mark(q, task, 'w')
   return true
+end
+
+-- Removes a step from the waiters of a task of the queue `q`.
+function workflows.remove_waiter(q, id, step)
+  redis.call('SREM', q.root .. 'waiters:' .. id, cjson.encode(step))
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.
@@ -2984,7 +2990,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return 'retrying'
   end
-  local max_attempts = task.options.max_attempts or attempt.MAX_ATTEMPTS
+  local max_attempts = is_workflow and math.huge or task.options.max_attempts or attempt.MAX_ATTEMPTS
   if outcome == 'lost' and task.attempt < max_attempts then
     queue.event(q, 'reclaimed', task.id, task.attempt)
     task.attempt, task.is_reclaimed = task.attempt + 1, true
@@ -3904,9 +3910,11 @@ local function continue_previous(q, call, step, name, id)
   local task = tasks.find(to, id)
   if not task then return end
   if not has_failed(task) then return share(to, step, task) end
-  if not tasks.is_started_workflow(task) or not accepts_arguments(task, call) then return end
+  if not tasks.is_started_workflow(task) then return end
+  local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
+  if not has_continued and not accepts_arguments(task, call) then return end
 
-  local reply = dead.requeue(to, task, { payload = call.payload, step = step })
+  local reply = dead.requeue(to, task, { payload = not has_continued and call.payload or nil, step = step })
   if reply == 'done' then return own(to, id) end
   if reply == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
   return refuse(to, step, string.match(reply, '%S+$'), 'holds its unique key')
@@ -3967,6 +3975,7 @@ end
 -- Cancels an unfinished step of a workflow in the queue `q`.
 function steps.cancel(q, step, link, cancel)
   if link.shared then
+    if not link.transfer then workflows.remove_waiter(workflows.queue(q, link.queue), link.id, step) end
     workflows.end_step(q, step, workflows.step_entry(step, link, 'cancelled', cjson.encode(cancel[1])))
   elseif not link.transfer then
     steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
@@ -5048,6 +5057,7 @@ local function replace(q, task, ARGV)
   redis.call('HINCRBY', counters, 'generation', 1)
   if ARGV[10] == '' then return end
 
+  redis.call('HSET', counters, 'continued', 1)
   task.new_payload = string.sub(ARGV[10], 2)
   tasks.update(q, task)
 end
@@ -5058,9 +5068,11 @@ return function(KEYS, ARGV)
   if not ready.holder(q, task.entry) then return 0 end
 
   local counters, history = workflows.keys(q, task.id)
-  local stored, generation = unpack(redis.call('HMGET', counters, 'writes', 'generation'))
+  local stored, generation, last_write = unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write'))
   local writes = tonumber(ARGV[6])
-  if tonumber(stored or 0) > writes then return 1 end -- This is a repeated call.
+  local digest = redis.sha1hex(writes .. ARGV[8])
+  -- This is a repeated call, unless a failover has given the attempt to two workers and the other one has written.
+  if tonumber(stored or 0) > writes then return last_write == digest and 1 or 0 end
   local last_read = ARGV[4] ~= '0' and redis.call('LINDEX', history, ARGV[4] - 1)
   local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= ARGV[5]
   if has_lost_entries then return 0 end
@@ -5073,7 +5085,7 @@ return function(KEYS, ARGV)
     workflows.mark(q, task, 'h')
   end
 
-  redis.call('HSET', counters, 'writes', writes + 1, 'handled', ARGV[7])
+  redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', ARGV[7])
   if is_replacement then replace(q, task, ARGV) else append(q, task, ARGV) end
   queue.close(q)
   return 1
@@ -5145,6 +5157,25 @@ local queue = require('queue')
 local ready = require('ready')
 local steps = require('steps')
 
+-- Returns the next cursor, and the fields and links of some steps that include the wanted ones. A few steps with one task each
+-- are read directly, so that cancelling them does not cost more in a wide workflow.
+local function read_links(q, id, cursor, numbers)
+  local key = q.root .. 'steps:' .. id
+  local is_direct = cursor == '0' and numbers[1] ~= 'all' and #numbers <= queue.BATCH
+  local links = {}
+  for _, number in ipairs(is_direct and numbers or {}) do
+    local link = redis.call('HGET', key, number)
+    if link then
+      links[#links + 1] = number
+      links[#links + 1] = link
+    elseif redis.call('HEXISTS', q.root .. 'flow:' .. id, 'open:' .. number) == 1 then
+      is_direct = false
+    end
+  end
+  if is_direct then return '0', links end
+  return unpack(redis.call('HSCAN', key, cursor, 'COUNT', queue.BATCH))
+end
+
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   if not ready.holder(q, ARGV[7]) then return { '0' } end
@@ -5152,9 +5183,13 @@ return function(KEYS, ARGV)
   local id = ARGV[2]
   local cancel = { ARGV[4], ARGV[5] == '1' }
   local wanted = {}
-  for number in string.gmatch(ARGV[6], '%S+') do wanted[number] = true end
+  local numbers = {}
+  for number in string.gmatch(ARGV[6], '%S+') do
+    wanted[number] = true
+    numbers[#numbers + 1] = number
+  end
 
-  local cursor, links = unpack(redis.call('HSCAN', q.root .. 'steps:' .. id, ARGV[3], 'COUNT', queue.BATCH))
+  local cursor, links = read_links(q, id, ARGV[3], numbers)
   for i = 1, #links, 2 do
     local number, part = string.match(links[i], '^(%d+)/?(%d*)$')
     local step = { queue.name(q), id, tonumber(number), tonumber(part) }

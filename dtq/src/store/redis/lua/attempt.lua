@@ -39,7 +39,9 @@ end
 
 -- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
-  local status = task.options.dead_letter == false and 'failed' or 'dead_lettered'
+  -- The parent of a cancelled workflow may no longer wait for it, so a failed compensation would go unnoticed.
+  local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
+  local status = task.options.dead_letter == false and not is_compensation and 'failed' or 'dead_lettered'
   attempt.finish(q, task, status)
   return status
 end

@@ -23,7 +23,7 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
     let operation = step.action.audited_as().as_str();
     let (function, call) = match &step.action {
         TaskAction::Cancel { statuses, force } => (&LIBRARY.cancel, cancel_call(store, step, statuses, *force)),
-        TaskAction::Requeue { from, payload, restart } => {
+        TaskAction::Requeue { from, payload, restart, cancel } => {
             let (statuses, discarded) = match from {
                 RequeueFrom::DeadLetters => ("dead_lettered ", 0),
                 RequeueFrom::Unsuccessful => ("dead_lettered failed cancelled expired ", 1),
@@ -35,6 +35,7 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
                 .arg(u8::from(payload.is_some()))
                 .arg(payload.as_deref().unwrap_or_default())
                 .arg(u8::from(*restart));
+            call.arg(if *cancel { format!("={}", cancellation_reason(step)) } else { String::new() });
             (&LIBRARY.requeue, with_targets(call, step))
         }
         TaskAction::RunNow => (&LIBRARY.run_now, with_targets(begin(store, &LIBRARY.run_now, step), step)),
@@ -72,9 +73,13 @@ fn with_targets(mut call: Cmd, step: &ActionRequest) -> Cmd {
     call
 }
 
+/// The reason is stored as a failure of each task, so it has the same maximum length.
+fn cancellation_reason(step: &ActionRequest) -> String {
+    Failure::new(ErrorKind::Cancelled, step.actor.reason.as_str()).message
+}
+
 fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status], force: bool) -> Cmd {
-    // The reason is stored as a failure of each task, so it has the same maximum length.
-    let reason = Failure::new(ErrorKind::Cancelled, step.actor.reason.as_str()).message;
+    let reason = cancellation_reason(step);
     let mut call = begin(store, &LIBRARY.cancel, step);
     call.arg(reason).arg(statuses.iter().map(|status| format!("{status} ")).collect::<String>()).arg(u8::from(force));
     with_targets(call, step)

@@ -45,7 +45,12 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         }
     }
     match &request.action {
-        TaskAction::Requeue { payload, restart, .. } => requeue(txn, &head, payload.as_deref(), *restart)?,
+        TaskAction::Requeue { payload, restart, cancel: then_cancel, .. } => {
+            requeue(txn, &head, payload.as_deref(), *restart)?;
+            if *then_cancel && let Some(head) = txn.by_row(head.seq)? {
+                cancel(txn, head, &request.actor.reason, false)?;
+            }
+        }
         TaskAction::Purge => purge(txn, &head)?,
         _ => discard(txn, &head)?,
     }

@@ -102,7 +102,7 @@ fn task_end(head: &Head, lost: &Failure) -> Option<TaskEnd<'static>> {
     {
         return Some(TaskEnd::by_store(head, Status::Cancelled, Some(Failure::new(ErrorKind::Cancelled, reason))));
     }
-    (head.attempt >= head.max_attempts()).then(|| TaskEnd::failed(&head.policy, lost.clone(), OPEN))
+    (head.attempt >= head.max_attempts()).then(|| TaskEnd::failed(head, lost.clone(), OPEN))
 }
 
 fn failure(txn: &QueueTxn<'_>, head: &Head, cause: Cause) -> JobResult<Failure> {

@@ -100,7 +100,7 @@ fn task_end<'a>(head: &Head, settlement: &'a Settlement, settled: i64) -> Option
             payload_len: delivery.payload.len(),
             settled,
         }),
-        Transition::Failed { failure } => Some(TaskEnd::failed(&head.policy, failure.clone(), settled)),
+        Transition::Failed { failure } => Some(TaskEnd::failed(head, failure.clone(), settled)),
         Transition::Cancelled { reason } => Some(cancelled(reason)),
         Transition::Retry { .. }
         | Transition::Snooze { .. }

@@ -206,7 +206,7 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
                     "cancellation requested"
                 } @else if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {
                     "waits for " (excerpt(waits))
-                } @else if let Some(failure) = task.last_failure.as_ref().filter(|_| task.status != Status::Succeeded) {
+                } @else if let Some(failure) = task.last_failure.as_ref().filter(|_| !matches!(task.status, Status::Succeeded | Status::Waiting)) {
                     @if let Some(due) = task.due_at { "due at " (minute(due, visit.now())) " " }
                     code { (excerpt(&failure.message)) }
                 } @else {
