@@ -49,6 +49,7 @@ pub(crate) struct Incident {
     /// The number of dead letters since the start.
     pub(crate) dead_letters: u64,
     /// Dead letters up to this age are those since the start.
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "only the dashboard shows it"))]
     pub(crate) age: Duration,
     pub(super) cause: Option<Cause>,
     /// The workflows that have failed since the start, because of steps in this queue.
@@ -87,6 +88,7 @@ pub(crate) struct Change {
     pub(crate) subject: String,
     /// Such as `started on 6 workers`.
     pub(crate) predicate: String,
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "only the dashboard shows it"))]
     pub(crate) is_version: bool,
     /// True for a version that has followed another one.
     pub(super) can_roll_back: bool,

@@ -2923,7 +2923,9 @@ end
 
 -- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
-  local status = task.options.dead_letter == false and 'failed' or 'dead_lettered'
+  -- The parent of a cancelled workflow may no longer wait for it, so a failed compensation would go unnoticed.
+  local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
+  local status = task.options.dead_letter == false and not is_compensation and 'failed' or 'dead_lettered'
   attempt.finish(q, task, status)
   return status
 end
@@ -4626,23 +4628,30 @@ modules['operations/requeue'] = (function(...)
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 statuses that are allowed,
 --        with a space after each, 6 whether discarded dead letters are allowed (1 or 0), 7 whether 8 replaces the
---        arguments (1 or 0), 9 whether workflows discard their history (1 or 0), then the tasks (see ../actions.lua)
+--        arguments (1 or 0), 9 whether workflows discard their history (1 or 0), 10 `=` and a reason to cancel the tasks
+--        at once, or empty, then the tasks (see ../actions.lua)
 -- Reply  for each task: `done`, `not_found`, `changed` (it finished again meanwhile), `discarded`, its status if that
 --        is not allowed, or why it cannot run again (see ../dead.lua)
 
 local actions = require('actions')
+local cancellation = require('cancellation')
 local dead = require('dead')
 local queue = require('queue')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local changes = { payload = ARGV[7] == '1' and ARGV[8] or nil, restart = ARGV[9] == '1' }
 
   local function requeue(task)
-    return dead.refusal(task, ARGV[5], ARGV[6] == '1') or dead.requeue(q, task, changes)
+    local reply = dead.refusal(task, ARGV[5], ARGV[6] == '1') or dead.requeue(q, task, changes)
+    if reply == 'done' and ARGV[10] ~= '' then
+      cancellation.apply(q, tasks.find_unfinished(q, task.id), string.sub(ARGV[10], 2), false)
+    end
+    return reply
   end
 
-  return actions.apply(q, 'requeue', ARGV, 10, requeue)
+  return actions.apply(q, 'requeue', ARGV, 11, requeue)
 end
 end)()
 modules['operations/run_now'] = (function(...)
