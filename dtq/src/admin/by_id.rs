@@ -59,7 +59,7 @@ pub struct Requeue {
 
 impl Requeue {
     /// Replaces the arguments with a JSON object by argument name, which is stored byte for byte. Only the worker
-    /// checks whether the arguments fit the task function. The command `requeue ID --arguments` of a program
+    /// checks whether the arguments fit the task function. The `requeue ID --arguments` command of a program
     /// that has the task function checks them first.
     ///
     /// The task keeps its keys and its group, so the arguments in their templates must stay the same:

@@ -1,4 +1,4 @@
-//! The command `worker`: runs the set-up function, then the worker, until a signal arrives.
+//! The `worker` command: runs the set-up function, then the worker, until a signal arrives.
 
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};

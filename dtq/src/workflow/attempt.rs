@@ -128,7 +128,7 @@ impl Attempt<'_> {
         })
     }
 
-    /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can tell what to do.
+    /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can continue the workflow.
     async fn resume_cached(&self) -> Result<Option<(Box<Execution>, Next)>, Abort> {
         let cached = self.runtime.take(&self.program.id);
         let Some(mut execution) = cached.filter(|cached| cached.program().payload == self.program.payload) else {

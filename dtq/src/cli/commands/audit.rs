@@ -1,4 +1,4 @@
-//! The command `audit`: lists administrative actions.
+//! The `audit` command: lists administrative actions.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! The option `tasks --check`: lists stored tasks that this program cannot run.
+//! The `tasks --check` option: lists stored tasks that this program cannot run.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The command `dlq`: the commands for tasks, restricted to dead letters.
+//! The `dlq` command: the commands for tasks, restricted to dead letters.
 
 use clap::{Args, Subcommand};
 

@@ -1,4 +1,4 @@
-//! The command `doctor`: finds problems and suggests remedies.
+//! The `doctor` command: finds problems and suggests remedies.
 
 use clap::Args;
 

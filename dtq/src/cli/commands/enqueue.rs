@@ -1,4 +1,4 @@
-//! The command `enqueue`: enqueues one task by name. If the program has the task, its arguments are checked first.
+//! The `enqueue` command: enqueues one task by name. If the program has the task, its arguments are checked first.
 
 use std::path::PathBuf;
 use std::time::Duration;

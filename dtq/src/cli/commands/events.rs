@@ -1,4 +1,4 @@
-//! The command `events`: prints past and live events.
+//! The `events` command: prints past and live events.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The command `get`: shows the records of tasks.
+//! The `get` command: shows the records of tasks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The command `list`: lists the tasks that match a filter.
+//! The `list` command: lists the tasks that match a filter.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! The command `queue`: lists and manages queues.
+//! The `queue` command: lists and manages queues.
 
 mod limits;
 mod pause;

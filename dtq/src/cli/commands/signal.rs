@@ -1,4 +1,4 @@
-//! The command `signal`: sends a signal to a workflow.
+//! The `signal` command: sends a signal to a workflow.
 
 use clap::Args;
 use serde_json::value::RawValue;

@@ -1,4 +1,4 @@
-//! The command `status`: shows queues and workers on one screen.
+//! The `status` command: shows queues and workers on one screen.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The command `tasks`: lists registered tasks.
+//! The `tasks` command: lists registered tasks.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! The command `workers`: lists live workers.
+//! The `workers` command: lists live workers.
 
 use crate::admin::views;
 use crate::cli::error::CliResult;

@@ -1,4 +1,4 @@
-//! The command `schedule`: manages schedules.
+//! The `schedule` command: manages schedules.
 
 mod actions;
 mod add;
