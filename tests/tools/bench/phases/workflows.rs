@@ -1,7 +1,7 @@
 //! Workflows: steps one after another, for each of which the workflow is suspended and resumed, and steps that run together.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dtq::prelude::*;
 
@@ -18,6 +18,8 @@ const STEPS: usize = 10;
 /// The lengths of the chains that are compared.
 const SHORT: usize = 200;
 const LONG: usize = 10_000;
+/// How long the workflows may make no progress, for example while the disk is busy.
+const MAX_STALL: Duration = Duration::from_secs(30);
 
 #[dtq::task(queue = "bench")]
 async fn chain(flow: &Flow, first: usize, steps: usize, padding: String) -> Result<(), TaskError> {
@@ -114,11 +116,14 @@ pub(super) async fn waiting(args: &Args, setting: &Setting) -> anyhow::Result<Ve
     ledger.all_ran().await;
     // The resumptions may lag behind the steps.
     let mut left = u64::MAX;
+    let mut changed_at = Instant::now();
     while left > 0 {
         tokio::time::sleep(QUIET).await;
         let stats = client.queue("bench").stats().await?;
-        let before = std::mem::replace(&mut left, stats.unfinished() - stats.waiting);
-        anyhow::ensure!(left != before, "{left} workflows do not reach their timer");
+        if std::mem::replace(&mut left, stats.unfinished() - stats.waiting) != left {
+            changed_at = Instant::now();
+        }
+        anyhow::ensure!(changed_at.elapsed() < MAX_STALL, "{left} workflows do not reach their timer");
     }
 
     let spent = span.end(setting)?;
