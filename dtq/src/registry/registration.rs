@@ -51,6 +51,10 @@ impl Registration {
     }
 
     /// Replays a history with the function of this task. Writes nothing.
+    #[cfg_attr(
+        not(any(feature = "cli", feature = "sqlite")),
+        allow(dead_code, reason = "for `tasks --check` and `TestApp`")
+    )]
     pub(crate) async fn replay(&self, history: HistoryExport, runtime: &Runtime) -> Result<(), ReplayError> {
         let name = self.def.name;
         let Some(entry_point) = self.workflow else {
