@@ -170,7 +170,7 @@ impl TestApp {
     /// This tests a deployment while [workflows](crate::Flow) are running: keep the previous version as a task of the test, start
     /// the workflows with it, and then call `t.replace::<checkout, checkout>()`.
     ///
-    /// ```
+    /// ```standalone_crate
     /// # use dtq::prelude::*;
     /// #[dtq::task]
     /// async fn greet() -> String { "Hello".into() }
