@@ -25,7 +25,7 @@ pub(super) struct RecordParams {
     /// How long to wait for the end of the task: a duration of at most `50s`.
     wait: Option<String>,
     /// The history has the latest 1,000 events whose `number` is less than this one.
-    #[param(value_type = Option<u32>)]
+    #[param(value_type = Option<usize>)]
     history_before: Option<String>,
 }
 
