@@ -187,7 +187,7 @@ async fn no_step_outlives_its_workflow_whatever_ends_it(w: &World) {
         (w.status(removed.id()).await == Status::DeadLettered).then_some(())
     };
     eventually("the unknown workflow is a dead letter", is_dead).await;
-    assert_eq!(fixture.client.queue("unread").stats().await.unwrap().cancelled, 2);
+    cancelled_unread(&fixture, 2).await;
     worker.stop().await;
 }
 

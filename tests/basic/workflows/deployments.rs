@@ -279,6 +279,7 @@ async fn a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate(w: 
     let worker = deploy::<Refunding>(&fixture).await;
     let handle = Call::new(Refunding).on(&fixture.client).await.unwrap();
     waits_for(&handle, "step_note").await;
+    task_of_step(&fixture, handle.id(), 0).await;
     let charge = w.claim_with(Claim { queue: queue("unread"), ..claim_request(1) }).await.deliveries.remove(0);
     worker.stop().await;
 

@@ -130,6 +130,7 @@ async fn a_call_is_not_merged_into_a_task_that_a_step_waits_for(w: &World) {
     replace("first").await.unwrap();
     let handle = flow_keyed_note::enqueue("first".into(), false).on(&fixture.client).await.unwrap();
     waits_for(&handle, "step_note").await;
+    task_of_step(&fixture, handle.id(), 0).await;
     assert!(matches!(replace("second").await, Err(EnqueueError::Unique { .. })));
 
     let reader = worker_for(&fixture, &["unread"]).await;

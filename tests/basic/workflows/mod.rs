@@ -94,6 +94,20 @@ async fn steps(fixture: &WorkerFixture<'_>, workflow: &TaskId) -> Vec<HistoryEve
     fixture.client.history(workflow).await.unwrap().steps().cloned().collect()
 }
 
+/// Waits until a step has its task. On a cluster, a step in another queue gets it after the workflow is suspended.
+async fn task_of_step(fixture: &WorkerFixture<'_>, workflow: &TaskId, step: usize) -> TaskId {
+    eventually("the step has a task", || async { steps(fixture, workflow).await.remove(step).task }).await
+}
+
+/// Waits until the queue `unread` has this many cancelled tasks, and no unfinished one.
+async fn cancelled_unread(fixture: &WorkerFixture<'_>, count: u64) {
+    let are_cancelled = || async {
+        let stats = fixture.client.queue("unread").stats().await.unwrap();
+        (stats.cancelled == count && stats.unfinished() == 0).then_some(())
+    };
+    eventually("the steps are cancelled", are_cancelled).await;
+}
+
 async fn log<T>(handle: &Handle<T>) -> Vec<String> {
     handle.record().await.unwrap().unwrap().log.into_iter().map(|line| line.text).collect()
 }

@@ -471,7 +471,7 @@ async fn a_child_that_has_continued_as_new_is_not_rewound(w: &World) {
 #[dtq::task]
 async fn flow_payout(flow: &Flow) -> Result<(), TaskError> {
     let _ = flow.run(step_gated::enqueue(1)).await;
-    flow.enqueue(step_note::enqueue("payout".into()).queue("unread"));
+    flow.enqueue(step_note::enqueue("payout".into()).delay(1000 * HOUR));
     tokio::select! {
         () = flow.signal(GO) => Ok(()),
         () = flow.sleep(HOUR) => Err("too late".into()),
@@ -492,7 +492,10 @@ async fn a_handled_failure_with_a_detached_task_stays_closed_if_something_else_e
     dead_letter(&fixture, &handle).await;
     requeue(&fixture).await;
     waits_for(&handle, "signal go").await;
-    assert_eq!((fixture.probe.count("gated 1"), fixture.client.queue("unread").stats().await.unwrap().queued), (1, 1));
+    assert_eq!(
+        (fixture.probe.count("gated 1"), fixture.client.queue("default").stats().await.unwrap().delayed),
+        (1, 1)
+    );
     worker.stop().await;
 }
 

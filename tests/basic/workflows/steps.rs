@@ -244,8 +244,7 @@ async fn a_signal_wins_against_thousands_of_steps(w: &World) {
     fixture.reaches(&late, Status::Waiting).await;
     late.signal(GO, ()).await.unwrap();
     late.result(TIMEOUT).await.unwrap();
-    let stats = unread.stats().await.unwrap();
-    assert_eq!((stats.cancelled, stats.unfinished()), (4100, 0));
+    cancelled_unread(&fixture, 4100).await;
     worker.stop().await;
 }
 
@@ -337,7 +336,7 @@ async fn the_history_shows_steps_timers_and_signals(w: &World) {
     ];
     assert_eq!(shown, expected);
     assert_eq!((events[0].value.as_deref(), events[2].tasks, events[2].failed), (Some("\"a!\""), 3, 1));
-    let open = w.get(events[5].task.as_ref().unwrap()).await.unwrap();
+    let open = w.get(&task_of_step(&fixture, handle.id(), 2).await).await.unwrap();
     assert_eq!(open.parent.as_ref(), Some(handle.id()));
     worker.stop().await;
 }

@@ -287,6 +287,11 @@ impl<'w> Case<'w> {
 }
 
 async fn random_programs_survive_random_events(w: &World) {
+    if w.store().address().contains("cluster") {
+        // Transfers between queues run in the background there, so the test cannot tell when an event has taken effect. The chaos
+        // test covers workflows on a cluster.
+        return;
+    }
     let seeds = std::env::var("DTQ_TEST_SEEDS").unwrap_or_else(|_| "0..8".to_owned());
     let (first, end) = seeds.split_once("..").expect("DTQ_TEST_SEEDS is a range, such as 100..200");
     for seed in first.parse().unwrap()..end.parse().unwrap() {
