@@ -82,8 +82,10 @@ def updates_leave_nothing_behind(shop):
 def pointer_keys_and_copying_work_over_plain_http(shop):
     page = shop.open()
     assert not page.evaluate("isSecureContext")
+    # A quarter of an hour ago. The last minutes can have a gap, between the simulated past and the real workers.
     numbers = page.locator(".bars").first.evaluate("""chart => {
-        const clientX = chart.getBoundingClientRect().right - 50;
+        const { right, width } = chart.getBoundingClientRect();
+        const clientX = right - width / 4;
         chart.dispatchEvent(new PointerEvent("pointermove", { bubbles: true, clientX }));
         return document.querySelector(".cursor").textContent;
     }""")
