@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::errors::Stop;
 use super::execution::{Execution, Next};
 use super::function::{EntryPoint, Program};
-use super::journal::{Entry, Journal, Number, Requeue};
+use super::journal::{Entry, Journal, Number, Progress, Requeue};
 use super::requeue;
 use super::runtime::Runtime;
 use crate::context::Context;
@@ -216,22 +216,7 @@ impl Attempt<'_> {
             // The suspension notices lost writes, so a write after the cancellation reveals a failover that has lost it.
             must_confirm = matches!(next, Next::Wait(..));
         }
-        let mut seen = execution.journal.cursor.clone();
-        for batch in 0.. {
-            // A wide step takes many batches. If the workflow is cancelled meanwhile, its suspension makes it resume at once.
-            if batch > 0
-                && execution.has_pending_tasks()
-                && matches!(next, Next::Wait(..))
-                && self.is_cancelled(&mut seen).await?
-            {
-                break;
-            }
-            let tasks = execution.take_batch(&mut progress);
-            if !take(&mut must_confirm) && progress.is_empty() {
-                break;
-            }
-            self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), tasks, None).await?;
-        }
+        self.write_batches(&mut execution, progress, matches!(next, Next::Wait(..)), must_confirm).await?;
         execution.take_lines().into_iter().for_each(|line| self.ctx.log(line));
 
         match next {
@@ -247,6 +232,30 @@ impl Attempt<'_> {
                     self.report_unread_signals(&execution.journal);
                 }
                 Ok(outcome)
+            }
+        }
+    }
+
+    /// Writes `progress` and enqueues the new steps, a batch at a time. `suspends`: the workflow waits afterwards. `must_write`:
+    /// writes once even if there is no progress.
+    async fn write_batches(
+        &self,
+        execution: &mut Execution,
+        mut progress: Progress,
+        suspends: bool,
+        mut must_write: bool,
+    ) -> Result<(), Abort> {
+        let mut seen = execution.journal.cursor.clone();
+        loop {
+            let tasks = execution.take_batch(&mut progress);
+            if !take(&mut must_write) && progress.is_empty() {
+                return Ok(());
+            }
+            self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), tasks, None).await?;
+
+            // A wide step takes many batches. If the workflow is cancelled meanwhile, its suspension makes it resume at once.
+            if suspends && execution.has_pending_tasks() && self.is_cancelled(&mut seen).await? {
+                return Ok(());
             }
         }
     }

@@ -374,9 +374,13 @@ impl Journal {
         Ok((json, self.writes - 1))
     }
 
+    fn received_signals(&self) -> BTreeSet<Position> {
+        self.turns.iter().filter_map(|turn| turn.received?.signal).collect()
+    }
+
     /// Returns the signals that no turn has received.
     pub(super) fn unread_signals(&self) -> impl Iterator<Item = &ReceivedSignal> {
-        let received: BTreeSet<_> = self.turns.iter().filter_map(|turn| turn.received?.signal).collect();
+        let received = self.received_signals();
         self.signals.iter().filter(move |(position, _)| !received.contains(position)).map(|(_, signal)| signal)
     }
 
@@ -397,7 +401,7 @@ impl Journal {
 
     /// Removes the signals that the function could not decode, and returns their names.
     pub(super) fn remove_mistyped_signals(&mut self) -> Vec<String> {
-        let received: BTreeSet<_> = self.turns.iter().filter_map(|turn| turn.received?.signal).collect();
+        let received = self.received_signals();
         let is_removed =
             |position: &Position, signal: &ReceivedSignal| signal.is_mistyped && !received.contains(position);
         let (removed, kept): (BTreeMap<_, _>, _) =

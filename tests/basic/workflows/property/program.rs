@@ -146,7 +146,7 @@ impl<'a> Interpreter<'a> {
             let child = |index: usize| self.run(&node.children[index], rounds.clone());
             match node.kind {
                 Kind::Step => self.step(label).await,
-                // Equal waits in the branches of a `select!` could not be told apart, so each has its own name.
+                // Replay cannot distinguish equal waits in the branches of a `select!`, so each has its own name.
                 Kind::Signal => {
                     let value = flow.signal(Signal::<u32>::dynamic(node.id.to_string())).await;
                     self.step(format!("{label}=signal {value}")).await
