@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Compares dtq with apalis, and optionally with another commit of dtq. docs/internals/benchmarks.md has the details.
+#
+#   tests/tools/compare/run.sh [--baseline COMMIT] [--help | OPTION..]
+set -euo pipefail
+cd "$(dirname "$0")/../../.."
+
+crate=tests/tools/compare
+export CARGO_TARGET_DIR="$PWD/target/compare"
+
+if [ "${1:-}" = --baseline ]; then
+    # Build this crate in the sources of that commit.
+    commit=$(git rev-parse --short "${2:?--baseline needs a commit}")
+    sources="$CARGO_TARGET_DIR/commits/$commit"
+    mkdir -p "$sources/tests/tools/bench"
+    git archive "$commit" | tar -x -C "$sources"
+    cp -Rp "$crate" "$sources/tests/tools/"
+    cp -p tests/tools/bench/slow_line.rs "$sources/tests/tools/bench/"
+    cargo build --release --manifest-path "$sources/$crate/Cargo.toml"
+    cp "$CARGO_TARGET_DIR/release/compare" "$sources/compare"
+    set -- --baseline-program "$sources/compare" "${@:3}"
+fi
+cargo run --release --manifest-path "$crate/Cargo.toml" -- "$@"
