@@ -50,6 +50,7 @@ install cargo-deny from_conda cargo-deny=0.19
 
 need_redis
 need luacheck lua-check
+need valgrind valgrind
 need chromium chromium
 need systemd-analyze systemd
 need python3 python3

@@ -7,6 +7,7 @@ mod deploy;
 mod fan_out;
 mod full_disk;
 mod installed;
+mod instructions;
 mod packaging;
 mod python_producer;
 mod schemathesis;

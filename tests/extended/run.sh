@@ -49,7 +49,10 @@ suite() {
     step "unit tests of the tools"
     cargo test --locked --workspace --features standard,web --bin bench --bin chaos
     step "failovers, chaos, browser, OpenAPI, packaging and deployment files"
-    failures_last cargo test-extended --locked --no-fail-fast
+    failures_last cargo test-extended --locked --no-fail-fast -- --skip instructions::
+    # Alone, because a server under callgrind is slow enough without other tests beside it.
+    step "instructions of the server"
+    cargo test-extended --locked --quiet instructions:: -- --nocapture
 }
 
 swarm() {

@@ -283,7 +283,11 @@ impl World {
     /// The visible state of a task.
     pub async fn snapshot(&self, id: &TaskId) -> Snapshot {
         Snapshot {
-            record: self.get(id).await,
+            // On Redis, the first renewal of a lease may move the start by a millisecond.
+            record: self.get(id).await.map(|mut record| {
+                record.started_at.take_if(|_| record.status == Status::Running);
+                record
+            }),
             stats: self.stats_of(id.queue().as_str()).await,
             dead_letters: self.dead_letters_of(id.queue()).await,
         }

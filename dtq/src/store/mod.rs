@@ -61,7 +61,7 @@ pub use schedules::{
 pub use tasks::{
     BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
     FunctionLimit, LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Refusal, RenewOutcome, Renewal, Report,
-    SettleOutcome, Settlement, TaskStore, Transition, WaitRequest,
+    SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
 };
 pub use telemetry::{EventQuery, Measurement, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
 pub use workers::{DeclaredLimits, Heartbeat, HeartbeatScope, LimitsDeclaration, WorkerStore};

@@ -117,12 +117,19 @@ pub trait TaskStore: Send + Sync {
     /// Renews leases for a full lease time from now. Replies are in the order of the leases.
     async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>>;
 
-    /// Waits until a task of one of the queues may be ready, a queue is resumed, or the timeout passes. May return
-    /// early. Changes no task.
+    /// Returns for each queue the time until a claim has work: a task may start, something is due, or running tasks must be
+    /// checked. `None` means that nothing is planned. Changes nothing.
+    ///
+    /// This costs much less than a claim for each queue. The times may be too early.
+    async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>>;
+
+    /// Waits until a task of one of the queues may be ready, a queue is resumed, or the timeout passes. Returns the queues
+    /// to claim from, or none after the timeout. Later calls return the other queues with ready tasks. May return early. Changes
+    /// no task.
     ///
     /// Dropping the future is safe. If the notified caller cannot use the notification, other workers check the
     /// queue after their own timeout at the latest.
-    async fn wait(&self, wait: WaitRequest) -> Result<()>;
+    async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>>;
 
     /// Returns running tasks whose cancellation was requested since an earlier reply. Waits for the first one.
     ///
@@ -410,6 +417,17 @@ pub enum RenewOutcome {
     CancelRequested(String),
     /// The lease is not current: the task was reclaimed, settled or deleted.
     Lost,
+}
+
+/// A query for the queues that need a claim.
+#[derive(Debug, Clone)]
+pub struct WorkQuery {
+    /// The kind of the claims.
+    pub kind: ClaimKind,
+    /// The queues to examine.
+    pub queues: Vec<QueueName>,
+    /// The names of the tasks that the claims would skip.
+    pub unknown: Vec<String>,
 }
 
 /// A request to wait for ready tasks.

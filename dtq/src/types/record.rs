@@ -12,6 +12,7 @@ use super::options::Policy;
 use super::progress::{LogLine, Progress};
 use super::status::Status;
 use super::timestamp::Timestamp;
+use super::worker::WorkerId;
 
 /// The kind of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -163,6 +164,9 @@ pub struct Attempt {
     pub started_at: Timestamp,
     /// When it was settled or reclaimed.
     pub ended_at: Timestamp,
+    /// The worker that ran it; `None` if the task was not running, such as when it was cancelled in its queue.
+    #[cfg_attr(feature = "web", schema(value_type = Option<String>))]
+    pub worker: Option<WorkerId>,
     /// Why it did not succeed.
     #[serde(flatten)]
     pub failure: Failure,
@@ -201,6 +205,10 @@ pub struct Record {
     pub waits_for: Option<String>,
     /// The workflow that created this task as one of its steps.
     pub parent: Option<TaskId>,
+    /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
+    pub started_at: Option<Timestamp>,
+    /// The worker of that attempt.
+    pub worker: Option<WorkerId>,
     /// When it finished.
     pub finished_at: Option<Timestamp>,
     /// The attempts that ended without success, oldest first.
@@ -251,6 +259,8 @@ impl Record {
             due_at: None,
             waits_for: None,
             parent: None,
+            started_at: None,
+            worker: None,
             finished_at: None,
             attempts: Vec::new(),
             cancel_requested: false,

@@ -83,6 +83,9 @@ impl fmt::Debug for ServerUrl {
 #[non_exhaustive]
 pub enum QueueOrder {
     /// Claims from a queue only while all queues before it are empty.
+    ///
+    /// Before each claim, a worker checks up to 32 earlier queues that were empty. It checks any others in turn, so a new task in
+    /// one of those may start after a few claims from later queues.
     #[default]
     Strict,
     /// Chooses a random order for each claim round, in proportion to the weights. No queue starves.

@@ -152,8 +152,8 @@ impl RunningWorker {
         // leases of tasks that no longer run.
         let ends_renewal = worker.leaving.clone().drop_guard();
 
-        // Created before a message can take a slot.
-        let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency);
+        // Created before a message can take a slot. One round of finished tasks is being settled, and the next waits for that.
+        let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency.saturating_mul(2));
         let running_subscriptions = subscriptions.launch(&worker, &monitor)?;
 
         let (finished, when_finished) = mpsc::unbounded_channel();

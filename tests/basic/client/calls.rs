@@ -75,8 +75,10 @@ mod redis_only {
         assert!(others.iter().all(Result::is_ok) && pairs.iter().all(Result::is_ok), "{others:?} {pairs:?}");
         let calls = monitor.seen_by(w.server());
         let of_clients = calls.iter().filter(|(who, _)| who != "lua");
-        let sent: Vec<_> =
-            of_clients.map(|(_, call)| call.matches("spawned_or_joined").count()).filter(|&n| n > 0).collect();
-        assert!(sent.len() >= 10 && sent.iter().all(|&tasks| tasks == 2), "{sent:?}");
+        // The payloads of the pairs are the only ones that end in a digit.
+        let count = |call: &str, number| call.matches(&format!(":{number}}}")).count();
+        let of_pairs = of_clients.filter(|(_, call)| call.contains("spawned_or_joined"));
+        let sent: Vec<_> = of_pairs.map(|(_, call)| [count(call, 1), count(call, 2)]).collect();
+        assert!(sent.len() >= 10 && sent.iter().all(|&tasks| tasks == [1, 1]), "{sent:?}");
     }
 }

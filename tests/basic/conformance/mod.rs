@@ -1,5 +1,6 @@
 //! The contract of a store, with one file for each topic.
 
+mod attempt_details;
 mod audit;
 mod batches;
 mod batches_held_back;
@@ -42,6 +43,7 @@ mod limits;
 mod listing;
 mod may_start;
 mod merged_calls;
+mod next_work;
 mod once;
 mod order;
 mod pause;

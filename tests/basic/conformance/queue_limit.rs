@@ -21,7 +21,7 @@ async fn wait_in_another_process(w: &World) -> tokio::task::JoinHandle<()> {
         timeout: Duration::from_secs(600),
         unknown: Vec::new(),
     };
-    tokio::spawn(async move { store.wait(wait).await.expect("wait") })
+    tokio::spawn(async move { drop(store.wait(wait).await.expect("wait")) })
 }
 
 async fn it_holds_over_all_workers(w: &World) {

@@ -29,7 +29,7 @@ async fn any_finished_task_can_be(w: &World) {
         assert_eq!((requeued.times, requeued.attempts), (1, before.attempt), "{status}");
         let kept =
             with!(after.clone(), status = status, finished_at = before.finished_at, result = before.result.clone());
-        assert_eq!(kept, with!(before, requeued = Some(requeued)), "{status}");
+        assert_eq!(kept, with!(before, requeued = Some(requeued), started_at = None, worker = None), "{status}");
         assert_eq!((after.finished_at, after.result, after.due_at), (None, None, None), "{status}");
         assert_eq!(w.dead_letters_of(id.queue()).await, [], "{status}");
         assert_eq!(w.stats_of(id.queue().as_str()).await.queued, 1, "{status}");

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dtq::store::{ClaimKind, Store, WaitRequest};
-use dtq::types::Status;
+use dtq::types::{QueueName, Status};
 use dtq_tests::{DEFAULT, World, eventually, on_both_stores, promptly, queue, task};
 
 const LONG: Duration = Duration::from_secs(60);
 
-async fn wait_for(store: &Arc<dyn Store>, queues: &[&str], timeout: Duration) {
+async fn wait_for(store: &Arc<dyn Store>, queues: &[&str], timeout: Duration) -> Vec<QueueName> {
     let queues = queues.iter().map(|name| queue(name)).collect();
-    store.wait(WaitRequest { kind: ClaimKind::Tasks, queues, timeout, unknown: Vec::new() }).await.unwrap();
+    store.wait(WaitRequest { kind: ClaimKind::Tasks, queues, timeout, unknown: Vec::new() }).await.unwrap()
 }
 
 /// Waits repeatedly, as workers do, until a claim returns a task.
@@ -67,9 +67,20 @@ async fn every_watched_queue_wakes_its_waiter(w: &World) {
         let store = w.store();
         let waiter = tokio::spawn(async move { wait_for(&store, &["a", "b", "c"], LONG).await });
         w.enqueue(task("x").queue(name)).await;
-        promptly("the waiter wakes", waiter).await.unwrap();
+        assert_eq!(promptly("the waiter wakes", waiter).await.unwrap(), [queue(name)]);
         w.claim_one_of(name).await;
     }
+}
+
+async fn a_busy_queue_does_not_hide_the_others(w: &World) {
+    w.enqueue(task("x").queue("b")).await;
+    let mut notified = Vec::new();
+    for _ in 0..10 {
+        w.enqueue(task("x").queue("a")).await;
+        notified.extend(promptly("waiting", wait_for(&w.store(), &["a", "b"], LONG)).await);
+        w.claim_one_of("a").await;
+    }
+    assert!(notified.contains(&queue("b")), "{notified:?}");
 }
 
 async fn a_task_of_any_priority_wakes_a_waiter(w: &World) {
@@ -145,6 +156,7 @@ on_both_stores! {
     a_task_enqueued_by_this_handle_wakes_a_waiter,
     a_task_enqueued_by_another_handle_wakes_a_waiter,
     every_watched_queue_wakes_its_waiter,
+    a_busy_queue_does_not_hide_the_others,
     a_task_of_any_priority_wakes_a_waiter,
     a_released_task_wakes_a_waiter,
     a_dropped_wait_loses_nothing,

@@ -12,6 +12,7 @@ mod late_starts;
 mod lease;
 mod life;
 mod log_panics;
+mod many_queues;
 mod once;
 mod order;
 mod panics;

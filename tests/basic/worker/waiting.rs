@@ -5,7 +5,9 @@ use std::time::Duration;
 use dtq::ResultError;
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, on_both_stores, promptly, queue, unknown_id};
+use dtq_tests::{
+    DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, promptly, queue, unknown_id,
+};
 
 #[dtq::task]
 async fn answers_late(#[state] probe: &Probe, n: u64) -> u64 {
@@ -173,14 +175,23 @@ async fn never_started(n: u64) -> u64 {
     n
 }
 
+/// On a busy machine, the store may answer too late for the error to have a status.
+async fn timeout_with_status(handle: &Handle<u64>) -> ResultError {
+    eventually("the store answers in time", || async {
+        let error = handle.result(Duration::ZERO).await.unwrap_err();
+        (!matches!(error, ResultError::Timeout { status: None, .. })).then_some(error)
+    })
+    .await
+}
+
 async fn a_timeout_says_that_the_task_waits_for_a_worker(w: &World) {
     let fixture = WorkerFixture::new(w);
     let queued = never_started::enqueue(1).on(&fixture.client).await.unwrap();
-    let error = queued.result(Duration::ZERO).await.unwrap_err();
+    let error = timeout_with_status(&queued).await;
     assert!(matches!(error, ResultError::Timeout { status: Some(Status::Queued), .. }), "{error:?}");
     assert!(error.to_string().contains("it waits for a worker"), "{error}");
     let delayed = never_started::enqueue(2).delay(Duration::from_secs(60)).on(&fixture.client).await.unwrap();
-    let error = delayed.result(Duration::ZERO).await.unwrap_err();
+    let error = timeout_with_status(&delayed).await;
     assert!(error.to_string().ends_with("it is not due yet"), "{error}");
 }
 

@@ -125,12 +125,12 @@ async fn attempts_that_cannot_be_settled_leave_their_capacity_to_other_queues() 
     let cluster = Cluster::start(2).unwrap();
     let probe = Probe::default();
     let client = Client::with_store(store(&cluster.url()));
-    // With one slot, a worker has capacity for two unsettled tasks.
-    let worker = worker(store(&cluster.url()), &probe, config(&QUEUES).concurrency(1)).await;
+    // With one slot, a worker has capacity for three unsettled tasks.
+    let worker = worker(store(&cluster.url()), &probe, config(&["a", "b", "c", "f"]).concurrency(1)).await;
     let running =
         async |count| eventually("running tasks", || async { (probe.now_inside() == count).then_some(()) }).await;
     let mut moves = Vec::new();
-    for name in ["b", "c"] {
+    for name in ["b", "c", "f"] {
         gated_without_reports::enqueue().queue(name).on(&client).await.unwrap();
         running(1).await;
         moves.push(cluster.begin_move(name, 1).unwrap());

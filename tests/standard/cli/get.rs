@@ -18,6 +18,8 @@ async fn a_succeeded_task_is_shown_with_its_result(w: &World) {
         priority: 5
         arguments: {\"order\":17}
         enqueued: AT (SPAN ago)
+        started: AT (SPAN ago)
+        worker: w1
         finished: AT (SPAN ago)
         result: \"done\"
         ",
@@ -40,7 +42,10 @@ async fn a_failed_task_is_shown_with_its_attempts(w: &World) {
     let id = w.create_as(Status::DeadLettered, task("charge")).await.id.to_string();
     let shown = tidy(&fixture.stdout(&["get", &id]));
     assert!(shown.contains("status: dead_lettered\n"), "{shown}");
-    assert!(shown.contains("failed: attempt 1 ended AT (SPAN ago) after SPAN\n  error: no way\n"), "{shown}");
+    assert!(
+        shown.contains("failed: attempt 1 ended AT (SPAN ago) after SPAN\n  error: no way\n  worker: w1\n"),
+        "{shown}"
+    );
 }
 
 async fn a_workflow_is_shown_with_what_it_waits_for(w: &World) {

@@ -56,9 +56,8 @@ pub(super) async fn the_reply_to_a_settle_is_lost_and_the_worker_lives_on(w: &Wo
     program.logs("the store works again", 1).await;
     let reports = ["started 1", "ended 1"];
     scene.assert_ends(task.id(), view(Status::Succeeded, 1, NOTHING, &[Queued, Started, Succeeded], &reports)).await;
-    let id = task.id().to_string();
-    let entry = id.strip_prefix("default:").unwrap();
-    assert_eq!(calls(&monitor.seen(w.server()), "settle", entry), 2, "it was sent again");
+    let entry = format!("{}-{}", task.id().time(), task.id().number());
+    assert_eq!(calls(&monitor.seen(w.server()), "settle", &entry), 2, "it was sent again");
     assert!(program.lines("lease lost").is_empty(), "the second copy is known as one: {}", program.log());
     // One of this task, and one of the later task. A settlement that counted twice would show here.
     assert_eq!(w.stats().await.succeeded, 2);

@@ -80,7 +80,7 @@ impl Record {
         let head: serde_json::Value = serde_json::from_str(head).unwrap();
         let result = head["result"].as_u64().map_or(0, |size| usize::try_from(size).unwrap());
         Self {
-            status: head["status"].as_str().unwrap().to_owned(),
+            status: head["status"].as_str().unwrap_or("succeeded").to_owned(),
             has_result: head["result"].is_u64(),
             number: body[..body.len() - result].parse().unwrap(),
         }

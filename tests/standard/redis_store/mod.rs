@@ -4,6 +4,7 @@ mod by_hand;
 mod connections;
 mod counts;
 mod duplicates;
+mod fast_path;
 mod foreign_writes;
 mod gather;
 mod idle_workers;

@@ -8,6 +8,7 @@ use dtq::{Client, RunningWorker, Worker, WorkerConfig};
 use dtq_tests::{
     Probe, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, eventually, on_both_stores, queue, worker,
 };
+use futures_util::future::join_all;
 
 #[dtq::task]
 async fn is_noted(#[state] probe: &Probe, text: String) {
@@ -85,6 +86,31 @@ async fn a_task_for_idle_workers_costs_one_claim() {
     }
 }
 
+/// The tasks come one after another, and then all at once.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_cost_of_a_task_does_not_grow_with_the_number_of_queues() {
+    const QUEUES: usize = 500;
+    let w = World::redis().await;
+    let fixture = WorkerFixture::new(&w);
+    let names: Vec<_> = (0..QUEUES).map(|number| format!("tenant-{number}")).collect();
+    let worker = apart(&fixture, still().queues(names.iter().map(|name| queue(name)))).await;
+    let enqueue = async |text: &str, name: &str| {
+        is_noted::enqueue(text.into()).queue(name).on(&fixture.client).await.unwrap();
+    };
+    let calls = || commands_sent(&w, "fcall") + commands_sent(&w, "bzpopmin");
+
+    let before = calls();
+    for name in &names {
+        enqueue("single", name).await;
+    }
+    fixture.probe.wait_for("single", QUEUES).await;
+    join_all(names.iter().map(|name| enqueue("burst", name))).await;
+    fixture.probe.wait_for("burst", QUEUES).await;
+    let cost = calls() - before;
+    assert!(cost <= 10 * 2 * QUEUES as u64, "{cost} calls for {} tasks", 2 * QUEUES);
+    worker.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delayed_task_wakes_one_of_the_idle_workers() {
     const TASKS: u64 = 40;
@@ -104,6 +130,22 @@ async fn a_delayed_task_wakes_one_of_the_idle_workers() {
     for worker in workers {
         worker.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_notification_for_a_later_queue_does_not_overtake_an_earlier_one() {
+    let w = World::redis().await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = apart(&fixture, still().concurrency(1).queues(["earlier", "later"].map(queue))).await;
+    blocks(&w, 1).await;
+    // Another worker has been notified of the earlier queue, so this enqueue sends no notification.
+    w.server().command::<()>(&["SET", "dtq:{earlier}:backlog", "1"]);
+    for name in ["earlier", "later"] {
+        is_noted::enqueue(name.into()).queue(name).on(&fixture.client).await.unwrap();
+    }
+    fixture.probe.wait_for("later", 1).await;
+    assert_eq!(fixture.probe.notes(), ["earlier", "later"]);
+    worker.stop().await;
 }
 
 /// The worker that claims again when the next task of a queue is due.

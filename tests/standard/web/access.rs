@@ -85,6 +85,17 @@ async fn a_submitter_sees_only_its_own_tasks(w: &World) {
     assert_hidden(&api, MALLORY, &finished).await;
 }
 
+async fn a_submitter_does_not_learn_the_names_of_workers(w: &World) {
+    let api = Api::new(w).await;
+    let id = api.submit(SHOP, &json!({ "task": "x" })).await;
+    w.retry(&w.claim_one().await, Duration::ZERO).await;
+    w.succeed(&w.claim_one().await).await;
+    for (visitor, worker) in [(SHOP, Value::Null), ("read", json!("w1"))] {
+        let record = api.send_as(visitor, &format!("GET /tasks/{id}"), &Value::Null).await.body;
+        assert_eq!([&record["worker"], &record["attempts"][0]["worker"]], [&worker; 2], "{visitor}");
+    }
+}
+
 async fn no_name_or_key_leads_into_the_namespace_of_another_submitter(w: &World) {
     let api = Api::new(w).await;
     let id = api.submit("submit as a:b", &json!({ "task": "x", "idempotency_key": "c" })).await;
@@ -229,6 +240,7 @@ async fn a_submitter_cannot_evade_the_limits_of_its_tasks(w: &World) {
 
 on_both_stores!(
     a_submitter_sees_only_its_own_tasks,
+    a_submitter_does_not_learn_the_names_of_workers,
     no_name_or_key_leads_into_the_namespace_of_another_submitter,
     keys_do_not_reach_the_tasks_of_other_callers,
     a_submitter_is_restricted_to_task_names,

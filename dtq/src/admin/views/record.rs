@@ -16,6 +16,7 @@ impl Serialize for Record {
 }
 
 /// All that the store has about a task. The `read` role gets no payload, result, checkpoint, log, keys or values in the history.
+/// The `submit` role gets no workers.
 #[derive(Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Record))]
 pub(crate) struct RecordView {
@@ -39,6 +40,10 @@ pub(crate) struct RecordView {
     waits_for: Option<String>,
     /// The workflow that created this task as one of its steps.
     parent: Option<TaskId>,
+    /// When the attempt that is running or that succeeded was claimed.
+    started_at: Option<Timestamp>,
+    /// The worker of that attempt.
+    worker: Option<String>,
     finished_at: Option<Timestamp>,
     cancel_requested: bool,
     /// How often it was requeued by hand.
@@ -77,6 +82,8 @@ impl RecordView {
             due_at: record.due_at,
             waits_for: record.waits_for.clone(),
             parent: record.parent.clone(),
+            started_at: record.started_at,
+            worker: record.worker.as_ref().map(ToString::to_string),
             finished_at: record.finished_at,
             cancel_requested: record.cancel_requested,
             requeues: record.requeued.map_or(0, |requeued| requeued.times),
@@ -103,6 +110,13 @@ impl RecordView {
         self.checkpoint = None;
         self.log.clear();
         self.history.iter_mut().for_each(HistoryView::redact);
+    }
+
+    /// Removes the ids of workers, which contain host names.
+    #[cfg(feature = "web")]
+    pub(crate) fn redact_workers(&mut self) {
+        self.worker = None;
+        self.attempts.iter_mut().for_each(|attempt| attempt.worker = None);
     }
 }
 

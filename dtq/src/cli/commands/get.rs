@@ -133,6 +133,8 @@ fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliRes
     let waits_for = record.waits_for.as_ref().filter(|names| !names.is_empty());
     rows.extend(waits_for.map(|names| ("waits for", names.into())));
     rows.extend(record.due_at.map(|due| ("due", at(due))));
+    rows.extend(record.started_at.map(|started| ("started", at(started))));
+    rows.extend(record.worker.as_ref().map(|worker| ("worker", worker.as_str().into())));
     rows.extend(record.finished_at.map(|finished| ("finished", at(finished))));
     rows.extend(record.discarded_at.map(|discarded| ("discarded", at(discarded))));
     rows.extend(record.policy.timeout.map(|timeout| ("timeout", span(timeout).into())));
@@ -145,13 +147,15 @@ fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliRes
     for attempt in &record.attempts {
         let number = attempt.number;
         let ended = instant(attempt.ended_at, now);
-        let line = if has_started(attempt) {
-            format!("attempt {number} ended {ended} after {}", span(attempt.ended_at.since(attempt.started_at)))
+        let (label, line) = if has_started(attempt) {
+            let duration = span(attempt.ended_at.since(attempt.started_at));
+            ("failed", format!("attempt {number} ended {ended} after {duration}"))
         } else {
-            format!("{ended}, while it waited")
+            ("ended", format!("{ended}, while it waited"))
         };
-        rows.push((if has_started(attempt) { "failed" } else { "ended" }, Cell::styled(line, Style::Error)));
+        rows.push((label, Cell::styled(line, Style::Error)));
         rows.push(("  error", failure_cell(&attempt.failure)));
+        rows.extend(attempt.worker.as_ref().map(|worker| ("  worker", worker.as_str().into())));
     }
     let lines = record.log.iter().map(|line| format!("{} attempt {}: {}", line.at, line.attempt, line.text));
     rows.extend(lines.map(|line| ("log", line.into())));
@@ -234,7 +238,7 @@ pub(super) fn precedes_attempt(status: Status) -> bool {
 
 /// Returns false for the entry of a task that was cancelled while it waited.
 fn has_started(attempt: &Attempt) -> bool {
-    attempt.failure.kind != ErrorKind::Cancelled || attempt.started_at < attempt.ended_at
+    attempt.failure.kind != ErrorKind::Cancelled || attempt.worker.is_some()
 }
 
 /// Formats how often the task was requeued, and the number of attempts before that.

@@ -1,9 +1,13 @@
 //! The token of a lease, which identifies the attempt and its owner.
 
+use std::fmt::Write;
 use std::time::Duration;
 
 use super::task_format;
 use crate::types::{Lease, TaskId, Timestamp, WorkerId};
+
+/// The usual length of the numbers and separators in a token.
+const NUMBERS_LEN: usize = 24;
 
 /// A parsed token. Each attempt has its own stream entry, and the lease is current as long as that entry exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,26 +19,34 @@ pub(crate) struct Token<'a> {
     pub(crate) attempt: u32,
     pub(crate) started: Timestamp,
     pub(crate) worker: &'a str,
+    /// The options of the task as JSON, or empty. The worker needs them to encode the record of a first attempt.
+    pub(crate) options: &'a str,
 }
 
 impl<'a> Token<'a> {
     pub(crate) fn write(&self) -> String {
-        let Self { entry, task, attempt, started, worker } = self;
+        let Self { entry, task, attempt, started, worker, options } = self;
         // `=` means that the task's id is the id of its first entry.
         let task = if task == entry { "=" } else { task };
-        format!("{entry} {task} {attempt} {} {worker}", started.as_millis())
+        let mut text = String::with_capacity(entry.len() + task.len() + worker.len() + options.len() + NUMBERS_LEN);
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{entry} {task} {attempt} {} {worker}", started.as_millis());
+        // A worker's id may contain any character, so the last line break separates it from the options.
+        text.extend(options.split('\n'));
+        text
     }
 
     /// Parses the token of a lease. Returns `None` if this store did not create it.
     pub(crate) fn of(lease: &'a Lease) -> Option<Self> {
-        let mut parts = lease.token.splitn(5, ' ');
+        let (words, options) = lease.token.rsplit_once('\n')?;
+        let mut parts = words.splitn(5, ' ');
         let mut next = || parts.next();
         let entry = next()?;
         let task = next()?;
         let task = if task == "=" { entry } else { task };
         let attempt = next()?.parse().ok()?;
         let started = Timestamp::from_millis(next()?.parse().ok()?);
-        let token = Self { entry, task, attempt, started, worker: next()? };
+        let token = Self { entry, task, attempt, started, worker: next()?, options };
         (attempt == lease.attempt && is_of(&lease.task_id, task)).then_some(token)
     }
 }
@@ -62,9 +74,10 @@ mod tests {
             task: "5-1796025140123-7",
             attempt: 2,
             started: Timestamp::from_millis(12),
-            worker: "w 1",
+            worker: "w 1\n",
+            options: "",
         };
-        let first = Token { entry: later.task, attempt: 1, ..later.clone() };
+        let first = Token { entry: later.task, attempt: 1, options: "{\"timeout\":1}", ..later.clone() };
         for token in [&later, &first] {
             let lease = Lease { task_id: task.clone(), attempt: token.attempt, token: token.write() };
             assert_eq!(Token::of(&lease).as_ref(), Some(token));

@@ -50,6 +50,7 @@ const MODULES: &[(&str, &str)] = modules![
     "transfers",
     "workflows",
     "attempt",
+    "successes",
     "cancellation",
     "delivery",
     "resumptions",
@@ -68,7 +69,8 @@ const MODULES: &[(&str, &str)] = modules![
 const NEED_MEMORY: [&str; 4] = ["enqueue", "run_schedule", "declare_schedules", "change_schedule"];
 
 /// Operations that only read. They stay available on a server that rejects writes, such as a replica.
-const READ_ONLY: [&str; 13] = [
+const READ_ONLY: [&str; 14] = [
+    "next_work",
     "may_start",
     "get",
     "find_by_key",
@@ -115,8 +117,8 @@ macro_rules! operations {
 }
 
 operations! {
-    enqueue claim may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list list_finished
-    begin_once end_once advance history steps cancel_steps signal pause set_limits get_limits heartbeat register_worker deregister_worker workers
+    enqueue claim next_work may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list
+    list_finished begin_once end_once advance history steps cancel_steps signal pause set_limits get_limits heartbeat register_worker deregister_worker workers
     declare_schedules change_schedule run_schedule schedules
     oldest_ready add_to_series series try_lock_sampling exchange list_queue
 }

@@ -1,15 +1,18 @@
 //! The stored format of tasks, described in `lua/tasks.lua`. Only this file parses records and ids.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use redis::Value;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
+use super::lease_token::Token;
 use super::reply;
 use crate::types::{
-    Attempt, Delay, ErrorKind, Failure, Idempotency, NewTask, OnConflict, Policy, Priority, QueueName, Record,
-    RequeueInfo, Status, TaskId, TaskSummary, Timestamp, Unique, Until, WorkflowStep,
+    Attempt, Delay, Delivery, ErrorKind, Failure, Idempotency, NewTask, OnConflict, Policy, Priority, QueueName,
+    Record, RequeueInfo, Status, TaskId, TaskSummary, Timestamp, Unique, Until, WorkerId, WorkflowStep,
 };
 
 /// The maximum duration that can be stored: a hundred years.
@@ -42,6 +45,12 @@ pub(crate) fn task_id(queue: &QueueName, place: &str) -> Option<TaskId> {
     let mut parts = place.splitn(3, '-');
     let priority = Priority::new(parts.next()?.parse().ok()?).ok()?;
     Some(TaskId::new(queue.clone(), priority, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}
+
+/// Splits the head of a task into its name and its options, which may be empty. See `lua/ready.lua`.
+pub(crate) fn split_head(head: &str) -> (&str, &str) {
+    head.find('{')
+        .map_or((head, ""), |brace| (head[..brace].strip_suffix(' ').unwrap_or(&head[..brace]), &head[brace..]))
 }
 
 /// Returns the time in the id of a stream entry.
@@ -158,6 +167,52 @@ impl Options {
         self
     }
 
+    /// Returns true if the store has nothing to decide about a task with these options until an attempt fails. Such a task
+    /// takes the fast path, see `lua/successes.lua`.
+    fn is_simple(&self) -> bool {
+        // Names every field, so that a new option needs a decision.
+        matches!(
+            self,
+            Self {
+                max_attempts: _,
+                timeout: _,
+                retention: _,
+                dead_letter: _,
+                idempotency_key: _,
+                key_retention: _,
+                aliases: _,
+                group: _,
+                traceparent: _,
+                id: None,
+                attempt: None,
+                reclaimed: false,
+                suspect: false,
+                checkpoint: false,
+                ready: None,
+                enqueued: None,
+                ttl: None,
+                merged_at: None,
+                requeued: None,
+                unique_key: None,
+                unique_until: None,
+                unique_period: None,
+                step: None,
+                was_step: None,
+            }
+        )
+    }
+
+    fn of_task(task: &NewTask) -> Self {
+        let options = Self::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
+        Self {
+            aliases: if task.has_keys() { task.aliases.clone() } else { Vec::new() },
+            group: task.group.clone(),
+            step: task.step.as_ref().map(Step::of),
+            traceparent: task.traceparent.clone(),
+            ..options
+        }
+    }
+
     /// Serializes the options. Returns an empty string if all have default values.
     fn write(&self) -> String {
         if *self == Self::default() { String::new() } else { json(self) }
@@ -207,15 +262,73 @@ impl Options {
 
 /// Returns the options of a new task.
 pub(crate) fn options(task: &NewTask) -> String {
-    let options = Options::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
-    Options {
-        aliases: if task.has_keys() { task.aliases.clone() } else { Vec::new() },
-        group: task.group.clone(),
-        step: task.step.as_ref().map(Step::of),
-        traceparent: task.traceparent.clone(),
-        ..options
+    Options::of_task(task).write()
+}
+
+/// Returns the options of a new task and how it is enqueued, see `lua/operations/enqueue.lua`.
+pub(crate) fn enqueue_arguments(task: &NewTask) -> (String, Cow<'static, str>) {
+    let options = Options::of_task(task);
+    let how = enqueue_options(task);
+    let is_simple = options.is_simple() && how.is_empty();
+    (options.write(), if is_simple { "simple".into() } else { how.into() })
+}
+
+/// The options of a simple task that the store needs beside its record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SimpleOptions {
+    /// In milliseconds.
+    pub(crate) retention: u64,
+    pub(crate) has_key: bool,
+}
+
+impl SimpleOptions {
+    /// Parses stored options. Returns `None` unless the task is simple.
+    pub(crate) fn read(text: &str) -> Option<Self> {
+        // If the text differs, it may have an option of a newer version.
+        let options =
+            Options::read(text.as_bytes()).filter(|options| options.is_simple() && options.write() == text)?;
+        Some(Self { retention: options.retention.unwrap_or(RETENTION), has_key: options.idempotency_key.is_some() })
     }
-    .write()
+}
+
+/// The JSON object in the record of a first attempt that succeeded, without `ended`.
+#[derive(Serialize)]
+struct StoredSuccess<'a> {
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    options: Option<&'a RawValue>,
+    started: i64,
+    worker: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<usize>,
+}
+
+/// Encodes the record of a simple task whose first attempt succeeded, and returns it from the field after `ended`. `buffer`
+/// is overwritten.
+pub(crate) fn success_record<'a>(
+    buffer: &'a mut Vec<u8>,
+    delivery: &Delivery,
+    token: &Token<'_>,
+    options: SimpleOptions,
+    result: Option<&[u8]>,
+) -> &'a [u8] {
+    let fields = StoredSuccess {
+        name: &delivery.task,
+        options: Some(token.options).filter(|text| !text.is_empty()).and_then(|text| serde_json::from_str(text).ok()),
+        started: token.started.as_millis(),
+        worker: token.worker,
+        result: result.map(<[u8]>::len),
+    };
+    buffer.clear();
+    // Cannot fail, like `json`.
+    let _ = serde_json::to_writer(&mut *buffer, &fields);
+    buffer.push(b'\n');
+    if options.retention > 0 {
+        buffer.extend_from_slice(&delivery.payload);
+    }
+    buffer.extend_from_slice(result.unwrap_or_default());
+    // The store writes the opening brace.
+    &buffer[1..]
 }
 
 /// The delay and the conflict rule of a new task, see `lua/operations/enqueue.lua`.
@@ -279,16 +392,17 @@ pub(crate) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-/// `[attempt, start, end, kind, message]`
+/// `[attempt, start, end, kind, message, worker]`
 #[derive(Deserialize)]
-struct StoredFailure(u32, i64, i64, String, String);
+struct StoredFailure(u32, i64, i64, String, String, #[serde(default)] Option<String>);
 
 impl From<StoredFailure> for Attempt {
-    fn from(StoredFailure(number, started, ended, kind, message): StoredFailure) -> Self {
+    fn from(StoredFailure(number, started, ended, kind, message, worker): StoredFailure) -> Self {
         Self {
             number,
             started_at: Timestamp::from_millis(started),
             ended_at: Timestamp::from_millis(ended),
+            worker: worker.map(WorkerId::named),
             failure: Failure { kind: ErrorKind::from_name(&kind), message },
         }
     }
@@ -299,6 +413,8 @@ impl From<StoredFailure> for Attempt {
 #[serde(default)]
 struct StoredFields {
     due: Option<i64>,
+    started: Option<i64>,
+    worker: Option<String>,
     ended: Option<i64>,
     cancel: Option<String>,
     discarded: Option<i64>,
@@ -333,6 +449,8 @@ impl Parts {
                 .filter(|due| known.suspended.is_none() || *due < Timestamp::NEVER),
             waits_for: known.suspended,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
+            started_at: instant(known.started).filter(|_| known.worker.is_some()),
+            worker: known.worker.map(WorkerId::named),
             finished_at: instant(known.ended),
             attempts: known.failures.into_iter().map(Attempt::from).collect(),
             cancel_requested: !status.is_terminal() && known.cancel.is_some(),
@@ -410,6 +528,17 @@ mod tests {
         assert_eq!(Options::read(b"").unwrap().policy(), Policy::DEFAULT);
         assert!(Options::read(br#"{"of_a_newer_version":1}"#).is_some());
         assert!(Options::read(b"{").is_none());
+    }
+
+    #[test]
+    fn only_known_options_without_effect_on_a_success_are_simple() {
+        let simple = |retention, has_key| Some(SimpleOptions { retention, has_key });
+        assert_eq!(SimpleOptions::read(""), simple(RETENTION, false));
+        assert_eq!(SimpleOptions::read(r#"{"timeout":1,"retention":0,"group":"g"}"#), simple(0, false));
+        assert_eq!(SimpleOptions::read(r#"{"idempotency_key":"k","key_retention":9}"#), simple(RETENTION, true));
+        for text in [r#"{"unique_key":"k"}"#, r#"{"timeout":1,"of_a_newer_version":1}"#, "{\n\"timeout\":1}", "[]"] {
+            assert_eq!(SimpleOptions::read(text), None, "{text}");
+        }
     }
 
     #[test]

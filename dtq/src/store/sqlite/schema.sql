@@ -87,6 +87,7 @@ CREATE TABLE attempts (
     ended_at   INTEGER NOT NULL,
     kind       TEXT    NOT NULL,
     message    TEXT    NOT NULL,
+    worker     TEXT,             -- workers.id; NULL if the task was not running
     PRIMARY KEY (task, n)
 ) STRICT, WITHOUT ROWID;
 
@@ -279,7 +280,7 @@ CREATE TABLE audit (
 ) STRICT;
 CREATE INDEX audit_by_queue ON audit (queue, seq);
 
--- Workers with a heartbeat or a claim within the last day.
+-- Workers with a heartbeat or a claim within the last day, and those that the record of a succeeded task names.
 CREATE TABLE workers (
     seq         INTEGER PRIMARY KEY AUTOINCREMENT, -- never reused
     id          TEXT    NOT NULL UNIQUE,
@@ -295,7 +296,8 @@ CREATE TABLE workers (
     stalled     TEXT,                        -- what it fails to do; NULL if it is not stalled
     version     TEXT    NOT NULL DEFAULT '', -- of its program
     longest     TEXT    NOT NULL DEFAULT '[]', -- its longest running tasks, as JSON
-    timeout_ms  INTEGER NOT NULL DEFAULT 0   -- its heartbeat timeout
+    timeout_ms  INTEGER NOT NULL DEFAULT 0,  -- its heartbeat timeout
+    named_until INTEGER NOT NULL DEFAULT 0   -- the latest end of a long retention among the tasks that it finished
 ) STRICT;
 -- Numbers keep their stored width from here on.
 INSERT INTO sqlite_sequence (name, seq) VALUES ('workers', 2147483648);

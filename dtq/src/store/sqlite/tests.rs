@@ -122,7 +122,7 @@ async fn who_looks_without_room_wakes_another() {
     store.enqueue(vec![task()]).await.unwrap();
     let listener = store.inner.waiters.listen(&[queue()]);
     store.claim(claim(0)).await.unwrap();
-    assert_eq!(listener.notified().now_or_never(), Some(waiters::WakeReason::Task));
+    assert_eq!(listener.notified().now_or_never(), Some(waiters::WakeReason::Task(0)));
     one(&store).await;
     let listener = store.inner.waiters.listen(&[queue()]);
     store.claim(claim(0)).await.unwrap();
@@ -143,7 +143,7 @@ async fn another_handle_s_enqueue_wakes_a_waiter() {
         };
         let waiter = tokio::spawn({
             let waiting = waiting.clone();
-            async move { waiting.wait(wait).await.map(|()| Instant::now()) }
+            async move { waiting.wait(wait).await.map(|_| Instant::now()) }
         });
         tokio::time::sleep(Duration::from_millis(30)).await;
         assert!(!waiter.is_finished());

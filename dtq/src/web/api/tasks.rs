@@ -80,8 +80,10 @@ pub(super) async fn one(
     }
 
     let mut view = RecordView::new(&record, history);
-    if access.role() == Role::Read {
-        view.redact();
+    match access.role() {
+        Role::Read => view.redact(),
+        Role::Submit => view.redact_workers(),
+        _ => {}
     }
     Ok(Json(view).into_response())
 }

@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, MaybeDone};
 use tokio::sync::Semaphore;
 
 use crate::registry::Registry;
-use crate::store::FunctionLimit;
+use crate::store::{ClaimKind, FunctionLimit};
 use crate::task::definition::TaskDef;
 use crate::worker::state::capacity::{Capacity, FunctionPermit, Permits};
 
@@ -28,9 +28,11 @@ pub(super) struct Functions {
 }
 
 impl Functions {
-    pub(super) fn new(registry: &Registry, threads: Arc<Semaphore>) -> Self {
+    /// Returns the functions that claims of this kind can deliver.
+    pub(super) fn new(kind: ClaimKind, registry: &Registry, threads: Arc<Semaphore>) -> Self {
         let names = |selects: fn(&TaskDef) -> bool| {
-            let names = registry.all_names().filter(|name| registry.get(name).is_some_and(|task| selects(&task.def)));
+            let names = registry.all_names().filter(|_| kind == ClaimKind::Tasks);
+            let names = names.filter(|name| registry.get(name).is_some_and(|task| selects(&task.def)));
             names.map(str::to_owned).collect()
         };
         Self { threads, names: names(|def| def.blocking), without_batches: names(needs_thread) }

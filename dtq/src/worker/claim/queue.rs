@@ -123,6 +123,15 @@ impl Queue {
         interval.saturating_sub(state.schedules_checked.elapsed())
     }
 
+    /// Returns true if the check for due schedules is overdue, and then counts it as done.
+    pub(crate) fn take_schedule_check(&self) -> bool {
+        let is_overdue = self.next_schedule_check().is_zero();
+        if is_overdue {
+            lock(&self.state).schedules_checked = Instant::now();
+        }
+        is_overdue
+    }
+
     /// Records that the reply to a claim may be lost.
     pub(crate) fn reply_lost(&self, lease: Duration, now: Instant) {
         lock(&self.state).redelivery = Some(Redelivery { next: now, until: now + lease });

@@ -7,9 +7,12 @@
 //!
 //! To prevent deadlocks, permits are always awaited in this order: plain function, unsettled task, slot.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::store::BATCH;
 
 /// The permits that a claim loop can use. The claim loops of a worker share them, except the one for resumptions.
 #[derive(Debug, Clone)]
@@ -20,6 +23,8 @@ pub(crate) struct Capacity {
     functions: Option<Arc<Semaphore>>,
     /// True if subscribers use the same slots and threads.
     is_shared: bool,
+    /// The number of tasks that can run at the same time.
+    size: usize,
 }
 
 /// Permits for a number of tasks.
@@ -42,8 +47,9 @@ pub(crate) type FunctionPermit = OwnedSemaphorePermit;
 impl Capacity {
     /// Creates the capacity for a task in each of the free `slots`, and for `finished` tasks that are not settled.
     pub(crate) fn new(slots: Arc<Semaphore>, finished: usize) -> Self {
-        let unsettled = slots.available_permits().saturating_add(finished).min(Semaphore::MAX_PERMITS);
-        Self { running: slots, unsettled: Arc::new(Semaphore::new(unsettled)), functions: None, is_shared: false }
+        let size = slots.available_permits();
+        let unsettled = size.saturating_add(finished).min(Semaphore::MAX_PERMITS);
+        Self { running: slots, unsettled: Arc::new(Semaphore::new(unsettled)), functions: None, is_shared: false, size }
     }
 
     /// Creates the capacity for the resumptions of workflows, which use no slots.
@@ -60,7 +66,16 @@ impl Capacity {
 
     /// Returns the capacity for tasks that are plain functions: each one also takes a permit of `functions`.
     pub(crate) fn for_functions(&self, functions: Arc<Semaphore>) -> Self {
-        Self { functions: Some(functions), ..self.clone() }
+        Self { size: self.size.min(functions.available_permits()), functions: Some(functions), ..self.clone() }
+    }
+
+    /// Returns the sizes of claims while the queues are long: from a quarter to half of the slots. Several such claims are
+    /// pending at once, so that tasks run during each round trip. Smaller ones would cost the store more for each task.
+    pub(crate) fn overlapping_claims(&self) -> RangeInclusive<usize> {
+        const MIN_SIZE: usize = 8;
+        // Pending claims must leave slots for the subscribers, so they overlap only if there are many.
+        let min = if self.is_shared { BATCH } else { (self.size / 4).clamp(MIN_SIZE, BATCH) };
+        min..=BATCH.min(2 * min)
     }
 
     fn semaphores(&self) -> impl Iterator<Item = &Arc<Semaphore>> {
@@ -177,6 +192,16 @@ mod tests {
     fn a_claim_leaves_half_of_the_free_slots_to_subscribers() {
         let reserved = |slots| capacity(slots, 0).shared(true).try_acquire(100).unwrap().count();
         assert_eq!([1, 2, 64].map(reserved), [1, 1, 32]);
+    }
+
+    #[test]
+    fn overlapping_claims_take_a_quarter_to_half_of_the_slots() {
+        assert_eq!(
+            [1, 64, 10_000].map(|slots| capacity(slots, 0).overlapping_claims()),
+            [8..=16, 16..=32, BATCH..=BATCH]
+        );
+        assert_eq!(capacity(512, 0).for_functions(Arc::new(Semaphore::new(40))).overlapping_claims(), 10..=20);
+        assert_eq!(capacity(64, 0).shared(true).overlapping_claims(), BATCH..=BATCH);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-PRAGMA user_version = 16;
+PRAGMA user_version = 17;
 PRAGMA application_id = 1685352704;
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
@@ -77,6 +77,7 @@ CREATE TABLE attempts (
     ended_at   INTEGER NOT NULL,
     kind       TEXT    NOT NULL,
     message    TEXT    NOT NULL,
+    worker     TEXT,             -- workers.id; NULL if the task was not running
     PRIMARY KEY (task, n)
 ) STRICT, WITHOUT ROWID;
 CREATE TABLE keys (
@@ -250,7 +251,8 @@ CREATE TABLE workers (
     stalled     TEXT,                        -- what it fails to do; NULL if it is not stalled
     version     TEXT    NOT NULL DEFAULT '', -- of its program
     longest     TEXT    NOT NULL DEFAULT '[]', -- its longest running tasks, as JSON
-    timeout_ms  INTEGER NOT NULL DEFAULT 0   -- its heartbeat timeout
+    timeout_ms  INTEGER NOT NULL DEFAULT 0,  -- its heartbeat timeout
+    named_until INTEGER NOT NULL DEFAULT 0   -- the latest end of a long retention among the tasks that it finished
 ) STRICT;
 CREATE TABLE versions (
     seq   INTEGER PRIMARY KEY,
@@ -296,9 +298,9 @@ INSERT INTO sqlite_sequence VALUES ('workers', 2147483649);
 INSERT INTO sqlite_sequence VALUES ('audit', 3);
 INSERT INTO sqlite_sequence VALUES ('tasks', 16);
 INSERT INTO sqlite_sequence VALUES ('cancellations', 1);
-INSERT INTO attempts VALUES (2, 1, 1, 4000000120000, 4000000120000, 'error', 'not yet');
-INSERT INTO attempts VALUES (3, 1, 1, 4000000120000, 4000000120000, 'error', 'no way');
-INSERT INTO attempts VALUES (4, 1, 1, 4000000120000, 4000000120000, 'error', 'no way');
+INSERT INTO attempts VALUES (2, 1, 1, 4000000120000, 4000000120000, 'error', 'not yet', 'w1');
+INSERT INTO attempts VALUES (3, 1, 1, 4000000120000, 4000000120000, 'error', 'no way', 'w1');
+INSERT INTO attempts VALUES (4, 1, 1, 4000000120000, 4000000120000, 'error', 'no way', 'w1');
 INSERT INTO keys VALUES (1, 2, 2, 'dead/dead', 1, 3, 5, 4000000060000, 0, 86400000, 4000086520000);
 INSERT INTO keys VALUES (2, 2, 2, 'cancelled/cancelled', 1, 6, 5, 4000000060000, 0, 86400000, 9223372036854775807);
 INSERT INTO keys VALUES (3, 2, 3, 'released/one', 1, 7, 5, 4000000060000, 3, 0, 9223372036854775807);
@@ -342,7 +344,7 @@ INSERT INTO events VALUES (35, 4000000240000, 1, X'420501000000602A9552A3030C000
 INSERT INTO audit VALUES (1, 2, 4000000000000, 'add_schedule', 'default:nightly', 0, 'ann', 'tidying up');
 INSERT INTO audit VALUES (2, 2, 4000000300000, 'pause', 'default', 0, 'tests', 'pause');
 INSERT INTO audit VALUES (3, 2, 4000000300000, 'cancel', 'default:5-4000000060000-6', 1, 'tests', 'withdrawn');
-INSERT INTO workers VALUES (2147483649, 'w1', 'default', 1, 0, 4000000000000, 4000000000000, 4000003600000, 4864000120000, '', 0, NULL, '', '[]', 864000000000);
+INSERT INTO workers VALUES (2147483649, 'w1', 'default', 1, 0, 4000000000000, 4000000000000, 4000003600000, 4864000120000, '', 0, NULL, '', '[]', 864000000000, 0);
 INSERT INTO series VALUES ('default', '1d', '', 3999999600000, 4000086000000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO series VALUES ('default', '1h', '', 4000000080000, 4000003680000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO series VALUES ('default', '7d', '', 3999996000000, 4000600800000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');

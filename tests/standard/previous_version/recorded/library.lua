@@ -87,19 +87,25 @@ modules['queue'] = (function(...)
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
 
--- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.call_with`.
+-- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.in_parts`.
 local MAX_UNPACK = 4096
 
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
 
--- Reads `now`, the time of the store in ms, when it is first needed.
+-- Returns the time of the store in ms, as digits.
+function queue.read_time()
+  local time = redis.call('TIME')
+  return time[1] .. string.sub('00000' .. time[2], -6, -4)
+end
+
+-- Reads `now`, the time of the store in ms, when it is first needed. `now_text` is the same as digits.
 local clock = {
   __index = function(q, field)
-    if field ~= 'now' then return nil end
-    local time = redis.call('TIME')
-    q.now = time[1] * 1000 + math.floor(time[2] / 1000)
-    return q.now
+    if field ~= 'now' and field ~= 'now_text' then return nil end
+    q.now_text = queue.read_time()
+    q.now = tonumber(q.now_text)
+    return q[field]
   end,
 }
 
@@ -110,17 +116,34 @@ function queue.decode(text)
   return cjson.decode(string.sub(text, 1, line_end - 1)), string.sub(text, line_end + 1)
 end
 
--- Starts a call. `max_events`: approximate maximum length of the stream of events.
+-- Starts a call. `max_events`: approximate maximum length of the stream of events. Most calls use few of the collections, so each
+-- is false until it has an item.
 function queue.open(root, max_events)
   return setmetatable({
     root = root,
     max_events = max_events,
-    finished = {}, -- records of finished tasks: fields by key
-    events = {}, -- kind, list of ids, kind, list of ids, ..
-    counters = {},
-    deferred = {}, -- functions that run after the events
-    ended = {}, -- entries to acknowledge and delete: lists of ids by stream
+    finished = false, -- records of finished tasks: fields by key
+    events = false, -- kind, list of ids, kind, list of ids, ..
+    counters = false,
+    deferred = false, -- functions that run after the events
+    ended = false, -- entries to acknowledge and delete: lists of ids by stream
+    notified = false,
+    has_resumptions = false,
+    config = false, -- see limits/config.lua
   }, clock)
+end
+
+-- Formats an integer below 2^31 as an argument of a command. The server is slow to format a number itself.
+function queue.integer(number)
+  return string.format('%d', number)
+end
+
+-- Appends the items of `more` to a list, and returns it. Without a list, returns `more` itself.
+function queue.extend(list, more)
+  if not list then return more end
+  local length = #list
+  for i = 1, #more do list[length + i] = more[i] end
+  return list
 end
 
 -- Records the time of a call that may start a wait. `q.clock`: the recorded time, if the call has read it.
@@ -136,25 +159,36 @@ function queue.name(q)
   return string.match(q.root, '{(.*)}')
 end
 
+-- Adds an event for each first attempt in a list of ids. The call takes the list over.
+function queue.add_events(q, kind, ids)
+  local events = q.events
+  if not events then
+    q.events = { kind, ids }
+  elseif events[#events - 1] == kind then
+    queue.extend(events[#events], ids)
+  else
+    queue.extend(events, { kind, ids })
+  end
+end
+
 -- Adds an event of a task.
 function queue.event(q, kind, id, attempt)
   local events = q.events
-  if events[#events - 1] ~= kind then
-    events[#events + 1] = kind
-    events[#events + 1] = {}
-  end
+  if attempt ~= 1 then id = id .. '/' .. attempt end
+  if not events or events[#events - 1] ~= kind then return queue.add_events(q, kind, { id }) end
   local ids = events[#events]
-  ids[#ids + 1] = attempt == 1 and id or id .. '/' .. attempt
+  ids[#ids + 1] = id
 end
 
 -- Changes a counter.
 function queue.count(q, name, by)
+  q.counters = q.counters or {}
   q.counters[name] = (q.counters[name] or 0) + by
 end
 
 -- Runs a function after the events are written.
 function queue.defer(q, callback)
-  q.deferred[#q.deferred + 1] = callback
+  q.deferred = queue.extend(q.deferred, { callback })
 end
 
 -- Notifies one idle worker at the end of the call.
@@ -167,20 +201,15 @@ function queue.notify_resumptions(q)
   q.has_resumptions = true
 end
 
--- Sends a command with the values of a list after its first arguments, in as many parts as `unpack` needs. Pairs stay together.
-function queue.call_with(list, ...)
-  for first = 1, #list, MAX_UNPACK do
-    local command = { ... }
-    for i = first, math.min(#list, first + MAX_UNPACK - 1) do command[#command + 1] = list[i] end
-    redis.call(unpack(command))
-  end
+-- Calls `send` with the values of a list, in as many parts as `unpack` needs. Pairs stay together.
+function queue.in_parts(list, send)
+  for first = 1, #list, MAX_UNPACK do send(unpack(list, first, math.min(#list, first + MAX_UNPACK - 1))) end
 end
 
--- Acknowledges and deletes an entry at the end of the call.
-function queue.acknowledge(q, stream, id)
-  local ids = q.ended[stream] or {}
-  ids[#ids + 1] = id
-  q.ended[stream] = ids
+-- Acknowledges and deletes entries at the end of the call. The call takes the list of ids over.
+function queue.acknowledge(q, stream, ids)
+  q.ended = q.ended or {}
+  q.ended[stream] = queue.extend(q.ended[stream], ids)
 end
 
 -- Adds a manual action to the audit log. `by`: the actor and the reason. `tasks`: the number of tasks that changed.
@@ -189,31 +218,46 @@ function queue.audit(q, action, target, tasks, by)
     'action', action, 'target', target, 'tasks', tasks, 'actor', by[1], 'reason', by[2])
 end
 
+local function write_finished(q)
+  for key, fields in pairs(q.finished) do
+    queue.in_parts(fields, function(...) redis.call('HSET', key, ...) end)
+    redis.call('PEXPIRE', key, queue.integer(q.finished_retention))
+  end
+end
+
 local function write_events(q)
   local events = q.events
-  if not events[1] then return end
   for i = 2, #events, 2 do events[i] = table.concat(events[i], ' ') end
-  queue.call_with(events, 'XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*')
+  queue.in_parts(events, function(...) redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', ...) end)
+end
+
+local function write_counters(q)
+  for name, by in pairs(q.counters) do
+    if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, queue.integer(by)) end
+  end
+end
+
+local function delete_ended(q)
+  for stream, ids in pairs(q.ended) do
+    queue.in_parts(ids, function(...)
+      redis.call('XACK', stream, queue.GROUP, ...)
+      redis.call('XDEL', stream, ...)
+    end)
+  end
 end
 
 -- Writes everything that the call collected. Returns true if the call notifies a worker, but no worker has taken the
 -- previous notification yet.
 function queue.close(q)
-  for key, fields in pairs(q.finished) do
-    queue.call_with(fields, 'HSET', key)
-    redis.call('PEXPIRE', key, q.finished_retention)
+  if q.finished then write_finished(q) end
+  if q.events then write_events(q) end
+  if q.counters then write_counters(q) end
+  if q.deferred then
+    for _, callback in ipairs(q.deferred) do callback() end
   end
-  write_events(q)
-  for name, by in pairs(q.counters) do
-    if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, by) end
-  end
-  for _, callback in ipairs(q.deferred) do callback() end
-  local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', 0, 'claim') == 0
-  if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', 0, 'claim') end
-  for stream, ids in pairs(q.ended) do
-    queue.call_with(ids, 'XACK', stream, queue.GROUP)
-    queue.call_with(ids, 'XDEL', stream)
-  end
+  local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', '0', 'claim') == 0
+  if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', '0', 'claim') end
+  if q.ended then delete_ended(q) end
   return is_untaken
 end
 
@@ -232,6 +276,9 @@ modules['ready'] = (function(...)
 --
 -- An entry is named after its priority and its id in the stream, such as `5-1796025140123-7`. Its fields are the task
 -- name with the payload, and `options` with a JSON object if there are options (see tasks.lua).
+--
+-- A claim need not read the options of a simple task (see successes.lua), so its entry has only the first field. The name of that
+-- field is the task's *head*: its name, and if it has options, a space and the JSON object.
 
 local queue = require('queue')
 
@@ -255,7 +302,7 @@ end
 -- Returns whether the time in the name of a new entry is in the future. After the clock was set back, a stream keeps the time
 -- of its last id and only raises the sequence number. So the usual id, which ends in 0, needs no look at the clock.
 function ready.is_ahead(q, entry)
-  return not string.find(entry, '%-0$') and ready.time(entry) > q.now + CLOCK_TOLERANCE
+  return string.sub(entry, -2) ~= '-0' and ready.time(entry) > q.now + CLOCK_TOLERANCE
 end
 
 -- Finds the streams that exist. A queue has at most 14.
@@ -299,6 +346,20 @@ function ready.add(q, priority, name, payload, options)
   return priority .. '-' .. append(q, priority, name, payload)
 end
 
+-- Adds an entry with this head for each of `payloads[first]` to `payloads[last]`, and appends their names to a list. The stream
+-- must exist.
+function ready.add_simple(q, priority, head, payloads, first, last, entries)
+  local call = redis.call
+  local stream = q.root .. 'p' .. priority
+  local prefix = priority .. '-'
+  local offset = #entries + 1 - first
+  for i = first, last do
+    local payload = payloads[i]
+    if #payload > ready.LARGE then ready.record_size(q, payload) end
+    entries[offset + i] = prefix .. call('XADD', stream, '*', head, payload)
+  end
+end
+
 -- Returns the name of a new entry without adding it, as the id of a task that is not ready yet.
 function ready.reserve(q, priority)
   local id = append(q, priority, '', '')
@@ -308,7 +369,8 @@ end
 
 -- Acknowledges and deletes an entry at the end of the call.
 function ready.remove(q, entry)
-  queue.acknowledge(q, ready.locate(q, entry))
+  local stream, id = ready.locate(q, entry)
+  queue.acknowledge(q, stream, { id })
 end
 
 -- Returns the fields of an entry; nil if it is gone.
@@ -343,11 +405,30 @@ function ready.read_many(q, entries)
   return found
 end
 
--- Returns the name in the consumer group of the worker that owns an entry; nil if the entry is not pending.
+-- Returns the name in the consumer group of the worker that owns an entry, and the ms since its lease began. Returns nil if the
+-- entry is not pending.
 function ready.holder(q, entry)
   local stream, id = ready.locate(q, entry)
-  local pending = redis.pcall('XPENDING', stream, ready.GROUP, id, id, 1)
-  return not pending.err and pending[1] and pending[1][2] or nil
+  local pending = redis.pcall('XPENDING', stream, ready.GROUP, id, id, '1')[1]
+  if pending then return pending[2], pending[3] end
+end
+
+-- Returns the set of positions in a sorted list of ids whose entries are not pending.
+function ready.not_pending(stream, ids)
+  local missing = {}
+  local at = 1
+  local count = #ids
+  while at <= #ids do
+    local first = at
+    local page = redis.pcall('XPENDING', stream, ready.GROUP, ids[at], ids[#ids], queue.integer(count))
+    for i = 1, #page do
+      if page[i][1] == ids[at] then at = at + 1 end
+    end
+    if at == first then missing[at], at = true, at + 1 end
+    -- Any number of other tasks may be running between these, so the next page is small if this one had few of them.
+    count = 2 * (at - first)
+  end
+  return missing
 end
 
 -- Returns the group of a stream as a table; nil if there is none.
@@ -373,13 +454,14 @@ function ready.count(q, priorities)
   return total - running, running
 end
 
--- Returns whether there are tasks that were never delivered.
-function ready.has_unread(q, priorities)
+-- Returns whether there are tasks that were never delivered. `last_read`: the entry that this call has read last, if any.
+function ready.has_unread(q, priorities, last_read)
+  local read_stream, read_id
+  if last_read then read_stream, read_id = ready.locate(q, last_read) end
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
-    local group = ready.group(stream)
-    local from = group and '(' .. group['last-delivered-id'] or '-'
-    if redis.call('XRANGE', stream, from, '+', 'COUNT', 1)[1] then return true end
+    local last = stream == read_stream and read_id or (ready.group(stream) or {})['last-delivered-id']
+    if redis.call('XRANGE', stream, last and '(' .. last or '-', '+', 'COUNT', '1')[1] then return true end
   end
   return false
 end
@@ -430,7 +512,8 @@ end
 return reports
 end)()
 modules['tasks'] = (function(...)
--- tasks.lua: the state of a task, and the format of its record. Only this file encodes records.
+-- tasks.lua: the state of a task, and the format of its record. Only this file encodes records, except that workers
+-- encode most of the record of a simple task that succeeded (see successes.lua).
 --
 -- The id of a task is the name of its first entry (see ready.lua). A task without a record is in its first attempt,
 -- at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break and the
@@ -451,11 +534,14 @@ modules['tasks'] = (function(...)
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
 --   done:<id>     string: the same for a task with another retention than an hour
---                   status, name, options, ended
+--                   name, options, ended
+--                   status            unless it is `succeeded`
+--                   started, worker   of the attempt that succeeded
 --                   dead, discarded   place among the dead letters, and the time at which that was given up
 --
--- All records may have: `failures`, a list of `[attempt, start, end, kind, message]`; `reports`, see reports.lua;
--- `from`, the entry of the attempt whose settlement led here. Times are in ms.
+-- All records may have: `failures`, a list of `[attempt, start, end, kind, message, worker]`; `reports`, see reports.lua;
+-- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
+-- are in ms.
 --
 -- Options are a JSON object, too. An entry has them if any differs from the default:
 --   id, attempt, reclaimed, checkpoint     of later entries than the first
@@ -598,20 +684,33 @@ function tasks.has_payload(task, payload)
   return task.payload == (tasks.is_pruned(task) and tasks.pruned_payload(payload) or payload)
 end
 
--- Returns whether a worker can decode a task name. Valid names are ASCII.
+-- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
 function tasks.is_name(name)
-  return not string.find(name, '[\128-\255]')
+  return not string.find(name, '[{\128-\255]')
+end
+
+-- Returns the head of a task (see ready.lua). `text`: its options as JSON, or nil or empty.
+function tasks.head(name, text)
+  return text and text ~= '' and name .. ' ' .. text or name
+end
+
+-- Returns the name in a head, and the options as JSON if there are any.
+function tasks.split_head(head)
+  local name_end = string.find(head, ' {', 1, true)
+  if not name_end then return head end
+  return string.sub(head, 1, name_end - 1), string.sub(head, name_end + 1)
 end
 
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function tasks.open(entry, fields)
-  local options = {}
-  if fields[4] then options = parse_options(fields[4]) end
-  local defect = not options and 'invalid options: ' .. fields[4]
-    or not tasks.is_name(fields[1]) and 'invalid task name: it is not ASCII'
+  local name, text = fields[1], fields[4]
+  if not text then name, text = tasks.split_head(name) end
+  local options = not text and {} or parse_options(text)
+  local defect = not options and 'invalid options: ' .. text
+    or not tasks.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
   options = options or {}
   return {
-    id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = fields[1], payload = fields[2],
+    id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
     options = options, record = {}, defect = defect,
   }
 end
@@ -657,17 +756,23 @@ local function retention_of(status, options, record)
   return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
 end
 
--- Returns a finished task from its record; nil if its retention is over.
-function tasks.open_finished(q, id, text)
+-- Returns a finished task from its record.
+function tasks.decode_finished(id, text)
   local record, body = queue.decode(text)
   local options = record.options or {}
-  if record.ended + retention_of(record.status, options, record) <= q.now then return nil end
+  if not record.status then record.status, record.from = 'succeeded', record.from or id end
   local payload_size = #body - (record.result or 0)
   return {
     id = id, status = record.status, attempt = options.attempt or 1, name = record.name, options = options,
     payload = string.sub(body, 1, payload_size), result = record.result and string.sub(body, payload_size + 1),
     record = record, ended = record.ended,
   }
+end
+
+-- Like `decode_finished`, but returns nil if the retention of the task is over.
+function tasks.open_finished(q, id, text)
+  local task = tasks.decode_finished(id, text)
+  return task.ended + retention_of(task.status, task.options, task.record) > q.now and task or nil
 end
 
 -- Returns a finished task; nil if the task is unknown or unfinished.
@@ -682,10 +787,10 @@ function tasks.find(q, id)
   return tasks.find_unfinished(q, id) or tasks.find_finished(q, id)
 end
 
--- Adds a failure to the record of a task.
-function tasks.add_failure(q, task, started, kind, message)
+-- Adds a failure to the record of a task. If an attempt failed, `task.started` and `task.worker` describe it.
+function tasks.add_failure(q, task, kind, message)
   local failures = task.record.failures or {}
-  failures[#failures + 1] = { task.attempt, started, q.now, kind, message }
+  failures[#failures + 1] = { task.attempt, task.started or q.now, q.now, kind, message, task.worker }
   if #failures > tasks.FAILURES then table.remove(failures, 1) end
   task.record.failures = failures
 end
@@ -715,10 +820,11 @@ function tasks.write_delayed(q, task, status, time, delay)
   }, task.payload)
 end
 
--- Adds an entry for a task, and returns its name. `text`: the options as JSON, or nil. If the clock was set back, the name has
--- a later time than now, and the options record the true one.
-function tasks.add_entry(q, priority, name, payload, options, text)
-  local entry = ready.add(q, priority, name, payload, text)
+-- Adds an entry for a task, and returns its name. `text`: the options as JSON, or nil. `is_simple`: see successes.lua. If the
+-- clock was set back, the name has a later time than now, and the options record the true one.
+function tasks.add_entry(q, priority, name, payload, options, text, is_simple)
+  local entry = is_simple and ready.add(q, priority, tasks.head(name, text), payload)
+    or ready.add(q, priority, name, payload, text)
   if options.ready or not ready.is_ahead(q, entry) then return entry end
 
   redis.call('XDEL', ready.locate(q, entry))
@@ -769,26 +875,49 @@ local function add_dead_letter(q, task)
   return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
 
+-- Deletes the record of an unfinished task, if it has one.
+function tasks.delete_record(q, task)
+  if task.has_record then redis.call('HDEL', q.root .. 'tasks', task.id) end
+end
+
+-- Stores the encoded records of tasks that finish. `fields`: pairs of id and record, in the order of the ids. The call takes that
+-- list over. `retention`: in ms, more than 0.
+function tasks.store_finished(q, fields, retention)
+  if retention ~= tasks.RETENTION then
+    local expiry = string.format('%.0f', retention)
+    for i = 1, #fields, 2 do redis.call('SET', q.root .. 'done:' .. fields[i], fields[i + 1], 'PX', expiry) end
+    return
+  end
+
+  local key = finished_key(q, fields[1])
+  if fields[3] and key ~= finished_key(q, fields[#fields - 1]) then
+    -- The tasks belong to several hashes. Halving finds the boundaries without computing the key of each task.
+    local middle = 2 * math.ceil(#fields / 4)
+    tasks.store_finished(q, { unpack(fields, 1, middle) }, retention)
+    return tasks.store_finished(q, { unpack(fields, middle + 1) }, retention)
+  end
+  q.finished, q.finished_retention = q.finished or {}, retention
+  q.finished[key] = queue.extend(q.finished[key], fields)
+end
+
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function tasks.write_finished(q, task, status, result)
-  local record = task.record
-  local retention = retention_of(status, task.options, record)
-  if task.has_record then redis.call('HDEL', q.root .. 'tasks', task.id) end
+  local retention = retention_of(status, task.options, task.record)
+  tasks.delete_record(q, task)
   if retention == 0 then return 0, 0 end
-  local text = cjson.encode({
-    status = status, name = task.name, options = own_options(task), ended = q.now, from = task.from,
-    failures = record.failures, reports = record.reports, cancel = status ~= 'succeeded' and record.cancel or nil,
-    dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil, result = result and #result,
-  }) .. '\n' .. task.payload .. (result or '')
-  if retention ~= tasks.RETENTION then
-    redis.call('SET', q.root .. 'done:' .. task.id, text, 'PX', retention)
-    return retention, #text
+
+  local record = {
+    name = task.name, options = own_options(task), ended = q.now, failures = task.record.failures, reports = task.record.reports,
+  }
+  if status == 'succeeded' then
+    record.started, record.worker, record.result = task.started, task.worker, result and #result
+    record.from = task.from ~= task.id and task.from or nil
+  else
+    record.status, record.from, record.cancel = status, task.from, task.record.cancel
+    record.dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil
   end
-  local key = finished_key(q, task.id)
-  local fields = q.finished[key] or {}
-  fields[#fields + 1] = task.id
-  fields[#fields + 1] = text
-  q.finished[key], q.finished_retention = fields, retention
+  local text = cjson.encode(record) .. '\n' .. task.payload .. (result or '')
+  tasks.store_finished(q, { task.id, text }, retention)
   return retention, #text
 end
 
@@ -843,24 +972,32 @@ end
 
 local function write(q)
   for retention, batch in pairs(q.retained) do
-    local member = batch.bytes .. '@' .. q.now .. ' ' .. table.concat(batch, ' ')
+    local member = string.format('%d@%s %s', batch.bytes, q.now_text, table.concat(batch.ids, ' '))
     redis.call('ZADD', q.root .. 'retained', q.now + retention, member)
   end
   q.retained = nil
 end
 
--- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
-function retained.add(q, task, status, retention, size)
-  if retention == 0 or not is_prunable(task, status) then return end
+local function add(q, ids, retention, bytes)
   if not q.retained then
     q.retained = {}
     queue.defer(q, function() write(q) end)
   end
-  local batch = q.retained[retention] or { bytes = 0 }
-  local bytes = has_key(task) and #task.payload or size + OVERHEAD
-  batch[#batch + 1], batch.bytes = task.id, batch.bytes + bytes
+  local batch = q.retained[retention] or { ids = false, bytes = 0 }
+  batch.ids, batch.bytes = queue.extend(batch.ids, ids), batch.bytes + bytes
   q.retained[retention] = batch
   queue.count(q, 'retained', bytes)
+end
+
+-- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
+function retained.add(q, task, status, retention, size)
+  if retention == 0 or not is_prunable(task, status) then return end
+  add(q, { task.id }, retention, has_key(task) and #task.payload or size + OVERHEAD)
+end
+
+-- Like `add`, for first attempts without keys that succeeded and are kept. `size`: the total length of their records.
+function retained.add_simple(q, ids, retention, size)
+  add(q, { unpack(ids) }, retention, size + #ids * OVERHEAD)
 end
 
 -- Removes a member of the set. Returns its size in bytes.
@@ -946,6 +1083,7 @@ local tasks = require('tasks')
 
 local CURSOR_RETENTION = 60000
 local PRECEDENCE = 60000
+local STREAM_PATTERN = '^' .. ready.SUSPECTS .. ' ?'
 
 local suspects = {}
 
@@ -953,7 +1091,7 @@ local function stream(q) return q.root .. 'p' .. ready.SUSPECTS end
 
 -- Returns the priorities without the stream of suspects, and whether that stream exists.
 function suspects.split(priorities)
-  local others, count = string.gsub(priorities, '^' .. ready.SUSPECTS .. ' ?', '')
+  local others, count = string.gsub(priorities, STREAM_PATTERN, '')
   return others, count > 0
 end
 
@@ -1059,7 +1197,7 @@ end
 -- Returns the ms until the timeout of another worker ends; nil if there is none. Also returns the end of this worker's
 -- timeout if it is one of the first two.
 function workers.next_timeout(q, worker)
-  local first = redis.call('ZRANGE', q.root .. 'owners', 0, 1, 'WITHSCORES')
+  local first = redis.call('ZRANGE', q.root .. 'owners', '0', '1', 'WITHSCORES')
   local other = first[1] == worker and 4 or 2
   local own = first[1] == worker and first[2] or first[3] == worker and first[4]
   return first[other] and math.max(0, first[other] - q.now), tonumber(own or nil)
@@ -1109,7 +1247,7 @@ function due.set(q, member, time)
     q.due = {}
     queue.record_time(q)
     queue.defer(q, function()
-      queue.call_with(q.due, 'ZADD', q.root .. 'due')
+      queue.in_parts(q.due, function(...) redis.call('ZADD', q.root .. 'due', ...) end)
       q.due = nil -- A later deferred function may set other times.
       due.refresh(q)
     end)
@@ -1138,7 +1276,7 @@ end
 
 -- Returns the first of a time and of those that this call sets.
 function due.first(q, time)
-  for i = 1, #(q.due or {}), 2 do time = math.min(time, q.due[i]) end
+  for i = 1, q.due and #q.due or 0, 2 do time = math.min(time, q.due[i]) end
   return time
 end
 
@@ -1777,18 +1915,20 @@ modules['limits/parked'] = (function(...)
 
 local ready = require('ready')
 
+local ZEROS = '00000000000000000000'
+
 local parked = {}
 
 local function key(q, lane) return q.root .. 'parked:' .. lane end
 
 local function state(q)
-  q.parked = q.parked or { changes = {}, pages = {}, empty = {} }
+  if not q.parked then q.parked = { changes = {}, pages = {}, empty = {} } end
   return q.parked
 end
 
 local function changes_of(q, lane)
   local changes = state(q).changes
-  changes[lane] = changes[lane] or { added = {}, removed = 0 }
+  if not changes[lane] then changes[lane] = { added = {}, removed = 0 } end
   return changes[lane]
 end
 
@@ -1796,7 +1936,8 @@ end
 -- number, a space, and the entry.
 function parked.member(entry)
   local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
-  return string.format('%02d%015.0f%020.0f %s', ready.FRONT - priority, time, number, entry)
+  local rank = string.format('%02d', ready.FRONT - priority)
+  return rank .. string.sub(ZEROS, 1, 15 - #time) .. time .. string.sub(ZEROS, 1, 20 - #number) .. number .. ' ' .. entry
 end
 
 -- Returns the rank and the time of a member.
@@ -1830,7 +1971,8 @@ end
 -- Returns the first member of a task name's own lane, if it has one.
 function parked.first_of_name(q, name)
   local empty = state(q).empty
-  local first = not empty[name] and redis.call('ZRANGE', key(q, name), 0, 0)[1]
+  if empty[name] then return nil end
+  local first = redis.call('ZRANGE', key(q, name), '0', '0')[1]
   empty[name] = not first
   return first
 end
@@ -1913,6 +2055,7 @@ local holds = require('limits/holds')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
 local rate = require('limits/rate')
+local ready = require('ready')
 
 -- Groups that join have a fraction below SERVED, and groups that were served have one above it. STEP separates two groups.
 local SERVED = 0.5
@@ -1927,7 +2070,7 @@ local function sizes_key(q, name) return q.root .. 'groups:' .. name end
 local function rotation_key(q, name) return q.root .. 'round_robin:' .. name end
 
 local function state(q)
-  q.round_robin = q.round_robin or { slots = 0, windows = {}, joined = {}, served = {}, back = {}, joins = 0 }
+  if not q.round_robin then q.round_robin = { slots = 0, windows = {}, joined = {}, served = {}, back = {}, joins = 0 } end
   return q.round_robin
 end
 
@@ -2054,7 +2197,7 @@ local function advance(q, name, score)
   window.at = window.at + 2
 end
 
--- Returns the lane of the first group with a free permit, its first parked task (see `parked.member`), and its score.
+-- Returns the first group with a free permit, its lane, its first parked task (see `parked.member`), and its score.
 -- Returns nil if there is no such group.
 function round_robin.peek(q, name)
   local concurrency = config.rules(q, name).group_concurrency
@@ -2063,20 +2206,20 @@ function round_robin.peek(q, name)
     if not group then return nil end
 
     local lane = config.lane(name, group)
-    if permits.is_available(q, lane, concurrency) then
+    if not concurrency or permits.is_available(q, lane, concurrency) then
       local member = parked.first_of_group(q, lane, math.floor(state(q).slots / window_size))
-      if member then return lane, member, score end
+      if member then return group, lane, member, score end
     end
     redis.call('ZREM', rotation_key(q, name), group)
     advance(q, name)
   end
 end
 
--- Called when a task of a group is parked. A new group joins the rotation at the time when that task became ready.
-function round_robin.join(q, lane, ready_at)
+-- Called when an entry of a group is parked. A new group joins the rotation at the time when that entry was added.
+function round_robin.join(q, lane, entry)
   local joined = state(q).joined
   -- An entry that this call has added may be later than `now`.
-  joined[lane] = joined[lane] or join_score(q, math.min(q.now, ready_at))
+  joined[lane] = joined[lane] or join_score(q, math.min(q.now, ready.time(entry)))
 end
 
 -- Moves the front group to the back, because its first parked task has started.
@@ -2129,7 +2272,7 @@ modules['limits/eligible'] = (function(...)
 --
 -- A name whose next task waits only for a time is in `due` instead, as `~<name>` (see due.lua).
 --
--- A *candidate* is the parked task of a name that starts next: its `name`, `lane` and `member` (see parked.lua), its
+-- A *candidate* is the parked task of a name that starts next: its `name`, `group`, `lane` and `member` (see parked.lua), its
 -- `position` among the tasks of all names, and the time `not_before` which its group may not start it.
 --
 -- State of a call: `q.stale_names`, the set of names whose parked tasks, permits or times have changed since the last flush.
@@ -2161,13 +2304,13 @@ end
 
 -- Returns the candidate of the group that is served next.
 local function grouped_candidate(q, name)
-  local lane, member, score = round_robin.peek(q, name)
-  if not lane then return nil end
+  local group, lane, member, score = round_robin.peek(q, name)
+  if not group then return nil end
   -- Against other task names, a group always has the default priority. Otherwise one group could delay all others with a
   -- low-priority task at the front of the rotation. Its ready time is its score. Rounding puts a group that was served in
   -- this ms (see SERVED in round_robin.lua) behind the tasks that became ready in the same ms.
   local group_position = position(DEFAULT_RANK, math.floor(score + 0.5))
-  return { name = name, lane = lane, member = member, position = group_position, not_before = math.floor(score) }
+  return { name = name, group = group, lane = lane, member = member, position = group_position, not_before = math.floor(score) }
 end
 
 -- Returns the candidate of a name, with or without a group.
@@ -2191,12 +2334,13 @@ function eligible.candidate(q, name)
   local all = config.read(q)
   local rules = config.rules(q, name)
   if all.backfill and all.groups then return nil end
-  if not permits.is_available(q, name, rules.concurrency) then return nil end
+  if rules.concurrency and not permits.is_available(q, name, rules.concurrency) then return nil end
 
   local candidate = candidate_of(q, name, rules)
   if not candidate then return nil end
 
-  local time = math.max(eligible.name_start_time(q, name), candidate.not_before)
+  local time = candidate.not_before
+  if rules.rate or all.held then time = math.max(time, eligible.name_start_time(q, name)) end
   if time > q.now then return nil, time end
   return candidate
 end
@@ -2295,16 +2439,15 @@ local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
 local rate = require('limits/rate')
-local ready = require('ready')
 local round_robin = require('limits/round_robin')
 
 local limits = {}
 
--- Parks a ready task. The caller acknowledges its entry.
+-- Parks a ready task. Its entry must not stay on the pending list.
 function limits.park(q, task)
   local lane, group = config.lane_of(q, task)
   parked.add(q, lane, task.entry)
-  if group then round_robin.join(q, lane, ready.time(task.entry)) end
+  if group then round_robin.join(q, lane, task.entry) end
   eligible.invalidate(q, task.name)
 end
 
@@ -2339,8 +2482,8 @@ function limits.start(q, task, candidate)
   local lane, group = config.lane_of(q, task)
   local rules = config.rules(q, name)
 
-  rate.count_starts(q, name, rules.rate, 1)
-  if group then rate.count_starts(q, lane, rules.group_rate, 1) end
+  if rules.rate then rate.count_starts(q, name, rules.rate, 1) end
+  if group and rules.group_rate then rate.count_starts(q, lane, rules.group_rate, 1) end
   permits.acquire(q, task, lane, group)
   round_robin.use_slot(q)
 
@@ -2546,9 +2689,11 @@ local function conflict(q, name, payload, options, how)
 end
 
 -- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
--- JSON. Returns the reply; for a new task the reply is its id, followed by `true` and its due time if it is delayed.
+-- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
+-- time if it is delayed.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  how = tasks.decode(how)
+  local is_simple = how == 'simple'
+  how = is_simple and {} or tasks.decode(how)
   local answer = conflict(q, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)
@@ -2561,7 +2706,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     local task = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
     due.add(q, task, 'delayed', time, how.delay)
   else
-    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil)
+    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
   end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
@@ -2721,7 +2866,7 @@ modules['workflows'] = (function(...)
 -- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
 --
 -- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
--- step creates has it as the option `step`. reports.lua has the letters that mark these keys in the record of a task.
+-- step creates has it as the option `step`. The `reports` field of a task's record lists the keys that exist.
 
 local due = require('due')
 local queue = require('queue')
@@ -2915,9 +3060,9 @@ function attempt.expire(q, task)
   attempt.finish(q, task, 'expired')
 end
 
--- Cancels a task that is not running. `started`: when its attempt began, if there was one.
-function attempt.cancel(q, task, reason, started)
-  tasks.add_failure(q, task, started or q.now, 'cancelled', reason)
+-- Cancels a task that is not running.
+function attempt.cancel(q, task, reason)
+  tasks.add_failure(q, task, 'cancelled', reason)
   attempt.finish(q, task, 'cancelled')
 end
 
@@ -2941,13 +3086,12 @@ local function suspend(q, task, time, wakes, writes, waits_for)
   return 'waiting'
 end
 
--- Ends the attempt of a running task, and returns the new status of the task.
+-- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
--- started    when the attempt began
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
 --            suspend `<wakes> <writes> <waits_for>`
-function attempt.close(q, task, outcome, started, delay, kind, text)
+function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
   task.from = outcome ~= 'lost' and entry or nil -- The settlement of this entry leads to the next state of the task.
@@ -2960,7 +3104,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
   if reason and not is_workflow or outcome == 'cancelled' then
-    attempt.cancel(q, task, reason or text, started)
+    attempt.cancel(q, task, reason or text)
     return 'cancelled'
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
@@ -2972,7 +3116,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     return 'queued'
   end
   if outcome == 'rate_limited' then
-    tasks.add_failure(q, task, started, kind, text)
+    tasks.add_failure(q, task, kind, text)
     limits.hold(q, task, delay)
     tasks.make_ready(q, task, ready.FRONT)
     queue.event(q, 'released', task.id, task.attempt)
@@ -2984,7 +3128,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     return 'delayed'
   end
 
-  tasks.add_failure(q, task, started, kind, text)
+  tasks.add_failure(q, task, kind, text)
   if outcome == 'retry' then
     if task.record.interrupted then delay = 0 end
     due.add(q, task, 'retrying', q.now + delay, delay)
@@ -3006,6 +3150,90 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
 end
 
 return attempt
+end)()
+modules['successes'] = (function(...)
+-- successes.lua: the fast path for settling successful first attempts of simple tasks.
+--
+-- A task is *simple* if the store has nothing to decide about it until an attempt fails: see `Options::is_simple` in
+-- task_format.rs. The worker already has its name, options and payload, so the worker encodes its record. This file checks the
+-- lease and adds the time. It leaves the same state as `attempt.close`, which tests/standard/redis_store/fast_path.rs checks.
+--
+-- The tasks of a *run* share `priority`, `retention` (ms) and `has_keys` (idempotency keys). A run has three lists, in the order
+-- of the stream: `ids`, `stream_ids`, and `records` (see tasks.lua) from the field after `ended`. If the retention
+-- is zero, the records are not stored and have no payloads.
+
+local keys = require('keys')
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local retained = require('retained')
+local tasks = require('tasks')
+
+local successes = {}
+
+-- Releases the permits of a task and deletes the record that it had while it ran. Returns false, and changes nothing, if the task
+-- has reports: they and their workflows need the general path.
+local function close_record(q, id, text)
+  local task = { id = id, entry = id }
+  tasks.attach(task, text)
+  if task.record.reports then return false end
+  limits.release(q, task)
+  tasks.delete_record(q, task)
+  return true
+end
+
+-- Removes the tasks that need the general path from a run, and calls `fall_back(position, task)` for each.
+local function remove_exceptions(q, run, stream, opening, fall_back)
+  local not_pending = ready.not_pending(stream, run.stream_ids)
+  local running_records = tasks.records(q, run.ids)
+  local removed = 0
+  for position = 1, #running_records do
+    local record = running_records[position]
+    local at = position - removed
+    if not_pending[position] or record and not close_record(q, run.ids[at], record) then
+      table.remove(run.stream_ids, at)
+      fall_back(position, tasks.decode_finished(table.remove(run.ids, at), opening .. table.remove(run.records, at)))
+      removed = removed + 1
+    end
+  end
+end
+
+local function store_records(q, run, opening)
+  local ids, records = run.ids, run.records
+  local fields = {}
+  local size = #ids * #opening
+  for i = 1, #ids do
+    fields[2 * i - 1], fields[2 * i] = ids[i], opening .. records[i]
+    size = size + #records[i]
+  end
+  tasks.store_finished(q, fields, run.retention)
+  if not run.has_keys then retained.add_simple(q, ids, run.retention, size) end
+end
+
+local function finish_keys(q, run, opening)
+  for i, id in ipairs(run.ids) do
+    local text = opening .. run.records[i]
+    local task = tasks.decode_finished(id, text)
+    retained.add(q, task, 'succeeded', run.retention, #text)
+    keys.finish(q, task, 'succeeded', run.retention)
+  end
+end
+
+-- Settles a run. Calls `fall_back(position, task)` for each task that needs the general path instead.
+function successes.settle(q, run, fall_back)
+  local stream = q.root .. 'p' .. run.priority
+  local opening = '{"ended":' .. q.now_text .. ','
+  remove_exceptions(q, run, stream, opening, fall_back)
+  if not run.ids[1] then return end
+
+  if run.retention > 0 then store_records(q, run, opening) end
+  if run.has_keys then finish_keys(q, run, opening) end
+  queue.count(q, 'succeeded', #run.ids)
+  queue.add_events(q, 'succeeded', run.ids)
+  queue.acknowledge(q, stream, run.stream_ids)
+end
+
+return successes
 end)()
 modules['cancellation'] = (function(...)
 -- cancellation.lua: cancels tasks in the backlog, and requests the cancellation of running tasks and of workflows.
@@ -3106,15 +3334,21 @@ function delivery.set_threads(claim, count)
   end
 end
 
--- Adds a task to the reply.
-local function deliver(claim, entry, fields, payload)
+-- Adds a task to the reply. `head`: see ready.lua.
+local function deliver(claim, entry, name, head, payload)
   local list = claim.deliveries
   local last = #list
-  list[last + 1], list[last + 2], list[last + 3], list[last + 4] = entry, fields[1], payload, fields[4] or ''
+  list[last + 1], list[last + 2], list[last + 3] = entry, head, payload
 
   claim.slots = claim.slots - 1
   claim.bytes = claim.bytes - #payload
-  if claim.functions[fields[1]] then delivery.set_threads(claim, claim.threads - 1) end
+  if claim.functions[name] then delivery.set_threads(claim, claim.threads - 1) end
+end
+
+-- Adds a task that was read from an entry to the reply. `has_changed`: its options differ from those of the entry.
+local function deliver_task(claim, task, fields, has_changed)
+  local head = has_changed and tasks.head(task.name, cjson.encode(task.options)) or tasks.head(fields[1], fields[4])
+  deliver(claim, task.entry, task.name, head, task.payload)
 end
 
 -- Removes an entry that must not run: a duplicate, an invalid one, or one past its time to live. Returns false for all others.
@@ -3126,7 +3360,7 @@ local function drop_if_unusable(q, task)
   if is_duplicate then
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   elseif task.defect then
-    tasks.add_failure(q, task, q.now, 'undecodable', task.defect)
+    tasks.add_failure(q, task, 'undecodable', task.defect)
     attempt.fail(q, task)
   else
     tasks.attach(task, tasks.text(q, task.id))
@@ -3152,25 +3386,36 @@ local function park_if_blocked(q, claim, task, candidate)
   return true
 end
 
--- Starts, drops or parks a task whose entry the claim has put on the pending list. `candidate`: see limits/eligible.lua; nil
--- unless the task was parked. Returns whether it started.
+-- Starts a task that the limits permit. `candidate`: see limits/eligible.lua; nil unless the task was parked.
+local function start_within_limits(q, claim, task, fields, candidate)
+  limits.start(q, task, candidate)
+  if claim.candidates and claim.candidates[task.name] then
+    claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
+  end
+  queue.event(q, 'started', task.id, task.attempt)
+  deliver_task(claim, task, fields, task.record.lifetime)
+end
+
+-- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started.
 local function try_start(q, claim, entry, fields, candidate)
+  if candidate and candidate.group and not fields[3] then
+    -- A simple task from the lane of its group. Its other options were checked when it was parked, and do not matter here.
+    local task = {
+      id = entry, entry = entry, attempt = 1, name = candidate.name, payload = fields[2], options = { group = candidate.group },
+      record = {},
+    }
+    start_within_limits(q, claim, task, fields, candidate)
+    return true
+  end
+
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.unique_key then tasks.attach(task, tasks.text(q, task.id)) end
   if drop_if_unusable(q, task) or park_if_blocked(q, claim, task, candidate) then
     claim.skips = claim.skips - 1
     return false
   end
-
   keys.start(q, task)
-  limits.start(q, task, candidate)
-  if claim.candidates and claim.candidates[task.name] then
-    claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
-  end
-
-  queue.event(q, 'started', task.id, task.attempt)
-  if task.record.lifetime then fields[4] = cjson.encode(task.options) end
-  deliver(claim, entry, fields, task.payload)
+  start_within_limits(q, claim, task, fields, candidate)
   return true
 end
 
@@ -3191,39 +3436,65 @@ local function start_parked(q, claim, min_priority)
   end
 end
 
--- Reads entries that were never delivered. If the consumer group was deleted, a new one starts with all entries.
-local function read_new(claim, stream, count)
-  local found = redis.pcall('XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', count, 'STREAMS', stream, '>')
+-- Reads entries that were never delivered, and puts them on the pending list unless `...` is `NOACK`. If the consumer group was
+-- deleted, a new one starts with all entries.
+local function read_new(claim, stream, count, ...)
+  local command = { 'XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', queue.integer(count), ... }
+  queue.extend(command, { 'STREAMS', stream, '>' })
+  local found = redis.pcall(unpack(command))
   if found and found.err then
     claim.is_consumer_group_new = true
     redis.pcall('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
-    found = redis.call('XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', count, 'STREAMS', stream, '>')
+    found = redis.call(unpack(command))
   end
   return found and found[1][2] or {}
+end
+
+-- Returns the entry, name and options of a task. `decoded`: simple tasks by head, so that a head is decoded only once.
+local function open_for_parking(entry, fields, decoded)
+  if fields[3] then return tasks.open(entry, fields) end
+  local task = decoded[fields[1]] or tasks.open(entry, fields)
+  decoded[fields[1]] = task
+  return { entry = entry, name = task.name, options = task.options }
 end
 
 -- Parks all new tasks, so that the round-robin knows every group. Returns false if there are more than one call may read.
 local function park_new(q, claim, priorities)
   local count = MAX_READ_AHEAD
   local bytes = ready.BYTES
+  local decoded = {}
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     repeat
       if count <= 0 or bytes <= 0 then return false end
       local wanted = math.min(count, claim.page_size)
-      local ids = {}
-      for i, found in ipairs(read_new(claim, stream, wanted)) do
-        local task = tasks.open(priority .. '-' .. found[1], found[2])
+      local entries = read_new(claim, stream, wanted, 'NOACK')
+      for _, found in ipairs(entries) do
+        local task = open_for_parking(priority .. '-' .. found[1], found[2], decoded)
         if claim.is_consumer_group_new then limits.revoke(q, task) end
         limits.park(q, task)
-        ids[i] = found[1]
-        bytes = bytes - #task.payload
+        bytes = bytes - #found[2][2]
       end
-
-      count = count - #ids
-      if ids[1] then redis.call('XACK', stream, ready.GROUP, unpack(ids)) end
-    until #ids < wanted
+      count = count - #entries
+    until #entries < wanted
   end
+  return true
+end
+
+-- Calls `start(entry, fields)` for the new entries of a stream. Returns false if the claim is full before it has read them all.
+local function each_new(q, claim, priority, start)
+  local prefix = priority .. '-'
+  repeat
+    local wanted = math.min(claim.slots, claim.skips, claim.page_size)
+    if wanted <= 0 or claim.bytes <= 0 then return false end
+    local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
+    local entry
+    for i = 1, #entries do
+      entry = prefix .. entries[i][1]
+      start(entry, entries[i][2])
+    end
+    claim.last_read = entry or claim.last_read
+  until #entries < wanted
   return true
 end
 
@@ -3231,25 +3502,23 @@ end
 local function start_new(q, claim, priorities)
   local is_by_name = config.is_by_name(q)
   local needs_no_permit = not is_by_name and not config.read(q).concurrency
+  local head, name -- Of the last simple task. The next one often has the same head.
+
+  local function start(entry, fields)
+    if not needs_no_permit or fields[3] then return try_start(q, claim, entry, fields) end
+    if fields[1] ~= head then
+      head, name = fields[1], tasks.split_head(fields[1])
+      name = tasks.is_name(name) and name
+    end
+    if not name or claim.unknown[name] then return try_start(q, claim, entry, fields) end
+    queue.event(q, 'started', entry, 1)
+    deliver(claim, entry, name, head, fields[2])
+  end
+
   for priority in string.gmatch(priorities, '%d+') do
     -- Parked tasks are older than the new tasks of their priority.
     if is_by_name then start_parked(q, claim, tonumber(priority)) end
-    repeat
-      local wanted = math.min(claim.slots, claim.skips, claim.page_size)
-      if wanted <= 0 or claim.bytes <= 0 then return false end
-      local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
-      for _, found in ipairs(entries) do
-        local entry = priority .. '-' .. found[1]
-        local fields = found[2]
-        if needs_no_permit and not fields[4] and not claim.unknown[fields[1]] and tasks.is_name(fields[1]) then
-          -- The fast path, for a task without options and limits.
-          queue.event(q, 'started', entry, 1)
-          deliver(claim, entry, fields, fields[2])
-        else
-          try_start(q, claim, entry, fields)
-        end
-      end
-    until #entries < wanted
+    if not each_new(q, claim, priority, start) then return false end
   end
   return true
 end
@@ -3271,13 +3540,13 @@ end
 
 -- Returns whether the worker could start another task now if it had a slot.
 function delivery.has_ready(q, claim, priorities)
-  if ready.has_unread(q, priorities) then return true end
+  if ready.has_unread(q, priorities, claim.last_read) then return true end
   return config.is_by_name(q) and next(eligible.candidates(q, claim.unknown, 0)) ~= nil
 end
 
 -- Returns whether a plain function could start if the worker had another thread.
-function delivery.needs_threads(q, claim)
-  if claim.threads > 0 or not config.is_by_name(q) then return false end
+function delivery.has_parked_functions(q, claim)
+  if not config.is_by_name(q) then return false end
   for _, name in ipairs(eligible.names(q)) do
     if claim.functions[name] then return true end
   end
@@ -3323,17 +3592,12 @@ function delivery.start_resumptions(q, claim, priorities)
     else
       keys.start(q, task)
       queue.event(q, 'started', task.id, task.attempt)
-      deliver(claim, entry, fields, task.payload)
+      deliver_task(claim, task, fields)
     end
   end
 
   for priority in string.gmatch(priorities, '%d+') do
-    repeat
-      local wanted = math.min(claim.slots, claim.skips, claim.page_size)
-      if wanted <= 0 or claim.bytes <= 0 then return false end
-      local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
-      for _, found in ipairs(entries) do start(priority .. '-' .. found[1], found[2]) end
-    until #entries < wanted
+    if not each_new(q, claim, priority, start) then return false end
   end
   return true
 end
@@ -3354,8 +3618,7 @@ function delivery.redeliver(q, claim, priorities)
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
           local task = tasks.load(q, entry, fields)
           task.options.checkpoint = reports.has(task, 'c') or nil
-          if task.options.checkpoint or task.record.lifetime then fields[4] = cjson.encode(task.options) end
-          deliver(claim, entry, fields, task.payload)
+          deliver_task(claim, task, fields, task.options.checkpoint or task.record.lifetime)
         end
         from = '(' .. pending[1]
       end
@@ -3411,7 +3674,7 @@ function resumptions.claim(q, claim, read_state)
 
   local is_drained = delivery.start_resumptions(q, claim, streams)
   local first = tonumber(redis.call('ZRANGE', q.root .. 'timers', 0, 0, 'WITHSCORES')[2] or math.huge)
-  claim.has_more = claim.has_more or first <= latest or not is_drained and ready.has_unread(q, streams)
+  claim.has_more = claim.has_more or first <= latest or not is_drained and ready.has_unread(q, streams, claim.last_read)
   if not is_paused and first < math.huge then claim.next_due = math.max(0, first - q.now) end
 
   claim.status = claim.has_more and 'more' or is_paused and 'paused' or ''
@@ -3440,21 +3703,22 @@ local DELETED = 'payload missing: the entry of the task was deleted from its str
 local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, CLEANUP_INTERVAL = 60000 }
 
 -- Ends a lost attempt, and adds it to `lost`. Returns the size of the payload.
-local function close(q, entry, reason, idle, lost)
+local function close(q, entry, worker, reason, idle, lost)
   local fields = ready.read(q, entry)
   local task = tasks.load(q, entry, fields or { '', '' })
+  task.started, task.worker = task.record.started or q.now - idle, worker
   local number = task.attempt
   local status
   if not fields then
     limits.release(q, task)
     ready.remove(q, entry)
-    tasks.add_failure(q, task, q.now - idle, 'undecodable', DELETED)
+    tasks.add_failure(q, task, 'undecodable', DELETED)
     status, reason = attempt.fail(q, task), DELETED
   elseif task.options.id and task.record.entry ~= entry then
     ready.remove(q, entry)
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   else
-    status = attempt.close(q, task, 'lost', task.record.started or q.now - idle, nil, 'worker_lost', reason)
+    status = attempt.close(q, task, 'lost', nil, 'worker_lost', reason)
   end
   if status then
     for _, value in ipairs({ task.id, task.name, number, status, reason }) do lost[#lost + 1] = value end
@@ -3476,7 +3740,7 @@ local function sweep_stream(q, priority, lease, timed_out, budget, lost)
     for _, pending in ipairs(page) do
       if budget.bytes <= 0 then return end
       local reason = 'worker ' .. worker .. ' ' .. cause
-      budget.bytes = budget.bytes - close(q, priority .. '-' .. pending[1], reason, pending[3], lost)
+      budget.bytes = budget.bytes - close(q, priority .. '-' .. pending[1], worker, reason, pending[3], lost)
       budget.tasks = budget.tasks - 1
     end
   end
@@ -4019,15 +4283,16 @@ end)()
 modules['operations/enqueue'] = (function(...)
 -- enqueue.lua: stores tasks.
 -- KEYS   1 root, `dtq:{queue}:`
--- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each task: priority, name, payload,
---        options (JSON, see tasks.lua; or empty), and how it is enqueued (JSON, or empty):
+-- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each run of tasks that differ only in their
+--        payloads: priority, name, options (JSON, see tasks.lua; or empty), how they are enqueued, their number, their payloads.
+--        How is `simple` for simple tasks (see successes.lua) without a delay, else JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
 --          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most
 --          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
--- Reply  whether the queue is new (0 or 1), then for each task its id, or:
+-- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
 --          in_progress <id>             refused: this task of its idempotency key is unfinished; or `in_progress_other`
@@ -4044,7 +4309,7 @@ local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
-local DEDUPLICATION_TTL = 600000
+local DEDUPLICATION_TTL = '600000'
 
 -- Returns how many tasks the depth limit still permits, and the depth.
 local function free_depth(q, priorities, limit)
@@ -4053,60 +4318,100 @@ local function free_depth(q, priorities, limit)
   return math.max(0, limit - depth), depth
 end
 
+-- Stores the tasks of a run one by one, and adds their lines to the reply.
+local function store_each(q, call, run, ARGV)
+  for i = run.first, run.last do
+    local full = call.left == 0 and 'full ' .. call.depth .. ' ' .. config.read(q).depth
+    local options = tasks.decode(run.text)
+    local line, is_new, time = create.enqueue(q, run.priority, run.name, ARGV[i], options, run.text, run.how, full)
+    if is_new then call.left, call.depth, call.is_ready = call.left - 1, call.depth + 1, call.is_ready or not time end
+    call.lines[#call.lines + 1] = line
+  end
+end
+
+-- The fast path: stores a run of simple tasks that have no keys, without decoding their options. Returns false if it has
+-- stored none.
+local function store_simple(q, call, run, ARGV)
+  local count = run.last - run.first + 1
+  local has_key = string.find(run.text, '"idempotency_key"', 1, true)
+  if run.how ~= 'simple' or has_key or count > call.left then return false end
+  local head = tasks.head(run.name, run.text)
+  local ids = { ready.add(q, run.priority, head, ARGV[run.first]) }
+  -- If the clock was set back, the options must record the time: see `tasks.add_entry`. One check for each stream is enough.
+  if call.checked_priority ~= run.priority and ready.is_ahead(q, ids[1]) then
+    redis.call('XDEL', ready.locate(q, ids[1]))
+    return false
+  end
+  if count > 1 then ready.add_simple(q, run.priority, head, ARGV, run.first + 1, run.last, ids) end
+
+  call.left, call.depth, call.is_ready, call.checked_priority = call.left - count, call.depth + count, true, run.priority
+  queue.extend(call.lines, ids)
+  queue.add_events(q, 'queued', ids)
+  return true
+end
+
+-- Stores the tasks of the call. Returns the lines of the reply as one text, and whether a task is ready.
+local function store_all(q, ARGV, priorities)
+  local call = { left = math.huge, depth = 0, is_ready = false, checked_priority = false, lines = {} }
+  local limit = config.read(q).depth
+  if limit then call.left, call.depth = free_depth(q, priorities or '', limit) end
+
+  local run = { priority = '', name = '', text = '', how = '', first = 0, last = 3 }
+  while ARGV[run.last + 1] do
+    local at = run.last + 1
+    run.priority, run.name, run.text, run.how = ARGV[at], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3]
+    run.first, run.last = at + 5, at + 4 + ARGV[at + 4]
+    if not store_simple(q, call, run, ARGV) then store_each(q, call, run, ARGV) end
+  end
+  return table.concat(call.lines, '\n'), call.is_ready
+end
+
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local sender = ARGV[2]
-  local number = ARGV[3]
-  local names = { q.root .. 'sent:' .. sender, q.root .. 'limits', q.root .. 'backlog', q.root .. 'priorities' }
-  local sent, limits_text, backlog, priorities = unpack(redis.call('MGET', unpack(names)))
-  local reply = { priorities and '0' or '1' }
-  if sent and string.match(sent, '^%d+') == number then
-    redis.call('PEXPIRE', names[1], DEDUPLICATION_TTL) -- WAIT covers the first call only if this one writes, too.
-    for answer in string.gmatch(sent, '\n([^\n]+)') do reply[#reply + 1] = answer end
-    return reply
+  local sent_key = q.root .. 'sent:' .. ARGV[2]
+  local number_line = ARGV[3] .. '\n'
+  local sent, limits_text, backlog, priorities =
+    unpack(redis.call('MGET', sent_key, q.root .. 'limits', q.root .. 'backlog', q.root .. 'priorities'))
+  local first_line = priorities and '\n' or 'new\n'
+  if sent and string.sub(sent, 1, #number_line) == number_line then
+    redis.call('PEXPIRE', sent_key, DEDUPLICATION_TTL) -- WAIT covers the first call only if this one writes, too.
+    return first_line .. string.sub(sent, #number_line + 1)
   end
 
   local all = config.load(q, limits_text)
-  local left = math.huge
-  local depth = 0
-  if all.depth then left, depth = free_depth(q, priorities or '', all.depth) end
-  local is_ready = false
-  for i = 4, #ARGV, 5 do
-    local priority, name, payload, text, how = ARGV[i], ARGV[i + 1], ARGV[i + 2], ARGV[i + 3], ARGV[i + 4]
-    local full = left == 0 and 'full ' .. depth .. ' ' .. all.depth
-    local answer, is_new, time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how, full)
-    if is_new then left, depth, is_ready = left - 1, depth + 1, is_ready or not time end
-    reply[#reply + 1] = answer
-  end
-  redis.call('SET', q.root .. 'sent:' .. sender, number .. '\n' .. table.concat(reply, '\n', 2), 'PX', DEDUPLICATION_TTL)
+  local lines, is_ready = store_all(q, ARGV, priorities)
+  redis.call('SET', sent_key, number_line .. lines, 'PX', DEDUPLICATION_TTL)
   if is_ready and not backlog and not all.paused then queue.notify(q) end
   -- One notification is enough until a worker takes it.
-  if queue.close(q) then redis.call('SET', q.root .. 'backlog', 1) end
-  return reply
+  if queue.close(q) then redis.call('SET', q.root .. 'backlog', '1') end
+  return first_line .. lines
 end
 end)()
 modules['operations/claim'] = (function(...)
 -- claim.lua: promotes due tasks, reclaims lost ones, and delivers ready ones to a worker. The main function is at the end.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream
---        2 name of the worker in the consumer groups (see workers.lua)
---        3 maximum number of tasks
---        4 heartbeat timeout of the worker in ms
---        5 time until which it may reclaim tasks, or 0
---        6 `sweep` to look for lost tasks now, or empty
---        7 names of the tasks that the worker does not know, one on each line
---        8 empty, or the number of threads for plain functions and then their names, one on each line
---        9 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
+--        2 the worker
+--        3 its name in the consumer groups (see workers.lua)
+--        4 maximum number of tasks
+--        5 heartbeat timeout of the worker in ms
+--        6 time until which it may reclaim tasks, or 0
+--        7 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
 --          (see resumptions.lua), or empty
---        10 if a reply to this worker may have been lost: `redeliver`, then the entries of all tasks that it runs
+--        8 only if it has a field: a JSON object with
+--            sweep       true to look for lost tasks now
+--            unknown     names of the tasks that the worker does not know
+--            functions   names of plain functions, if the worker has only `threads` threads for them
+--            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
 -- Reply  1 time of the store
 --        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
 --        3 ms until the next task or schedule is due, or -1
 --        4 ms until the heartbeat timeout of another worker may end, or -1
---        5 name and text of each schedule that is due
---        6 lost attempts that ended (see reclaim.lua)
---        7 a list with `suspects` if suspects are waiting, and `functions` if plain functions wait for a thread
---        then for each task: its entry, name, payload, and options (JSON, or empty)
+--        5 name and text of each schedule that is due, or nil
+--        6 lost attempts that ended (see reclaim.lua), or nil
+--        7 1 if suspects are waiting, or nil
+--        8 1 if plain functions wait for a thread, or nil
+--        then for each task: its entry, head (see ready.lua) and payload
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
@@ -4138,87 +4443,84 @@ local WATCH_GRACE = 1000
 -- A worker that may not reclaim yet checks again after this many ms.
 local RECLAIM_PAUSE = 500
 
-local function set_of(text, pattern)
+-- An empty table that is never changed.
+local NONE = {}
+
+local function set_of(list)
   local set = {}
-  for member in string.gmatch(text, pattern) do set[member] = true end
+  for i = 1, list and #list or 0 do set[list[i]] = true end
   return set
 end
 
--- Returns a claim: the request, what is left of its budget, and the reply so far.
-local function new_claim(q, ARGV)
+-- Returns a claim: the request, what is left of its budget, and the reply so far. The phases add these fields when they apply:
+--
+--   is_limited               the limits of the queue permit fewer starts than the worker has slots
+--   is_at_limit              the claim has used all of these starts
+--   has_more                 the worker should claim again at once
+--   has_suspect_for_others   a suspect is left for another worker
+--   status, next_due, next_timeout, schedules, lost, has_suspects, needs_threads   items of the reply
+local function new_claim(ARGV)
+  local rare = ARGV[8] and cjson.decode(ARGV[8]) or NONE
   local claim = {
     -- The request.
-    consumer = ARGV[2],
-    worker = workers.parse(ARGV[2]),
-    heartbeat_timeout = tonumber(ARGV[4]),
-    may_reclaim = q.now <= tonumber(ARGV[5]),
-    forces_sweep = ARGV[6] == 'sweep',
-    unknown = set_of(ARGV[7], '[^\n]+'),
-    functions = set_of(ARGV[8], '\n([^\n]+)'),
-    accepts_suspect = ARGV[9] == 'suspect',
-    is_for_resumptions = ARGV[9] == 'resumptions',
-    redelivers = ARGV[10] == 'redeliver',
-    running = {}, -- the set of entries that the worker has received
+    worker = ARGV[2],
+    consumer = ARGV[3],
+    heartbeat_timeout = tonumber(ARGV[5]),
+    reclaims_until = tonumber(ARGV[6]),
+    accepts_suspect = ARGV[7] == 'suspect',
+    unknown = (rare.unknown or rare.functions) and set_of(rare.unknown) or NONE,
+    functions = rare.functions and set_of(rare.functions) or NONE,
 
     -- The budget.
-    slots = tonumber(ARGV[3]),
+    slots = tonumber(ARGV[4]),
     skips = queue.BATCH, -- tasks to park or drop
     bytes = ready.BYTES,
-    threads = 0, -- see `delivery.set_threads`
     page_size = 0, -- entries to read at once, see `read_state`
 
-    -- What one phase tells the later ones.
     streams = '', -- all streams of the queue, including those of resumptions
-    is_limited = false, -- the limits of the queue permit fewer starts than the worker has slots
-    is_at_limit = false, -- the claim has used all of these starts
-    has_more = false, -- the worker should claim again at once
-    has_suspect_for_others = false, -- a suspect is left for another worker
-
-    -- The reply.
-    status = '',
-    next_due = -1,
-    next_timeout = -1,
-    schedules = {},
-    lost = {},
-    hints = {},
     deliveries = {},
   }
-  for i = 11, #ARGV do claim.running[ARGV[i]] = true end
-  delivery.set_threads(claim, tonumber(string.match(ARGV[8], '^%d+') or '') or math.huge)
+  if ARGV[8] then
+    claim.forces_sweep = rare.sweep
+    claim.running = rare.running and set_of(rare.running) -- the set of entries that the worker has received
+    if rare.functions then delivery.set_threads(claim, rare.threads) end
+  end
   return claim
 end
 
 local function reply(q, claim)
   return {
-    q.now, claim.status, claim.next_due, claim.next_timeout, claim.schedules, claim.lost, claim.hints, unpack(claim.deliveries),
+    q.now, claim.status or '', claim.next_due or -1, claim.next_timeout or -1, claim.schedules or false, claim.lost or false,
+    claim.has_suspects or false, claim.needs_threads or false, unpack(claim.deliveries),
   }
 end
 
 -- Reads the state of the queue with one command.
 local function read_state(q, claim)
-  local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'cleanup', 'large', 'watch', 'clock', 'restarting' }
-  for i, name in ipairs(names) do names[i] = q.root .. name end
-  local config_text, next_due, priorities, backlog, sweep, cleanup, large, watch, clock, restarting =
-    unpack(redis.call('MGET', unpack(names)))
+  local root = q.root
+  local config_text, next_due, priorities, backlog, sweep, cleanup, large, watch, clock, restarting = unpack(redis.call('MGET',
+    root .. 'limits', root .. 'next', root .. 'priorities', root .. 'backlog', root .. 'sweep', root .. 'cleanup',
+    root .. 'large', root .. 'watch', root .. 'clock', root .. 'restarting'))
 
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
   claim.page_size = large and 1 or queue.BATCH
   claim.streams = priorities or ''
   return {
-    next_due = tonumber(next_due or math.huge), priorities = (ready.split(claim.streams)), sweep = tonumber(sweep or 0),
-    backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
+    has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
+    sweep = tonumber(sweep or 0), backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
   }
 end
 
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function promote_and_reclaim(q, claim, state)
-  local is_sweep = claim.may_reclaim and (claim.forces_sweep or q.now >= state.sweep)
+  local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
   if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
-  limits.backfill(q)
+  if state.has_limits then limits.backfill(q) end
 
-  local is_due = state.next_due <= q.now
+  local is_due = state.next_due and state.next_due <= q.now
   if is_due then
+    claim.schedules = {}
     due.promote(q,
       function(task) attempt.expire(q, task) end,
       function(name) schedules.claim(q, name, claim.schedules) end,
@@ -4227,6 +4529,7 @@ local function promote_and_reclaim(q, claim, state)
 
   local has_reclaimed = false
   if is_sweep then
+    claim.lost = {}
     state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, claim.streams, state.cleanup, claim.lost)
   end
   return (is_due or has_reclaimed) and read_state(q, claim) or state
@@ -4235,7 +4538,8 @@ end
 -- Returns the number of running tasks in some streams, without those that end in this call.
 local function count_running(q, priorities)
   local _, count = ready.count(q, priorities)
-  for priority in string.gmatch(priorities, '%d+') do count = count - #(q.ended[q.root .. 'p' .. priority] or {}) end
+  local ended = q.ended or NONE
+  for priority in string.gmatch(priorities, '%d+') do count = count - #(ended[q.root .. 'p' .. priority] or NONE) end
   return count
 end
 
@@ -4252,27 +4556,31 @@ end
 
 -- Starts a suspect, then other ready tasks.
 local function start_tasks(q, claim, state)
-  local slots = claim.slots
   local priorities, has_suspect_stream = suspects.split(state.priorities)
-  local has_suspects, has_started_suspect = false, false
-  if has_suspect_stream then has_suspects, has_started_suspect = delivery.start_suspect(q, claim) end
-  if has_suspects then
-    table.insert(claim.hints, 'suspects')
-    claim.has_suspect_for_others = has_started_suspect or claim.lost[1] ~= nil
+  if has_suspect_stream then
+    local has_started_suspect
+    claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim)
+    claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or (claim.lost or NONE)[1] ~= nil)
   end
 
   local is_drained = delivery.start_ready(q, claim, priorities)
   if not is_drained and delivery.has_ready(q, claim, priorities) then claim.has_more = true end
+end
+
+-- Starts the tasks that the limits of the whole queue permit.
+local function start_within_queue_limits(q, claim, state)
+  apply_queue_limits(q, claim, state)
+  local slots = claim.slots
+  start_tasks(q, claim, state)
   rate.count_starts(q, rate.QUEUE, config.read(q).rate, slots - claim.slots)
 
   claim.is_at_limit = claim.is_limited and claim.slots == 0
-  if claim.is_at_limit and (claim.has_more or has_suspects or config.is_by_name(q) and eligible.any(q)) then
+  if claim.is_at_limit and (claim.has_more or claim.has_suspects or config.is_by_name(q) and eligible.any(q)) then
     -- The next start follows the end of a running task, which notifies a worker, or a due time.
     limits.await_queue_rate(q)
     claim.has_more = false
   end
-  if config.read(q).backfill or state.restarting then claim.has_more = true end -- Both continue with each claim.
-  eligible.flush(q)
+  if config.read(q).backfill then claim.has_more = true end -- It continues with each claim.
 end
 
 -- Returns whether the worker waits for work after this claim.
@@ -4282,7 +4590,7 @@ end
 
 -- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
 local function watch_due_time(q, claim, state)
-  local next_due = due.first(q, state.next_due)
+  local next_due = due.first(q, state.next_due or math.huge)
   if next_due == math.huge then
     if state.watch then redis.call('DEL', q.root .. 'watch') end
     return
@@ -4308,21 +4616,22 @@ end
 -- Tells this worker and the idle ones about the tasks that are left.
 local function announce_backlog(q, claim, state)
   -- This replaces the notifications for tasks that became ready in this call: they are delivered, or count as more.
-  q.notified = claim.has_more or claim.has_suspect_for_others
+  q.notified = claim.has_more or claim.has_suspect_for_others or false
   if claim.has_more then
     claim.status = 'more'
-    if not state.backlog then redis.call('SET', q.root .. 'backlog', 1) end
+    if not state.backlog then redis.call('SET', q.root .. 'backlog', '1') end
   else
     if state.backlog then redis.call('DEL', q.root .. 'backlog') end
     if state.large and not claim.is_at_limit then redis.call('DEL', q.root .. 'large') end
     -- The ready tasks wait for a limit, so the last notification is not needed.
-    if claim.is_limited or config.is_by_name(q) then redis.call('DEL', q.root .. 'wake') end
-    if not claim.is_at_limit and config.is_by_name(q) and eligible.any(q) then
+    local is_by_name = config.is_by_name(q)
+    if claim.is_limited or is_by_name then redis.call('DEL', q.root .. 'wake') end
+    if is_by_name and not claim.is_at_limit and eligible.any(q) then
       claim.status = 'others'
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
-  if delivery.needs_threads(q, claim) then table.insert(claim.hints, 'functions') end
+  if claim.threads == 0 then claim.needs_threads = delivery.has_parked_functions(q, claim) end
 end
 
 -- Counts a claim that delivers tasks as a heartbeat. Tells an idle worker when to look for the tasks of a dead one.
@@ -4331,7 +4640,8 @@ local function watch_heartbeats(q, claim, state)
   if is_idle(claim) then until_other_timeout, own_timeout = workers.next_timeout(q, claim.worker) end
   if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout, own_timeout) end
   if until_other_timeout and workers.should_watch(q, until_other_timeout, claim.heartbeat_timeout) then
-    claim.next_timeout = math.max(until_other_timeout, state.sweep - q.now, claim.may_reclaim and 0 or RECLAIM_PAUSE)
+    local pause = q.now <= claim.reclaims_until and 0 or RECLAIM_PAUSE
+    claim.next_timeout = math.max(until_other_timeout, state.sweep - q.now, pause)
   end
 end
 
@@ -4346,7 +4656,7 @@ end
 -- Claims started workflows. This leaves limits, schedules and lost tasks to the other claims.
 local function claim_resumptions(q, claim)
   local _, streams = ready.split(claim.streams)
-  if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, streams) end
+  if claim.running then claim.has_more = not delivery.redeliver(q, claim, streams) end
   resumptions.claim(q, claim, function() read_state(q, claim) end)
   if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
   queue.close(q)
@@ -4355,16 +4665,17 @@ end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local claim = new_claim(q, ARGV)
+  local claim = new_claim(ARGV)
   local state = read_state(q, claim)
-  if claim.is_for_resumptions then return claim_resumptions(q, claim) end
+  if ARGV[7] == 'resumptions' then return claim_resumptions(q, claim) end
 
-  if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
+  if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end
 
   state = promote_and_reclaim(q, claim, state)
-  apply_queue_limits(q, claim, state)
-  start_tasks(q, claim, state)
+  if state.has_limits then start_within_queue_limits(q, claim, state) else start_tasks(q, claim, state) end
+  if state.restarting then claim.has_more = true end -- It continues with each claim.
+  eligible.flush(q)
 
   announce_backlog(q, claim, state)
   watch_due_time(q, claim, state)
@@ -4372,6 +4683,78 @@ return function(KEYS, ARGV)
 
   queue.close(q)
   return reply(q, claim)
+end
+end)()
+modules['operations/next_work'] = (function(...)
+-- next_work.lua: finds the queues that need a claim. Writes nothing. This is the only operation on unrelated queues, so a cluster
+-- cannot run it.
+-- KEYS   1 root of the first queue
+-- ARGV   1 `resumptions` for the claims of resumptions, or empty
+--        2 names of the tasks that the worker would skip, each between line breaks
+--        then the root of each queue
+-- Reply  for each queue: ms until a claim has work, or -1
+
+local config = require('limits/config')
+local due = require('due')
+local eligible = require('limits/eligible')
+local queue = require('queue')
+local rate = require('limits/rate')
+local ready = require('ready')
+
+local function has_entries(q, priorities)
+  for priority in string.gmatch(priorities, '%d+') do
+    if redis.call('XLEN', q.root .. 'p' .. priority) > 0 then return true end
+  end
+  return false
+end
+
+local function has_eligible(q, skipped)
+  for _, name in ipairs(config.is_by_name(q) and eligible.names(q) or {}) do
+    if not string.find(skipped, '\n' .. name .. '\n', 1, true) then return true end
+  end
+  return false
+end
+
+-- Returns when a ready task may start. A task that has not been parked yet counts, whatever the limits of its name are.
+local function next_start(q, priorities, skipped)
+  local all = config.read(q)
+  if not ready.has_unread(q, priorities) and not has_eligible(q, skipped) then return due.NEVER end
+  if all.concurrency and select(2, ready.count(q, priorities)) >= all.concurrency then return due.NEVER end
+  return math.ceil(rate.next_start(q, rate.QUEUE, all.rate))
+end
+
+-- Returns when a claim of tasks has work.
+local function for_tasks(q, skipped)
+  local root = q.root
+  local config_text, streams, next_due, sweep, clock =
+    unpack(redis.call('MGET', root .. 'limits', root .. 'priorities', root .. 'next', root .. 'sweep', root .. 'clock'))
+  if config.load(q, config_text).paused then return due.NEVER end
+  if clock and tonumber(clock) > q.now then return q.now end -- See clock_steps.lua.
+
+  next_due = tonumber(next_due or due.NEVER)
+  if not streams or not has_entries(q, streams) then return next_due end
+  local priorities = ready.split(streams)
+  local is_sweep_due = not sweep or tonumber(sweep) <= q.now
+  if is_sweep_due and select(2, ready.count(q, streams)) > 0 then return q.now end -- A running task may be lost.
+  return math.min(next_due, next_start(q, priorities, skipped))
+end
+
+-- Returns when a claim of resumptions has work.
+local function for_resumptions(q)
+  local _, streams = ready.split(redis.call('GET', q.root .. 'priorities') or '')
+  if has_entries(q, streams) and ready.has_unread(q, streams) then return q.now end
+  return tonumber(redis.call('ZRANGE', q.root .. 'timers', '0', '0', 'WITHSCORES')[2] or due.NEVER)
+end
+
+return function(KEYS, ARGV)
+  local now = queue.open(KEYS[1]).now
+  local next_work = ARGV[1] == 'resumptions' and for_resumptions or for_tasks
+  local reply = {}
+  for i = 3, #ARGV do
+    local time = next_work({ root = ARGV[i], now = now }, ARGV[2])
+    reply[#reply + 1] = time < due.NEVER and math.max(0, time - now) or -1
+  end
+  return reply
 end
 end)()
 modules['operations/may_start'] = (function(...)
@@ -4409,12 +4792,14 @@ end)()
 modules['operations/settle'] = (function(...)
 -- settle.lua: settles attempts.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, then for each attempt: entry, task id, attempt number, outcome (see
---        attempt.lua), when it began, delay in ms or empty, kind of failure or empty, text: the failure, the reason,
---        or `=` and the result, or empty
+-- ARGV   1 bound of the event stream, 2 number of attempts for the general path
+--        then for each of them: entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
+--        empty, kind of failure or empty, text: the failure, the reason, or `=` and the result, or empty
+--        then for each run of successes (see successes.lua): priority, retention, `keys` or empty, number of tasks, their
+--        ids in the stream, their records
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
 --        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
---        transfers (see transfers.lua).
+--        transfers (see transfers.lua). Nil instead of an empty list, which is slower to send.
 --
 -- Each attempt has an entry of its own, so a lease is current as long as the entry exists. No two attempts are of one
 -- task. After a server lost its last writes, it may have delivered an entry again, to another worker. Then the first
@@ -4423,9 +4808,10 @@ modules['operations/settle'] = (function(...)
 local attempt = require('attempt')
 local queue = require('queue')
 local ready = require('ready')
+local successes = require('successes')
 local tasks = require('tasks')
 
-local ARGS_PER_ATTEMPT = 8
+local ARGS_PER_ATTEMPT = 9
 
 -- The statuses that an outcome can lead to, each with the number of attempts that are added by then.
 local LEADS_TO = {
@@ -4440,52 +4826,104 @@ local LEADS_TO = {
 }
 
 -- Returns the reply for an attempt that has already ended: nil if an earlier copy of this call ended it.
-local function ended_before(q, entry, id, number, outcome)
-  local task = tasks.find(q, id)
-  if task and task.record.from == entry then
+local function ended_before(q, settlement)
+  local outcome = settlement.outcome
+  local task = tasks.find(q, settlement.id)
+  if task and task.record.from == settlement.entry then
     local added = LEADS_TO[outcome][task.status]
-    if added and (outcome == 'suspend' or added == task.attempt - number) then return nil end
+    if added and (outcome == 'suspend' or added == task.attempt - settlement.number) then return nil end
     if task.record.cancel and task.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
   end
-  if task then queue.event(q, 'duplicate_absorbed', id, number) end
+  if task then queue.event(q, 'duplicate_absorbed', settlement.id, settlement.number) end
   return 'stale'
+end
+
+-- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request may have changed it.
+local function close(q, settlement, fields, record)
+  local task = tasks.open(settlement.entry, fields)
+  tasks.attach(task, record)
+  task.started, task.worker = settlement.started, settlement.worker
+  local is_requested = task.record.cancel and settlement.outcome ~= 'succeeded'
+  local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
+  return is_requested and status
+end
+
+-- The general path: settles a list of attempts, and adds the exceptions to the reply.
+local function settle_all(q, settlements, reply)
+  local entries = {}
+  local ids = {}
+  for i, settlement in ipairs(settlements) do entries[i], ids[i] = settlement.entry, settlement.id end
+  local found = ready.read_many(q, entries)
+  local records = tasks.records(q, ids)
+
+  for i, settlement in ipairs(settlements) do
+    local status
+    if found[i] then status = close(q, settlement, found[i], records[i]) else status = ended_before(q, settlement) end
+    if status then
+      reply[#reply + 1] = settlement.position
+      reply[#reply + 1] = status
+    end
+  end
+end
+
+-- Returns the attempts for the general path, and the index of the next argument.
+local function read_settlements(ARGV)
+  local settlements = {}
+  local at = 3
+  for position = 1, tonumber(ARGV[2]) do
+    local entry, id, number, started, worker, outcome, delay, kind, text = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
+    if outcome == 'succeeded' then text = text ~= '' and string.sub(text, 2) or nil end
+    settlements[position] = {
+      position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
+      outcome = outcome, delay = tonumber(delay), kind = kind, text = text,
+    }
+    at = at + ARGS_PER_ATTEMPT
+  end
+  return settlements, at
+end
+
+-- Returns the run of successes that starts at an argument, and the index of the next argument.
+local function read_run(ARGV, at)
+  local count = tonumber(ARGV[at + 3])
+  local ids_at = at + 4
+  local records_at = ids_at + count
+  local ids = { unpack(ARGV, ids_at, records_at - 1) }
+  local prefix = ARGV[at] .. '-'
+  for i = 1, count do ids[i] = prefix .. ids[i] end
+  local run = {
+    priority = ARGV[at], retention = tonumber(ARGV[at + 1]), has_keys = ARGV[at + 2] == 'keys', ids = ids,
+    stream_ids = { unpack(ARGV, ids_at, records_at - 1) }, records = { unpack(ARGV, records_at, records_at + count - 1) },
+  }
+  return run, records_at + count
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local entries = {}
-  local ids = {}
-  for i = 2, #ARGV, ARGS_PER_ATTEMPT do
-    entries[#entries + 1] = ARGV[i]
-    ids[#ids + 1] = ARGV[i + 1]
+  local settlements, at = read_settlements(ARGV)
+
+  local preceding = #settlements
+  local function fall_back(position, task)
+    settlements[#settlements + 1] = {
+      position = preceding + position, entry = task.id, id = task.id, number = 1, started = task.record.started,
+      worker = task.record.worker, outcome = 'succeeded', text = task.result,
+    }
   end
-  local found = ready.read_many(q, entries)
-  local records = tasks.records(q, ids)
+  while ARGV[at] do
+    local run
+    run, at = read_run(ARGV, at)
+    local count = #run.ids
+    successes.settle(q, run, fall_back)
+    preceding = preceding + count
+  end
+
   local reply = {}
-  for n, entry in ipairs(entries) do
-    local number, outcome, started, delay, kind, text = unpack(ARGV, ARGS_PER_ATTEMPT * n - 4, ARGS_PER_ATTEMPT * n + 1)
-    local status
-    if found[n] then
-      local task = tasks.open(entry, found[n])
-      tasks.attach(task, records[n])
-      local is_requested = task.record.cancel and outcome ~= 'succeeded'
-      if outcome == 'succeeded' then text = text ~= '' and string.sub(text, 2) or nil end
-      status = attempt.close(q, task, outcome, tonumber(started), tonumber(delay), kind, text)
-      if not is_requested then status = nil end
-    else
-      status = ended_before(q, entry, ids[n], tonumber(number), outcome)
-    end
-    if status then
-      reply[#reply + 1] = n
-      reply[#reply + 1] = status
-    end
-  end
+  if settlements[1] then settle_all(q, settlements, reply) end
   for peer in pairs(q.peers or {}) do
     reply[#reply + 1] = 0
     reply[#reply + 1] = peer
   end
   queue.close(q)
-  return reply
+  return reply[1] and reply or false
 end
 end)()
 modules['operations/renew'] = (function(...)
@@ -4738,12 +5176,31 @@ modules['operations/get'] = (function(...)
 --        nil, fields of its reports or nil, lines of its log or nil (see reports.lua)
 
 local queue = require('queue')
+local ready = require('ready')
 local tasks = require('tasks')
+local workers = require('workers')
+
+-- How often a lease is read at most.
+local MAX_READS = 10
+
+-- Returns the consumer that owns an entry, and when its lease began. The server reports only the age of a lease, so the time is
+-- exact only if the clock does not tick meanwhile.
+local function read_lease(q, entry)
+  for read = 1, MAX_READS do
+    local now = queue.read_time()
+    local consumer, age = ready.holder(q, entry)
+    if now == queue.read_time() or read == MAX_READS then return consumer, now - age end
+  end
+end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
   local task = tasks.find(q, ARGV[1])
   if not task then return false end
+  if task.status == 'running' then
+    local consumer, leased_at = read_lease(q, task.entry)
+    task.record.started, task.record.worker = task.record.started or leased_at, workers.parse(consumer)
+  end
   task.record.options = nil
   local options = cjson.encode(task.options)
   local record = cjson.encode(task.record)
@@ -5960,6 +6417,7 @@ end
 end)()
 redis.register_function{ function_name = 'dtq_previous_enqueue', callback = modules['operations/enqueue'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_claim', callback = modules['operations/claim'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_next_work', callback = modules['operations/next_work'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_may_start', callback = modules['operations/may_start'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_settle', callback = modules['operations/settle'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_renew', callback = modules['operations/renew'], flags = { 'allow-oom' } }

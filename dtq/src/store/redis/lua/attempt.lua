@@ -31,9 +31,9 @@ function attempt.expire(q, task)
   attempt.finish(q, task, 'expired')
 end
 
--- Cancels a task that is not running. `started`: when its attempt began, if there was one.
-function attempt.cancel(q, task, reason, started)
-  tasks.add_failure(q, task, started or q.now, 'cancelled', reason)
+-- Cancels a task that is not running.
+function attempt.cancel(q, task, reason)
+  tasks.add_failure(q, task, 'cancelled', reason)
   attempt.finish(q, task, 'cancelled')
 end
 
@@ -57,13 +57,12 @@ local function suspend(q, task, time, wakes, writes, waits_for)
   return 'waiting'
 end
 
--- Ends the attempt of a running task, and returns the new status of the task.
+-- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
--- started    when the attempt began
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
 --            suspend `<wakes> <writes> <waits_for>`
-function attempt.close(q, task, outcome, started, delay, kind, text)
+function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
   task.from = outcome ~= 'lost' and entry or nil -- The settlement of this entry leads to the next state of the task.
@@ -76,7 +75,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
   if reason and not is_workflow or outcome == 'cancelled' then
-    attempt.cancel(q, task, reason or text, started)
+    attempt.cancel(q, task, reason or text)
     return 'cancelled'
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
@@ -88,7 +87,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     return 'queued'
   end
   if outcome == 'rate_limited' then
-    tasks.add_failure(q, task, started, kind, text)
+    tasks.add_failure(q, task, kind, text)
     limits.hold(q, task, delay)
     tasks.make_ready(q, task, ready.FRONT)
     queue.event(q, 'released', task.id, task.attempt)
@@ -100,7 +99,7 @@ function attempt.close(q, task, outcome, started, delay, kind, text)
     return 'delayed'
   end
 
-  tasks.add_failure(q, task, started, kind, text)
+  tasks.add_failure(q, task, kind, text)
   if outcome == 'retry' then
     if task.record.interrupted then delay = 0 end
     due.add(q, task, 'retrying', q.now + delay, delay)

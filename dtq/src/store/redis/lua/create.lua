@@ -99,9 +99,11 @@ local function conflict(q, name, payload, options, how)
 end
 
 -- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
--- JSON. Returns the reply; for a new task the reply is its id, followed by `true` and its due time if it is delayed.
+-- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
+-- time if it is delayed.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  how = tasks.decode(how)
+  local is_simple = how == 'simple'
+  how = is_simple and {} or tasks.decode(how)
   local answer = conflict(q, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)
@@ -114,7 +116,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     local task = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
     due.add(q, task, 'delayed', time, how.delay)
   else
-    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil)
+    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
   end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)

@@ -27,15 +27,21 @@ function delivery.set_threads(claim, count)
   end
 end
 
--- Adds a task to the reply.
-local function deliver(claim, entry, fields, payload)
+-- Adds a task to the reply. `head`: see ready.lua.
+local function deliver(claim, entry, name, head, payload)
   local list = claim.deliveries
   local last = #list
-  list[last + 1], list[last + 2], list[last + 3], list[last + 4] = entry, fields[1], payload, fields[4] or ''
+  list[last + 1], list[last + 2], list[last + 3] = entry, head, payload
 
   claim.slots = claim.slots - 1
   claim.bytes = claim.bytes - #payload
-  if claim.functions[fields[1]] then delivery.set_threads(claim, claim.threads - 1) end
+  if claim.functions[name] then delivery.set_threads(claim, claim.threads - 1) end
+end
+
+-- Adds a task that was read from an entry to the reply. `has_changed`: its options differ from those of the entry.
+local function deliver_task(claim, task, fields, has_changed)
+  local head = has_changed and tasks.head(task.name, cjson.encode(task.options)) or tasks.head(fields[1], fields[4])
+  deliver(claim, task.entry, task.name, head, task.payload)
 end
 
 -- Removes an entry that must not run: a duplicate, an invalid one, or one past its time to live. Returns false for all others.
@@ -47,7 +53,7 @@ local function drop_if_unusable(q, task)
   if is_duplicate then
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   elseif task.defect then
-    tasks.add_failure(q, task, q.now, 'undecodable', task.defect)
+    tasks.add_failure(q, task, 'undecodable', task.defect)
     attempt.fail(q, task)
   else
     tasks.attach(task, tasks.text(q, task.id))
@@ -73,25 +79,36 @@ local function park_if_blocked(q, claim, task, candidate)
   return true
 end
 
--- Starts, drops or parks a task whose entry the claim has put on the pending list. `candidate`: see limits/eligible.lua; nil
--- unless the task was parked. Returns whether it started.
+-- Starts a task that the limits permit. `candidate`: see limits/eligible.lua; nil unless the task was parked.
+local function start_within_limits(q, claim, task, fields, candidate)
+  limits.start(q, task, candidate)
+  if claim.candidates and claim.candidates[task.name] then
+    claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
+  end
+  queue.event(q, 'started', task.id, task.attempt)
+  deliver_task(claim, task, fields, task.record.lifetime)
+end
+
+-- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started.
 local function try_start(q, claim, entry, fields, candidate)
+  if candidate and candidate.group and not fields[3] then
+    -- A simple task from the lane of its group. Its other options were checked when it was parked, and do not matter here.
+    local task = {
+      id = entry, entry = entry, attempt = 1, name = candidate.name, payload = fields[2], options = { group = candidate.group },
+      record = {},
+    }
+    start_within_limits(q, claim, task, fields, candidate)
+    return true
+  end
+
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.unique_key then tasks.attach(task, tasks.text(q, task.id)) end
   if drop_if_unusable(q, task) or park_if_blocked(q, claim, task, candidate) then
     claim.skips = claim.skips - 1
     return false
   end
-
   keys.start(q, task)
-  limits.start(q, task, candidate)
-  if claim.candidates and claim.candidates[task.name] then
-    claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
-  end
-
-  queue.event(q, 'started', task.id, task.attempt)
-  if task.record.lifetime then fields[4] = cjson.encode(task.options) end
-  deliver(claim, entry, fields, task.payload)
+  start_within_limits(q, claim, task, fields, candidate)
   return true
 end
 
@@ -112,39 +129,65 @@ local function start_parked(q, claim, min_priority)
   end
 end
 
--- Reads entries that were never delivered. If the consumer group was deleted, a new one starts with all entries.
-local function read_new(claim, stream, count)
-  local found = redis.pcall('XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', count, 'STREAMS', stream, '>')
+-- Reads entries that were never delivered, and puts them on the pending list unless `...` is `NOACK`. If the consumer group was
+-- deleted, a new one starts with all entries.
+local function read_new(claim, stream, count, ...)
+  local command = { 'XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', queue.integer(count), ... }
+  queue.extend(command, { 'STREAMS', stream, '>' })
+  local found = redis.pcall(unpack(command))
   if found and found.err then
     claim.is_consumer_group_new = true
     redis.pcall('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
-    found = redis.call('XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', count, 'STREAMS', stream, '>')
+    found = redis.call(unpack(command))
   end
   return found and found[1][2] or {}
+end
+
+-- Returns the entry, name and options of a task. `decoded`: simple tasks by head, so that a head is decoded only once.
+local function open_for_parking(entry, fields, decoded)
+  if fields[3] then return tasks.open(entry, fields) end
+  local task = decoded[fields[1]] or tasks.open(entry, fields)
+  decoded[fields[1]] = task
+  return { entry = entry, name = task.name, options = task.options }
 end
 
 -- Parks all new tasks, so that the round-robin knows every group. Returns false if there are more than one call may read.
 local function park_new(q, claim, priorities)
   local count = MAX_READ_AHEAD
   local bytes = ready.BYTES
+  local decoded = {}
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     repeat
       if count <= 0 or bytes <= 0 then return false end
       local wanted = math.min(count, claim.page_size)
-      local ids = {}
-      for i, found in ipairs(read_new(claim, stream, wanted)) do
-        local task = tasks.open(priority .. '-' .. found[1], found[2])
+      local entries = read_new(claim, stream, wanted, 'NOACK')
+      for _, found in ipairs(entries) do
+        local task = open_for_parking(priority .. '-' .. found[1], found[2], decoded)
         if claim.is_consumer_group_new then limits.revoke(q, task) end
         limits.park(q, task)
-        ids[i] = found[1]
-        bytes = bytes - #task.payload
+        bytes = bytes - #found[2][2]
       end
-
-      count = count - #ids
-      if ids[1] then redis.call('XACK', stream, ready.GROUP, unpack(ids)) end
-    until #ids < wanted
+      count = count - #entries
+    until #entries < wanted
   end
+  return true
+end
+
+-- Calls `start(entry, fields)` for the new entries of a stream. Returns false if the claim is full before it has read them all.
+local function each_new(q, claim, priority, start)
+  local prefix = priority .. '-'
+  repeat
+    local wanted = math.min(claim.slots, claim.skips, claim.page_size)
+    if wanted <= 0 or claim.bytes <= 0 then return false end
+    local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
+    local entry
+    for i = 1, #entries do
+      entry = prefix .. entries[i][1]
+      start(entry, entries[i][2])
+    end
+    claim.last_read = entry or claim.last_read
+  until #entries < wanted
   return true
 end
 
@@ -152,25 +195,23 @@ end
 local function start_new(q, claim, priorities)
   local is_by_name = config.is_by_name(q)
   local needs_no_permit = not is_by_name and not config.read(q).concurrency
+  local head, name -- Of the last simple task. The next one often has the same head.
+
+  local function start(entry, fields)
+    if not needs_no_permit or fields[3] then return try_start(q, claim, entry, fields) end
+    if fields[1] ~= head then
+      head, name = fields[1], tasks.split_head(fields[1])
+      name = tasks.is_name(name) and name
+    end
+    if not name or claim.unknown[name] then return try_start(q, claim, entry, fields) end
+    queue.event(q, 'started', entry, 1)
+    deliver(claim, entry, name, head, fields[2])
+  end
+
   for priority in string.gmatch(priorities, '%d+') do
     -- Parked tasks are older than the new tasks of their priority.
     if is_by_name then start_parked(q, claim, tonumber(priority)) end
-    repeat
-      local wanted = math.min(claim.slots, claim.skips, claim.page_size)
-      if wanted <= 0 or claim.bytes <= 0 then return false end
-      local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
-      for _, found in ipairs(entries) do
-        local entry = priority .. '-' .. found[1]
-        local fields = found[2]
-        if needs_no_permit and not fields[4] and not claim.unknown[fields[1]] and tasks.is_name(fields[1]) then
-          -- The fast path, for a task without options and limits.
-          queue.event(q, 'started', entry, 1)
-          deliver(claim, entry, fields, fields[2])
-        else
-          try_start(q, claim, entry, fields)
-        end
-      end
-    until #entries < wanted
+    if not each_new(q, claim, priority, start) then return false end
   end
   return true
 end
@@ -192,13 +233,13 @@ end
 
 -- Returns whether the worker could start another task now if it had a slot.
 function delivery.has_ready(q, claim, priorities)
-  if ready.has_unread(q, priorities) then return true end
+  if ready.has_unread(q, priorities, claim.last_read) then return true end
   return config.is_by_name(q) and next(eligible.candidates(q, claim.unknown, 0)) ~= nil
 end
 
 -- Returns whether a plain function could start if the worker had another thread.
-function delivery.needs_threads(q, claim)
-  if claim.threads > 0 or not config.is_by_name(q) then return false end
+function delivery.has_parked_functions(q, claim)
+  if not config.is_by_name(q) then return false end
   for _, name in ipairs(eligible.names(q)) do
     if claim.functions[name] then return true end
   end
@@ -244,17 +285,12 @@ function delivery.start_resumptions(q, claim, priorities)
     else
       keys.start(q, task)
       queue.event(q, 'started', task.id, task.attempt)
-      deliver(claim, entry, fields, task.payload)
+      deliver_task(claim, task, fields)
     end
   end
 
   for priority in string.gmatch(priorities, '%d+') do
-    repeat
-      local wanted = math.min(claim.slots, claim.skips, claim.page_size)
-      if wanted <= 0 or claim.bytes <= 0 then return false end
-      local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
-      for _, found in ipairs(entries) do start(priority .. '-' .. found[1], found[2]) end
-    until #entries < wanted
+    if not each_new(q, claim, priority, start) then return false end
   end
   return true
 end
@@ -275,8 +311,7 @@ function delivery.redeliver(q, claim, priorities)
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
           local task = tasks.load(q, entry, fields)
           task.options.checkpoint = reports.has(task, 'c') or nil
-          if task.options.checkpoint or task.record.lifetime then fields[4] = cjson.encode(task.options) end
-          deliver(claim, entry, fields, task.payload)
+          deliver_task(claim, task, fields, task.options.checkpoint or task.record.lifetime)
         end
         from = '(' .. pending[1]
       end

@@ -30,7 +30,7 @@ function due.set(q, member, time)
     q.due = {}
     queue.record_time(q)
     queue.defer(q, function()
-      queue.call_with(q.due, 'ZADD', q.root .. 'due')
+      queue.in_parts(q.due, function(...) redis.call('ZADD', q.root .. 'due', ...) end)
       q.due = nil -- A later deferred function may set other times.
       due.refresh(q)
     end)
@@ -59,7 +59,7 @@ end
 
 -- Returns the first of a time and of those that this call sets.
 function due.first(q, time)
-  for i = 1, #(q.due or {}), 2 do time = math.min(time, q.due[i]) end
+  for i = 1, q.due and #q.due or 0, 2 do time = math.min(time, q.due[i]) end
   return time
 end
 

@@ -21,16 +21,15 @@ local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
 local rate = require('limits/rate')
-local ready = require('ready')
 local round_robin = require('limits/round_robin')
 
 local limits = {}
 
--- Parks a ready task. The caller acknowledges its entry.
+-- Parks a ready task. Its entry must not stay on the pending list.
 function limits.park(q, task)
   local lane, group = config.lane_of(q, task)
   parked.add(q, lane, task.entry)
-  if group then round_robin.join(q, lane, ready.time(task.entry)) end
+  if group then round_robin.join(q, lane, task.entry) end
   eligible.invalidate(q, task.name)
 end
 
@@ -65,8 +64,8 @@ function limits.start(q, task, candidate)
   local lane, group = config.lane_of(q, task)
   local rules = config.rules(q, name)
 
-  rate.count_starts(q, name, rules.rate, 1)
-  if group then rate.count_starts(q, lane, rules.group_rate, 1) end
+  if rules.rate then rate.count_starts(q, name, rules.rate, 1) end
+  if group and rules.group_rate then rate.count_starts(q, lane, rules.group_rate, 1) end
   permits.acquire(q, task, lane, group)
   round_robin.use_slot(q)
 

@@ -16,19 +16,25 @@
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
 
--- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.call_with`.
+-- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.in_parts`.
 local MAX_UNPACK = 4096
 
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
 
--- Reads `now`, the time of the store in ms, when it is first needed.
+-- Returns the time of the store in ms, as digits.
+function queue.read_time()
+  local time = redis.call('TIME')
+  return time[1] .. string.sub('00000' .. time[2], -6, -4)
+end
+
+-- Reads `now`, the time of the store in ms, when it is first needed. `now_text` is the same as digits.
 local clock = {
   __index = function(q, field)
-    if field ~= 'now' then return nil end
-    local time = redis.call('TIME')
-    q.now = time[1] * 1000 + math.floor(time[2] / 1000)
-    return q.now
+    if field ~= 'now' and field ~= 'now_text' then return nil end
+    q.now_text = queue.read_time()
+    q.now = tonumber(q.now_text)
+    return q[field]
   end,
 }
 
@@ -39,17 +45,34 @@ function queue.decode(text)
   return cjson.decode(string.sub(text, 1, line_end - 1)), string.sub(text, line_end + 1)
 end
 
--- Starts a call. `max_events`: approximate maximum length of the stream of events.
+-- Starts a call. `max_events`: approximate maximum length of the stream of events. Most calls use few of the collections, so each
+-- is false until it has an item.
 function queue.open(root, max_events)
   return setmetatable({
     root = root,
     max_events = max_events,
-    finished = {}, -- records of finished tasks: fields by key
-    events = {}, -- kind, list of ids, kind, list of ids, ..
-    counters = {},
-    deferred = {}, -- functions that run after the events
-    ended = {}, -- entries to acknowledge and delete: lists of ids by stream
+    finished = false, -- records of finished tasks: fields by key
+    events = false, -- kind, list of ids, kind, list of ids, ..
+    counters = false,
+    deferred = false, -- functions that run after the events
+    ended = false, -- entries to acknowledge and delete: lists of ids by stream
+    notified = false,
+    has_resumptions = false,
+    config = false, -- see limits/config.lua
   }, clock)
+end
+
+-- Formats an integer below 2^31 as an argument of a command. The server is slow to format a number itself.
+function queue.integer(number)
+  return string.format('%d', number)
+end
+
+-- Appends the items of `more` to a list, and returns it. Without a list, returns `more` itself.
+function queue.extend(list, more)
+  if not list then return more end
+  local length = #list
+  for i = 1, #more do list[length + i] = more[i] end
+  return list
 end
 
 -- Records the time of a call that may start a wait. `q.clock`: the recorded time, if the call has read it.
@@ -65,25 +88,36 @@ function queue.name(q)
   return string.match(q.root, '{(.*)}')
 end
 
+-- Adds an event for each first attempt in a list of ids. The call takes the list over.
+function queue.add_events(q, kind, ids)
+  local events = q.events
+  if not events then
+    q.events = { kind, ids }
+  elseif events[#events - 1] == kind then
+    queue.extend(events[#events], ids)
+  else
+    queue.extend(events, { kind, ids })
+  end
+end
+
 -- Adds an event of a task.
 function queue.event(q, kind, id, attempt)
   local events = q.events
-  if events[#events - 1] ~= kind then
-    events[#events + 1] = kind
-    events[#events + 1] = {}
-  end
+  if attempt ~= 1 then id = id .. '/' .. attempt end
+  if not events or events[#events - 1] ~= kind then return queue.add_events(q, kind, { id }) end
   local ids = events[#events]
-  ids[#ids + 1] = attempt == 1 and id or id .. '/' .. attempt
+  ids[#ids + 1] = id
 end
 
 -- Changes a counter.
 function queue.count(q, name, by)
+  q.counters = q.counters or {}
   q.counters[name] = (q.counters[name] or 0) + by
 end
 
 -- Runs a function after the events are written.
 function queue.defer(q, callback)
-  q.deferred[#q.deferred + 1] = callback
+  q.deferred = queue.extend(q.deferred, { callback })
 end
 
 -- Notifies one idle worker at the end of the call.
@@ -96,20 +130,15 @@ function queue.notify_resumptions(q)
   q.has_resumptions = true
 end
 
--- Sends a command with the values of a list after its first arguments, in as many parts as `unpack` needs. Pairs stay together.
-function queue.call_with(list, ...)
-  for first = 1, #list, MAX_UNPACK do
-    local command = { ... }
-    for i = first, math.min(#list, first + MAX_UNPACK - 1) do command[#command + 1] = list[i] end
-    redis.call(unpack(command))
-  end
+-- Calls `send` with the values of a list, in as many parts as `unpack` needs. Pairs stay together.
+function queue.in_parts(list, send)
+  for first = 1, #list, MAX_UNPACK do send(unpack(list, first, math.min(#list, first + MAX_UNPACK - 1))) end
 end
 
--- Acknowledges and deletes an entry at the end of the call.
-function queue.acknowledge(q, stream, id)
-  local ids = q.ended[stream] or {}
-  ids[#ids + 1] = id
-  q.ended[stream] = ids
+-- Acknowledges and deletes entries at the end of the call. The call takes the list of ids over.
+function queue.acknowledge(q, stream, ids)
+  q.ended = q.ended or {}
+  q.ended[stream] = queue.extend(q.ended[stream], ids)
 end
 
 -- Adds a manual action to the audit log. `by`: the actor and the reason. `tasks`: the number of tasks that changed.
@@ -118,31 +147,46 @@ function queue.audit(q, action, target, tasks, by)
     'action', action, 'target', target, 'tasks', tasks, 'actor', by[1], 'reason', by[2])
 end
 
+local function write_finished(q)
+  for key, fields in pairs(q.finished) do
+    queue.in_parts(fields, function(...) redis.call('HSET', key, ...) end)
+    redis.call('PEXPIRE', key, queue.integer(q.finished_retention))
+  end
+end
+
 local function write_events(q)
   local events = q.events
-  if not events[1] then return end
   for i = 2, #events, 2 do events[i] = table.concat(events[i], ' ') end
-  queue.call_with(events, 'XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*')
+  queue.in_parts(events, function(...) redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', ...) end)
+end
+
+local function write_counters(q)
+  for name, by in pairs(q.counters) do
+    if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, queue.integer(by)) end
+  end
+end
+
+local function delete_ended(q)
+  for stream, ids in pairs(q.ended) do
+    queue.in_parts(ids, function(...)
+      redis.call('XACK', stream, queue.GROUP, ...)
+      redis.call('XDEL', stream, ...)
+    end)
+  end
 end
 
 -- Writes everything that the call collected. Returns true if the call notifies a worker, but no worker has taken the
 -- previous notification yet.
 function queue.close(q)
-  for key, fields in pairs(q.finished) do
-    queue.call_with(fields, 'HSET', key)
-    redis.call('PEXPIRE', key, q.finished_retention)
+  if q.finished then write_finished(q) end
+  if q.events then write_events(q) end
+  if q.counters then write_counters(q) end
+  if q.deferred then
+    for _, callback in ipairs(q.deferred) do callback() end
   end
-  write_events(q)
-  for name, by in pairs(q.counters) do
-    if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, by) end
-  end
-  for _, callback in ipairs(q.deferred) do callback() end
-  local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', 0, 'claim') == 0
-  if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', 0, 'claim') end
-  for stream, ids in pairs(q.ended) do
-    queue.call_with(ids, 'XACK', stream, queue.GROUP)
-    queue.call_with(ids, 'XDEL', stream)
-  end
+  local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', '0', 'claim') == 0
+  if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', '0', 'claim') end
+  if q.ended then delete_ended(q) end
   return is_untaken
 end
 

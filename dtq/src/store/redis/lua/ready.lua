@@ -10,6 +10,9 @@
 --
 -- An entry is named after its priority and its id in the stream, such as `5-1796025140123-7`. Its fields are the task
 -- name with the payload, and `options` with a JSON object if there are options (see tasks.lua).
+--
+-- A claim need not read the options of a simple task (see successes.lua), so its entry has only the first field. The name of that
+-- field is the task's *head*: its name, and if it has options, a space and the JSON object.
 
 local queue = require('queue')
 
@@ -33,7 +36,7 @@ end
 -- Returns whether the time in the name of a new entry is in the future. After the clock was set back, a stream keeps the time
 -- of its last id and only raises the sequence number. So the usual id, which ends in 0, needs no look at the clock.
 function ready.is_ahead(q, entry)
-  return not string.find(entry, '%-0$') and ready.time(entry) > q.now + CLOCK_TOLERANCE
+  return string.sub(entry, -2) ~= '-0' and ready.time(entry) > q.now + CLOCK_TOLERANCE
 end
 
 -- Finds the streams that exist. A queue has at most 14.
@@ -77,6 +80,20 @@ function ready.add(q, priority, name, payload, options)
   return priority .. '-' .. append(q, priority, name, payload)
 end
 
+-- Adds an entry with this head for each of `payloads[first]` to `payloads[last]`, and appends their names to a list. The stream
+-- must exist.
+function ready.add_simple(q, priority, head, payloads, first, last, entries)
+  local call = redis.call
+  local stream = q.root .. 'p' .. priority
+  local prefix = priority .. '-'
+  local offset = #entries + 1 - first
+  for i = first, last do
+    local payload = payloads[i]
+    if #payload > ready.LARGE then ready.record_size(q, payload) end
+    entries[offset + i] = prefix .. call('XADD', stream, '*', head, payload)
+  end
+end
+
 -- Returns the name of a new entry without adding it, as the id of a task that is not ready yet.
 function ready.reserve(q, priority)
   local id = append(q, priority, '', '')
@@ -86,7 +103,8 @@ end
 
 -- Acknowledges and deletes an entry at the end of the call.
 function ready.remove(q, entry)
-  queue.acknowledge(q, ready.locate(q, entry))
+  local stream, id = ready.locate(q, entry)
+  queue.acknowledge(q, stream, { id })
 end
 
 -- Returns the fields of an entry; nil if it is gone.
@@ -121,11 +139,30 @@ function ready.read_many(q, entries)
   return found
 end
 
--- Returns the name in the consumer group of the worker that owns an entry; nil if the entry is not pending.
+-- Returns the name in the consumer group of the worker that owns an entry, and the ms since its lease began. Returns nil if the
+-- entry is not pending.
 function ready.holder(q, entry)
   local stream, id = ready.locate(q, entry)
-  local pending = redis.pcall('XPENDING', stream, ready.GROUP, id, id, 1)
-  return not pending.err and pending[1] and pending[1][2] or nil
+  local pending = redis.pcall('XPENDING', stream, ready.GROUP, id, id, '1')[1]
+  if pending then return pending[2], pending[3] end
+end
+
+-- Returns the set of positions in a sorted list of ids whose entries are not pending.
+function ready.not_pending(stream, ids)
+  local missing = {}
+  local at = 1
+  local count = #ids
+  while at <= #ids do
+    local first = at
+    local page = redis.pcall('XPENDING', stream, ready.GROUP, ids[at], ids[#ids], queue.integer(count))
+    for i = 1, #page do
+      if page[i][1] == ids[at] then at = at + 1 end
+    end
+    if at == first then missing[at], at = true, at + 1 end
+    -- Any number of other tasks may be running between these, so the next page is small if this one had few of them.
+    count = 2 * (at - first)
+  end
+  return missing
 end
 
 -- Returns the group of a stream as a table; nil if there is none.
@@ -151,13 +188,14 @@ function ready.count(q, priorities)
   return total - running, running
 end
 
--- Returns whether there are tasks that were never delivered.
-function ready.has_unread(q, priorities)
+-- Returns whether there are tasks that were never delivered. `last_read`: the entry that this call has read last, if any.
+function ready.has_unread(q, priorities, last_read)
+  local read_stream, read_id
+  if last_read then read_stream, read_id = ready.locate(q, last_read) end
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
-    local group = ready.group(stream)
-    local from = group and '(' .. group['last-delivered-id'] or '-'
-    if redis.call('XRANGE', stream, from, '+', 'COUNT', 1)[1] then return true end
+    local last = stream == read_stream and read_id or (ready.group(stream) or {})['last-delivered-id']
+    if redis.call('XRANGE', stream, last and '(' .. last or '-', '+', 'COUNT', '1')[1] then return true end
   end
   return false
 end

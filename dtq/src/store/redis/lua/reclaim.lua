@@ -17,21 +17,22 @@ local DELETED = 'payload missing: the entry of the task was deleted from its str
 local reclaim = { INTERVAL = 500, CONSUMER_RETENTION = 600000, CLEANUP_INTERVAL = 60000 }
 
 -- Ends a lost attempt, and adds it to `lost`. Returns the size of the payload.
-local function close(q, entry, reason, idle, lost)
+local function close(q, entry, worker, reason, idle, lost)
   local fields = ready.read(q, entry)
   local task = tasks.load(q, entry, fields or { '', '' })
+  task.started, task.worker = task.record.started or q.now - idle, worker
   local number = task.attempt
   local status
   if not fields then
     limits.release(q, task)
     ready.remove(q, entry)
-    tasks.add_failure(q, task, q.now - idle, 'undecodable', DELETED)
+    tasks.add_failure(q, task, 'undecodable', DELETED)
     status, reason = attempt.fail(q, task), DELETED
   elseif task.options.id and task.record.entry ~= entry then
     ready.remove(q, entry)
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   else
-    status = attempt.close(q, task, 'lost', task.record.started or q.now - idle, nil, 'worker_lost', reason)
+    status = attempt.close(q, task, 'lost', nil, 'worker_lost', reason)
   end
   if status then
     for _, value in ipairs({ task.id, task.name, number, status, reason }) do lost[#lost + 1] = value end
@@ -53,7 +54,7 @@ local function sweep_stream(q, priority, lease, timed_out, budget, lost)
     for _, pending in ipairs(page) do
       if budget.bytes <= 0 then return end
       local reason = 'worker ' .. worker .. ' ' .. cause
-      budget.bytes = budget.bytes - close(q, priority .. '-' .. pending[1], reason, pending[3], lost)
+      budget.bytes = budget.bytes - close(q, priority .. '-' .. pending[1], worker, reason, pending[3], lost)
       budget.tasks = budget.tasks - 1
     end
   end

@@ -29,24 +29,32 @@ end
 
 local function write(q)
   for retention, batch in pairs(q.retained) do
-    local member = batch.bytes .. '@' .. q.now .. ' ' .. table.concat(batch, ' ')
+    local member = string.format('%d@%s %s', batch.bytes, q.now_text, table.concat(batch.ids, ' '))
     redis.call('ZADD', q.root .. 'retained', q.now + retention, member)
   end
   q.retained = nil
 end
 
--- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
-function retained.add(q, task, status, retention, size)
-  if retention == 0 or not is_prunable(task, status) then return end
+local function add(q, ids, retention, bytes)
   if not q.retained then
     q.retained = {}
     queue.defer(q, function() write(q) end)
   end
-  local batch = q.retained[retention] or { bytes = 0 }
-  local bytes = has_key(task) and #task.payload or size + OVERHEAD
-  batch[#batch + 1], batch.bytes = task.id, batch.bytes + bytes
+  local batch = q.retained[retention] or { ids = false, bytes = 0 }
+  batch.ids, batch.bytes = queue.extend(batch.ids, ids), batch.bytes + bytes
   q.retained[retention] = batch
   queue.count(q, 'retained', bytes)
+end
+
+-- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
+function retained.add(q, task, status, retention, size)
+  if retention == 0 or not is_prunable(task, status) then return end
+  add(q, { task.id }, retention, has_key(task) and #task.payload or size + OVERHEAD)
+end
+
+-- Like `add`, for first attempts without keys that succeeded and are kept. `size`: the total length of their records.
+function retained.add_simple(q, ids, retention, size)
+  add(q, { unpack(ids) }, retention, size + #ids * OVERHEAD)
 end
 
 -- Removes a member of the set. Returns its size in bytes.

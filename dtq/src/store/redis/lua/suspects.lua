@@ -13,6 +13,7 @@ local tasks = require('tasks')
 
 local CURSOR_RETENTION = 60000
 local PRECEDENCE = 60000
+local STREAM_PATTERN = '^' .. ready.SUSPECTS .. ' ?'
 
 local suspects = {}
 
@@ -20,7 +21,7 @@ local function stream(q) return q.root .. 'p' .. ready.SUSPECTS end
 
 -- Returns the priorities without the stream of suspects, and whether that stream exists.
 function suspects.split(priorities)
-  local others, count = string.gsub(priorities, '^' .. ready.SUSPECTS .. ' ?', '')
+  local others, count = string.gsub(priorities, STREAM_PATTERN, '')
   return others, count > 0
 end
 

@@ -1,4 +1,5 @@
--- tasks.lua: the state of a task, and the format of its record. Only this file encodes records.
+-- tasks.lua: the state of a task, and the format of its record. Only this file encodes records, except that workers
+-- encode most of the record of a simple task that succeeded (see successes.lua).
 --
 -- The id of a task is the name of its first entry (see ready.lua). A task without a record is in its first attempt,
 -- at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break and the
@@ -19,11 +20,14 @@
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
 --   done:<id>     string: the same for a task with another retention than an hour
---                   status, name, options, ended
+--                   name, options, ended
+--                   status            unless it is `succeeded`
+--                   started, worker   of the attempt that succeeded
 --                   dead, discarded   place among the dead letters, and the time at which that was given up
 --
--- All records may have: `failures`, a list of `[attempt, start, end, kind, message]`; `reports`, see reports.lua;
--- `from`, the entry of the attempt whose settlement led here. Times are in ms.
+-- All records may have: `failures`, a list of `[attempt, start, end, kind, message, worker]`; `reports`, see reports.lua;
+-- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
+-- are in ms.
 --
 -- Options are a JSON object, too. An entry has them if any differs from the default:
 --   id, attempt, reclaimed, checkpoint     of later entries than the first
@@ -166,20 +170,33 @@ function tasks.has_payload(task, payload)
   return task.payload == (tasks.is_pruned(task) and tasks.pruned_payload(payload) or payload)
 end
 
--- Returns whether a worker can decode a task name. Valid names are ASCII.
+-- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
 function tasks.is_name(name)
-  return not string.find(name, '[\128-\255]')
+  return not string.find(name, '[{\128-\255]')
+end
+
+-- Returns the head of a task (see ready.lua). `text`: its options as JSON, or nil or empty.
+function tasks.head(name, text)
+  return text and text ~= '' and name .. ' ' .. text or name
+end
+
+-- Returns the name in a head, and the options as JSON if there are any.
+function tasks.split_head(head)
+  local name_end = string.find(head, ' {', 1, true)
+  if not name_end then return head end
+  return string.sub(head, 1, name_end - 1), string.sub(head, name_end + 1)
 end
 
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function tasks.open(entry, fields)
-  local options = {}
-  if fields[4] then options = parse_options(fields[4]) end
-  local defect = not options and 'invalid options: ' .. fields[4]
-    or not tasks.is_name(fields[1]) and 'invalid task name: it is not ASCII'
+  local name, text = fields[1], fields[4]
+  if not text then name, text = tasks.split_head(name) end
+  local options = not text and {} or parse_options(text)
+  local defect = not options and 'invalid options: ' .. text
+    or not tasks.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
   options = options or {}
   return {
-    id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = fields[1], payload = fields[2],
+    id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
     options = options, record = {}, defect = defect,
   }
 end
@@ -225,17 +242,23 @@ local function retention_of(status, options, record)
   return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
 end
 
--- Returns a finished task from its record; nil if its retention is over.
-function tasks.open_finished(q, id, text)
+-- Returns a finished task from its record.
+function tasks.decode_finished(id, text)
   local record, body = queue.decode(text)
   local options = record.options or {}
-  if record.ended + retention_of(record.status, options, record) <= q.now then return nil end
+  if not record.status then record.status, record.from = 'succeeded', record.from or id end
   local payload_size = #body - (record.result or 0)
   return {
     id = id, status = record.status, attempt = options.attempt or 1, name = record.name, options = options,
     payload = string.sub(body, 1, payload_size), result = record.result and string.sub(body, payload_size + 1),
     record = record, ended = record.ended,
   }
+end
+
+-- Like `decode_finished`, but returns nil if the retention of the task is over.
+function tasks.open_finished(q, id, text)
+  local task = tasks.decode_finished(id, text)
+  return task.ended + retention_of(task.status, task.options, task.record) > q.now and task or nil
 end
 
 -- Returns a finished task; nil if the task is unknown or unfinished.
@@ -250,10 +273,10 @@ function tasks.find(q, id)
   return tasks.find_unfinished(q, id) or tasks.find_finished(q, id)
 end
 
--- Adds a failure to the record of a task.
-function tasks.add_failure(q, task, started, kind, message)
+-- Adds a failure to the record of a task. If an attempt failed, `task.started` and `task.worker` describe it.
+function tasks.add_failure(q, task, kind, message)
   local failures = task.record.failures or {}
-  failures[#failures + 1] = { task.attempt, started, q.now, kind, message }
+  failures[#failures + 1] = { task.attempt, task.started or q.now, q.now, kind, message, task.worker }
   if #failures > tasks.FAILURES then table.remove(failures, 1) end
   task.record.failures = failures
 end
@@ -283,10 +306,11 @@ function tasks.write_delayed(q, task, status, time, delay)
   }, task.payload)
 end
 
--- Adds an entry for a task, and returns its name. `text`: the options as JSON, or nil. If the clock was set back, the name has
--- a later time than now, and the options record the true one.
-function tasks.add_entry(q, priority, name, payload, options, text)
-  local entry = ready.add(q, priority, name, payload, text)
+-- Adds an entry for a task, and returns its name. `text`: the options as JSON, or nil. `is_simple`: see successes.lua. If the
+-- clock was set back, the name has a later time than now, and the options record the true one.
+function tasks.add_entry(q, priority, name, payload, options, text, is_simple)
+  local entry = is_simple and ready.add(q, priority, tasks.head(name, text), payload)
+    or ready.add(q, priority, name, payload, text)
   if options.ready or not ready.is_ahead(q, entry) then return entry end
 
   redis.call('XDEL', ready.locate(q, entry))
@@ -337,26 +361,49 @@ local function add_dead_letter(q, task)
   return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
 
+-- Deletes the record of an unfinished task, if it has one.
+function tasks.delete_record(q, task)
+  if task.has_record then redis.call('HDEL', q.root .. 'tasks', task.id) end
+end
+
+-- Stores the encoded records of tasks that finish. `fields`: pairs of id and record, in the order of the ids. The call takes that
+-- list over. `retention`: in ms, more than 0.
+function tasks.store_finished(q, fields, retention)
+  if retention ~= tasks.RETENTION then
+    local expiry = string.format('%.0f', retention)
+    for i = 1, #fields, 2 do redis.call('SET', q.root .. 'done:' .. fields[i], fields[i + 1], 'PX', expiry) end
+    return
+  end
+
+  local key = finished_key(q, fields[1])
+  if fields[3] and key ~= finished_key(q, fields[#fields - 1]) then
+    -- The tasks belong to several hashes. Halving finds the boundaries without computing the key of each task.
+    local middle = 2 * math.ceil(#fields / 4)
+    tasks.store_finished(q, { unpack(fields, 1, middle) }, retention)
+    return tasks.store_finished(q, { unpack(fields, middle + 1) }, retention)
+  end
+  q.finished, q.finished_retention = q.finished or {}, retention
+  q.finished[key] = queue.extend(q.finished[key], fields)
+end
+
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function tasks.write_finished(q, task, status, result)
-  local record = task.record
-  local retention = retention_of(status, task.options, record)
-  if task.has_record then redis.call('HDEL', q.root .. 'tasks', task.id) end
+  local retention = retention_of(status, task.options, task.record)
+  tasks.delete_record(q, task)
   if retention == 0 then return 0, 0 end
-  local text = cjson.encode({
-    status = status, name = task.name, options = own_options(task), ended = q.now, from = task.from,
-    failures = record.failures, reports = record.reports, cancel = status ~= 'succeeded' and record.cancel or nil,
-    dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil, result = result and #result,
-  }) .. '\n' .. task.payload .. (result or '')
-  if retention ~= tasks.RETENTION then
-    redis.call('SET', q.root .. 'done:' .. task.id, text, 'PX', retention)
-    return retention, #text
+
+  local record = {
+    name = task.name, options = own_options(task), ended = q.now, failures = task.record.failures, reports = task.record.reports,
+  }
+  if status == 'succeeded' then
+    record.started, record.worker, record.result = task.started, task.worker, result and #result
+    record.from = task.from ~= task.id and task.from or nil
+  else
+    record.status, record.from, record.cancel = status, task.from, task.record.cancel
+    record.dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil
   end
-  local key = finished_key(q, task.id)
-  local fields = q.finished[key] or {}
-  fields[#fields + 1] = task.id
-  fields[#fields + 1] = text
-  q.finished[key], q.finished_retention = fields, retention
+  local text = cjson.encode(record) .. '\n' .. task.payload .. (result or '')
+  tasks.store_finished(q, { task.id, text }, retention)
   return retention, #text
 end
 

@@ -56,7 +56,7 @@ end
 -- Returns the ms until the timeout of another worker ends; nil if there is none. Also returns the end of this worker's
 -- timeout if it is one of the first two.
 function workers.next_timeout(q, worker)
-  local first = redis.call('ZRANGE', q.root .. 'owners', 0, 1, 'WITHSCORES')
+  local first = redis.call('ZRANGE', q.root .. 'owners', '0', '1', 'WITHSCORES')
   local other = first[1] == worker and 4 or 2
   local own = first[1] == worker and first[2] or first[3] == worker and first[4]
   return first[other] and math.max(0, first[other] - q.now), tonumber(own or nil)

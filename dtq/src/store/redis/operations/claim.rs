@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use redis::Value;
+use serde::Serialize;
 
 use super::schedules;
 use crate::store::redis::RedisStore;
@@ -12,29 +13,25 @@ use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
 use crate::store::redis::task_format::Options;
-use crate::store::{BATCH, Claim, ClaimKind, ClaimReply, FunctionLimit, LostAttempt, Result};
+use crate::store::{BATCH, Claim, ClaimKind, ClaimReply, LostAttempt, Result, WorkQuery};
 use crate::types::{Delivery, Lease, QueueName, Timestamp};
 
 pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimReply> {
     let mut call = LIBRARY.claim.call(&store.keys.root(&claim.queue));
     call.arg(store.router.options().event_log_size)
+        .arg(claim.worker.as_str())
         .arg(lease_token::consumer(&claim.worker, claim.lease))
         .arg(claim.max.min(BATCH))
         .arg(task_format::millis(claim.heartbeat_timeout).max(1))
         .arg(claim.reclaim_until.map_or(0, task_format::instant))
-        .arg(if claim.sweep { "sweep" } else { "" })
-        .arg(claim.unknown.join("\n"))
-        .arg(claim.functions.as_ref().map(function_limit).unwrap_or_default())
         .arg(match claim.kind {
             ClaimKind::Resumptions => "resumptions",
             ClaimKind::Tasks if claim.accepts_suspect => "suspect",
             ClaimKind::Tasks => "",
         });
-    if let Some(holding) = &claim.holding {
-        call.arg("redeliver");
-        for token in holding.iter().filter_map(Token::of) {
-            call.arg(token.entry);
-        }
+    let rare = RareArguments::of(claim);
+    if rare != RareArguments::default() {
+        call.arg(task_format::json(&rare));
     }
 
     let answer = store.router.call(claim.kind.operation(), &LIBRARY.claim, &call).await?;
@@ -48,8 +45,52 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
     Ok(claimed)
 }
 
-fn function_limit(limit: &FunctionLimit) -> String {
-    format!("{}\n{}", limit.threads, limit.names.join("\n"))
+/// Returns for each queue the time until a claim has work.
+pub(super) async fn next_work(store: &RedisStore, query: &WorkQuery) -> Result<Vec<Option<Duration>>> {
+    const OPERATION: &str = "next_work";
+    let WorkQuery { kind, queues, unknown } = query;
+    if store.router.is_cluster() {
+        // Each queue would need its own call, so its claim may as well find out.
+        return Ok(vec![Some(Duration::ZERO); queues.len()]);
+    }
+
+    let skipped = format!("\n{}\n", unknown.join("\n"));
+    let mut times = Vec::with_capacity(queues.len());
+    for queues in queues.chunks(BATCH) {
+        let roots: Vec<_> = queues.iter().map(|queue| store.keys.root(queue)).collect();
+        let mut call = LIBRARY.next_work.call(&roots[0]);
+        call.arg(if *kind == ClaimKind::Resumptions { "resumptions" } else { "" }).arg(&skipped).arg(&roots);
+        let answer = store.router.call(OPERATION, &LIBRARY.next_work, &call).await?;
+        let millis = redis::from_redis_value::<Vec<i64>>(answer).ok().filter(|millis| millis.len() == queues.len());
+        let millis = millis.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+        times.extend(millis.into_iter().map(|millis| u64::try_from(millis).ok().map(Duration::from_millis)));
+    }
+    Ok(times)
+}
+
+/// The arguments that most claims do not have, see `lua/operations/claim.lua`.
+#[derive(Default, PartialEq, Serialize)]
+struct RareArguments<'a> {
+    sweep: bool,
+    unknown: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    functions: Option<&'a [String]>,
+    threads: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    running: Option<Vec<&'a str>>,
+}
+
+impl<'a> RareArguments<'a> {
+    fn of(claim: &'a Claim) -> Self {
+        let entries = |leases: &'a Vec<Lease>| leases.iter().filter_map(Token::of).map(|token| token.entry).collect();
+        Self {
+            sweep: claim.sweep,
+            unknown: &claim.unknown,
+            functions: claim.functions.as_ref().map(|limit| &*limit.names),
+            threads: claim.functions.as_ref().map_or(0, |limit| limit.threads),
+            running: claim.holding.as_ref().map(entries),
+        }
+    }
 }
 
 /// Parses the reply. Also returns whether the only ready tasks are such that the worker does not know.
@@ -63,15 +104,14 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
 
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
-    let lost = lost(&claim.queue, reply::list(values.next()?)?)?;
-    let waiting = reply::texts(values.next()?)?;
-    let has_suspects = waiting.iter().any(|word| word == "suspects");
-    let needs_threads = waiting.iter().any(|word| word == "functions");
+    let lost = lost(&claim.queue, reply::list_or_nil(values.next()?)?)?;
+    let has_suspects = values.next()? != Value::Nil;
+    let needs_threads = values.next()? != Value::Nil;
 
-    let mut deliveries = Vec::with_capacity(values.len() / 4);
+    let mut deliveries = Vec::with_capacity(values.len() / 3);
     while let Some(entry) = values.next() {
         let entry = reply::text(entry)?;
-        match delivery(claim, now, &entry, [values.next()?, values.next()?, values.next()?]) {
+        match delivery(claim, now, &entry, values.next()?, values.next()?) {
             Some(delivery) => deliveries.push(delivery),
             None => tracing::error!(
                 queue = %claim.queue, entry,
@@ -109,10 +149,11 @@ fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
     Some(lost)
 }
 
-fn delivery(claim: &Claim, now: Timestamp, entry: &str, [task, payload, options]: [Value; 3]) -> Option<Delivery> {
-    let task = reply::text(task)?;
+fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Value) -> Option<Delivery> {
+    let mut head = reply::text(head)?;
+    let (name, text) = task_format::split_head(&head);
     let payload = reply::bytes(payload)?;
-    let options = Options::read(&reply::bytes(options)?)?;
+    let options = Options::read(text.as_bytes())?;
     let id = task_format::task_id(&claim.queue, options.id.as_deref().unwrap_or(entry))?;
     let attempt = options.attempt();
     let token = Token {
@@ -121,10 +162,12 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, [task, payload, options]
         attempt,
         started: now,
         worker: claim.worker.as_str(),
+        options: if options.id.is_none() { text } else { "" },
     }
     .write();
+    head.truncate(name.len());
     Some(Delivery {
-        task,
+        task: head,
         payload,
         priority: id.priority(),
         policy: options.policy(),

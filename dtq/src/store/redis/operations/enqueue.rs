@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use redis::Value;
+use redis::Cmd;
 use uuid::Uuid;
 
 use super::calls::{self, Call, Item};
@@ -130,29 +130,38 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<
     sender.calls += 1;
     let mut command = LIBRARY.enqueue.call_with(&store.keys.root(call.queue), call.bytes);
     command.arg(store.router.options().event_log_size).arg(&sender.name).arg(sender.calls);
-    for &index in &call.items {
-        let task = &tasks[index];
-        command.arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
-        command.arg(task_format::options(task)).arg(task_format::enqueue_options(task));
-    }
+    write_runs(&mut command, call.items.iter().map(|&index| &tasks[index]));
 
     let answer = repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await?;
     store.senders.release(sender);
 
     let unexpected = || store.router.corrupt(OPERATION, "an unexpected reply");
-    let mut values = reply::list(answer).ok_or_else(unexpected)?.into_iter();
-    if values.next().and_then(reply::text).as_deref() == Some("1") {
+    let text = reply::text(answer).ok_or_else(unexpected)?;
+    let mut lines = text.lines();
+    if lines.next() == Some("new") {
         // This is the queue's first task, or the server's data was deleted.
         list_queue(store, call.queue).await.map_err(partially_applied)?;
     }
-    let replies: Option<Vec<_>> = values.map(|value| read(call.queue, value)).collect();
+    let replies: Option<Vec<_>> = lines.map(|line| read(call.queue, line)).collect();
     Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())
 }
 
-fn read(queue: &QueueName, value: Value) -> Option<EnqueueOutcome> {
-    let text = reply::text(value)?;
+/// Writes tasks in runs that differ only in their payloads.
+fn write_runs<'a>(command: &mut Cmd, tasks: impl Iterator<Item = &'a NewTask>) {
+    let header = |task: &'a NewTask| (task.priority.level(), &task.task, task_format::enqueue_arguments(task));
+    let tasks: Vec<_> = tasks.map(|task| (header(task), &task.payload[..])).collect();
+    for run in tasks.chunk_by(|(one, _), (other, _)| one == other) {
+        let ((priority, name, (options, how)), _) = &run[0];
+        command.arg(priority).arg(name).arg(options).arg(&**how).arg(run.len());
+        for (_, payload) in run {
+            command.arg(payload);
+        }
+    }
+}
+
+fn read(queue: &QueueName, text: &str) -> Option<EnqueueOutcome> {
     let Some((word, rest)) = text.split_once(' ') else {
-        return Some(EnqueueOutcome::New(task_format::task_id(queue, &text)?));
+        return Some(EnqueueOutcome::New(task_format::task_id(queue, text)?));
     };
     if word == "full" {
         let (depth, limit) = rest.split_once(' ')?;

@@ -40,7 +40,7 @@ use crate::store::{
     Measurement, OnceState, PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome,
     ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery,
     SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery,
-    TaskStore, TelemetryStore, WaitRequest, WorkerStore, WorkflowStore,
+    TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, Status,
@@ -112,7 +112,11 @@ impl TaskStore for RedisStore {
         renew::renew(self, &renewal).await
     }
 
-    async fn wait(&self, wait: WaitRequest) -> Result<()> {
+    async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>> {
+        claim::next_work(self, &query).await
+    }
+
+    async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
         self.waiting.wait(wait).await
     }
 

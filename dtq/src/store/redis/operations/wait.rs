@@ -2,7 +2,7 @@
 //!
 //! When tasks of a queue may be ready, the queue's `wake` set has one member: the notification. For each set of queues
 //! that this handle waits for, a watcher task pops it with BZPOPMIN on its own connection. The watcher passes it to one
-//! waiting call. On a cluster, each queue has its own watcher.
+//! waiting call. The cost of that command grows with its keys, so a watcher has at most [`MAX_QUEUES`]. On a cluster, it has one.
 //!
 //! The watcher repeats the command at least every ten seconds, and stops when no call is waiting. The command continues
 //! when a call times out, because servers end a block up to 100 ms late. A notification without a waiting call is
@@ -12,7 +12,7 @@
 //! ignores it for a second, so that another worker can take it. Resumptions have their own notification and their own watchers.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -39,6 +39,13 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 /// How long a worker ignores the notification for tasks that it does not know.
 const IGNORE_UNKNOWN: Duration = Duration::from_secs(1);
 
+/// The maximum number of queues of one watcher.
+const MAX_QUEUES: usize = 64;
+
+/// How long the other watchers of a notified call keep their notifications for its next wait. Otherwise a burst in many queues
+/// would make each of them take and return a notification for every claim.
+const KEEP: Duration = Duration::from_millis(10);
+
 /// The result of a wait: a notification, or the error of the connection.
 type Outcome = Result<Token>;
 
@@ -56,6 +63,12 @@ type Ignored = Mutex<HashMap<QueueName, Instant>>;
 
 type Watchers = Arc<Mutex<HashMap<(ClaimKind, Vec<QueueName>), Watched>>>;
 
+enum Registration {
+    /// Notifications that arrived since the last call.
+    Kept(Vec<Token>),
+    Waiting(Vec<(Arc<Watcher>, oneshot::Receiver<Outcome>)>),
+}
+
 /// A watcher and its background task.
 #[derive(Debug)]
 struct Watched {
@@ -68,18 +81,21 @@ impl Waiters {
         Self { router, keys, watchers: Arc::default(), ignored: Arc::default() }
     }
 
-    pub(crate) async fn wait(&self, wait: WaitRequest) -> Result<()> {
-        let answers = if self.router.is_cluster() && wait.queues.len() > 1 {
-            wait.queues.into_iter().map(|queue| self.register(wait.kind, vec![queue])).collect()
-        } else {
-            vec![self.register(wait.kind, wait.queues)]
+    pub(crate) async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
+        let (watchers, mut answers): (Vec<_>, Vec<_>) = match self.register(wait.kind, wait.queues) {
+            Registration::Kept(tokens) => return Ok(tokens.into_iter().map(Token::mark_used).collect()),
+            Registration::Waiting(registered) => registered.into_iter().unzip(),
         };
-        let answer = async { select_all(answers).await.0 };
-        match tokio::time::timeout(wait.timeout, answer).await {
-            Ok(Ok(outcome)) => outcome.map(Token::mark_used),
+        let first = match tokio::time::timeout(wait.timeout, select_all(&mut answers)).await {
+            Ok((Ok(outcome), ..)) => outcome?,
             // The timeout has passed, or the watcher's runtime has ended.
-            Err(_) | Ok(Err(_)) => Ok(()),
-        }
+            Err(_) | Ok((Err(_), ..)) => return Ok(Vec::new()),
+        };
+
+        let keep_until = Instant::now() + KEEP;
+        watchers.iter().for_each(|watcher| *lock(&watcher.keep_until) = Some(keep_until));
+        let others = answers.iter_mut().filter_map(|answer| answer.try_recv().ok()?.ok());
+        Ok(std::iter::once(first).chain(others).map(Token::mark_used).collect())
     }
 
     /// Ignores the notification for unknown tasks of a queue for a second, because its ready tasks are unknown to this
@@ -88,20 +104,26 @@ impl Waiters {
         lock(&self.ignored).insert(queue.clone(), Instant::now() + IGNORE_UNKNOWN);
     }
 
-    /// Registers a waiting call for these queues, and starts a watcher if there is none.
-    fn register(&self, kind: ClaimKind, mut queues: Vec<QueueName>) -> oneshot::Receiver<Outcome> {
+    /// Registers a waiting call with the watchers of these queues, unless they have kept notifications. Starts the watchers that
+    /// are missing.
+    fn register(&self, kind: ClaimKind, mut queues: Vec<QueueName>) -> Registration {
         queues.sort();
         queues.dedup();
-        let (sender, receiver) = oneshot::channel();
-        let mut watchers = lock(&self.watchers);
+        let mut all = lock(&self.watchers);
         // The runtime of such a task has ended.
-        watchers.retain(|_, watched| !watched.task.is_finished());
-        let watched = watchers.entry((kind, queues)).or_insert_with_key(|(_, queues)| self.start(kind, queues));
-        let mut waiters = lock(&watched.watcher.waiters);
-        waiters.retain(|waiter| !waiter.is_closed());
-        waiters.push_back(sender);
-        watched.watcher.changed.notify_one();
-        receiver
+        all.retain(|_, watched| !watched.task.is_finished());
+
+        let watcher_of = |queues: &[QueueName]| {
+            all.entry((kind, queues.to_vec())).or_insert_with(|| self.start(kind, queues)).watcher.clone()
+        };
+        let size = if self.router.is_cluster() { 1 } else { MAX_QUEUES };
+        let watchers: Vec<_> = queues.chunks(size).map(watcher_of).collect();
+
+        let kept: Vec<_> = watchers.iter().filter_map(|watcher| lock(&watcher.kept).take()).collect();
+        if !kept.is_empty() {
+            return Registration::Kept(kept);
+        }
+        Registration::Waiting(watchers.into_iter().map(|watcher| (watcher.clone(), watcher.add_waiter())).collect())
     }
 
     fn start(&self, kind: ClaimKind, queues: &[QueueName]) -> Watched {
@@ -138,8 +160,13 @@ impl Drop for Waiters {
 struct Watcher {
     /// The queues, each with the key of its notification, and of the one for unknown tasks.
     queues: Vec<(QueueName, String, Option<String>)>,
+    /// The position of the queue whose notification takes precedence. It rotates, so that a busy queue cannot starve the others.
+    first: AtomicUsize,
     ignored: Arc<Ignored>,
     waiters: Mutex<VecDeque<oneshot::Sender<Outcome>>>,
+    /// A notification for the next call, see [`KEEP`].
+    kept: Mutex<Option<Token>>,
+    keep_until: Mutex<Option<Instant>>,
     /// Notifies the watcher that a call was registered or the handle was dropped.
     changed: Notify,
     closed: AtomicBool,
@@ -152,8 +179,17 @@ impl Watcher {
             ClaimKind::Resumptions => (queue.clone(), keys.resume(queue), None),
         };
         let queues = queues.iter().map(notifications).collect();
-        let (waiters, changed, closed) = Default::default();
-        Self { queues, ignored, waiters, changed, closed }
+        let (first, waiters, kept, keep_until, changed, closed) = Default::default();
+        Self { queues, first, ignored, waiters, kept, keep_until, changed, closed }
+    }
+
+    fn add_waiter(&self) -> oneshot::Receiver<Outcome> {
+        let (sender, receiver) = oneshot::channel();
+        let mut waiters = lock(&self.waiters);
+        waiters.retain(|waiter| !waiter.is_closed());
+        waiters.push_back(sender);
+        self.changed.notify_one();
+        receiver
     }
 
     /// Returns the command that waits for a notification.
@@ -161,7 +197,8 @@ impl Watcher {
         let mut pop = redis::cmd("BZPOPMIN");
         let mut block = BLOCK;
         let ignored = lock(&self.ignored);
-        for (queue, wake, others) in &self.queues {
+        let (last, first) = self.queues.split_at(self.first.load(Ordering::Relaxed));
+        for (queue, wake, others) in first.iter().chain(last) {
             pop.arg(wake);
             let Some(others) = others else { continue };
             match ignored.get(queue).map(|until| until.saturating_duration_since(Instant::now())) {
@@ -178,7 +215,7 @@ impl Watcher {
         loop {
             if self.has_waiters() {
                 match self.next(router).await {
-                    Ok(Some(token)) => self.forward(token),
+                    Ok(Some(token)) => self.deliver(token).await,
                     Ok(None) => {}
                     Err(error) => self.fail(&error),
                 }
@@ -202,8 +239,29 @@ impl Watcher {
             Value::Nil => return Ok(None),
             answer => reply::list(answer).and_then(|parts| reply::text(parts.into_iter().next()?)),
         };
-        let key = key.ok_or_else(|| router.corrupt(OPERATION, "an unexpected answer to BZPOPMIN"))?;
-        Ok(Some(Token { router: router.clone(), key, used: false }))
+        let unexpected = || router.corrupt(OPERATION, "an unexpected answer to BZPOPMIN");
+        let key = key.ok_or_else(unexpected)?;
+        let has_key = |(_, wake, others): &(_, String, Option<String>)| *wake == key || others.as_ref() == Some(&key);
+        let position = self.queues.iter().position(has_key).ok_or_else(unexpected)?;
+        self.first.store(position + 1, Ordering::Relaxed);
+        Ok(Some(Token { router: router.clone(), queue: self.queues[position].0.clone(), key, used: false }))
+    }
+
+    /// Passes a notification to a waiting call. If there is none, it may be kept for a moment.
+    async fn deliver(&self, token: Token) {
+        let keep_until = *lock(&self.keep_until);
+        let Some(until) = keep_until.filter(|until| Instant::now() < *until && !self.has_waiters()) else {
+            return self.forward(token);
+        };
+        *lock(&self.kept) = Some(token);
+        let next_call = async {
+            while !self.has_waiters() {
+                self.changed.notified().await;
+            }
+        };
+        let _ = tokio::time::timeout_at(until.into(), next_call).await;
+        let left = lock(&self.kept).take();
+        left.into_iter().for_each(|token| self.forward(token));
     }
 
     /// Passes the notification to the first call that is still waiting. If there is none, the token is dropped, which
@@ -231,13 +289,16 @@ impl Watcher {
 #[derive(Debug)]
 struct Token {
     router: Arc<Router>,
+    queue: QueueName,
     key: String,
     used: bool,
 }
 
 impl Token {
-    fn mark_used(mut self) {
+    /// Returns the queue of the notification, which is then not returned to the server.
+    fn mark_used(mut self) -> QueueName {
         self.used = true;
+        self.queue.clone()
     }
 }
 

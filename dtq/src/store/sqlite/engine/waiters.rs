@@ -49,8 +49,8 @@ struct Notifiers {
 /// Why a waiting call was woken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WakeReason {
-    /// A task is ready, and no other call was woken for it.
-    Task,
+    /// A task is ready in the queue at this position, and no other call was woken for it.
+    Task(usize),
     /// The state of the queue changed.
     Change,
 }
@@ -70,12 +70,12 @@ impl Listener {
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<WakeReason> {
-        let mut is_notified = |notifiers: &mut [Registration]| {
-            notifiers.iter_mut().any(|notifier| notifier.as_mut().poll(context).is_ready())
+        let mut first_notified = |notifiers: &mut [Registration]| {
+            notifiers.iter_mut().position(|notifier| notifier.as_mut().poll(context).is_ready())
         };
-        if is_notified(&mut self.ready) {
-            Poll::Ready(WakeReason::Task)
-        } else if is_notified(&mut self.changed) {
+        if let Some(position) = first_notified(&mut self.ready) {
+            Poll::Ready(WakeReason::Task(position))
+        } else if first_notified(&mut self.changed).is_some() {
             Poll::Ready(WakeReason::Change)
         } else {
             Poll::Pending
@@ -216,7 +216,7 @@ mod tests {
         let mut others = signals.listen(&[queue("b")]);
         let mut waiters = [signals.listen(&[queue("a"), queue("b")]), signals.listen(&[queue("a")])];
         notify(&signals, "a", Wake::Some(1));
-        assert_eq!(waiters.iter_mut().filter_map(woken).collect::<Vec<_>>(), [WakeReason::Task]);
+        assert_eq!(waiters.iter_mut().filter_map(woken).collect::<Vec<_>>(), [WakeReason::Task(0)]);
         assert_eq!(woken(&mut others), None);
     }
 
@@ -228,7 +228,7 @@ mod tests {
         notify(&signals, "a", Wake::Some(1));
         assert_eq!(woken(&mut second), None);
         drop(first);
-        assert_eq!(woken(&mut second), Some(WakeReason::Task));
+        assert_eq!(woken(&mut second), Some(WakeReason::Task(0)));
     }
 
     #[test]

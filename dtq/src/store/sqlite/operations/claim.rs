@@ -15,7 +15,7 @@ use crate::store::{BATCH, Claim, ClaimKind, ClaimReply};
 use crate::types::{EventKind, Status, Timestamp};
 
 /// How often a worker with free slots checks for lost tasks while tasks of the queue are running.
-const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Claims tasks of one queue.
 pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {

@@ -9,6 +9,7 @@ use super::reports;
 use super::reports::Reports;
 use super::steps;
 use super::task_keys;
+use super::workers;
 use super::workflows;
 use crate::store::sqlite::engine::queue_row::read_counts;
 use crate::store::sqlite::engine::reader::View;
@@ -17,7 +18,7 @@ use crate::store::sqlite::task_format::{
     Body, HEAD_AND_BODY, Head, LocalId, SEQUENCE_MASK, head, head_and_body, queue_name, status_code,
 };
 use crate::types::{
-    Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp,
+    Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp, WorkerId,
 };
 
 /// The columns that only the record of a task needs.
@@ -46,8 +47,11 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
             let reports = reports::of_task(view, &head)?;
             let waits_for = workflows::waits_for(view, &head)?;
             let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
+            let has_attempt = matches!(head.status, Status::Running | Status::Succeeded);
+            let started_at = has_attempt.then_some(head.started_at);
+            let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
             let record = record(id.clone(), head, body, tail, attempts, reports);
-            Ok(Some(Record { idempotency_key, unique_key, waits_for, parent, ..record }))
+            Ok(Some(Record { idempotency_key, unique_key, waits_for, parent, started_at, worker, ..record }))
         }
         _ => Ok(None),
     }
@@ -88,6 +92,8 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         due_at,
         waits_for: None,
         parent: None,
+        started_at: None,
+        worker: None,
         finished_at: head.status.is_terminal().then_some(tail.finished_at),
         attempts,
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
@@ -100,12 +106,13 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
 }
 
 fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
-    let sql = "SELECT number, started_at, ended_at, kind, message FROM attempts WHERE task = ?1 ORDER BY n";
+    let sql = "SELECT number, started_at, ended_at, kind, message, worker FROM attempts WHERE task = ?1 ORDER BY n";
     let read = |row: &Row<'_>| {
         Ok(Attempt {
             number: row.get(0)?,
             started_at: Timestamp::from_millis(row.get(1)?),
             ended_at: Timestamp::from_millis(row.get(2)?),
+            worker: row.get::<_, Option<String>>(5)?.map(WorkerId::named),
             failure: read_failure(row, 3)?,
         })
     };

@@ -49,7 +49,7 @@ use crate::store::{
     PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration,
     ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement,
     SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
-    WaitRequest, WorkerStore, WorkflowStore,
+    WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
@@ -109,7 +109,11 @@ impl TaskStore for SqliteStore {
         self.write_batches("renew", leases, move |txn, leases| renew::run(txn, &worker, leases, lease)).await
     }
 
-    async fn wait(&self, wait: WaitRequest) -> Result<()> {
+    async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>> {
+        self.read("next_work", move |view| wait::next_work(view, &query)).await
+    }
+
+    async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
         self.wait_for_work(wait).await
     }
 

@@ -76,7 +76,7 @@ fn reclaim(
             txn.finish(&head, &end)?;
             lost.status = end.status;
         } else {
-            txn.add_attempt(&head, head.started_at, &failure)?;
+            txn.add_attempt(&head, &failure)?;
             txn.queue.event(EventKind::Reclaimed, head.attempt, head.id());
             let attempt = head.attempt.saturating_add(1);
             if head.flags.was_reclaimed() || attempt == head.max_attempts() {

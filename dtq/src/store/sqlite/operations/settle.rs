@@ -51,13 +51,13 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     }
     match transition {
         Transition::Retry { delay, failure } => {
-            txn.add_attempt(head, head.started_at, failure)?;
+            txn.add_attempt(head, failure)?;
             let delay = if head.flags.is_interrupted() { Duration::ZERO } else { *delay };
             delay_task(txn, head, Status::Retrying, delay, settled)
         }
         Transition::Snooze { delay } => delay_task(txn, head, Status::Delayed, *delay, settled),
         Transition::RateLimited { delay, failure } => {
-            txn.add_attempt(head, head.started_at, failure)?;
+            txn.add_attempt(head, failure)?;
             txn.set_flags(head.seq, TaskFlags::REFUSED)?;
             txn.hold(head, *delay)?;
             txn.make_ready_first(head, head.attempt, settled)?;

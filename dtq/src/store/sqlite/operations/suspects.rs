@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use rusqlite::Connection;
+
 use super::deliveries::Deliveries;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
@@ -21,8 +23,8 @@ macro_rules! waiting {
     };
 }
 
-fn parameters(txn: &QueueTxn<'_>) -> [i64; 5] {
-    [txn.queue.id, status_code(Status::Queued), PARKED, PARKED | SEQUENCE_MASK, TaskFlags::SUSPECT]
+fn parameters(queue: i64) -> [i64; 5] {
+    [queue, status_code(Status::Queued), PARKED, PARKED | SEQUENCE_MASK, TaskFlags::SUSPECT]
 }
 
 /// Makes a running task a suspect that waits for this attempt. `since` is when it became ready.
@@ -34,7 +36,7 @@ pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i6
 
 /// Delivers a suspect if the claim accepts one. Returns true if suspects are waiting afterwards.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
-    if !any_waiting(txn)? {
+    if !any_waiting(txn.conn, txn.queue.id)? {
         return Ok(false);
     }
     if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || others_start_first(txn)? {
@@ -46,7 +48,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     limits.count_start(txn, &body.name, body.group.as_deref())?;
     claimed.grant(txn, &head, body)?;
 
-    let has_more = any_waiting(txn)?;
+    let has_more = any_waiting(txn.conn, txn.queue.id)?;
     if has_more {
         // Another worker can run the next one.
         txn.queue.wakes.one();
@@ -54,8 +56,9 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     Ok(has_more)
 }
 
-fn any_waiting(txn: &QueueTxn<'_>) -> JobResult<bool> {
-    Ok(txn.prepare(concat!("SELECT 1", waiting!()))?.exists(parameters(txn))?)
+/// Returns true if a queue has a waiting suspect.
+pub(super) fn any_waiting(conn: &Connection, queue: i64) -> JobResult<bool> {
+    Ok(conn.prepare_cached(concat!("SELECT 1", waiting!()))?.exists(parameters(queue))?)
 }
 
 /// Returns true if other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
@@ -81,7 +84,7 @@ fn first_permitted(
     claimed: &mut Deliveries<'_>,
 ) -> JobResult<Option<(Head, Body)>> {
     let mut select = txn.prepare(concat!("SELECT ", head_and_body!(), waiting!()))?;
-    let mut rows = select.query(parameters(txn))?;
+    let mut rows = select.query(parameters(txn.queue.id))?;
     while let Some(row) = rows.next()? {
         let body = Body::read(row)?;
         if claimed.claim.unknown.contains(&body.name) || claimed.lacks_thread(&body.name) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rusqlite::{OptionalExtension, params};
 
 use super::pruning::pruned_payload;
+use super::workers;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
@@ -229,9 +230,7 @@ impl QueueTxn<'_> {
 
     fn keep_finished(&mut self, head: &Head, end: &TaskEnd<'_>, delete_at: i64) -> JobResult<()> {
         if let Some(failure) = &end.failure {
-            // A task that was not running has no current attempt, so the recorded one starts now.
-            let started_at = if head.status == Status::Running { head.started_at } else { self.now };
-            self.add_attempt(head, started_at, failure)?;
+            self.add_attempt(head, failure)?;
         }
         let now = self.now.as_millis();
         let status = status_code(end.status);
@@ -249,6 +248,7 @@ impl QueueTxn<'_> {
         }
         if end.status == Status::Succeeded {
             self.count_record(head, end.payload_len, end.result.map_or(0, <[u8]>::len), delete_at);
+            workers::keep_until(self.conn, self.now, head.worker, delete_at)?;
         }
         Ok(())
     }
@@ -275,11 +275,15 @@ impl QueueTxn<'_> {
     }
 
     /// Records a failed attempt. The latest [`Attempt::MAX_KEPT`] are kept.
-    pub(super) fn add_attempt(&mut self, head: &Head, started_at: Timestamp, failure: &Failure) -> JobResult<()> {
+    pub(super) fn add_attempt(&mut self, head: &Head, failure: &Failure) -> JobResult<()> {
+        // A task that was not running has no current attempt, so the recorded one starts now and has no worker.
+        let is_running = head.status == Status::Running;
+        let started_at = if is_running { head.started_at } else { self.now };
+
         let count = "SELECT coalesce(max(n), 0) + 1 FROM attempts WHERE task = ?1";
         let n: i64 = self.prepare(count)?.query_row([head.seq], |row| row.get(0))?;
-        let insert = "INSERT INTO attempts (task, n, number, started_at, ended_at, kind, message)
-                      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+        let insert = "INSERT INTO attempts (task, n, number, started_at, ended_at, kind, message, worker)
+                      VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, (SELECT id FROM workers WHERE seq = ?8))";
         self.prepare(insert)?.execute(params![
             head.seq,
             n,
@@ -288,6 +292,7 @@ impl QueueTxn<'_> {
             self.now.as_millis(),
             failure.kind.as_str(),
             failure.message,
+            is_running.then_some(head.worker),
         ])?;
         let kept = i64::try_from(Attempt::MAX_KEPT).unwrap_or(i64::MAX);
         if n > kept {

@@ -1,12 +1,14 @@
 //! `wait`: waits until a queue may have tasks to claim.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rusqlite::{OptionalExtension, Row};
 use tokio::time::Instant;
 
-use super::resumptions;
+use super::claim::RECLAIM_INTERVAL;
+use super::{resumptions, suspects};
 use crate::internal::clock::Clock;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
@@ -15,60 +17,69 @@ use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::rate_at;
 use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{PARKED, status_code};
-use crate::store::{ClaimKind, Result, WaitRequest};
+use crate::store::{ClaimKind, Result, WaitRequest, WorkQuery};
 use crate::types::{QueueName, Status, Timestamp};
 
 /// How often to check a clock that a test sets by hand, because it sends no notification.
 const MANUAL_CLOCK_POLL: Duration = Duration::from_millis(5);
 
 impl SqliteStore {
-    /// Returns as soon as one of the queues has something to claim: a ready task, a due task or an expired lease.
-    pub(super) async fn wait_for_work(&self, wait: WaitRequest) -> Result<()> {
+    /// Returns the queues that have something to claim, as soon as there is one: a ready task, a due task or an expired lease.
+    pub(super) async fn wait_for_work(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
         let _watcher = self.watch();
         let deadline = Deadline::after(wait.timeout);
+        let wait = Arc::new(wait);
         loop {
             // Registered before the query, so that a later commit wakes this call.
             let listener = match wait.kind {
                 ClaimKind::Tasks => self.inner.waiters.listen(&wait.queues),
                 ClaimKind::Resumptions => self.inner.waiters.listen_for_resumptions(&wait.queues),
             };
-            let wait = wait.clone();
-            let Some(sleep) = self.read("wait", move |view| time_until_work(view, &wait)).await? else {
-                return Ok(());
-            };
-            if deadline.passed() {
-                return Ok(());
+            let request = wait.clone();
+            let times = self.read("wait", move |view| times_until_work(view, &request)).await?;
+            let with_work = wait.queues.iter().zip(&times).filter(|(_, time)| **time == Some(Duration::ZERO));
+            let with_work: Vec<_> = with_work.map(|(queue, _)| queue.clone()).collect();
+            if !with_work.is_empty() || deadline.passed() {
+                return Ok(with_work);
             }
+
             let clock_poll = matches!(self.inner.options.clock, Clock::Manual(_)).then_some(MANUAL_CLOCK_POLL);
-            let woken = deadline.wait_for(listener.notified(), sleep.into_iter().chain(clock_poll).min()).await;
-            if woken == Some(WakeReason::Task) {
-                return Ok(());
+            let sleep = times.into_iter().flatten().chain(clock_poll).min();
+            if let Some(WakeReason::Task(position)) = deadline.wait_for(listener.notified(), sleep).await {
+                return Ok(vec![wait.queues[position].clone()]);
             }
         }
     }
 }
 
-/// Returns `None` if there is something to claim, or else the time until the next task or schedule is due.
-fn time_until_work(view: &View<'_>, wait: &WaitRequest) -> JobResult<Option<Option<Duration>>> {
-    let mut next: Option<i64> = None;
-    for state in wait.queues.iter().filter_map(|queue| QueueState::read(view, queue).transpose()) {
-        let state = state?;
-        let first = match wait.kind {
-            ClaimKind::Tasks => state.next_work(view, &wait.unknown)?,
-            ClaimKind::Resumptions => resumptions::next_work(view.conn, state.id, state.paused)?,
-        };
-        if first.is_some_and(|time| time <= view.now.as_millis()) {
-            return Ok(None);
-        }
-        next = next.into_iter().chain(first).min();
-    }
-    Ok(Some(next.map(|next| Timestamp::from_millis(next).since(view.now))))
+/// Returns for each queue the time until a claim has work. Unlike a wait, this includes the checks for dead workers and suspects,
+/// because the caller may not have claimed from the queue lately.
+pub(super) fn next_work(view: &View<'_>, query: &WorkQuery) -> JobResult<Vec<Option<Duration>>> {
+    let of_queue = |queue| {
+        let Some(state) = QueueState::read(view, queue)? else { return Ok(None) };
+        let needs_checks = query.kind == ClaimKind::Tasks
+            && !state.paused
+            && (state.has_running || suspects::any_waiting(view.conn, state.id)?);
+        let until_work = state.time_until_work(view, query.kind, &query.unknown)?;
+        Ok(until_work.into_iter().chain(needs_checks.then_some(RECLAIM_INTERVAL)).min())
+    };
+    query.queues.iter().map(of_queue).collect()
+}
+
+/// Returns for each queue of a wait the time until it has something to claim.
+fn times_until_work(view: &View<'_>, wait: &WaitRequest) -> JobResult<Vec<Option<Duration>>> {
+    let of_queue = |queue| match QueueState::read(view, queue)? {
+        Some(state) => state.time_until_work(view, wait.kind, &wait.unknown),
+        None => Ok(None),
+    };
+    wait.queues.iter().map(of_queue).collect()
 }
 
 /// The state of a queue that determines whether a task may start.
 struct QueueState {
     id: i64,
     paused: bool,
+    has_running: bool,
     /// True if the concurrency limit is reached.
     exhausted: bool,
     by_name: bool,
@@ -79,11 +90,12 @@ struct QueueState {
 }
 
 impl QueueState {
-    /// Returns `None` if the queue does not exist.
+    /// Returns `None` if the queue has no unfinished tasks and no schedules.
     fn read(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Self>> {
         let sql =
-            "SELECT id, paused_at IS NOT NULL, coalesce(running - resuming >= concurrency, 0), by_name, schedules_at, rate, tat
-                   FROM queues WHERE name = ?1";
+            "SELECT id, paused_at IS NOT NULL, coalesce(running - resuming >= concurrency, 0), by_name, schedules_at, rate, tat,
+                   running > 0 FROM queues
+                   WHERE name = ?1 AND (queued + running + delayed + retrying + waiting > 0 OR schedules_at IS NOT NULL)";
         let read = |row: &Row<'_>| {
             let id = row.get(0)?;
             let paused = row.get(1)?;
@@ -92,9 +104,17 @@ impl QueueState {
             let rate = rate_at(row, 5)?;
             let tat = row.get(6)?;
             let starts_at = rate.map(|rate| rate.next_start(tat, view.now)).unwrap_or_default();
-            Ok(Self { id, paused, exhausted, by_name, starts_at, schedules_at: row.get(4)? })
+            Ok(Self { id, paused, has_running: row.get(7)?, exhausted, by_name, starts_at, schedules_at: row.get(4)? })
         };
         Ok(view.conn.prepare_cached(sql)?.query_row([queue.as_str()], read).optional()?)
+    }
+
+    fn time_until_work(&self, view: &View<'_>, kind: ClaimKind, unknown: &[String]) -> JobResult<Option<Duration>> {
+        let first = match kind {
+            ClaimKind::Tasks => self.next_work(view, unknown)?,
+            ClaimKind::Resumptions => resumptions::next_work(view.conn, self.id, self.paused)?,
+        };
+        Ok(first.map(|first| Timestamp::from_millis(first).since(view.now)))
     }
 
     /// Returns when a task may start, a task or schedule is due, or a lease ends.

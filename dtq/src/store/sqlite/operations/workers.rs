@@ -66,9 +66,25 @@ pub(super) fn versions(view: &View<'_>) -> JobResult<Vec<ProgramVersion>> {
 }
 
 fn delete_old(conn: &Connection, now: i64) -> JobResult<()> {
-    let sql = "DELETE FROM workers WHERE timeout_at <= ?1";
-    conn.prepare_cached(sql)?.execute([now.saturating_sub(millis(WORKER_RETENTION))])?;
+    let sql = "DELETE FROM workers WHERE timeout_at <= ?1 AND named_until <= ?2";
+    conn.prepare_cached(sql)?.execute([now.saturating_sub(millis(WORKER_RETENTION)), now])?;
     Ok(())
+}
+
+/// Keeps the row of a worker as long as a record refers to it.
+pub(super) fn keep_until(conn: &Connection, now: Timestamp, worker: i64, until: i64) -> JobResult<()> {
+    // The usual retentions end before the row is deleted anyway.
+    if until > now.plus(WORKER_RETENTION / 2).as_millis() {
+        let sql = "UPDATE workers SET named_until = ?2 WHERE seq = ?1 AND named_until < ?2";
+        conn.prepare_cached(sql)?.execute([worker, until])?;
+    }
+    Ok(())
+}
+
+/// Returns the id of the worker in a row, unless the row was deleted.
+pub(super) fn id_of(conn: &Connection, worker: i64) -> JobResult<Option<WorkerId>> {
+    let mut statement = conn.prepare_cached("SELECT id FROM workers WHERE seq = ?1")?;
+    Ok(statement.query_row([worker], |row| row.get::<_, String>(0)).optional()?.map(WorkerId::named))
 }
 
 /// Extends the heartbeat timeout of a worker and returns its row number.

@@ -4,7 +4,7 @@
 --
 -- A name whose next task waits only for a time is in `due` instead, as `~<name>` (see due.lua).
 --
--- A *candidate* is the parked task of a name that starts next: its `name`, `lane` and `member` (see parked.lua), its
+-- A *candidate* is the parked task of a name that starts next: its `name`, `group`, `lane` and `member` (see parked.lua), its
 -- `position` among the tasks of all names, and the time `not_before` which its group may not start it.
 --
 -- State of a call: `q.stale_names`, the set of names whose parked tasks, permits or times have changed since the last flush.
@@ -36,13 +36,13 @@ end
 
 -- Returns the candidate of the group that is served next.
 local function grouped_candidate(q, name)
-  local lane, member, score = round_robin.peek(q, name)
-  if not lane then return nil end
+  local group, lane, member, score = round_robin.peek(q, name)
+  if not group then return nil end
   -- Against other task names, a group always has the default priority. Otherwise one group could delay all others with a
   -- low-priority task at the front of the rotation. Its ready time is its score. Rounding puts a group that was served in
   -- this ms (see SERVED in round_robin.lua) behind the tasks that became ready in the same ms.
   local group_position = position(DEFAULT_RANK, math.floor(score + 0.5))
-  return { name = name, lane = lane, member = member, position = group_position, not_before = math.floor(score) }
+  return { name = name, group = group, lane = lane, member = member, position = group_position, not_before = math.floor(score) }
 end
 
 -- Returns the candidate of a name, with or without a group.
@@ -66,12 +66,13 @@ function eligible.candidate(q, name)
   local all = config.read(q)
   local rules = config.rules(q, name)
   if all.backfill and all.groups then return nil end
-  if not permits.is_available(q, name, rules.concurrency) then return nil end
+  if rules.concurrency and not permits.is_available(q, name, rules.concurrency) then return nil end
 
   local candidate = candidate_of(q, name, rules)
   if not candidate then return nil end
 
-  local time = math.max(eligible.name_start_time(q, name), candidate.not_before)
+  local time = candidate.not_before
+  if rules.rate or all.held then time = math.max(time, eligible.name_start_time(q, name)) end
   if time > q.now then return nil, time end
   return candidate
 end

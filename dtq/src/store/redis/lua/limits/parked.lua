@@ -13,18 +13,20 @@
 
 local ready = require('ready')
 
+local ZEROS = '00000000000000000000'
+
 local parked = {}
 
 local function key(q, lane) return q.root .. 'parked:' .. lane end
 
 local function state(q)
-  q.parked = q.parked or { changes = {}, pages = {}, empty = {} }
+  if not q.parked then q.parked = { changes = {}, pages = {}, empty = {} } end
   return q.parked
 end
 
 local function changes_of(q, lane)
   local changes = state(q).changes
-  changes[lane] = changes[lane] or { added = {}, removed = 0 }
+  if not changes[lane] then changes[lane] = { added = {}, removed = 0 } end
   return changes[lane]
 end
 
@@ -32,7 +34,8 @@ end
 -- number, a space, and the entry.
 function parked.member(entry)
   local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
-  return string.format('%02d%015.0f%020.0f %s', ready.FRONT - priority, time, number, entry)
+  local rank = string.format('%02d', ready.FRONT - priority)
+  return rank .. string.sub(ZEROS, 1, 15 - #time) .. time .. string.sub(ZEROS, 1, 20 - #number) .. number .. ' ' .. entry
 end
 
 -- Returns the rank and the time of a member.
@@ -66,7 +69,8 @@ end
 -- Returns the first member of a task name's own lane, if it has one.
 function parked.first_of_name(q, name)
   local empty = state(q).empty
-  local first = not empty[name] and redis.call('ZRANGE', key(q, name), 0, 0)[1]
+  if empty[name] then return nil end
+  local first = redis.call('ZRANGE', key(q, name), '0', '0')[1]
   empty[name] = not first
   return first
 end

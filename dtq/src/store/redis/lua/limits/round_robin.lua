@@ -21,6 +21,7 @@ local holds = require('limits/holds')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
 local rate = require('limits/rate')
+local ready = require('ready')
 
 -- Groups that join have a fraction below SERVED, and groups that were served have one above it. STEP separates two groups.
 local SERVED = 0.5
@@ -35,7 +36,7 @@ local function sizes_key(q, name) return q.root .. 'groups:' .. name end
 local function rotation_key(q, name) return q.root .. 'round_robin:' .. name end
 
 local function state(q)
-  q.round_robin = q.round_robin or { slots = 0, windows = {}, joined = {}, served = {}, back = {}, joins = 0 }
+  if not q.round_robin then q.round_robin = { slots = 0, windows = {}, joined = {}, served = {}, back = {}, joins = 0 } end
   return q.round_robin
 end
 
@@ -162,7 +163,7 @@ local function advance(q, name, score)
   window.at = window.at + 2
 end
 
--- Returns the lane of the first group with a free permit, its first parked task (see `parked.member`), and its score.
+-- Returns the first group with a free permit, its lane, its first parked task (see `parked.member`), and its score.
 -- Returns nil if there is no such group.
 function round_robin.peek(q, name)
   local concurrency = config.rules(q, name).group_concurrency
@@ -171,20 +172,20 @@ function round_robin.peek(q, name)
     if not group then return nil end
 
     local lane = config.lane(name, group)
-    if permits.is_available(q, lane, concurrency) then
+    if not concurrency or permits.is_available(q, lane, concurrency) then
       local member = parked.first_of_group(q, lane, math.floor(state(q).slots / window_size))
-      if member then return lane, member, score end
+      if member then return group, lane, member, score end
     end
     redis.call('ZREM', rotation_key(q, name), group)
     advance(q, name)
   end
 end
 
--- Called when a task of a group is parked. A new group joins the rotation at the time when that task became ready.
-function round_robin.join(q, lane, ready_at)
+-- Called when an entry of a group is parked. A new group joins the rotation at the time when that entry was added.
+function round_robin.join(q, lane, entry)
   local joined = state(q).joined
   -- An entry that this call has added may be later than `now`.
-  joined[lane] = joined[lane] or join_score(q, math.min(q.now, ready_at))
+  joined[lane] = joined[lane] or join_score(q, math.min(q.now, ready.time(entry)))
 end
 
 -- Moves the front group to the back, because its first parked task has started.

@@ -1,24 +1,27 @@
 -- claim.lua: promotes due tasks, reclaims lost ones, and delivers ready ones to a worker. The main function is at the end.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream
---        2 name of the worker in the consumer groups (see workers.lua)
---        3 maximum number of tasks
---        4 heartbeat timeout of the worker in ms
---        5 time until which it may reclaim tasks, or 0
---        6 `sweep` to look for lost tasks now, or empty
---        7 names of the tasks that the worker does not know, one on each line
---        8 empty, or the number of threads for plain functions and then their names, one on each line
---        9 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
+--        2 the worker
+--        3 its name in the consumer groups (see workers.lua)
+--        4 maximum number of tasks
+--        5 heartbeat timeout of the worker in ms
+--        6 time until which it may reclaim tasks, or 0
+--        7 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
 --          (see resumptions.lua), or empty
---        10 if a reply to this worker may have been lost: `redeliver`, then the entries of all tasks that it runs
+--        8 only if it has a field: a JSON object with
+--            sweep       true to look for lost tasks now
+--            unknown     names of the tasks that the worker does not know
+--            functions   names of plain functions, if the worker has only `threads` threads for them
+--            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
 -- Reply  1 time of the store
 --        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
 --        3 ms until the next task or schedule is due, or -1
 --        4 ms until the heartbeat timeout of another worker may end, or -1
---        5 name and text of each schedule that is due
---        6 lost attempts that ended (see reclaim.lua)
---        7 a list with `suspects` if suspects are waiting, and `functions` if plain functions wait for a thread
---        then for each task: its entry, name, payload, and options (JSON, or empty)
+--        5 name and text of each schedule that is due, or nil
+--        6 lost attempts that ended (see reclaim.lua), or nil
+--        7 1 if suspects are waiting, or nil
+--        8 1 if plain functions wait for a thread, or nil
+--        then for each task: its entry, head (see ready.lua) and payload
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
 --
@@ -50,87 +53,84 @@ local WATCH_GRACE = 1000
 -- A worker that may not reclaim yet checks again after this many ms.
 local RECLAIM_PAUSE = 500
 
-local function set_of(text, pattern)
+-- An empty table that is never changed.
+local NONE = {}
+
+local function set_of(list)
   local set = {}
-  for member in string.gmatch(text, pattern) do set[member] = true end
+  for i = 1, list and #list or 0 do set[list[i]] = true end
   return set
 end
 
--- Returns a claim: the request, what is left of its budget, and the reply so far.
-local function new_claim(q, ARGV)
+-- Returns a claim: the request, what is left of its budget, and the reply so far. The phases add these fields when they apply:
+--
+--   is_limited               the limits of the queue permit fewer starts than the worker has slots
+--   is_at_limit              the claim has used all of these starts
+--   has_more                 the worker should claim again at once
+--   has_suspect_for_others   a suspect is left for another worker
+--   status, next_due, next_timeout, schedules, lost, has_suspects, needs_threads   items of the reply
+local function new_claim(ARGV)
+  local rare = ARGV[8] and cjson.decode(ARGV[8]) or NONE
   local claim = {
     -- The request.
-    consumer = ARGV[2],
-    worker = workers.parse(ARGV[2]),
-    heartbeat_timeout = tonumber(ARGV[4]),
-    may_reclaim = q.now <= tonumber(ARGV[5]),
-    forces_sweep = ARGV[6] == 'sweep',
-    unknown = set_of(ARGV[7], '[^\n]+'),
-    functions = set_of(ARGV[8], '\n([^\n]+)'),
-    accepts_suspect = ARGV[9] == 'suspect',
-    is_for_resumptions = ARGV[9] == 'resumptions',
-    redelivers = ARGV[10] == 'redeliver',
-    running = {}, -- the set of entries that the worker has received
+    worker = ARGV[2],
+    consumer = ARGV[3],
+    heartbeat_timeout = tonumber(ARGV[5]),
+    reclaims_until = tonumber(ARGV[6]),
+    accepts_suspect = ARGV[7] == 'suspect',
+    unknown = (rare.unknown or rare.functions) and set_of(rare.unknown) or NONE,
+    functions = rare.functions and set_of(rare.functions) or NONE,
 
     -- The budget.
-    slots = tonumber(ARGV[3]),
+    slots = tonumber(ARGV[4]),
     skips = queue.BATCH, -- tasks to park or drop
     bytes = ready.BYTES,
-    threads = 0, -- see `delivery.set_threads`
     page_size = 0, -- entries to read at once, see `read_state`
 
-    -- What one phase tells the later ones.
     streams = '', -- all streams of the queue, including those of resumptions
-    is_limited = false, -- the limits of the queue permit fewer starts than the worker has slots
-    is_at_limit = false, -- the claim has used all of these starts
-    has_more = false, -- the worker should claim again at once
-    has_suspect_for_others = false, -- a suspect is left for another worker
-
-    -- The reply.
-    status = '',
-    next_due = -1,
-    next_timeout = -1,
-    schedules = {},
-    lost = {},
-    hints = {},
     deliveries = {},
   }
-  for i = 11, #ARGV do claim.running[ARGV[i]] = true end
-  delivery.set_threads(claim, tonumber(string.match(ARGV[8], '^%d+') or '') or math.huge)
+  if ARGV[8] then
+    claim.forces_sweep = rare.sweep
+    claim.running = rare.running and set_of(rare.running) -- the set of entries that the worker has received
+    if rare.functions then delivery.set_threads(claim, rare.threads) end
+  end
   return claim
 end
 
 local function reply(q, claim)
   return {
-    q.now, claim.status, claim.next_due, claim.next_timeout, claim.schedules, claim.lost, claim.hints, unpack(claim.deliveries),
+    q.now, claim.status or '', claim.next_due or -1, claim.next_timeout or -1, claim.schedules or false, claim.lost or false,
+    claim.has_suspects or false, claim.needs_threads or false, unpack(claim.deliveries),
   }
 end
 
 -- Reads the state of the queue with one command.
 local function read_state(q, claim)
-  local names = { 'limits', 'next', 'priorities', 'backlog', 'sweep', 'cleanup', 'large', 'watch', 'clock', 'restarting' }
-  for i, name in ipairs(names) do names[i] = q.root .. name end
-  local config_text, next_due, priorities, backlog, sweep, cleanup, large, watch, clock, restarting =
-    unpack(redis.call('MGET', unpack(names)))
+  local root = q.root
+  local config_text, next_due, priorities, backlog, sweep, cleanup, large, watch, clock, restarting = unpack(redis.call('MGET',
+    root .. 'limits', root .. 'next', root .. 'priorities', root .. 'backlog', root .. 'sweep', root .. 'cleanup',
+    root .. 'large', root .. 'watch', root .. 'clock', root .. 'restarting'))
 
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
   claim.page_size = large and 1 or queue.BATCH
   claim.streams = priorities or ''
   return {
-    next_due = tonumber(next_due or math.huge), priorities = (ready.split(claim.streams)), sweep = tonumber(sweep or 0),
-    backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
+    has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
+    sweep = tonumber(sweep or 0), backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
   }
 end
 
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function promote_and_reclaim(q, claim, state)
-  local is_sweep = claim.may_reclaim and (claim.forces_sweep or q.now >= state.sweep)
+  local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
   if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
-  limits.backfill(q)
+  if state.has_limits then limits.backfill(q) end
 
-  local is_due = state.next_due <= q.now
+  local is_due = state.next_due and state.next_due <= q.now
   if is_due then
+    claim.schedules = {}
     due.promote(q,
       function(task) attempt.expire(q, task) end,
       function(name) schedules.claim(q, name, claim.schedules) end,
@@ -139,6 +139,7 @@ local function promote_and_reclaim(q, claim, state)
 
   local has_reclaimed = false
   if is_sweep then
+    claim.lost = {}
     state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, claim.streams, state.cleanup, claim.lost)
   end
   return (is_due or has_reclaimed) and read_state(q, claim) or state
@@ -147,7 +148,8 @@ end
 -- Returns the number of running tasks in some streams, without those that end in this call.
 local function count_running(q, priorities)
   local _, count = ready.count(q, priorities)
-  for priority in string.gmatch(priorities, '%d+') do count = count - #(q.ended[q.root .. 'p' .. priority] or {}) end
+  local ended = q.ended or NONE
+  for priority in string.gmatch(priorities, '%d+') do count = count - #(ended[q.root .. 'p' .. priority] or NONE) end
   return count
 end
 
@@ -164,27 +166,31 @@ end
 
 -- Starts a suspect, then other ready tasks.
 local function start_tasks(q, claim, state)
-  local slots = claim.slots
   local priorities, has_suspect_stream = suspects.split(state.priorities)
-  local has_suspects, has_started_suspect = false, false
-  if has_suspect_stream then has_suspects, has_started_suspect = delivery.start_suspect(q, claim) end
-  if has_suspects then
-    table.insert(claim.hints, 'suspects')
-    claim.has_suspect_for_others = has_started_suspect or claim.lost[1] ~= nil
+  if has_suspect_stream then
+    local has_started_suspect
+    claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim)
+    claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or (claim.lost or NONE)[1] ~= nil)
   end
 
   local is_drained = delivery.start_ready(q, claim, priorities)
   if not is_drained and delivery.has_ready(q, claim, priorities) then claim.has_more = true end
+end
+
+-- Starts the tasks that the limits of the whole queue permit.
+local function start_within_queue_limits(q, claim, state)
+  apply_queue_limits(q, claim, state)
+  local slots = claim.slots
+  start_tasks(q, claim, state)
   rate.count_starts(q, rate.QUEUE, config.read(q).rate, slots - claim.slots)
 
   claim.is_at_limit = claim.is_limited and claim.slots == 0
-  if claim.is_at_limit and (claim.has_more or has_suspects or config.is_by_name(q) and eligible.any(q)) then
+  if claim.is_at_limit and (claim.has_more or claim.has_suspects or config.is_by_name(q) and eligible.any(q)) then
     -- The next start follows the end of a running task, which notifies a worker, or a due time.
     limits.await_queue_rate(q)
     claim.has_more = false
   end
-  if config.read(q).backfill or state.restarting then claim.has_more = true end -- Both continue with each claim.
-  eligible.flush(q)
+  if config.read(q).backfill then claim.has_more = true end -- It continues with each claim.
 end
 
 -- Returns whether the worker waits for work after this claim.
@@ -194,7 +200,7 @@ end
 
 -- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
 local function watch_due_time(q, claim, state)
-  local next_due = due.first(q, state.next_due)
+  local next_due = due.first(q, state.next_due or math.huge)
   if next_due == math.huge then
     if state.watch then redis.call('DEL', q.root .. 'watch') end
     return
@@ -220,21 +226,22 @@ end
 -- Tells this worker and the idle ones about the tasks that are left.
 local function announce_backlog(q, claim, state)
   -- This replaces the notifications for tasks that became ready in this call: they are delivered, or count as more.
-  q.notified = claim.has_more or claim.has_suspect_for_others
+  q.notified = claim.has_more or claim.has_suspect_for_others or false
   if claim.has_more then
     claim.status = 'more'
-    if not state.backlog then redis.call('SET', q.root .. 'backlog', 1) end
+    if not state.backlog then redis.call('SET', q.root .. 'backlog', '1') end
   else
     if state.backlog then redis.call('DEL', q.root .. 'backlog') end
     if state.large and not claim.is_at_limit then redis.call('DEL', q.root .. 'large') end
     -- The ready tasks wait for a limit, so the last notification is not needed.
-    if claim.is_limited or config.is_by_name(q) then redis.call('DEL', q.root .. 'wake') end
-    if not claim.is_at_limit and config.is_by_name(q) and eligible.any(q) then
+    local is_by_name = config.is_by_name(q)
+    if claim.is_limited or is_by_name then redis.call('DEL', q.root .. 'wake') end
+    if is_by_name and not claim.is_at_limit and eligible.any(q) then
       claim.status = 'others'
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
-  if delivery.needs_threads(q, claim) then table.insert(claim.hints, 'functions') end
+  if claim.threads == 0 then claim.needs_threads = delivery.has_parked_functions(q, claim) end
 end
 
 -- Counts a claim that delivers tasks as a heartbeat. Tells an idle worker when to look for the tasks of a dead one.
@@ -243,7 +250,8 @@ local function watch_heartbeats(q, claim, state)
   if is_idle(claim) then until_other_timeout, own_timeout = workers.next_timeout(q, claim.worker) end
   if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout, own_timeout) end
   if until_other_timeout and workers.should_watch(q, until_other_timeout, claim.heartbeat_timeout) then
-    claim.next_timeout = math.max(until_other_timeout, state.sweep - q.now, claim.may_reclaim and 0 or RECLAIM_PAUSE)
+    local pause = q.now <= claim.reclaims_until and 0 or RECLAIM_PAUSE
+    claim.next_timeout = math.max(until_other_timeout, state.sweep - q.now, pause)
   end
 end
 
@@ -258,7 +266,7 @@ end
 -- Claims started workflows. This leaves limits, schedules and lost tasks to the other claims.
 local function claim_resumptions(q, claim)
   local _, streams = ready.split(claim.streams)
-  if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, streams) end
+  if claim.running then claim.has_more = not delivery.redeliver(q, claim, streams) end
   resumptions.claim(q, claim, function() read_state(q, claim) end)
   if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
   queue.close(q)
@@ -267,16 +275,17 @@ end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local claim = new_claim(q, ARGV)
+  local claim = new_claim(ARGV)
   local state = read_state(q, claim)
-  if claim.is_for_resumptions then return claim_resumptions(q, claim) end
+  if ARGV[7] == 'resumptions' then return claim_resumptions(q, claim) end
 
-  if claim.redelivers then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
+  if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end
 
   state = promote_and_reclaim(q, claim, state)
-  apply_queue_limits(q, claim, state)
-  start_tasks(q, claim, state)
+  if state.has_limits then start_within_queue_limits(q, claim, state) else start_tasks(q, claim, state) end
+  if state.restarting then claim.has_more = true end -- It continues with each claim.
+  eligible.flush(q)
 
   announce_backlog(q, claim, state)
   watch_due_time(q, claim, state)

@@ -1,14 +1,15 @@
 -- enqueue.lua: stores tasks.
 -- KEYS   1 root, `dtq:{queue}:`
--- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each task: priority, name, payload,
---        options (JSON, see tasks.lua; or empty), and how it is enqueued (JSON, or empty):
+-- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each run of tasks that differ only in their
+--        payloads: priority, name, options (JSON, see tasks.lua; or empty), how they are enqueued, their number, their payloads.
+--        How is `simple` for simple tasks (see successes.lua) without a delay, else JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
 --          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most
 --          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
--- Reply  whether the queue is new (0 or 1), then for each task its id, or:
+-- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
 --          in_progress <id>             refused: this task of its idempotency key is unfinished; or `in_progress_other`
@@ -25,7 +26,7 @@ local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
-local DEDUPLICATION_TTL = 600000
+local DEDUPLICATION_TTL = '600000'
 
 -- Returns how many tasks the depth limit still permits, and the depth.
 local function free_depth(q, priorities, limit)
@@ -34,34 +35,71 @@ local function free_depth(q, priorities, limit)
   return math.max(0, limit - depth), depth
 end
 
+-- Stores the tasks of a run one by one, and adds their lines to the reply.
+local function store_each(q, call, run, ARGV)
+  for i = run.first, run.last do
+    local full = call.left == 0 and 'full ' .. call.depth .. ' ' .. config.read(q).depth
+    local options = tasks.decode(run.text)
+    local line, is_new, time = create.enqueue(q, run.priority, run.name, ARGV[i], options, run.text, run.how, full)
+    if is_new then call.left, call.depth, call.is_ready = call.left - 1, call.depth + 1, call.is_ready or not time end
+    call.lines[#call.lines + 1] = line
+  end
+end
+
+-- The fast path: stores a run of simple tasks that have no keys, without decoding their options. Returns false if it has
+-- stored none.
+local function store_simple(q, call, run, ARGV)
+  local count = run.last - run.first + 1
+  local has_key = string.find(run.text, '"idempotency_key"', 1, true)
+  if run.how ~= 'simple' or has_key or count > call.left then return false end
+  local head = tasks.head(run.name, run.text)
+  local ids = { ready.add(q, run.priority, head, ARGV[run.first]) }
+  -- If the clock was set back, the options must record the time: see `tasks.add_entry`. One check for each stream is enough.
+  if call.checked_priority ~= run.priority and ready.is_ahead(q, ids[1]) then
+    redis.call('XDEL', ready.locate(q, ids[1]))
+    return false
+  end
+  if count > 1 then ready.add_simple(q, run.priority, head, ARGV, run.first + 1, run.last, ids) end
+
+  call.left, call.depth, call.is_ready, call.checked_priority = call.left - count, call.depth + count, true, run.priority
+  queue.extend(call.lines, ids)
+  queue.add_events(q, 'queued', ids)
+  return true
+end
+
+-- Stores the tasks of the call. Returns the lines of the reply as one text, and whether a task is ready.
+local function store_all(q, ARGV, priorities)
+  local call = { left = math.huge, depth = 0, is_ready = false, checked_priority = false, lines = {} }
+  local limit = config.read(q).depth
+  if limit then call.left, call.depth = free_depth(q, priorities or '', limit) end
+
+  local run = { priority = '', name = '', text = '', how = '', first = 0, last = 3 }
+  while ARGV[run.last + 1] do
+    local at = run.last + 1
+    run.priority, run.name, run.text, run.how = ARGV[at], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3]
+    run.first, run.last = at + 5, at + 4 + ARGV[at + 4]
+    if not store_simple(q, call, run, ARGV) then store_each(q, call, run, ARGV) end
+  end
+  return table.concat(call.lines, '\n'), call.is_ready
+end
+
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local sender = ARGV[2]
-  local number = ARGV[3]
-  local names = { q.root .. 'sent:' .. sender, q.root .. 'limits', q.root .. 'backlog', q.root .. 'priorities' }
-  local sent, limits_text, backlog, priorities = unpack(redis.call('MGET', unpack(names)))
-  local reply = { priorities and '0' or '1' }
-  if sent and string.match(sent, '^%d+') == number then
-    redis.call('PEXPIRE', names[1], DEDUPLICATION_TTL) -- WAIT covers the first call only if this one writes, too.
-    for answer in string.gmatch(sent, '\n([^\n]+)') do reply[#reply + 1] = answer end
-    return reply
+  local sent_key = q.root .. 'sent:' .. ARGV[2]
+  local number_line = ARGV[3] .. '\n'
+  local sent, limits_text, backlog, priorities =
+    unpack(redis.call('MGET', sent_key, q.root .. 'limits', q.root .. 'backlog', q.root .. 'priorities'))
+  local first_line = priorities and '\n' or 'new\n'
+  if sent and string.sub(sent, 1, #number_line) == number_line then
+    redis.call('PEXPIRE', sent_key, DEDUPLICATION_TTL) -- WAIT covers the first call only if this one writes, too.
+    return first_line .. string.sub(sent, #number_line + 1)
   end
 
   local all = config.load(q, limits_text)
-  local left = math.huge
-  local depth = 0
-  if all.depth then left, depth = free_depth(q, priorities or '', all.depth) end
-  local is_ready = false
-  for i = 4, #ARGV, 5 do
-    local priority, name, payload, text, how = ARGV[i], ARGV[i + 1], ARGV[i + 2], ARGV[i + 3], ARGV[i + 4]
-    local full = left == 0 and 'full ' .. depth .. ' ' .. all.depth
-    local answer, is_new, time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how, full)
-    if is_new then left, depth, is_ready = left - 1, depth + 1, is_ready or not time end
-    reply[#reply + 1] = answer
-  end
-  redis.call('SET', q.root .. 'sent:' .. sender, number .. '\n' .. table.concat(reply, '\n', 2), 'PX', DEDUPLICATION_TTL)
+  local lines, is_ready = store_all(q, ARGV, priorities)
+  redis.call('SET', sent_key, number_line .. lines, 'PX', DEDUPLICATION_TTL)
   if is_ready and not backlog and not all.paused then queue.notify(q) end
   -- One notification is enough until a worker takes it.
-  if queue.close(q) then redis.call('SET', q.root .. 'backlog', 1) end
-  return reply
+  if queue.close(q) then redis.call('SET', q.root .. 'backlog', '1') end
+  return first_line .. lines
 end

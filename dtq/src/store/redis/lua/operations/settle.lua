@@ -1,11 +1,13 @@
 -- settle.lua: settles attempts.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, then for each attempt: entry, task id, attempt number, outcome (see
---        attempt.lua), when it began, delay in ms or empty, kind of failure or empty, text: the failure, the reason,
---        or `=` and the result, or empty
+-- ARGV   1 bound of the event stream, 2 number of attempts for the general path
+--        then for each of them: entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
+--        empty, kind of failure or empty, text: the failure, the reason, or `=` and the result, or empty
+--        then for each run of successes (see successes.lua): priority, retention, `keys` or empty, number of tasks, their
+--        ids in the stream, their records
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
 --        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
---        transfers (see transfers.lua).
+--        transfers (see transfers.lua). Nil instead of an empty list, which is slower to send.
 --
 -- Each attempt has an entry of its own, so a lease is current as long as the entry exists. No two attempts are of one
 -- task. After a server lost its last writes, it may have delivered an entry again, to another worker. Then the first
@@ -14,9 +16,10 @@
 local attempt = require('attempt')
 local queue = require('queue')
 local ready = require('ready')
+local successes = require('successes')
 local tasks = require('tasks')
 
-local ARGS_PER_ATTEMPT = 8
+local ARGS_PER_ATTEMPT = 9
 
 -- The statuses that an outcome can lead to, each with the number of attempts that are added by then.
 local LEADS_TO = {
@@ -31,50 +34,102 @@ local LEADS_TO = {
 }
 
 -- Returns the reply for an attempt that has already ended: nil if an earlier copy of this call ended it.
-local function ended_before(q, entry, id, number, outcome)
-  local task = tasks.find(q, id)
-  if task and task.record.from == entry then
+local function ended_before(q, settlement)
+  local outcome = settlement.outcome
+  local task = tasks.find(q, settlement.id)
+  if task and task.record.from == settlement.entry then
     local added = LEADS_TO[outcome][task.status]
-    if added and (outcome == 'suspend' or added == task.attempt - number) then return nil end
+    if added and (outcome == 'suspend' or added == task.attempt - settlement.number) then return nil end
     if task.record.cancel and task.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
   end
-  if task then queue.event(q, 'duplicate_absorbed', id, number) end
+  if task then queue.event(q, 'duplicate_absorbed', settlement.id, settlement.number) end
   return 'stale'
+end
+
+-- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request may have changed it.
+local function close(q, settlement, fields, record)
+  local task = tasks.open(settlement.entry, fields)
+  tasks.attach(task, record)
+  task.started, task.worker = settlement.started, settlement.worker
+  local is_requested = task.record.cancel and settlement.outcome ~= 'succeeded'
+  local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
+  return is_requested and status
+end
+
+-- The general path: settles a list of attempts, and adds the exceptions to the reply.
+local function settle_all(q, settlements, reply)
+  local entries = {}
+  local ids = {}
+  for i, settlement in ipairs(settlements) do entries[i], ids[i] = settlement.entry, settlement.id end
+  local found = ready.read_many(q, entries)
+  local records = tasks.records(q, ids)
+
+  for i, settlement in ipairs(settlements) do
+    local status
+    if found[i] then status = close(q, settlement, found[i], records[i]) else status = ended_before(q, settlement) end
+    if status then
+      reply[#reply + 1] = settlement.position
+      reply[#reply + 1] = status
+    end
+  end
+end
+
+-- Returns the attempts for the general path, and the index of the next argument.
+local function read_settlements(ARGV)
+  local settlements = {}
+  local at = 3
+  for position = 1, tonumber(ARGV[2]) do
+    local entry, id, number, started, worker, outcome, delay, kind, text = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
+    if outcome == 'succeeded' then text = text ~= '' and string.sub(text, 2) or nil end
+    settlements[position] = {
+      position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
+      outcome = outcome, delay = tonumber(delay), kind = kind, text = text,
+    }
+    at = at + ARGS_PER_ATTEMPT
+  end
+  return settlements, at
+end
+
+-- Returns the run of successes that starts at an argument, and the index of the next argument.
+local function read_run(ARGV, at)
+  local count = tonumber(ARGV[at + 3])
+  local ids_at = at + 4
+  local records_at = ids_at + count
+  local ids = { unpack(ARGV, ids_at, records_at - 1) }
+  local prefix = ARGV[at] .. '-'
+  for i = 1, count do ids[i] = prefix .. ids[i] end
+  local run = {
+    priority = ARGV[at], retention = tonumber(ARGV[at + 1]), has_keys = ARGV[at + 2] == 'keys', ids = ids,
+    stream_ids = { unpack(ARGV, ids_at, records_at - 1) }, records = { unpack(ARGV, records_at, records_at + count - 1) },
+  }
+  return run, records_at + count
 end
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local entries = {}
-  local ids = {}
-  for i = 2, #ARGV, ARGS_PER_ATTEMPT do
-    entries[#entries + 1] = ARGV[i]
-    ids[#ids + 1] = ARGV[i + 1]
+  local settlements, at = read_settlements(ARGV)
+
+  local preceding = #settlements
+  local function fall_back(position, task)
+    settlements[#settlements + 1] = {
+      position = preceding + position, entry = task.id, id = task.id, number = 1, started = task.record.started,
+      worker = task.record.worker, outcome = 'succeeded', text = task.result,
+    }
   end
-  local found = ready.read_many(q, entries)
-  local records = tasks.records(q, ids)
+  while ARGV[at] do
+    local run
+    run, at = read_run(ARGV, at)
+    local count = #run.ids
+    successes.settle(q, run, fall_back)
+    preceding = preceding + count
+  end
+
   local reply = {}
-  for n, entry in ipairs(entries) do
-    local number, outcome, started, delay, kind, text = unpack(ARGV, ARGS_PER_ATTEMPT * n - 4, ARGS_PER_ATTEMPT * n + 1)
-    local status
-    if found[n] then
-      local task = tasks.open(entry, found[n])
-      tasks.attach(task, records[n])
-      local is_requested = task.record.cancel and outcome ~= 'succeeded'
-      if outcome == 'succeeded' then text = text ~= '' and string.sub(text, 2) or nil end
-      status = attempt.close(q, task, outcome, tonumber(started), tonumber(delay), kind, text)
-      if not is_requested then status = nil end
-    else
-      status = ended_before(q, entry, ids[n], tonumber(number), outcome)
-    end
-    if status then
-      reply[#reply + 1] = n
-      reply[#reply + 1] = status
-    end
-  end
+  if settlements[1] then settle_all(q, settlements, reply) end
   for peer in pairs(q.peers or {}) do
     reply[#reply + 1] = 0
     reply[#reply + 1] = peer
   end
   queue.close(q)
-  return reply
+  return reply[1] and reply or false
 end

@@ -1,4 +1,4 @@
-//! The attempts of a task on a time axis. A record has the times of failed attempts only.
+//! The attempts of a task on a time axis.
 
 use std::time::Duration;
 
@@ -25,18 +25,18 @@ pub(super) fn table(visit: &Visit, task: &Record) -> Markup {
             (failed(&timeline, attempt, waits_from(task.attempts[..index].last(), attempt.started_at)))
         }
         @if !task.status.is_terminal() || task.status == Status::Succeeded {
-            (latest(visit, &timeline, task, waits_from(task.attempts.last(), Timestamp::MAX), end))
+            (latest(&timeline, task, waits_from(task.attempts.last(), Timestamp::MAX), end))
         }
     };
     timeline.table(
         "",
-        html! { (heads(&["Started", "Waited", "Duration"])) th.note colspan="3" { "Error or worker" } },
+        html! { (heads(&["Started", "Waited", "Duration"])) th.note colspan="3" { "Error and worker" } },
         rows,
     )
 }
 
 fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Markup {
-    let Attempt { number, started_at, ended_at, failure } = attempt;
+    let Attempt { number, started_at, ended_at, worker, failure } = attempt;
     let lines =
         [("wait", timeline.line(waits_from, *started_at, 29.0)), ("down", timeline.line(*started_at, *ended_at, 39.0))];
     let shape = if failure.kind == ErrorKind::Cancelled { "cancelled" } else { "failed" };
@@ -44,25 +44,26 @@ fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Mark
         html! { "Attempt " (number) small { span.status.(shape) { (failure.kind.as_str().replace('_', " ")) } } };
     let cells = html! {
         (times(waits_from, *started_at, *ended_at))
-        td.note colspan="3" title=(failure.message) { code { (excerpt(&failure.message)) } }
+        td.note colspan="3" title=(failure.message) {
+            code { (excerpt(&failure.message)) }
+            @if let Some(worker) = worker { small title=(worker) { (worker.short()) } }
+        }
     };
     row(Row::DEEP, name, timeline.lines(Row::DEEP, lines), cells)
 }
 
-/// Returns the attempt that succeeded, runs, or comes next. Heartbeats have the start of the longest running ones.
-fn latest(visit: &Visit, timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timestamp) -> Markup {
-    let mut workers = visit.overview().workers.iter().filter(|_| task.status == Status::Running);
-    let running = workers
-        .find_map(|worker| Some((worker, worker.longest_running.iter().find(|running| running.id == task.id)?.since)));
-    let mut lines = vec![("wait", timeline.line(waits_from, end, 29.0))];
-    lines.extend(running.map(|(_, since)| ("task", timeline.line(since, end, 25.5))));
+/// Returns the attempt that succeeded, runs, or comes next.
+fn latest(timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timestamp) -> Markup {
+    let mut lines = vec![("wait", timeline.line(waits_from, task.started_at.unwrap_or(end), 29.0))];
+    lines.extend(task.started_at.map(|start| ("task", timeline.line(start, end, 25.5))));
     let number = task.attempt.saturating_add((task.status == Status::Retrying).into());
     let cells = html! {
-        @if let Some((worker, since)) = running {
-            (times(waits_from, since, end)) td.note colspan="3" { (worker.id) }
+        @if let Some(start) = task.started_at {
+            (times(waits_from, start, end))
         } @else {
-            @for _ in 0..3 { (Cell::text(NONE)) } td colspan="3" {}
+            @for _ in 0..3 { (Cell::text(NONE)) }
         }
+        td.note colspan="3" { @if let Some(worker) = &task.worker { (worker) } }
     };
     row(
         Row::DEEP,
