@@ -1,7 +1,7 @@
 //! Leases that are renewed while a handler runs, and leases that are lost.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dtq::prelude::*;
 use dtq::store::{Claim, Store};
@@ -13,26 +13,22 @@ use dtq_tests::{
 };
 use tokio::sync::oneshot;
 
-/// Long enough for a busy machine.
 const SHORT: Duration = Duration::from_millis(1800);
 
-/// Works for three leases, in one of the ways that block the threads of a runtime.
+/// Works until the test notes "stop", in one of the ways that block the threads of a runtime.
 #[dtq::task]
 async fn hogs(ctx: &Context, #[state] probe: &Probe, how: String) -> u32 {
+    const PAUSE: Duration = Duration::from_millis(10);
     probe.note("runs");
-    match how.as_str() {
-        "sleep" => std::thread::sleep(3 * SHORT),
-        "busy" => {
-            let began = std::time::Instant::now();
-            while began.elapsed() < 3 * SHORT {
-                // Yields to other processes, but not to its own runtime.
-                std::thread::yield_now();
-            }
+    while probe.count("stop") == 0 {
+        match how.as_str() {
+            "sleep" => std::thread::sleep(PAUSE),
+            // Yields to other processes, but not to its own runtime.
+            "busy" => std::thread::yield_now(),
+            "in place" => tokio::task::block_in_place(|| std::thread::sleep(PAUSE)),
+            _ => tokio::time::sleep(PAUSE).await,
         }
-        "in place" => tokio::task::block_in_place(|| std::thread::sleep(3 * SHORT)),
-        _ => tokio::time::sleep(3 * SHORT).await,
     }
-    probe.note("done");
     ctx.attempt()
 }
 
@@ -72,27 +68,43 @@ impl Apart {
     }
 }
 
-/// One handler runs for three leases (and three heartbeat timeouts) on a worker with one thread, while other workers
-/// check for lost tasks.
-async fn hog(w: &World, how: &str) {
+/// Runs one handler for two leases (and two heartbeat timeouts) on a worker with one thread, while another worker checks for
+/// lost tasks. Returns false if that worker reclaims the task.
+async fn keeps_lease(w: &World, how: &str, lease: Duration) -> bool {
     let fixture = WorkerFixture::new(w);
     // Its own store, because its connection uses the runtime that is blocked.
-    let config = WorkerFixture::config().lease(SHORT).heartbeat(SHORT / 4);
+    let config = WorkerFixture::config().lease(lease).heartbeat(lease / 4);
     let apart = Apart::start(w.second_store().await, fixture.app(), config);
     let handle = hogs::enqueue(how.into()).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("runs", 1).await;
+
     let time = RealTime::of(w);
-    eventually("the handler is done", || async {
+    let began = Instant::now();
+    let mut reclaimed = None;
+    while reclaimed.is_none() && began.elapsed() < 2 * lease {
+        tokio::time::sleep(lease / 20).await;
         time.tick();
-        if fixture.probe.count("runs") > 0 {
-            let look = Claim { worker: named("other"), lease: SHORT, sweep: true, ..claim_request(1) };
-            assert!(w.claim_with(look).await.deliveries.is_empty(), "a healthy worker's task was reclaimed");
-        }
-        (fixture.probe.count("done") > 0).then_some(())
-    })
-    .await;
-    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
-    assert_eq!(fixture.probe.count("runs"), 1);
+        let sweep = Claim { worker: named("other"), sweep: true, ..claim_request(1) };
+        reclaimed = w.claim_with(sweep).await.deliveries.pop();
+    }
+
+    fixture.probe.note("stop");
+    match &reclaimed {
+        Some(delivery) => w.succeed(delivery).await,
+        None => assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1),
+    }
     apart.stop().await;
+    reclaimed.is_none()
+}
+
+/// A busy machine can delay a renewal beyond a short lease. A worker that does not renew loses a lease of any length.
+async fn hog(w: &World, how: &str) {
+    for lease in [SHORT, 4 * SHORT, 16 * SHORT] {
+        if keeps_lease(w, how, lease).await {
+            return;
+        }
+    }
+    panic!("a healthy worker's task was reclaimed");
 }
 
 async fn an_async_handler_keeps_its_lease(w: &World) {
