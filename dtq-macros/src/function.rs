@@ -4,7 +4,7 @@ use proc_macro2::{Group, Ident, Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::parse::{Parse, ParseStream};
 use syn::spanned::Spanned;
-use syn::{Attribute, FnArg, Meta, Path, ReturnType, Signature, Type, Visibility};
+use syn::{Attribute, FnArg, Meta, Path, ReturnType, Signature, Token, Type, Visibility};
 
 use crate::entries::{self, Entry, OptionTable};
 use crate::errors::Errors;
@@ -16,7 +16,8 @@ pub(crate) struct Function {
     pub(crate) attrs: Vec<Attribute>,
     pub(crate) vis: Visibility,
     pub(crate) sig: Signature,
-    pub(crate) body: Group,
+    /// `None` for a declaration, which ends with a semicolon.
+    pub(crate) body: Option<Group>,
 }
 
 impl Parse for Function {
@@ -24,7 +25,10 @@ impl Parse for Function {
         let attrs = Attribute::parse_outer(input)?;
         let vis = input.parse()?;
         let sig = input.parse()?;
-        let body = input.parse().map_err(|_| input.error("expected the function's body"))?;
+        let body = match input.parse::<Option<Token![;]>>()? {
+            Some(_) => None,
+            None => Some(input.parse().map_err(|_| input.error("expected the function's body"))?),
+        };
         Ok(Self { attrs, vis, sig, body })
     }
 }
@@ -39,6 +43,9 @@ pub(crate) struct Input {
     /// The only module of dtq that generated code names.
     pub(crate) private: TokenStream,
 }
+
+/// The subject of `#[dtq::task]`, whose function may lack a body.
+pub(crate) const TASK: &str = "a task";
 
 /// Parses an attribute and its function, which errors call `subject`, as in `a task`. Then `expand` generates the code.
 pub(crate) fn expand(
@@ -63,6 +70,9 @@ pub(crate) fn expand(
         Ok(mut function) => {
             let before = errors.count();
             check_signature(&mut function, subject, &mut errors);
+            if function.body.is_none() && subject != TASK {
+                errors.at(&function.sig.ident, format!("{subject} needs a body"));
+            }
             let is_broken = errors.count() > before;
             expand(Input { function, is_broken, settings, private }, errors)
         }
@@ -92,7 +102,7 @@ fn check_signature(function: &mut Function, subject: &str, errors: &mut Errors) 
         }
     }
     function.attrs.retain(|attr| {
-        let generates = ["task", "subscriber", "main", "test"];
+        let generates = ["task", "implement", "subscriber", "main", "test"];
         let other = attr.path().segments.last().is_some_and(|last| generates.iter().any(|name| last.ident == name));
         if other {
             errors.at(&attr.meta, format!("{subject} cannot have this attribute, too: remove one of the two"));
@@ -101,9 +111,9 @@ fn check_signature(function: &mut Function, subject: &str, errors: &mut Errors) 
     });
 }
 
-/// The function for the compiler, without the parameter attributes of tasks.
+/// The function for the compiler, without the parameter attributes of tasks. A declaration leaves no function.
 pub(crate) fn stripped(function: &Function) -> TokenStream {
-    let Function { attrs, vis, sig, body } = function;
+    let Function { attrs, vis, sig, body: Some(body) } = function else { return TokenStream::new() };
     let mut sig = sig.clone();
     for input in &mut sig.inputs {
         if let FnArg::Typed(param) = input {
@@ -176,6 +186,15 @@ pub(crate) fn without_lints(ident: &Ident) -> Ident {
     let mut ident = ident.clone();
     ident.set_span(at(ident.span()));
     ident
+}
+
+/// A constant that fails to compile if `conflict`, an `Option<&str>`, has a message. The error points at the user's tokens.
+pub(crate) fn reject_conflict(conflict: TokenStream, tokens: &impl ToTokens) -> TokenStream {
+    let (first, last) = ends(tokens);
+    let panic = quote_spanned!(first=> ::core::panic!);
+    let arguments = quote_spanned!(last=> ("{}", __conflict));
+    let binding = Ident::new("__conflict", last);
+    quote!(const _: () = if let ::core::option::Option::Some(#binding) = #conflict { #panic #arguments };)
 }
 
 /// `<ty as trait_>::item`. The path spans the type, so errors about the path are reported at the type.

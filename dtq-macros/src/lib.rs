@@ -4,10 +4,13 @@
 //! functions of `dtq::__private`.
 
 mod backoff;
+mod conflicts;
 mod cron;
 mod entries;
 mod errors;
 mod function;
+mod handler;
+mod implement;
 mod main_attr;
 mod options;
 mod params;
@@ -26,6 +29,12 @@ use proc_macro::TokenStream;
 #[proc_macro_attribute]
 pub fn task(args: TokenStream, item: TokenStream) -> TokenStream {
     task::task(args.into(), item.into()).into()
+}
+
+/// Makes a function the implementation of a declared task. See `dtq::implement`.
+#[proc_macro_attribute]
+pub fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
+    implement::implement(args.into(), item.into()).into()
 }
 
 /// Turns a function into a handler for messages of other programs. See `dtq::subscriber`.

@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
-use syn::{Attribute, FnArg, Meta, Pat, PatType, Signature, Type};
+use syn::{Attribute, FnArg, Meta, Pat, PatType, ReturnType, Signature, Type};
 
 use crate::entries::{self, OptionTable, Value};
 use crate::errors::Errors;
@@ -37,13 +37,51 @@ pub(crate) struct Argument {
 }
 
 impl Argument {
-    /// The name in the payload.
+    /// The name in the payload. It has no underscore that marks the parameter as unused.
     pub(crate) fn name(&self) -> String {
-        self.ident.unraw().to_string()
+        let written = self.ident.unraw().to_string();
+        match written.strip_prefix('_') {
+            Some(name) if name.starts_with(char::is_alphabetic) => name.to_owned(),
+            _ => written,
+        }
+    }
+
+    /// The field of the task's type, which has the same name if Rust permits that.
+    pub(crate) fn field(&self) -> Ident {
+        let name = self.name();
+        let span = function::at(self.ident.span());
+        if ["self", "Self", "super", "crate"].contains(&name.as_str()) {
+            Ident::new(&format!("_{name}"), span)
+        } else if name == "_" || syn::parse_str::<Ident>(&name).is_ok() && name != "gen" {
+            Ident::new(&name, span)
+        } else {
+            Ident::new_raw(&name, span)
+        }
     }
 }
 
 const ARG: &OptionTable = &[("default", "default"), ("alias", "alias = \"old_name\"")];
+
+/// Validates the parameters and the return type of a task's declaration or implementation.
+pub(crate) fn validate_task(sig: &Signature, errors: &mut Errors) -> Vec<Param> {
+    let params = validate(sig, "Context", errors);
+    let mut names = Vec::new();
+    for argument in arguments(&params) {
+        if argument.ident == "_" {
+            errors.at(&argument.ident, "use a plain name: it is also the argument's name in the payload");
+        }
+        for name in argument.aliases.iter().cloned().chain([argument.name()]) {
+            if names.contains(&name) {
+                errors.at(&argument.ident, format!("`{name}` is the name or the alias of two arguments"));
+            }
+            names.push(name);
+        }
+    }
+    if let ReturnType::Type(_, ty) = &sig.output {
+        types::check_stored(ty, "a task's result", errors);
+    }
+    params
+}
 
 /// Validates all parameters. `context_type` is the type that is passed by reference: `Context` or `Message`.
 pub(crate) fn validate(sig: &Signature, context_type: &str, errors: &mut Errors) -> Vec<Param> {
@@ -170,6 +208,11 @@ pub(crate) fn arguments(params: &[Param]) -> impl Iterator<Item = &Argument> + C
         Param::Argument(argument) => Some(argument),
         _ => None,
     })
+}
+
+/// True for a function that takes `flow: &Flow`.
+pub(crate) fn is_workflow(params: &[Param]) -> bool {
+    params.iter().any(|param| matches!(param, Param::Flow(_)))
 }
 
 /// The types of shared state; without any, the default of the trait.

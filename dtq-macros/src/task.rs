@@ -4,11 +4,13 @@ use proc_macro2::{Ident, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
-use syn::{Expr, FnArg, Path, ReturnType, Signature, Type};
+use syn::{Expr, FnArg, Path, ReturnType, Type};
 
+use crate::conflicts::{self, Traits};
 use crate::entries::{self, Entry, OptionTable, Value};
 use crate::errors::Errors;
 use crate::function::{self, Function, Input};
+use crate::handler::{self, Handler};
 use crate::options::{set, some};
 use crate::params::{self, Argument, Param};
 use crate::{options, suggest, types, values};
@@ -26,11 +28,13 @@ const OPTIONS: &OptionTable = &[
     ("ttl expires expires_in", "ttl = \"1h\""),
     ("dead_letter dlq", "dead_letter = false"),
     ("concurrency max_concurrency concurrency_limit max_running", "concurrency = 10"),
+    ("on_failure on_error on_dead_letter link_error retries_exhausted", "on_failure = alert"),
     ("rate rate_limit throttle", "rate = \"100/m\""),
     ("burst", "burst = 10"),
     ("group group_by partition partition_by", "group = \"{tenant}\""),
     ("group_concurrency", "group_concurrency = 3"),
     ("group_rate", "group_rate = \"10/s\""),
+    ("ordered fifo sequence sequential", "ordered"),
     ("idempotency_key key idempotent", "idempotency_key = \"order-{order}\""),
     ("batch batch_size", "batch(size = 100, wait = \"1s\")"),
     ("debounce", "debounce(key = \"{user}\", wait = \"10s\")"),
@@ -46,6 +50,8 @@ const OPTIONS: &OptionTable = &[
 const IDEMPOTENCY: &OptionTable = &[("key", "key = \"order-{order}\""), ("keep", "keep = \"24h\"")];
 
 const GROUP: &OptionTable = &[("key", "key = \"{tenant}\"")];
+
+const ORDERED: &OptionTable = &[("on_dead_letter hold on_failure", "on_dead_letter = \"hold\"")];
 
 const UNIQUE: &OptionTable = &[
     ("key", "key = \"order-{order}\""),
@@ -74,46 +80,51 @@ struct Task {
     /// The functions `idempotency`, `unique` and `group`.
     keys: TokenStream,
     permanent_if: Option<Path>,
-    /// True if a call may be merged into another one, so that a workflow must not await it.
-    merges: bool,
+    on_failure: Option<Path>,
+    traits: Traits,
 }
 
 pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
-    function::expand((args, item), "a task", OPTIONS, |Input { function, is_broken, settings, private }, mut errors| {
-        let before = errors.count();
-        let name = function.sig.ident.unraw().to_string();
-        let params = params::validate(&function.sig, "Context", &mut errors);
-        let mut names = Vec::new();
-        for argument in params::arguments(&params) {
-            if argument.ident == "_" {
-                errors.at(&argument.ident, "use a plain name: it is also the argument's name in the payload");
+    function::expand(
+        (args, item),
+        function::TASK,
+        OPTIONS,
+        |Input { function, is_broken, settings, private }, mut errors| {
+            let before = errors.count();
+            let name = function.sig.ident.unraw().to_string();
+            let params = params::validate_task(&function.sig, &mut errors);
+            let is_broken = is_broken || errors.count() > before;
+            let (def, keys, traits) = Default::default();
+            let mut task = Task {
+                function,
+                params,
+                is_broken,
+                private,
+                name,
+                def,
+                keys,
+                permanent_if: None,
+                on_failure: None,
+                traits,
+            };
+            // Both options would generate the function `unique`. This is reported as a conflict.
+            let is_debounced = settings.iter().any(|entry| entry.key == "debounce");
+            for entry in settings.iter().filter(|entry| entry.key != "unique" || !is_debounced) {
+                let assigned = task.option(entry, &mut errors);
+                task.def.extend(assigned);
             }
-            for name in argument.aliases.iter().cloned().chain([argument.name()]) {
-                if names.contains(&name) {
-                    errors.at(&argument.ident, format!("`{name}` is the name or the alias of two arguments"));
-                }
-                names.push(name);
+            conflicts::check(&task.function, &task.params, &settings, task.traits, &mut errors);
+            if !values::is_name(&task.name, true) {
+                let rule = values::name_rule("task");
+                errors
+                    .at(&task.function.sig.ident, format!("not a task name: {rule}, in `#[dtq::task(name = \"..\")]`"));
             }
-        }
-        if let ReturnType::Type(_, ty) = &function.sig.output {
-            types::check_stored(ty, "a task's result", &mut errors);
-        }
-        let is_broken = is_broken || errors.count() > before;
-        let (def, keys) = Default::default();
-        let mut task =
-            Task { function, params, is_broken, private, name, def, keys, permanent_if: None, merges: false };
-        // Both options would generate the function `unique`. `compare` reports this.
-        let is_debounced = settings.iter().any(|entry| entry.key == "debounce");
-        for entry in settings.iter().filter(|entry| entry.key != "unique" || !is_debounced) {
-            let assigned = task.option(entry, &mut errors);
-            task.def.extend(assigned);
-        }
-        task.compare(&settings, &mut errors);
-        let errors = errors.into_tokens(&function::attributes(&task.function.attrs, "cfg"));
-        let function = function::stripped(&task.function);
-        let task = task.expand();
-        quote!(#errors #function #task)
-    })
+            let errors = errors.into_tokens(&function::attributes(&task.function.attrs, "cfg"));
+            let function = function::stripped(&task.function);
+            let task = task.expand();
+            quote!(#errors #function #task)
+        },
+    )
 }
 
 impl Task {
@@ -130,6 +141,8 @@ impl Task {
             }
             "idempotency_key" | "unique" | "group" | "debounce" => self.key(entry, errors),
             "batch" => self.batch(entry, errors),
+            "ordered" => self.ordered(entry, errors),
+            "on_failure" => self.on_failure(entry, errors),
             "dead_letter" => Some(set(&entry.key, &values::boolean(entry.set(errors)?, errors)?)),
             "aliases" => {
                 let Expr::Array(names) = values::peel(entry.set(errors)?) else {
@@ -172,7 +185,7 @@ impl Task {
 
         let mut settings = match &*entry.name() {
             "debounce" => {
-                self.merges = true;
+                self.traits.merges = true;
                 let Some(wait) = find("wait") else {
                     errors.at(&entry.key, format!("`debounce` needs a time to wait: write `{}`", entry.example));
                     return None;
@@ -196,7 +209,7 @@ impl Task {
                 }
                 _ => {
                     let way = values::one_of(value, &["skip", "replace", "reschedule", "error"], errors)?;
-                    self.merges |= way == "Replace" || way == "Reschedule";
+                    self.traits.merges |= way == "Replace" || way == "Reschedule";
                     quote!(.on_conflict(#private::OnConflict::#way))
                 }
             });
@@ -207,9 +220,13 @@ impl Task {
         let mut parts = Vec::new();
         for name in &names {
             match params::arguments(&self.params).find(|argument| argument.name() == *name) {
-                Some(Argument { ident, ty, .. }) => {
-                    let field = function::without_lints(ident);
-                    parts.push(quote_spanned!(function::at(ty.span())=> &self.#field));
+                Some(argument) if types::is_called(&argument.ty, &["Secret"]) => errors.at(
+                    &template,
+                    format!("`{name}` is a secret, but keys and groups are stored and shown as text: use another argument, such as an id"),
+                ),
+                Some(argument) => {
+                    let field = argument.field();
+                    parts.push(quote_spanned!(function::at(argument.ty.span())=> &self.#field));
                 }
                 None => errors
                     .at(&template, format!("`{name}` is no argument of the task: {}", suggest::hint(name, &known))),
@@ -245,125 +262,40 @@ impl Task {
         Some(set(&entry.key, &some(batch)))
     }
 
-    /// The signature with the return type for one task. With `batch`, a `Vec` contains one for each.
-    fn signature_for_one(&self) -> Signature {
-        let mut sig = self.function.sig.clone();
-        if let ReturnType::Type(_, ty) = &mut sig.output
-            && self.is_batch()
-            && let Some(item) = types::item(ty)
-        {
-            **ty = item.clone();
-        }
-        sig
+    /// `ordered`: a flag, or a list with `on_dead_letter`.
+    fn ordered(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
+        let private = &self.private;
+        let fields = match &entry.value {
+            Value::Flag => Vec::new(),
+            Value::List(fields) => entries::parse(fields.clone(), ORDERED, errors),
+            Value::Set(value) => {
+                errors.at(value, "write `ordered`, or `ordered(on_dead_letter = \"hold\")`");
+                return None;
+            }
+        };
+        let on_dead_letter = match fields.first() {
+            Some(field) => values::one_of(field.set(errors)?, &["release", "hold"], errors)?,
+            None => Ident::new("Release", entry.key.span()),
+        };
+        self.traits.holds_group = on_dead_letter == "Hold";
+        Some(set(&entry.key, &some(quote!(#private::OnDeadLetter::#on_dead_letter))))
     }
 
-    /// True for a function that takes many tasks at once.
-    fn is_batch(&self) -> bool {
-        self.arguments().any(|argument| argument.each)
-    }
-
-    /// True for a function that takes `flow: &Flow`.
-    fn is_workflow(&self) -> bool {
-        self.params.iter().any(|param| matches!(param, Param::Flow(_)))
-    }
-
-    /// Errors that concern several options.
-    fn compare(&self, settings: &[Entry], errors: &mut Errors) {
-        let find = |name: &str| settings.iter().find(|entry| entry.key == name);
-        if self.is_workflow() {
-            let limits = ["timeout", "max_attempts", "concurrency", "rate", "group", "batch"];
-            for entry in limits.into_iter().filter_map(find) {
-                errors.at(&entry.key, "a workflow only calls tasks: write this option on the task that it limits");
-            }
-            if self.function.sig.asyncness.is_none() {
-                errors.at(&self.function.sig.ident, "a workflow awaits its steps: write `async fn`");
-            }
-            for param in &self.params {
-                match param {
-                    Param::State(ty) => {
-                        errors.at(ty, "a workflow only calls tasks: take shared state in the task that uses it");
-                    }
-                    Param::Context(span) => {
-                        errors.at_span(*span, "a workflow takes `flow: &Flow` in place of a context");
-                    }
-                    _ => {}
-                }
-            }
-        }
-
-        let mut each = params::arguments(&self.params).filter(|argument| argument.each);
-        match (find("batch"), each.next()) {
-            (Some(batch), None) => {
-                errors.at(&batch.key, "mark the argument that is collected, as in `#[each] documents: Vec<String>`");
-            }
-            (None, Some(Argument { ident, .. })) => {
-                errors
-                    .at(ident, "`#[each]` belongs to a batch: write `#[dtq::task(batch(size = 100, wait = \"1s\"))]`");
-            }
-            (Some(_), Some(_)) => {
-                if let Some(Argument { ident, .. }) = each.next() {
-                    errors.at(ident, "a batch collects one argument: put both into one type, or into a tuple");
-                }
-                for param in &self.params {
-                    if let Param::Context(span) = param {
-                        errors.at_span(*span, "a batch has many tasks, and so no context: remove this");
-                    }
-                }
-                for entry in ["concurrency", "group_concurrency"].into_iter().filter_map(find) {
-                    errors.at(
-                        &entry.key,
-                        "it counts tasks, not batches, and would only make the batches smaller: remove it",
-                    );
-                }
-            }
-            (None, None) => {}
-        }
-
-        if let (Some(unique), Some(_)) = (find("unique"), find("debounce")) {
-            errors.at(&unique.key, "the `key` of `debounce` is a unique key: remove this one");
-        }
-        if let (Some(burst), None) = (find("burst"), find("rate").or(find("group_rate"))) {
-            errors.at(&burst.key, "`burst` belongs to a rate: write `rate = \"100/m\"` beside it");
-        }
-        for entry in ["group_concurrency", "group_rate"].into_iter().filter_map(find) {
-            if find("group").is_none() {
-                let message =
-                    format!("`{}` belongs to a group: write `group = \"{{tenant}}\"` beside it", entry.name());
-                errors.at(&entry.key, message);
-            }
-        }
-
-        let cron = find("cron");
-        let every = find("every");
-        for (option, schedule) in [("tz", cron), ("missed", cron.or(every)), ("overlap", cron.or(every))] {
-            if let (Some(entry), None) = (find(option), schedule) {
-                errors.at(&entry.key, format!("`{option}` belongs to a schedule: write `cron = \"..\"` beside it"));
-            }
-        }
-        if cron.or(every).is_some() {
-            for entry in [cron.and(every), find("unique"), find("debounce"), find("idempotency_key"), find("group")]
-                .into_iter()
-                .flatten()
-            {
-                let message = "a scheduled task has one schedule and no keys: remove this, or add it at run time";
-                errors.at(&entry.key, message);
-            }
-            for Argument { ident, .. } in params::arguments(&self.params).filter(|argument| !argument.default) {
-                errors
-                    .at(ident, format!("a schedule calls the task without arguments: write `#[arg(default)] {ident}`"));
-            }
-        }
-
-        if !values::is_name(&self.name, true) {
-            let rule = values::name_rule("task");
-            errors.at(&self.function.sig.ident, format!("not a task name: {rule}, in `#[dtq::task(name = \"..\")]`"));
-        }
+    /// `on_failure`: the path of a task that takes the failure of this one.
+    fn on_failure(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
+        let private = &self.private;
+        let path = values::path(entry.set(errors)?, "the path of a task, such as `on_failure = alert`", errors)?;
+        let handler: Type = syn::parse_quote!(#path);
+        let handler =
+            function::item_of(&handler, quote!(#private::HandlesFailure<#private::FailedTask<Self>>), "HANDLER");
+        self.on_failure = Some(path);
+        Some(set(&entry.key, &some(handler)))
     }
 
     /// The type of the task: its arguments, its implementation of `Task`, the functions that enqueue it, and its
-    /// registration.
+    /// handler or declaration.
     fn expand(&self) -> TokenStream {
-        let Self { function: Function { attrs, vis, sig, .. }, params, private, name, keys, .. } = self;
+        let Self { function: Function { attrs, vis, sig, .. }, private, name, keys, .. } = self;
         if sig.receiver().is_some() {
             // An `impl` with a method cannot contain a type.
             return TokenStream::new();
@@ -374,7 +306,7 @@ impl Task {
         let docs = function::docs(attrs, &format!("The arguments of the task `{name}`, and what enqueues it."));
         let deprecated = function::attributes(attrs, "deprecated");
         let fields = self.arguments().map(|argument| {
-            let name = function::without_lints(&argument.ident);
+            let name = argument.field();
             let ty = &argument.ty;
             let docs = &argument.docs;
             let about = docs
@@ -386,12 +318,13 @@ impl Task {
 
         let output = self.output();
         let def = self.definition();
-        let states = params::states(params, private);
         let stored = self.stored();
-        let handler = self.handler();
+        let implementation = self.implementation();
+        let failure_handling = self.failure_handling();
         let enqueue = self.enqueue();
         let by_key = self.by_key();
-        let step = (!self.merges).then(|| quote!(#inherited_attributes impl #private::StepTask for #ident {}));
+        let can_be_step = !self.traits.merges && !self.traits.holds_group;
+        let step = can_be_step.then(|| quote!(#inherited_attributes impl #private::StepTask for #ident {}));
 
         quote! {
             #docs #inherited_attributes #(#deprecated)*
@@ -404,14 +337,50 @@ impl Task {
             impl #private::Task for #ident {
                 #output
                 const DEF: #private::TaskDef = { #def };
-                #states
                 #keys
                 #stored
-                #handler
             }
             #step
-            #private::register! { #inherited_attributes TASKS: Registration<#ident> }
+            #failure_handling
+            #implementation
         }
+    }
+
+    /// Registers the function, or the declaration if it has no body.
+    fn implementation(&self) -> TokenStream {
+        let Self { function, params, private, permanent_if, .. } = self;
+        let ident = function::without_lints(&function.sig.ident);
+        let attributes = function::inherited_attributes(&function.attrs);
+        if function.body.is_none() {
+            return quote! {
+                #attributes impl #private::Declaration for #ident {}
+                #private::register! { #attributes DECLARATIONS: Declared<#ident> }
+            };
+        }
+        let permanent_if = permanent_if.as_ref();
+        Handler { function, params, is_broken: self.is_broken, private, permanent_if, declaration: None }.expand()
+    }
+
+    /// Lets a task that takes a `FailedTask` be the `on_failure` task of another one, and checks this task's own.
+    fn failure_handling(&self) -> TokenStream {
+        let private = &self.private;
+        let ident = function::without_lints(&self.function.sig.ident);
+        let attributes = function::inherited_attributes(&self.function.attrs);
+        let def = quote!(<#ident as #private::Task>::DEF);
+
+        let mut code = TokenStream::new();
+        if let [Argument { ty, .. }] = self.arguments().collect::<Vec<_>>()[..]
+            && types::is_called(ty, &["FailedTask"])
+        {
+            code.extend(quote! {
+                #attributes impl #private::HandlesFailure<#ty> for #ident { const HANDLER: &'static #private::TaskDef = &#def; }
+            });
+        }
+        if let Some(path) = &self.on_failure {
+            let check = function::reject_conflict(quote!(#private::on_failure_conflict(&#def)), path);
+            code.extend(quote!(#attributes #check));
+        }
+        code
     }
 
     /// The arguments, if all of them are valid.
@@ -442,7 +411,7 @@ impl Task {
             };
         }
 
-        let names: Vec<_> = self.arguments().map(|argument| function::without_lints(&argument.ident)).collect();
+        let names: Vec<_> = self.arguments().map(Argument::field).collect();
         let types: Vec<_> = self.arguments().map(|argument| &argument.ty).collect();
         let (item, pattern) = match (types.as_slice(), names.as_slice()) {
             ([ty], [name]) => (quote!(#ty), quote!(#name)),
@@ -475,7 +444,7 @@ impl Task {
     /// The result type.
     fn output(&self) -> TokenStream {
         let private = &self.private;
-        let sig = &self.signature_for_one();
+        let sig = &handler::signature_for_one(&self.function.sig, self.arguments());
         let (first, last) = match &sig.output {
             ReturnType::Type(_, ty) if !self.is_broken || self.returns_stored(ty) => function::ends(ty),
             _ => {
@@ -501,8 +470,15 @@ impl Task {
         let Self { function: Function { sig, .. }, private, name, def, .. } = self;
         let names = self.arguments().map(Argument::name);
         let aliases = self.arguments().flat_map(|argument| &argument.aliases);
+        let secrets: Vec<_> =
+            self.arguments().filter(|one| types::mentions(&one.ty, "Secret")).map(Argument::name).collect();
+        let secrets = (!secrets.is_empty()).then(|| quote!(def.secret_arguments = &[#(#secrets),*];));
         let blocking = sig.asyncness.is_none();
-        let workflow = self.is_workflow().then(|| quote!(def.workflow = true;));
+        let kind = match self.function.body {
+            Some(_) => quote!(def.blocking = #blocking;),
+            None => quote!(def.is_declaration = true;),
+        };
+        let workflow = params::is_workflow(&self.params).then(|| quote!(def.workflow = true;));
         // The location of this call is that of the task in messages, so it must be that of the function's name.
         let new = function::respan_as_user_code(quote!(#private::TaskDef::new(#name)), sig.ident.span());
 
@@ -511,7 +487,8 @@ impl Task {
             #def
             def.arguments = &[#(#names),*];
             def.argument_aliases = &[#(#aliases),*];
-            def.blocking = #blocking;
+            #secrets
+            #kind
             #workflow
             def
         }
@@ -528,13 +505,13 @@ impl Task {
             quote!(#call?)
         };
         let writes = self.arguments().map(|argument| {
-            let field = function::without_lints(&argument.ident);
+            let field = argument.field();
             let name = argument.name();
             call(&argument.ty, "write", quote!(&self.#field, #name, __to))
         });
         let reads = self.arguments().map(|argument| {
-            let Argument { ident, ty, default, aliases, .. } = argument;
-            let field = function::without_lints(ident);
+            let Argument { ty, default, aliases, .. } = argument;
+            let field = argument.field();
             let name = argument.name();
             let names = quote!(&[#name #(, #aliases)*]);
             let value = if *default {
@@ -552,56 +529,6 @@ impl Task {
             }
             fn read(__from: &mut #private::Payload<'_>) -> #private::Read<Self> {
                 ::core::result::Result::Ok(Self { #(#reads),* })
-            }
-        }
-    }
-
-    /// The call of the user's function with its arguments.
-    fn handler(&self) -> TokenStream {
-        let private = &self.private;
-        let sig = &self.function.sig;
-        let name = &sig.ident;
-        // The location of the error when the function's future is not `Send`.
-        let spanned_private = function::respan(private.clone(), name.span());
-        let span = function::at(name.span());
-        let head = quote_spanned!(span=> async fn handler(__ctx: #spanned_private::Context, __args: Self) -> #spanned_private::AttemptOutcome);
-        if self.is_broken {
-            return quote!(#head { ::core::unreachable!() });
-        }
-
-        let call = params::call(sig, &self.params, "of", private, |argument| {
-            if argument.each {
-                quote!(__each)
-            } else {
-                let field = function::without_lints(&argument.ident);
-                quote!(__args.#field)
-            }
-        });
-        // Within the body, so that the compiler reports an error in one of them only once, and not for the future, too.
-        let checks = self.arguments().map(|one| function::item_of(&one.ty, quote!(#private::Movable), "assert"));
-        let returned = self.signature_for_one();
-        let outcome = function::outcome(&returned, quote!(#private::IntoOutcome), self.permanent_if.as_ref(), private);
-        let checks = quote!(let _ = (#(#checks,)*););
-
-        let Some(each) = self.arguments().find(|argument| argument.each) else {
-            return quote!(#head { #checks #call #outcome });
-        };
-        let each = function::without_lints(&each.ident);
-        let has_results = matches!(&sig.output, ReturnType::Type(_, ty) if types::item(ty).is_some());
-        let outcome = if has_results { quote!(#private::each(__it, |__it| #outcome)) } else { outcome };
-        let batch = quote_spanned!(span=>
-            async fn batch(__ctx: #spanned_private::Context, __calls: ::std::vec::Vec<Self>) -> #spanned_private::AttemptOutcome);
-        quote! {
-            #head { #private::only(Self::batch(__ctx, ::std::vec![__args]).await) }
-            #batch {
-                #checks
-                let mut __calls = __calls.into_iter();
-                let ::core::option::Option::Some(__args) = __calls.next() else {
-                    return #private::AttemptOutcome::Batch(::std::vec::Vec::new());
-                };
-                let __each = ::core::iter::once(__args.#each).chain(__calls.map(|__call| __call.#each)).collect();
-                #call
-                #outcome
             }
         }
     }

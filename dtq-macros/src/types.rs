@@ -26,6 +26,13 @@ pub(crate) fn is_called(ty: &Type, names: &[&str]) -> bool {
     path.path.segments.last().is_some_and(|last| names.iter().any(|name| last.ident == name))
 }
 
+/// True if the type or one of its parameters is written with this name.
+pub(crate) fn mentions(ty: &Type, name: &str) -> bool {
+    let text = ty.to_token_stream().to_string();
+    let mut words = text.split(|char: char| !char.is_alphanumeric() && char != '_');
+    words.any(|word| word == name)
+}
+
 /// The type as a reference, if it is one.
 pub(crate) fn reference(ty: &Type) -> Option<&TypeReference> {
     match peel(ty) {

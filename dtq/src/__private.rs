@@ -8,21 +8,24 @@ pub use crate::context::shared_state::StateType;
 pub use crate::handler::batch::{each, only};
 pub use crate::register;
 pub use crate::registry::Registration;
+pub use crate::registry::linked::Declared;
 #[cfg(feature = "subscribers")]
 pub use crate::subscriber::generated::*;
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
 pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
+pub use crate::task::failed_task::{FailedTask, HandlesFailure, on_failure_conflict};
+pub use crate::task::implementation::{Declaration, Implementation, ResultOf, argument, implementation_conflict};
 pub use crate::task::keys::key;
 pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, Storable};
 pub use crate::task::outcome::{permanent_if, settled};
 pub use crate::types::limits::Rate;
 pub use crate::types::schedule::{MissedRunPolicy, OverlapPolicy};
-pub use crate::types::{Backoff, Idempotency, OnConflict, Unique, Until};
+pub use crate::types::{Backoff, Idempotency, OnConflict, OnDeadLetter, Unique, Until};
 pub use crate::worker::app::App;
 pub use crate::workflow::function::current_flow;
 
 #[cfg(feature = "linkme")]
-pub use crate::registry::linked::TASKS;
+pub use crate::registry::linked::{DECLARATIONS, TASKS};
 #[cfg(not(feature = "linkme"))]
 pub use inventory;
 #[cfg(feature = "linkme")]

@@ -51,6 +51,7 @@ pub mod prelude;
 #[doc(hidden)]
 pub mod registry;
 mod schedule;
+mod secret;
 #[doc(hidden)]
 pub mod store;
 #[cfg(feature = "subscribers")]
@@ -83,6 +84,7 @@ pub use context::once::{OnceFuture, OnceValue};
 pub use registry::RegistryError;
 pub use registry::middleware::Next;
 pub use schedule::{Recurrence, RecurrenceError};
+pub use secret::{KeyRing, KeyRingError, Secret};
 #[cfg(feature = "redis")]
 pub use store::connect::{Credentials, CredentialsProvider, RedisOptions};
 #[cfg(feature = "sqlite")]
@@ -93,6 +95,8 @@ pub use subscriber::{
     AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,
 };
 pub use task::definition::{BatchOptions, StepTask, Task, TaskDef};
+pub use task::failed_task::FailedTask;
+pub use task::implementation::Implementation;
 pub use task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, Storable, TaskOutput};
 #[cfg(feature = "sqlite")]
 pub use testing::TestApp;
@@ -115,6 +119,11 @@ pub use workflow::{
 /// The parameters are the payload, except `ctx: &Context` and `#[state] x: &T`. A payload parameter can be marked
 /// `#[arg(default)]` when older stored tasks lack it, or `#[arg(alias = "old")]` when it was renamed. The function
 /// returns nothing, a plain type, `Result<T, E>` or `Outcome<T>`.
+///
+/// A leading underscore is not part of an argument's stored name, so renaming an unused `x` to `_x` changes nothing.
+///
+/// A function without a body is a *declaration*. It can be enqueued like any task, and another crate implements it with
+/// [`macro@implement`].
 ///
 /// The macro generates a type with the function's name and three associated functions. `enqueue(args..)` returns a
 /// [`Call`], which does nothing until it is awaited. `enqueue_many(tuples)` returns a [`CallMany`].
@@ -151,12 +160,14 @@ pub use workflow::{
 /// | `retention` | a duration | `"1h"` | how long the record and the result of a finished task are kept; `"0s"` keeps nothing |
 /// | `ttl` | a duration, not zero | none | the task expires when it has not started by then |
 /// | `dead_letter` | `true`, `false` | `true` | whether a task that failed permanently is kept as a dead letter |
+/// | `on_failure` | the path of a task whose only argument is a [`FailedTask`] | none | the task to enqueue when this one fails permanently |
 /// | `concurrency` | 1 or more | none | the concurrency limit across all workers |
 /// | `rate` | such as `"100/m"` | none | how often it may start, across all workers; per `s`, `m`, `h` or `d` |
 /// | `burst` | 1 or more | a tenth of a second's starts | the burst size |
 /// | `group` | a template over the arguments, such as `"{tenant}"` | none | the group: the groups of a task are served round-robin |
 /// | `group_concurrency` | 1 or more | none | the concurrency limit of each group |
 /// | `group_rate` | such as `"5/s"` | none | how often tasks of one group may start |
+/// | `ordered` | no value, or `(on_dead_letter = "release"` or `"hold")` | not ordered | each task of a group starts only after the previous one has finished |
 /// | `batch` | `(size = 100, wait = "1s")`, or a size | none | the function takes many tasks at once: the argument marked `#[each]` is a `Vec` |
 /// | `debounce` | `(key = "{user}", wait = "10s", max_wait = "5m")` | none | the task starts when no other call with its key came for `wait` |
 /// | `idempotency_key` | a template over the arguments, such as `"order-{order}"`, or `(key = "..", keep = "24h")` | none | the idempotency key: calls with the same key create one task while the key is remembered |
@@ -171,6 +182,36 @@ pub use workflow::{
 /// Durations are text such as `"30s"`, `"5m"`, `"1h30m"`. Most options can also be set for one call: see [`Call`]. The
 /// page `docs/guide/tasks.md` in the repository describes each option.
 pub use dtq_macros::task;
+
+/// Makes a function the implementation of a task that is declared without a body.
+///
+/// Programs that only enqueue the task then need only the crate with the declaration, and none of the worker's dependencies.
+///
+/// ```
+/// use dtq::prelude::*;
+/// # struct Mailer;
+/// # impl Mailer { async fn send(&self, _: u64) -> std::io::Result<()> { Ok(()) } }
+///
+/// // In a crate that all programs share:
+/// #[dtq::task(queue = "mail", max_attempts = 10)]
+/// pub async fn welcome(user: u64) -> Result<(), TaskError>;
+///
+/// // In the worker:
+/// #[dtq::implement(welcome)]
+/// async fn send_welcome(#[state] mailer: &Mailer, user: u64) -> std::io::Result<()> {
+///     mailer.send(user).await
+/// }
+/// # fn main() {}
+/// ```
+///
+/// The function takes all arguments of the declaration, with the same names and types, and returns the same result type. It may
+/// have its own error type, may be `async` or plain, and may also take `&Context`, `#[state]` or `&Flow`. The compiler checks this.
+///
+/// All options are on the declaration, except `permanent_if`, which depends on the error type:
+/// `#[dtq::implement(welcome, permanent_if = is_rejected)]`. The `crate` option works as in [`macro@task`].
+///
+/// A worker leaves a declared task in its queue unless it has an implementation. With two, it does not start.
+pub use dtq_macros::implement;
 
 /// Turns a function into a handler of messages that other programs write to a Redis stream, list or channel. The page
 /// `docs/guide/subscribers.md` lists the forms, the options, and how each outcome is settled. It needs the `subscribers`

@@ -4,8 +4,9 @@
 pub use crate::testing::TestApp;
 pub use crate::types::{QueueName, TaskId};
 pub use crate::{
-    App, Call, Client, Context, EnqueueError, Flow, Handle, Outcome, ResultExt, Signal, Task, TaskError, TaskOutput,
+    App, Call, Client, Context, EnqueueError, FailedTask, Flow, Handle, Outcome, ResultExt, Secret, Signal, Task,
+    TaskError, TaskOutput,
 };
 #[cfg(feature = "subscribers")]
 pub use crate::{Fields, Json, Message};
-pub use dtq_macros::{subscriber, task};
+pub use dtq_macros::{implement, subscriber, task};

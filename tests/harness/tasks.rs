@@ -6,7 +6,8 @@ use bytes::Bytes;
 use dtq::store::{Claim, ClaimKind};
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{
-    Delay, ErrorKind, Failure, Idempotency, NewTask, Policy, Priority, QueueName, TaskId, Timestamp, Unique,
+    Delay, ErrorKind, Failure, FailureHandler, Idempotency, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId,
+    Timestamp, Unique,
 };
 
 /// The default queue of checks.
@@ -154,6 +155,27 @@ impl TaskBuilder {
     #[must_use]
     pub fn no_dead_letter(mut self) -> Self {
         self.0.policy.dead_letter = false;
+        self
+    }
+
+    /// Puts the task in an ordered group.
+    #[must_use]
+    pub fn ordered(mut self, group: &str, on_dead_letter: OnDeadLetter) -> Self {
+        self.0.ordered = Some(on_dead_letter);
+        self.group(group)
+    }
+
+    /// Sets the task to enqueue after a permanent failure.
+    #[must_use]
+    pub fn on_failure(mut self, handler: FailureHandler) -> Self {
+        self.0.on_failure = Some(handler.into());
+        self
+    }
+
+    /// Adds a pair of metadata.
+    #[must_use]
+    pub fn meta(mut self, key: &str, value: &str) -> Self {
+        self.0.metadata.insert(key, value);
         self
     }
 

@@ -25,6 +25,6 @@ pub const TRANSITIONS: &[(Status, Status)] = &[
     (Retrying, Queued), // its backoff is over, attempt + 1
     (Retrying, Cancelled),
     (Retrying, Expired),
-    (Waiting, Queued), // its timer has ended, or a message has arrived
+    (Waiting, Queued), // its timer has ended, or a message has arrived, or the previous task of its group has finished
     (Waiting, Cancelled),
 ];

@@ -16,7 +16,7 @@ impl<T: Task> Describe for T {
         format!("{} in {} with {:?}", T::DEF.name, T::DEF.queue, T::DEF.arguments)
     }
 }
-fn register<T: Task>(app: &mut App) {
+fn register<T: dtq::Implementation>(app: &mut App) {
     app.register::<T>();
 }
 

@@ -24,8 +24,8 @@ pub async fn unused(order: u64, _note: u8, __more: u8) -> u64 {
 }
 
 #[dtq::task(
-    idempotency_key = "{_order}",
-    unique(key = "{_order}", period = "10m", on_conflict = "replace"),
+    idempotency_key = "{order}",
+    unique(key = "{order}", period = "10m", on_conflict = "replace"),
     concurrency = 2
 )]
 pub async fn unused_in_keys(_order: u64) {}

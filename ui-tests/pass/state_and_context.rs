@@ -35,7 +35,7 @@ mod own {
 
 #[test]
 fn works() {
-    fn state<T: Task>() -> usize {
+    fn state<T: dtq::Implementation>() -> usize {
         T::STATE.len()
     }
     assert_eq!((state::<both>(), state::<any_order>(), state::<shared>()), (1, 2, 2));

@@ -1,6 +1,6 @@
 //! Shared state of many kinds: generic with concrete arguments, trait objects in an `Arc`, locks, functions, tuples.
 #![deny(warnings)]
-use dtq::prelude::*;
+use dtq::Implementation;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::key_arguments;
+use crate::admin::edited_arguments;
 use crate::client::Client;
 use crate::client::validation::{TOO_DEEP, is_too_deep};
 use crate::store::{ActionOutcome, ActionRequest, RequeueFrom, StoreError, TaskAction};
@@ -40,6 +41,14 @@ pub enum RequeueError {
         /// The name of the argument that differs.
         argument: String,
     },
+    /// A [secret](crate::Secret) in the new arguments cannot be stored.
+    #[error("task {id} was not requeued: {detail}")]
+    Secret {
+        /// The task.
+        id: TaskId,
+        /// The problem and its remedy.
+        detail: String,
+    },
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -64,6 +73,9 @@ impl Requeue {
     ///
     /// The task keeps its keys and its group, so the arguments in their templates must stay the same:
     /// [`RequeueError::ChangesKey`].
+    ///
+    /// To keep a [secret](crate::Secret), write its argument as the front ends show it, with `"[redacted]"`. Only a program with
+    /// the task function can set a new one. Arguments with secrets are encoded again.
     pub fn arguments(mut self, json: impl Into<Bytes>) -> Self {
         self.payload = Some(json.into());
         self
@@ -94,17 +106,36 @@ impl Requeue {
     /// # Errors
     /// Returns an error when the new arguments are invalid (then nothing is requeued), or when the store fails.
     pub async fn send(self, reason: impl Into<String>) -> Result<Vec<ActionOutcome>, RequeueError> {
-        if let Some(payload) = &self.payload {
-            self.client.check_arguments(payload)?;
-            for id in &self.ids {
-                if let Some(task) = self.client.get(id).await? {
-                    key_arguments::check_unchanged(&self.client, &task, payload).await?;
-                }
-            }
+        let reason = reason.into();
+        let payloads = self.payloads().await?;
+        let mut outcomes = Vec::with_capacity(self.ids.len());
+        // Tasks with secrets have their own payloads. All others share one action.
+        for same in payloads.chunk_by(|one, other| one == other) {
+            let ids = &self.ids[outcomes.len()..][..same.len()];
+            let payload = same[0].clone();
+            let action = TaskAction::Requeue { from: self.from, payload, restart: self.restart, cancel: self.cancel };
+            outcomes.extend(self.client.act_on_ids(ids, &action, &reason).await?);
         }
-        let action =
-            TaskAction::Requeue { from: self.from, payload: self.payload, restart: self.restart, cancel: self.cancel };
-        Ok(self.client.act_on_ids(&self.ids, &action, &reason.into()).await?)
+        Ok(outcomes)
+    }
+
+    /// Checks the new arguments, and returns the new payload of each task.
+    async fn payloads(&self) -> Result<Vec<Option<Bytes>>, RequeueError> {
+        let Some(edited) = &self.payload else { return Ok(vec![None; self.ids.len()]) };
+        self.client.check_arguments(edited)?;
+
+        let mut payloads = Vec::with_capacity(self.ids.len());
+        for id in &self.ids {
+            let mut payload = edited.clone();
+            if let Some(task) = self.client.get(id).await? {
+                let known = key_arguments::KnownTask::find(&self.client, &task.task).await?;
+                payload = edited_arguments::with_secrets(&self.client, &known, &task.payload, edited)
+                    .map_err(|detail| RequeueError::Secret { id: id.clone(), detail })?;
+                self.client.with_secrets(|| key_arguments::check_unchanged(&known, &task, &payload))?;
+            }
+            payloads.push(Some(payload));
+        }
+        Ok(payloads)
     }
 }
 

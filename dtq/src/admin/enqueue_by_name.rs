@@ -1,14 +1,18 @@
 //! Calls of a task by its name, with arguments as JSON: from the command line and from the HTTP API.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use crate::client::validation::check_order_overrides;
 use crate::client::{Client, EnqueueError, new_task};
 use crate::internal::suggest;
 use crate::registry::payload_check::{self, PayloadError};
 use crate::registry::{Keys, Registration, Registry};
 use crate::store::StoreError;
 use crate::task::definition_json::DefinitionView;
-use crate::types::{Delay, NewTask, Policy, Priority, QueueName, WorkerInfo};
+use crate::types::{Delay, Metadata, NewTask, Policy, Priority, QueueName, WorkerInfo};
 
 /// The arguments in messages about a task whose arguments are unknown.
 pub(crate) const EXAMPLE: &str = r#"{"order": 17}"#;
@@ -23,6 +27,7 @@ pub(crate) struct NamedCall {
     pub(crate) max_attempts: Option<u32>,
     pub(crate) ttl: Option<Duration>,
     pub(crate) delay: Delay,
+    pub(crate) metadata: Metadata,
 }
 
 /// What a program knows about a task name.
@@ -97,7 +102,7 @@ impl<'a> Definition<'a> {
     }
 
     /// Returns the task of a call, without keys.
-    pub(crate) fn new_task(&self, call: NamedCall) -> Result<NewTask, EnqueueError> {
+    pub(crate) fn new_task(&self, client: &Client, call: NamedCall) -> Result<NewTask, EnqueueError> {
         let (queue, priority, policy) = match self {
             Self::Own(Registration { def, .. }) => (def.queue, def.priority, def.policy()),
             Self::Stored(stored) => (stored.queue.as_str(), stored.priority, stored.policy()),
@@ -106,10 +111,34 @@ impl<'a> Definition<'a> {
         let is_workflow = self.is_workflow() == Some(true);
         let max_attempts = if is_workflow { u32::MAX } else { call.max_attempts.unwrap_or(policy.max_attempts) };
         let policy = Policy { max_attempts, ttl: call.ttl.or(policy.ttl), ..policy };
-        let queue = call.queue.as_deref().unwrap_or(queue);
-        let priority = call.priority.unwrap_or(priority);
-        let task = new_task(&call.task, queue, priority, policy, call.payload)?;
-        Ok(NewTask { delay: call.delay, aliases: self.other_names(&call.task), ..task })
+        let payload = self.protect_secrets(client, call.payload.into());
+        let payload = payload.map_err(|detail| EnqueueError::Unencodable { task: call.task.clone(), detail })?;
+        let task = new_task(
+            &call.task,
+            call.queue.as_deref().unwrap_or(queue),
+            call.priority.unwrap_or(priority),
+            policy,
+            payload,
+        )?;
+
+        let (ordered, on_failure) = match self {
+            Self::Own(Registration { def, .. }) => (def.ordered, def.failure_handler()),
+            Self::Stored(stored) => (stored.ordered, stored.on_failure.clone().map(Arc::new)),
+            Self::Unknown => (None, None),
+        };
+        let aliases = self.other_names(&call.task);
+        let task = NewTask { delay: call.delay, aliases, ordered, on_failure, metadata: call.metadata, ..task };
+        check_order_overrides(&task, queue, priority)?;
+        Ok(task)
+    }
+
+    /// Returns arguments that were written as JSON in their stored form. Only the task function knows where their secrets are.
+    fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
+        match self {
+            Self::Own(task) => task.protect_secrets(client, payload),
+            Self::Stored(stored) => stored.reject_plain_secrets(&payload).map(|()| payload),
+            Self::Unknown => Ok(payload),
+        }
     }
 
     /// Returns the name and the aliases of the task, except the one that a call uses.
@@ -135,19 +164,20 @@ impl<'a> Definition<'a> {
     }
 
     /// Adds the group to the task of a schedule, which can have no other key.
-    pub(crate) fn scheduled(&self, task: NewTask, group: Option<String>) -> Result<NewTask, KeyError> {
+    pub(crate) fn scheduled(&self, client: &Client, task: NewTask, group: Option<String>) -> Result<NewTask, KeyError> {
         match self.templates() {
             [(option, Some(_)), _, _] | [_, (option, Some(_)), _] => Err(KeyError::InSchedule(option)),
-            _ => self.with_keys(task, (None, None, group)),
+            _ => self.with_keys(client, task, (None, None, group)),
         }
     }
 
     /// Adds the keys to a task. Given keys replace those of the templates.
-    pub(crate) fn with_keys(&self, task: NewTask, given: Keys) -> Result<NewTask, KeyError> {
+    pub(crate) fn with_keys(&self, client: &Client, task: NewTask, given: Keys) -> Result<NewTask, KeyError> {
         let built = match self {
-            Self::Own(own) => {
-                (own.keys)(&task.payload).map_err(PayloadError::Undecodable).map_err(KeyError::Payload)?
-            }
+            Self::Own(own) => client
+                .with_secrets(|| (own.keys)(&task.payload))
+                .map_err(PayloadError::Undecodable)
+                .map_err(KeyError::Payload)?,
             _ => Keys::default(),
         };
         let idempotency = given.0.or(built.0);

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use super::ErrorGroup;
 use crate::internal::suggest;
 use crate::internal::times::TimeBound;
-use crate::types::{ErrorKind, QueueName, Status, TaskSummary, Timestamp};
+use crate::types::{ErrorKind, Metadata, QueueName, Status, TaskSummary, Timestamp};
 
 /// The conditions that select tasks. A task matches if it meets all conditions that are set, so the default matches
 /// every task.
@@ -35,6 +35,8 @@ pub struct TaskFilter {
     pub status: Vec<Status>,
     /// The task has this name.
     pub task: Option<String>,
+    /// The task's metadata has all of these pairs.
+    pub meta: Metadata,
     /// The last error message or the [start of the payload](TaskSummary::payload_preview) contains this text. Case-sensitive.
     pub search: Option<String>,
     /// The last error is of this kind.
@@ -61,6 +63,7 @@ impl TaskFilter {
             queue,
             status,
             task: name,
+            meta,
             search,
             error_kind,
             error_contains,
@@ -77,6 +80,7 @@ impl TaskFilter {
         (queue.is_empty() || queue.contains(task.id.queue()))
             && (status.is_empty() || status.contains(&task.status))
             && name.as_ref().is_none_or(|name| *name == task.task)
+            && task.metadata.contains(meta)
             && search.as_ref().is_none_or(|text| task.payload_preview.contains(text) || error_has(text))
             && error_kind.is_none_or(|kind| failure.is_some_and(|failure| failure.kind == kind))
             && error_contains.as_ref().is_none_or(error_has)
@@ -163,6 +167,17 @@ pub(crate) const FIELDS: &[Field] = &[
         set: |filter, name| parse_task_name(name).map(|name| filter.task = Some(name)),
         ..field!(task, "NAME", "Only tasks with this name")
     },
+    Field {
+        name: "meta",
+        value_name: "KEY=VALUE",
+        help: "Only tasks with all of these metadata pairs, separated by commas. Write a comma in a value twice",
+        is_list: true,
+        set: |filter, text| add_pairs(&mut filter.meta, text),
+        get: |filter| {
+            let pairs = filter.meta.iter().map(|(key, value)| format!("{key}={}", value.replace(',', ",,")));
+            join(&pairs.collect::<Vec<_>>())
+        },
+    },
     field!(search, "TEXT", "Only tasks with this text in their last error or in the first 160 bytes of their payload"),
     field!(error_kind, "KIND", "Only tasks whose last error is of this kind, such as panic, timeout or worker_lost"),
     field!(error_contains, "TEXT", "Only tasks whose last error message contains this text"),
@@ -214,6 +229,27 @@ fn add_each<T: PartialEq>(
         }
     }
     Ok(())
+}
+
+/// Adds the pairs of a list such as `tenant=7,request=f3a9`.
+fn add_pairs(metadata: &mut Metadata, list: &str) -> Result<(), String> {
+    // Metadata has no control characters, so one can stand for an escaped comma.
+    for pair in list.replace(",,", "\0").split(',') {
+        let (key, value) = parse_pair(&pair.replace('\0', ","))?;
+        if metadata.get(&key).is_some_and(|other| other != value) {
+            return Err(format!("no task has two values for {key:?}: give only one"));
+        }
+        metadata.insert(key, value);
+    }
+    Ok(())
+}
+
+/// Parses a pair of metadata, written as `key=value`.
+pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err(format!("{text:?} is not a pair: write KEY=VALUE, such as tenant=7")),
+    }
 }
 
 fn join(values: &[impl Display]) -> Option<String> {

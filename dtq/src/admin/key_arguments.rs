@@ -7,6 +7,7 @@ use crate::admin::RequeueError;
 use crate::client::Client;
 use crate::registry::Registration;
 use crate::registry::linked;
+use crate::store::StoreError;
 use crate::task::definition_json::DefinitionView;
 use crate::types::Record;
 
@@ -33,21 +34,34 @@ fn still_valid(function: Option<&Registration>, task: &Record, payload: &[u8]) -
     ]
 }
 
+/// What a program knows about a stored task.
+pub(super) struct KnownTask {
+    /// Its function, if the program has it.
+    pub(super) function: Option<Registration>,
+    /// The definition of that function, or else the one that a worker has stored.
+    pub(super) definition: Option<DefinitionView>,
+}
+
+impl KnownTask {
+    pub(super) async fn find(client: &Client, name: &str) -> Result<Self, StoreError> {
+        let function = linked::tasks().find(|function| function.def.has_name(name));
+        let definition = match &function {
+            Some(function) => Some(DefinitionView::new(&function.def)),
+            None => {
+                let stored = client.store().definitions(Some(name)).await?.remove(name);
+                stored.and_then(|json| serde_json::from_str(&json).ok())
+            }
+        };
+        Ok(Self { function, definition })
+    }
+}
+
 /// Returns an error if new arguments would give a task another key or group.
 ///
 /// A program with the task function computes the keys. Any other program compares the arguments in the templates that a
 /// worker has stored. Without either, nothing is known about the keys, and the arguments are accepted.
-pub(super) async fn check_unchanged(client: &Client, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
-    let name = task.task.as_str();
-    let function = linked::tasks().find(|function| function.def.has_name(name));
-    let definition = match &function {
-        Some(function) => Some(DefinitionView::new(&function.def)),
-        None => {
-            let stored = client.store().definitions(Some(name)).await?.remove(name);
-            stored.and_then(|json| serde_json::from_str(&json).ok())
-        }
-    };
-    let Some(templates) = definition else { return Ok(()) };
+pub(super) fn check_unchanged(known: &KnownTask, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
+    let KnownTask { function, definition: Some(templates) } = known else { return Ok(()) };
 
     let old = serde_json::from_slice(&task.payload).unwrap_or_default();
     let new = serde_json::from_slice(payload).unwrap_or_default();

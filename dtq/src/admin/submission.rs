@@ -13,6 +13,7 @@ use super::views::EnqueuedView;
 use crate::client::validation::RESERVED_KEY_PREFIX;
 use crate::client::{Client, EnqueueError, Handle};
 use crate::store::StoreError;
+use crate::types::stored_secrets;
 use crate::types::{Idempotency, NewTask, OnConflict, Record, TaskId, WorkerInfo};
 
 /// How long a token is remembered after the end of its task.
@@ -75,6 +76,7 @@ impl Submission {
         token: &str,
         namespace: Option<&Namespace>,
     ) -> Result<Self, EnqueueError> {
+        client.complete_metadata(std::slice::from_mut(&mut task));
         let uses_token = task.idempotency.is_none();
         if uses_token {
             task = task.idempotent(Idempotency::new(format!("http-token:{token}")).keep(TOKEN_RETENTION));
@@ -102,8 +104,8 @@ impl Submission {
         let NewTask { payload, idempotency, unique, .. } = &self.task;
         let on_conflict = unique.as_ref().map(|unique| unique.on_conflict);
         let may_be_replaced = matches!(on_conflict, Some(OnConflict::Replace | OnConflict::Debounce { .. }));
-        // Spaces and the order of the arguments do not matter.
-        let value = |json: &[u8]| serde_json::from_slice::<Value>(json).ok();
+        // Spaces, secrets and the order of the arguments do not matter.
+        let value = |json: &[u8]| serde_json::from_slice::<Value>(&stored_secrets::mask(json)).ok();
         let is_same_call = may_be_replaced || value(&earlier.payload) == value(payload);
         !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|idempotency| &idempotency.key)
     }

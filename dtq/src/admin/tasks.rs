@@ -106,6 +106,12 @@ impl Tasks {
         self
     }
 
+    /// Selects tasks with this pair in their [metadata](crate::types::Metadata). With several calls, a task must have all pairs.
+    pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.filter.meta.insert(key, value);
+        self
+    }
+
     /// Selects tasks with this text in their last error message or in [`TaskSummary::payload_preview`]. Case-sensitive.
     pub fn search(mut self, text: impl Into<String>) -> Self {
         self.filter.search = Some(text.into());

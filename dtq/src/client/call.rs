@@ -10,11 +10,12 @@ use bytes::Bytes;
 
 use super::payloads::Payloads;
 use super::request::{Request, enqueue, handles, only_handle, poll};
+use super::validation::check_order_overrides;
 use super::{Client, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::task::arguments::Fields;
 use crate::task::definition::Task;
-use crate::types::{Delay, Idempotency, NewTask, Policy, Priority, QueueName, Timestamp, Unique};
+use crate::types::{Delay, Idempotency, Metadata, NewTask, Policy, Priority, QueueName, Timestamp, Unique};
 
 /// The options of a call, which start as those of its task.
 #[derive(Debug, Clone)]
@@ -26,6 +27,7 @@ struct Options {
     idempotency: Option<Idempotency>,
     unique: Option<Unique>,
     group: Option<String>,
+    metadata: Metadata,
     client: Option<Client>,
     /// The deadline of the attempt that makes the call, from `within`.
     deadline: Option<Instant>,
@@ -41,6 +43,7 @@ impl Options {
             idempotency: None,
             unique: None,
             group: None,
+            metadata: Metadata::new(),
             client: None,
             deadline: None,
         }
@@ -83,7 +86,15 @@ impl Options {
         }
         let queue = self.queue.as_deref().unwrap_or(T::DEF.queue);
         let task = new_task(T::DEF.name, queue, self.priority, policy, Bytes::new())?;
-        Ok(NewTask { delay: self.delay, ..task })
+        let task = NewTask {
+            delay: self.delay,
+            ordered: T::DEF.ordered,
+            on_failure: T::DEF.failure_handler(),
+            metadata: self.metadata.clone(),
+            ..task
+        };
+        check_order_overrides(&task, T::DEF.queue, T::DEF.priority)?;
+        Ok(task)
     }
 
     fn with_keys<T: Task>(&self, mut task: NewTask, args: &T) -> NewTask {
@@ -92,7 +103,7 @@ impl Options {
         if let Some(key) = self.idempotency.clone().or_else(|| args.idempotency()) {
             task = task.idempotent(key);
         }
-        if task.has_keys() {
+        if task.uses_aliases() {
             task.aliases = T::DEF.aliases.iter().map(|&alias| alias.to_owned()).collect();
         }
         task
@@ -203,6 +214,13 @@ macro_rules! option_methods {
             self
         }
 
+        /// Adds a pair to the task's [`Metadata`]. It replaces an inherited pair with the same key. The enqueue fails with
+        /// [`EnqueueError::Invalid`] if the metadata exceeds its limits.
+        pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+            self.options.metadata.insert(key, value);
+            self
+        }
+
         /// Enqueues the task through this client instead of the current one.
         pub fn on(mut self, client: &Client) -> Self {
             self.options.client = Some(client.clone());
@@ -245,7 +263,8 @@ impl<T: Task> Call<T> {
     fn enqueue(&self) -> Request {
         let call = || {
             let client = self.options.client()?;
-            Ok((vec![self.new_task(client.limits().max_payload)?], client))
+            let task = client.with_secrets(|| self.new_task(client.limits().max_payload))?;
+            Ok((vec![task], client))
         };
         enqueue(call())
     }
@@ -311,7 +330,8 @@ impl<T: Task> CallMany<T> {
     fn enqueue(&self) -> Request {
         let calls = || {
             let client = self.options.client()?;
-            Ok((self.new_tasks(client.limits().max_payload)?, client))
+            let tasks = client.with_secrets(|| self.new_tasks(client.limits().max_payload))?;
+            Ok((tasks, client))
         };
         enqueue(calls())
     }

@@ -7,8 +7,10 @@ use tokio::task::futures::TaskLocalFuture;
 
 use super::Client;
 use crate::internal::lock;
+use crate::secret::{KEY_RING, KeyRing};
 use crate::store::StoreError;
 use crate::store::connect;
+use crate::types::Metadata;
 
 tokio::task_local! {
     static SCOPED: Client;
@@ -23,7 +25,7 @@ thread_local! {
 static PROCESS: Mutex<Option<Client>> = Mutex::new(None);
 
 /// The future of [`Client::scope`].
-pub type ClientScope<F> = TaskLocalFuture<Client, F>;
+pub type ClientScope<F> = TaskLocalFuture<Client, TaskLocalFuture<KeyRing, F>>;
 
 /// `enqueues`: the caller enqueues a task. If this creates a store, the program may not be in the folder of its workers.
 pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
@@ -69,13 +71,19 @@ pub(super) fn set(client: Client) -> bool {
 pub(super) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
     let scoped = SCOPED.try_with(Client::clone).ok();
     move || match scoped {
-        Some(client) => SCOPED.sync_scope(client, function),
+        Some(client) => client.with_secrets(|| SCOPED.sync_scope(client.clone(), function)),
         None => function(),
     }
 }
 
 pub(super) fn scope<F: Future>(client: Client, future: F) -> ClientScope<F> {
+    let future = KEY_RING.scope(client.key_ring.clone(), future);
     SCOPED.scope(client, future)
+}
+
+/// Returns the metadata that tasks inherit from the surrounding scope, whichever client enqueues them.
+pub(super) fn scoped_metadata() -> Metadata {
+    SCOPED.try_with(|client| client.metadata.clone()).unwrap_or_default()
 }
 
 /// Sets the client of this thread and returns the previous one.

@@ -40,7 +40,7 @@ impl Client {
     /// queue, the others are stored.
     pub async fn enqueue_all<C: Calls>(&self, calls: C) -> Result<C::Handles, EnqueueError> {
         let mut tasks = Vec::new();
-        calls.add_to(&mut tasks, self.limits().max_payload)?;
+        self.with_secrets(|| calls.add_to(&mut tasks, self.limits().max_payload))?;
         // Calls are not `Sync`, so a reference to them must not live across this await.
         let results = self.enqueue_raw(tasks).await?;
         calls.handles(&mut results.into_iter())

@@ -140,7 +140,8 @@ impl<T: DeserializeOwned> Handle<T> {
             let failure = record.last_failure().cloned();
             return Err(ResultError::NotSucceeded { id: id(), status: record.status, failure });
         }
-        codec::decode_result(record.result.as_ref()).map_err(|detail| ResultError::Undecodable { id: id(), detail })
+        let decoded = self.client.with_secrets(|| codec::decode_result(record.result.as_ref()));
+        decoded.map_err(|detail| ResultError::Undecodable { id: id(), detail })
     }
 
     /// Returns the result of a task whose record is gone. With a retention of zero only the event shows how it ended.

@@ -12,6 +12,7 @@ mod enqueue_all;
 pub(crate) mod enqueue_counts;
 mod errors;
 mod handle;
+mod metadata;
 mod payloads;
 mod queue;
 mod replies;
@@ -37,7 +38,8 @@ pub(crate) use request::CallGuard;
 pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
 pub use validation::ClientLimits;
 
-use crate::internal::{failpoint, traces};
+use crate::internal::failpoint;
+use crate::secret::{KEY_RING, KeyRing};
 #[cfg(feature = "redis")]
 use crate::store::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
@@ -45,7 +47,7 @@ use crate::store::connect::SqliteOptions;
 use crate::store::{
     CancelOutcome, CancelRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning, connect,
 };
-use crate::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
+use crate::types::{Actor, EventPage, Metadata, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
 
 use batching::Batcher;
 use completion::CompletionWatcher;
@@ -56,6 +58,10 @@ pub struct Client {
     inner: Arc<Inner>,
     /// The name of the client's user in the audit log.
     actor: Arc<str>,
+    key_ring: KeyRing,
+    /// The pairs that its tasks inherit.
+    metadata: Metadata,
+    enqueue_hook: Option<metadata::EnqueueHook>,
 }
 
 struct Inner {
@@ -74,10 +80,12 @@ impl Client {
     /// Opens the store at a URL: `sqlite:FILE`, `sqlite::memory:`, `redis://HOST:PORT/DB` or `unix:PATH`. The client
     /// connects to Redis at the first call, not here.
     ///
+    /// Every new client reads its [`KeyRing`] from the `DTQ_ENCRYPTION_KEYS` environment variable, if that is set.
+    ///
     /// # Errors
-    /// Returns an error when the URL is invalid, or the file cannot be opened.
+    /// Returns an error when the URL or the key ring is invalid, or the file cannot be opened.
     pub fn connect(url: &str) -> Result<Self, StoreError> {
-        Ok(Self::with_store(connect::open(url)?))
+        Self::with_configured_keys(connect::open(url)?)
     }
 
     /// Opens a SQLite file, or `:memory:`, with other options than the default ones.
@@ -86,7 +94,7 @@ impl Client {
     /// Returns an error when the file cannot be opened.
     #[cfg(feature = "sqlite")]
     pub fn sqlite(file: impl AsRef<Path>, options: SqliteOptions) -> Result<Self, StoreError> {
-        Ok(Self::with_store(connect::sqlite(file.as_ref(), options)?))
+        Self::with_configured_keys(connect::sqlite(file.as_ref(), options)?)
     }
 
     /// Creates a client of the Redis or Valkey server at a URL, with other options than the default ones.
@@ -95,7 +103,13 @@ impl Client {
     /// Returns an error when the URL or an option is invalid.
     #[cfg(feature = "redis")]
     pub fn redis(url: &str, options: RedisOptions) -> Result<Self, StoreError> {
-        Ok(Self::with_store(connect::redis(url, options)?))
+        Self::with_configured_keys(connect::redis(url, options)?)
+    }
+
+    fn with_configured_keys(store: Arc<dyn Store>) -> Result<Self, StoreError> {
+        let unusable = |detail| StoreError::Unusable { store: store.address().to_owned(), detail };
+        let key_ring = KeyRing::from_env().map_err(unusable)?;
+        Ok(Self::with_store(store).with_key_ring(key_ring))
     }
 
     #[doc(hidden)]
@@ -107,7 +121,23 @@ impl Client {
     #[must_use]
     pub fn with_limits(&self, limits: ClientLimits) -> Self {
         let Inner { store, recorder, .. } = &*self.inner;
-        Self { actor: self.actor.clone(), ..Self::new(store.clone(), limits, recorder.clone()) }
+        Self { inner: Self::new(store.clone(), limits, recorder.clone()).inner, ..self.clone() }
+    }
+
+    /// Returns the same client with these keys for [secrets](crate::Secret), instead of those in `DTQ_ENCRYPTION_KEYS`. A worker
+    /// uses the keys of its client. Without the `encryption` feature, a client with keys cannot store secrets.
+    #[must_use]
+    pub fn with_key_ring(&self, key_ring: KeyRing) -> Self {
+        Self { key_ring, ..self.clone() }
+    }
+
+    pub(crate) fn key_ring(&self) -> &KeyRing {
+        &self.key_ring
+    }
+
+    /// Runs a function that encodes or decodes values, whose secrets use the keys of this client.
+    pub(crate) fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R {
+        KEY_RING.sync_scope(self.key_ring.clone(), function)
     }
 
     /// Creates a client that invokes a callback for each enqueued task.
@@ -119,14 +149,20 @@ impl Client {
     fn new(store: Arc<dyn Store>, limits: ClientLimits, recorder: Option<Recorder>) -> Self {
         let batcher = Batcher::new(store.clone());
         let watch = CompletionWatcher::new(store.clone());
-        Self { inner: Arc::new(Inner { store, batcher, limits, watch, recorder }), actor: actor::default() }
+        Self {
+            inner: Arc::new(Inner { store, batcher, limits, watch, recorder }),
+            actor: actor::default(),
+            key_ring: KeyRing::empty(),
+            metadata: Metadata::new(),
+            enqueue_hook: None,
+        }
     }
 
     /// Returns the same client with another name in the audit log. The default is the value of `DTQ_ACTOR`, or the
     /// program's name.
     #[must_use]
     pub fn acting_as(&self, actor: impl Into<String>) -> Self {
-        Self { inner: self.inner.clone(), actor: actor.into().into() }
+        Self { actor: actor.into().into(), ..self.clone() }
     }
 
     pub(crate) fn actor(&self, reason: impl Into<String>) -> Actor {
@@ -151,7 +187,11 @@ impl Client {
     /// Runs a future in which [`Client::current`] is this client, also for every `enqueue` inside. Tasks that the
     /// future spawns are outside of the scope and use the client of the process.
     pub fn scope<F: Future>(&self, future: F) -> ClientScope<F> {
-        current::scope(self.clone(), future)
+        self.clone().into_scope(future)
+    }
+
+    pub(crate) fn into_scope<F: Future>(self, future: F) -> ClientScope<F> {
+        current::scope(self, future)
     }
 
     /// Sets the current client of this thread, outside of any scope, and returns the previous one.
@@ -188,20 +228,20 @@ impl Client {
     /// Returns an error when a task exceeds a limit (then nothing is sent), or when the store fails.
     pub async fn enqueue_raw(
         &self,
-        tasks: Vec<NewTask>,
+        mut tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
+        self.complete_metadata(&mut tasks);
         for (index, task) in tasks.iter().enumerate() {
             self.inner.limits.check(task).map_err(|error| error.of_many(index, tasks.len()))?;
         }
         self.enqueue_checked(tasks).await
     }
 
-    /// Enqueues tasks that the caller has checked against the client's limits.
+    /// Enqueues tasks whose metadata is complete, and that the caller has checked against the client's limits.
     pub(crate) async fn enqueue_checked(
         &self,
-        mut tasks: Vec<NewTask>,
+        tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
-        traces::set_traceparent(&mut tasks);
         failpoint::reach("enqueue", "before");
         let count = tasks.len();
         let names = replies::Names::of(&tasks);

@@ -4,8 +4,10 @@ use std::fmt;
 
 use super::{Call, Client, EnqueueError, Handle};
 use crate::schedule::{Recurrence, RecurrenceError};
+use crate::secret::{KEY_RING, KeyRing};
 use crate::store::{RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, StoreError};
 use crate::task::definition::Task;
+use crate::types::stored_secrets;
 use crate::types::{
     Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, Timestamp,
 };
@@ -75,15 +77,18 @@ impl NewSchedule {
     /// its tasks.
     ///
     /// # Errors
-    /// Returns an error when the name is invalid, the call cannot be encoded, or the call has a delay or a key.
+    /// Returns an error when the name is invalid, the call cannot be encoded, or the call has a delay, a key, a
+    /// secret or an order.
     pub fn new<T: Task>(name: &str, recurrence: Recurrence, call: &Call<T>) -> Result<Self, ScheduleError> {
-        Self::from_task(name, recurrence, call.new_task(usize::MAX)?)
+        // No key is needed, because a task with a secret is rejected.
+        let task = KEY_RING.sync_scope(KeyRing::empty(), || call.new_task(usize::MAX))?;
+        Self::from_task(name, recurrence, task)
     }
 
     /// Creates a schedule of a task given by name and encoded arguments.
     ///
     /// # Errors
-    /// Returns an error when the name is invalid, or the task has a delay or a key.
+    /// Returns an error when the name is invalid, or the task has a delay, a key, a secret or an order.
     pub fn from_task(name: &str, recurrence: Recurrence, task: NewTask) -> Result<Self, ScheduleError> {
         if task.delay != Delay::None {
             let rule = "the schedule determines when its tasks are enqueued";
@@ -94,6 +99,15 @@ impl NewSchedule {
                 let rule = "the tasks of a schedule hold no keys; Overlap::Skip lets one run at a time";
                 return Err(EnqueueError::Invalid { task: task.task, option, rule }.into());
             }
+        }
+        if task.ordered.is_some() {
+            let rule = "the tasks of a schedule are in no ordered group: schedule a task that enqueues this one";
+            return Err(EnqueueError::Invalid { task: task.task, option: "ordered", rule }.into());
+        }
+        if stored_secrets::any(&task.payload) {
+            let rule =
+                "a schedule would keep a secret under one encryption key forever: pass an id, and look the secret up";
+            return Err(EnqueueError::Invalid { task: task.task, option: "arguments", rule }.into());
         }
         Ok(Self { spec: ScheduleSpec::new(name, recurrence.timing().clone(), task)? })
     }

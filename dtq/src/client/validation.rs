@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::EnqueueError;
 use crate::store::BATCH;
-use crate::types::{Delay, MAX_KEY_LEN, NewTask, OnConflict, Timestamp, Until, check_task_name};
+use crate::types::{Delay, MAX_KEY_LEN, NewTask, OnConflict, OnDeadLetter, Timestamp, Unique, Until, check_task_name};
 
 /// The maximum nesting of arrays and objects within an argument. A worker cannot decode more.
 const MAX_DEPTH: usize = 127;
@@ -98,6 +98,15 @@ impl ClientLimits {
         if let Some(group) = &task.group {
             check_key(&task.task, "group", group)?;
         }
+        if let Some((option, rule)) = order_conflict(task) {
+            return invalid(option, rule);
+        }
+        if let Some(rule) = task.metadata.broken_rule() {
+            return invalid("meta", rule);
+        }
+        if let Some(handler) = &task.on_failure {
+            check_task_name(&handler.task)?;
+        }
 
         if task.payload.len() > self.max_payload {
             return Err(EnqueueError::PayloadTooLarge { task: task.task.clone(), limit: self.max_payload });
@@ -114,6 +123,36 @@ impl ClientLimits {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns an option of an ordered task that contradicts its order, and the rule.
+fn order_conflict(task: &NewTask) -> Option<(&'static str, &'static str)> {
+    let on_dead_letter = task.ordered?;
+    if task.group.is_none() {
+        Some(("ordered", "tasks are ordered within a group: give the task one"))
+    } else if task.unique.as_ref().is_some_and(Unique::merges_calls) {
+        Some(("unique", "an ordered task cannot be changed by a later call: use `skip` or `error` on a conflict"))
+    } else if task.delay != Delay::None {
+        Some(("delay", "a delayed task would stop its whole ordered group: delay another task that enqueues this one"))
+    } else if on_dead_letter == OnDeadLetter::Hold && !task.policy.dead_letter {
+        Some(("dead_letter", "only a dead letter can hold an ordered group: keep dead letters, or release the group"))
+    } else {
+        None
+    }
+}
+
+/// Rejects a call of an ordered task that overrides the queue or the priority in the task's definition.
+pub(crate) fn check_order_overrides(task: &NewTask, queue: &str, priority: u8) -> Result<(), EnqueueError> {
+    let (option, rule) = match task.ordered {
+        Some(_) if task.queue.as_str() != queue => {
+            ("queue", "an ordered group exists in only one queue: leave out this option")
+        }
+        Some(_) if task.priority.level() != priority => {
+            ("priority", "an ordered task cannot overtake the earlier ones of its group: leave out this option")
+        }
+        _ => return Ok(()),
+    };
+    Err(EnqueueError::Invalid { task: task.task.clone(), option, rule })
 }
 
 /// Returns true when an argument in this JSON object is nested deeper than [`MAX_DEPTH`].

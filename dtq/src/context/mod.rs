@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::store::Store;
 use crate::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
-use crate::types::{Delivery, Lease, Priority, QueueName, TaskId, Timestamp};
+use crate::types::{Delivery, Lease, Metadata, Priority, QueueName, TaskId, Timestamp};
 use once::{OnceFuture, OnceResults, OnceValue};
 use progress::{PendingReports, Reporting, SendResult};
 use shared_state::States;
@@ -30,6 +30,7 @@ pub struct Context {
 struct Inner {
     task: &'static str,
     lease: Lease,
+    metadata: Metadata,
     max_attempts: u32,
     enqueued_at: Timestamp,
     timeout: Option<Duration>,
@@ -63,6 +64,7 @@ impl Context {
         let inner = Inner {
             task,
             lease: delivery.lease.clone(),
+            metadata: delivery.metadata.clone(),
             max_attempts: delivery.policy.max_attempts,
             enqueued_at: delivery.enqueued_at,
             timeout: delivery.policy.timeout,
@@ -70,7 +72,7 @@ impl Context {
             cancellation,
             states,
             once: OnceResults { store: Some(store), keys: Mutex::default() },
-            reporting: Reporting::new(Some(pending_reports), checkpoint),
+            reporting: Reporting::new(Some(pending_reports), checkpoint, delivery.metadata.clone()),
             expires: left.and_then(|left| Instant::now().checked_add(left)),
         };
         Self { inner: Arc::new(inner) }
@@ -85,6 +87,7 @@ impl Context {
         let inner = Inner {
             task: "detached",
             lease: Lease { task_id, attempt: 1, token: String::new() },
+            metadata: Metadata::new(),
             max_attempts: 1,
             enqueued_at: Timestamp::default(),
             timeout: None,
@@ -92,7 +95,7 @@ impl Context {
             cancellation: CancellationToken::new(),
             states: Arc::default(),
             once: OnceResults { store: None, keys: Mutex::default() },
-            reporting: Reporting::new(None, None),
+            reporting: Reporting::new(None, None, Metadata::new()),
             expires: None,
         };
         Self { inner: Arc::new(inner) }
@@ -106,6 +109,16 @@ impl Context {
     /// Returns the task's id.
     pub fn task_id(&self) -> &TaskId {
         &self.inner.lease.task_id
+    }
+
+    /// Returns the value of a key in the task's [`Metadata`].
+    pub fn meta(&self, key: &str) -> Option<&str> {
+        self.inner.metadata.get(key)
+    }
+
+    /// Returns all of the task's metadata.
+    pub fn metadata(&self) -> &Metadata {
+        &self.inner.metadata
     }
 
     /// Returns the number of this attempt; the first is 1. It increases with each retry, and when the task of
@@ -195,7 +208,8 @@ impl Context {
     ///
     /// # Errors
     /// Returns a permanent error if the checkpoint has another type, for example after a deployment. To start
-    /// from the beginning instead, use `ctx.last_checkpoint().unwrap_or_default()`.
+    /// from the beginning instead, use `ctx.last_checkpoint().unwrap_or_default()`. If the worker lacks the key for a
+    /// [secret](crate::Secret) in the checkpoint, returning the error makes the task wait for a worker that has it.
     pub fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, ClassifiedError> {
         self.inner.reporting.last_checkpoint()
     }

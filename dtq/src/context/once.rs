@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::internal::{backoff, codec, lock};
+use crate::secret::decoding::decode_in_handler;
 use crate::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store};
 use crate::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use crate::types::{Lease, MAX_KEY_LEN};
@@ -92,8 +93,8 @@ impl OnceResults {
         };
         let BeginOnceRequest { lease, key, run } = request;
         if let Some(result) = found {
-            return T::from_stored(&result)
-                .map_err(|error| permanent(format!("the stored result of {key:?} has another type: {error}")));
+            let describe = |error| format!("the stored result of {key:?} has another type: {error}");
+            return decode_in_handler(|| T::from_stored(&result), describe);
         }
 
         let (done, returned) = match work().await.map_err(IntoTaskError::into_task_error) {

@@ -11,7 +11,9 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::internal::{codec, lock};
+use crate::secret::decoding::decode_in_handler;
 use crate::store::Report;
+use crate::types::Metadata;
 use crate::types::task_error::{ClassifiedError, TaskError};
 use crate::types::{Fraction, Lease, LogLine, Progress, QueueName, cut};
 
@@ -68,6 +70,8 @@ pub(crate) enum SendResult {
 #[derive(Debug)]
 pub(crate) struct ReportBuffer {
     lease: Lease,
+    /// For log lines.
+    pub(crate) metadata: Metadata,
     state: Mutex<State>,
     /// How many reports were sent or rejected, and the result for the last one.
     sent: watch::Sender<(u64, SendResult)>,
@@ -123,13 +127,18 @@ pub(crate) struct Reporting {
     /// `None` without a worker. The reports then stay in memory.
     pending_reports: Option<Arc<PendingReports>>,
     reports: OnceLock<Arc<ReportBuffer>>,
+    metadata: Metadata,
     /// The checkpoint of an earlier attempt.
     resumed: Option<Bytes>,
 }
 
 impl Reporting {
-    pub(crate) fn new(pending_reports: Option<Arc<PendingReports>>, resumed: Option<Bytes>) -> Self {
-        Self { pending_reports, reports: OnceLock::new(), resumed }
+    pub(crate) fn new(
+        pending_reports: Option<Arc<PendingReports>>,
+        resumed: Option<Bytes>,
+        metadata: Metadata,
+    ) -> Self {
+        Self { pending_reports, reports: OnceLock::new(), metadata, resumed }
     }
 
     pub(crate) fn progress(&self, lease: &Lease, fraction: f64, message: String) {
@@ -169,15 +178,18 @@ impl Reporting {
     pub(crate) fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, ClassifiedError> {
         let own = self.reports.get().and_then(|reports| lock(&reports.state).latest.clone());
         let Some(encoded) = own.as_ref().or(self.resumed.as_ref()) else { return Ok(None) };
-        let decoded = codec::decode(encoded);
-        decoded
-            .map(Some)
-            .map_err(|error| permanent(format!("the last checkpoint is not of the type asked for: {error}")))
+        let describe = |error| format!("the last checkpoint is not of the type asked for: {error}");
+        decode_in_handler(|| codec::decode(encoded), describe).map(Some)
     }
 
     fn update(&self, lease: &Lease, change: impl FnOnce(&mut State)) {
         let reports = self.reports.get_or_init(|| {
-            Arc::new(ReportBuffer { lease: lease.clone(), state: Mutex::default(), sent: watch::Sender::default() })
+            Arc::new(ReportBuffer {
+                lease: lease.clone(),
+                metadata: self.metadata.clone(),
+                state: Mutex::default(),
+                sent: watch::Sender::default(),
+            })
         });
         if matches!(reports.sent.borrow().1, SendResult::Lost) {
             return;
@@ -228,7 +240,7 @@ mod tests {
     #[tokio::test]
     async fn frequent_calls_become_one_report_with_the_last_value() {
         let pending_reports = Arc::new(PendingReports::default());
-        let reporting = Reporting::new(Some(pending_reports.clone()), None);
+        let reporting = Reporting::new(Some(pending_reports.clone()), None, Metadata::new());
         let lease = lease();
         for n in 0..1000 {
             reporting.progress(&lease, f64::from(n) / 1000.0, format!("step {n}"));
@@ -248,7 +260,7 @@ mod tests {
     #[tokio::test]
     async fn a_wait_ends_when_the_report_is_saved_or_the_lease_is_lost() {
         let pending_reports = Arc::new(PendingReports::default());
-        let reporting = Reporting::new(Some(pending_reports.clone()), None);
+        let reporting = Reporting::new(Some(pending_reports.clone()), None, Metadata::new());
         let lease = lease();
         assert!(matches!(reporting.written().await, SendResult::Stored), "there is no report");
         reporting.checkpoint(&lease, &1).unwrap();
@@ -266,7 +278,7 @@ mod tests {
 
     #[test]
     fn checkpoints_have_a_limit_and_are_returned() {
-        let reporting = Reporting::new(None, None);
+        let reporting = Reporting::new(None, None, Metadata::new());
         assert_eq!(reporting.last_checkpoint::<u32>().unwrap(), None);
         reporting.checkpoint(&lease(), &7_u32).unwrap();
         assert_eq!(reporting.last_checkpoint::<u32>().unwrap(), Some(7));

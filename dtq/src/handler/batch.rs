@@ -3,18 +3,19 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 
-use super::{ExecutionCall, HandlerFuture, undecodable};
+use super::{ExecutionCall, HandlerFuture};
 use crate::task::definition::Task;
+use crate::task::implementation::Implementation;
 use crate::task::outcome::{AttemptOutcome, not_ready};
 use crate::types::{ErrorKind, Failure};
 
 /// Runs an attempt of each task in the call.
-pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
+pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
     let ExecutionCall { ctx, payload, others, thread } = call;
     Box::pin(async move {
-        if T::DEF.blocking {
+        if T::DEFINITION.blocking {
             let function = move || {
-                let (undecodable, calls) = decode::<T>(payload, others);
+                let (undecodable, calls) = decode::<T::Task>(payload, others);
                 let returned = T::batch(ctx, calls).now_or_never().unwrap_or_else(not_ready);
                 assign(undecodable, returned)
             };
@@ -22,7 +23,7 @@ pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
         }
         // The arguments are moved into the function before the first await.
         let (undecodable, running) = {
-            let (undecodable, calls) = decode::<T>(payload, others);
+            let (undecodable, calls) = decode::<T::Task>(payload, others);
             (undecodable, T::batch(ctx, calls))
         };
         assign(undecodable, running.await)
@@ -34,12 +35,12 @@ fn decode<T: Task>(payload: Bytes, others: Vec<Bytes>) -> (Vec<Option<AttemptOut
     let mut outcomes = Vec::with_capacity(others.len() + 1);
     let mut calls = Vec::with_capacity(others.len() + 1);
     for payload in std::iter::once(payload).chain(others) {
-        outcomes.push(match T::from_payload(&payload) {
+        outcomes.push(match super::decode(&payload) {
             Ok(call) => {
                 calls.push(call);
                 None
             }
-            Err(error) => Some(undecodable(&error)),
+            Err(outcome) => Some(outcome),
         });
     }
     (outcomes, calls)

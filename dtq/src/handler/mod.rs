@@ -12,7 +12,9 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 
 use crate::context::Context;
+use crate::secret::decoding::Observer;
 use crate::task::definition::Task;
+use crate::task::implementation::Implementation;
 use crate::task::outcome::{AttemptOutcome, not_ready};
 use crate::types::{ErrorKind, Failure};
 use threads::Thread;
@@ -34,34 +36,50 @@ pub struct ExecutionCall {
 pub type HandlerFuture = Pin<Box<dyn Future<Output = AttemptOutcome> + Send>>;
 
 /// Runs an attempt of an async function.
-pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
+pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
     call_async::<T>(call.ctx, call.payload)
 }
 
 /// Decodes the arguments and calls an async function.
-pub(crate) fn call_async<T: Task>(ctx: Context, payload: Bytes) -> HandlerFuture {
+pub(crate) fn call_async<T: Implementation>(ctx: Context, payload: Bytes) -> HandlerFuture {
     Box::pin(async move {
         // The arguments are moved into the handler before the first await. Otherwise this future would also require
         // them to be `Send`.
-        let running = match T::from_payload(&payload) {
+        let running = match decode(&payload) {
             Ok(args) => T::handler(ctx, args),
-            Err(error) => return undecodable(&error),
+            Err(outcome) => return outcome,
         };
         running.await
     })
 }
 
 /// Runs an attempt of a plain function, on a thread of its own.
-pub(crate) fn run_blocking<T: Task>(call: ExecutionCall) -> HandlerFuture {
+pub(crate) fn run_blocking<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
     let ExecutionCall { ctx, payload, thread, .. } = call;
     Box::pin(thread.run(move || {
-        match T::from_payload(&payload) {
+        match decode(&payload) {
             // Polls once without a runtime: a plain function may start its own runtime, which is not possible inside
             // `block_on`.
             Ok(args) => T::handler(ctx, args).now_or_never().unwrap_or_else(not_ready),
-            Err(error) => undecodable(&error),
+            Err(outcome) => outcome,
         }
     }))
+}
+
+/// Decodes the arguments of a task. The error is how the attempt ends.
+fn decode<T: Task>(payload: &[u8]) -> Result<T, AttemptOutcome> {
+    let observer = Observer::start();
+    let decoded = T::from_payload(payload);
+    check_secrets(observer)?;
+    decoded.map_err(|error| undecodable(&error))
+}
+
+fn check_secrets(observer: Observer) -> Result<(), AttemptOutcome> {
+    match observer.finish().error.map(Failure::from) {
+        Some(failure) if failure.kind == ErrorKind::MissingKey => Err(AttemptOutcome::Retry { after: None, failure }),
+        Some(failure) => Err(AttemptOutcome::Failed(failure)),
+        None => Ok(()),
+    }
 }
 
 fn undecodable(error: &str) -> AttemptOutcome {

@@ -16,7 +16,12 @@ thread_local! {
     static LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Installs a panic hook that stores the location of a panic. It then calls the previous hook.
+tokio::task_local! {
+    /// True while panics must not be printed, because their messages are not redacted yet.
+    static IS_SILENT: bool;
+}
+
+/// Installs a panic hook that stores the location of a panic. It then calls the previous hook, unless the panic is silent.
 pub(crate) fn install_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -25,9 +30,21 @@ pub(crate) fn install_hook() {
             let location = info.location().map(ToString::to_string);
             // A thread that is shutting down cannot store the location. The error then has no location.
             let _ = LOCATION.try_with(|slot| slot.replace(location));
-            previous(info);
+            if !is_silent() {
+                previous(info);
+            }
         }));
     });
+}
+
+/// Returns true if a panic of the caller would not be printed.
+pub(crate) fn is_silent() -> bool {
+    IS_SILENT.try_get().unwrap_or(false)
+}
+
+/// Calls a function whose panics are not printed if `is_silent` is true.
+pub(crate) fn silent_if<R>(is_silent: bool, function: impl FnOnce() -> R) -> R {
+    if is_silent { IS_SILENT.sync_scope(true, function) } else { function() }
 }
 
 /// Awaits a future. A panic in it becomes a failed attempt.

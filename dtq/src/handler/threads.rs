@@ -71,7 +71,8 @@ impl Thread {
     ) -> AttemptOutcome {
         let span = Span::current();
         let running = self.running;
-        let function = Client::propagate_scope(|| panics::catch_sync(function));
+        let is_silent = panics::is_silent();
+        let function = Client::propagate_scope(move || panics::silent_if(is_silent, || panics::catch_sync(function)));
         let work = move || {
             let ended = span.in_scope(function);
             drop(running);

@@ -2,9 +2,9 @@
 
 use tracing::Span;
 
-use crate::types::{Delivery, Failure, NewTask};
+use crate::types::{Delivery, Failure, Metadata};
 
-pub(crate) fn set_traceparent(_: &mut [NewTask]) {}
+pub(crate) fn add_current_span(_: &mut Metadata) {}
 
 pub(crate) fn attempt_begins(_: &Span, _: &'static str, _: &Delivery) {}
 

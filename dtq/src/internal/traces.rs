@@ -5,16 +5,13 @@ use opentelemetry::trace::{SpanContext, SpanId, Status, TraceContextExt, TraceFl
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-use crate::types::{Delivery, Failure, NewTask};
+use crate::types::{Delivery, Failure, Metadata};
 
-/// Sets the `traceparent` of the tasks that have none to the current span, if there is one.
-pub(crate) fn set_traceparent(tasks: &mut [NewTask]) {
+/// Sets the trace context in the metadata to the current span, if there is one.
+pub(crate) fn add_current_span(metadata: &mut Metadata) {
     // A program may use the API of OpenTelemetry without `tracing`.
-    let Some(caller) = traceparent(&Span::current().context()).or_else(|| Context::map_current(traceparent)) else {
-        return;
-    };
-    for task in tasks {
-        task.traceparent.get_or_insert_with(|| caller.clone());
+    if let Some(caller) = traceparent(&Span::current().context()).or_else(|| Context::map_current(traceparent)) {
+        metadata.insert(Metadata::TRACEPARENT, caller);
     }
 }
 
@@ -36,7 +33,7 @@ pub(crate) fn attempt_begins(span: &Span, task: &'static str, delivery: &Deliver
     span.set_attribute("dtq.task", task);
     span.set_attribute("dtq.attempt", i64::from(delivery.lease.attempt));
 
-    if let Some(caller) = delivery.traceparent.as_deref().and_then(parse) {
+    if let Some(caller) = delivery.metadata.get(Metadata::TRACEPARENT).and_then(parse) {
         span.add_link(caller);
     }
 }

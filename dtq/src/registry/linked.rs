@@ -5,6 +5,7 @@
 //! the whole program if one crate enables it.
 
 use super::registration::Registration;
+use crate::task::definition::{Task, TaskDef};
 
 #[cfg(not(feature = "linkme"))]
 inventory::collect!(Registration);
@@ -14,6 +15,33 @@ inventory::collect!(Registration);
 #[linkme::distributed_slice]
 pub static TASKS: [Registration];
 
+/// A task that is declared without a body.
+#[derive(Debug, Clone, Copy)]
+pub struct Declared(&'static TaskDef);
+
+impl Declared {
+    /// Returns the declaration of a task.
+    pub const fn of<T: Task>() -> Self {
+        Self(&T::DEF)
+    }
+}
+
+#[cfg(not(feature = "linkme"))]
+inventory::collect!(Declared);
+
+/// All linked declarations of the program.
+#[cfg(feature = "linkme")]
+#[linkme::distributed_slice]
+pub static DECLARATIONS: [Declared];
+
+pub(crate) fn declarations() -> impl Iterator<Item = &'static TaskDef> {
+    #[cfg(not(feature = "linkme"))]
+    let all = inventory::iter::<Declared>();
+    #[cfg(feature = "linkme")]
+    let all = DECLARATIONS.iter();
+    all.map(|declared| declared.0)
+}
+
 pub(crate) fn tasks() -> impl Iterator<Item = Registration> {
     #[cfg(not(feature = "linkme"))]
     return inventory::iter::<Registration>().copied();
@@ -21,7 +49,7 @@ pub(crate) fn tasks() -> impl Iterator<Item = Registration> {
     TASKS.iter().copied()
 }
 
-/// Registers a task or a subscriber in its slice.
+/// Registers a task, a declaration or a subscriber in its slice.
 #[cfg(not(feature = "linkme"))]
 #[doc(hidden)]
 #[macro_export]
@@ -34,7 +62,7 @@ macro_rules! register {
     };
 }
 
-/// Registers a task or a subscriber in its slice.
+/// Registers a task, a declaration or a subscriber in its slice.
 #[cfg(feature = "linkme")]
 #[doc(hidden)]
 #[macro_export]

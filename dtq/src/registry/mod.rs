@@ -3,6 +3,7 @@
 pub(crate) mod linked;
 pub(crate) mod middleware;
 pub(crate) mod payload_check;
+pub(crate) mod redaction;
 mod registration;
 
 use std::collections::BTreeMap;
@@ -10,12 +11,13 @@ use std::panic::Location;
 use std::sync::Arc;
 
 use self::middleware::Middleware;
+use self::redaction::ErrorRedaction;
 use crate::client::new_task;
 use crate::context::shared_state::States;
 use crate::schedule::RecurrenceError;
 use crate::task::definition::TaskDef;
 use crate::task::definition_json::DefinitionView;
-use crate::types::{NameError, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name};
+use crate::types::{NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name};
 
 pub use self::payload_check::PayloadError;
 pub use self::registration::Registration;
@@ -43,6 +45,16 @@ pub enum RegistryError {
         /// The location of the first task.
         first: &'static Location<'static>,
         /// The location of the second task.
+        second: &'static Location<'static>,
+    },
+    /// A declared task has two implementations.
+    #[error("task {name:?} has two implementations: one at {first}, one at {second}; remove one of them")]
+    TwoImplementations {
+        /// The name of the task.
+        name: &'static str,
+        /// The location of the first implementation.
+        first: &'static Location<'static>,
+        /// The location of the second implementation.
         second: &'static Location<'static>,
     },
     /// A task takes shared state that the program does not provide.
@@ -88,6 +100,7 @@ pub struct Registry {
     /// The names in `tasks` by alias.
     aliases: BTreeMap<&'static str, &'static str>,
     middleware: Arc<Middleware>,
+    redaction: ErrorRedaction,
 }
 
 impl Registry {
@@ -101,7 +114,12 @@ impl Registry {
 
     /// Creates a registry without tasks, for programs that only subscribe, and for tests.
     pub(crate) fn empty() -> Self {
-        Self { tasks: BTreeMap::new(), aliases: BTreeMap::new(), middleware: Arc::default() }
+        Self {
+            tasks: BTreeMap::new(),
+            aliases: BTreeMap::new(),
+            middleware: Arc::default(),
+            redaction: ErrorRedaction::default(),
+        }
     }
 
     /// Creates a registry of these tasks only. A task that is registered twice is kept once.
@@ -118,18 +136,26 @@ impl Registry {
             {
                 let first = earlier.def.location;
                 let second = registration.def.location;
-                return Err(RegistryError::Duplicate { name, first, second });
+                return Err(if (earlier.task_identity)() == (registration.task_identity)() {
+                    RegistryError::TwoImplementations { name, first, second }
+                } else {
+                    RegistryError::Duplicate { name, first, second }
+                });
             }
         }
         if tasks.is_empty() {
             return Err(RegistryError::Empty);
         }
         let aliases = aliases(&tasks)?;
-        Ok(Self { tasks, aliases, middleware: Arc::default() })
+        Ok(Self { tasks, aliases, ..Self::empty() })
     }
 
-    pub(crate) fn with_middleware(self, middleware: &Middleware) -> Self {
-        Self { middleware: Arc::new(middleware.clone()), ..self }
+    pub(crate) fn with_hooks(self, middleware: &Middleware, redaction: &ErrorRedaction) -> Self {
+        Self { middleware: Arc::new(middleware.clone()), redaction: redaction.clone(), ..self }
+    }
+
+    pub(crate) fn redaction(&self) -> &ErrorRedaction {
+        &self.redaction
     }
 
     /// Runs an attempt of one of the tasks, with the middleware around it.
@@ -150,6 +176,12 @@ impl Registry {
     /// Returns the names and aliases of all tasks.
     pub(crate) fn all_names(&self) -> impl Iterator<Item = &'static str> {
         self.tasks.keys().chain(self.aliases.keys()).copied()
+    }
+
+    /// Returns the names and aliases of the declared tasks in these queues that have no implementation here.
+    pub(crate) fn unimplemented(&self, queues: &[QueueName]) -> Vec<String> {
+        let declared = linked::declarations().filter(|def| queues.iter().any(|queue| queue.as_str() == def.queue));
+        declared.flat_map(TaskDef::names).filter(|name| self.get(name).is_none()).map(str::to_owned).collect()
     }
 
     /// Returns the definitions as JSON, by name and by alias.
@@ -237,6 +269,7 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
 fn declared(def: &TaskDef) -> Option<ScheduleSpec> {
     // All arguments have a default, so that the payload can be empty.
     let task = new_task(def.name, def.queue, def.priority, def.policy(), "{}").ok()?;
+    let task = NewTask { on_failure: def.failure_handler(), ..task };
     let spec = ScheduleSpec::new(def.name, def.recurrence().ok()??.timing().clone(), task).ok()?;
     Some(ScheduleSpec { missed: def.missed, overlap: def.overlap, ..spec })
 }
@@ -258,7 +291,9 @@ mod tests {
             state: &[],
             handler: |_| Box::pin(async { AttemptOutcome::Succeeded(None) }),
             keys: |_| Ok(Keys::default()),
+            encode_again: |_| Ok(bytes::Bytes::new()),
             identity: TypeId::of::<T>,
+            task_identity: TypeId::of::<T>,
         }
     }
 

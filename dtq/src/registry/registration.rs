@@ -2,11 +2,16 @@
 
 use std::any::TypeId;
 
+use bytes::Bytes;
+
+use crate::client::Client;
 use crate::context::shared_state::StateType;
 use crate::handler;
 use crate::handler::batch;
 use crate::handler::{ExecutionCall, HandlerFuture};
+use crate::secret::decoding::Observer;
 use crate::task::definition::{Task, TaskDef};
+use crate::task::implementation::Implementation;
 use crate::task::keys;
 use crate::task::keys::Keys;
 use crate::workflow;
@@ -27,27 +32,43 @@ pub struct Registration {
     pub(crate) workflow: Option<EntryPoint>,
     /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options.
     pub keys: fn(&[u8]) -> Result<Keys, String>,
-    /// Returns the id of the task's type.
+    /// Decodes a payload and encodes it again, which gives plain values of secrets their stored form.
+    pub(crate) encode_again: fn(&[u8]) -> Result<Bytes, String>,
+    /// Returns the id of the implementation's type.
     pub identity: fn() -> TypeId,
+    /// Returns the id of the task's type.
+    pub(crate) task_identity: fn() -> TypeId,
 }
 
 impl Registration {
     /// Returns the registration of a task.
-    pub const fn of<T: Task>() -> Self {
+    pub const fn of<T: Implementation>() -> Self {
         Self {
-            def: T::DEF,
+            def: T::DEFINITION,
             state: T::STATE,
             // The function that is not selected is not compiled.
-            handler: match T::DEF {
+            handler: match T::DEFINITION {
                 TaskDef { workflow: true, .. } => workflow::attempt::run::<T>,
                 TaskDef { batch: Some(_), .. } => batch::run::<T>,
                 TaskDef { blocking: true, .. } => handler::run_blocking::<T>,
                 _ => handler::run::<T>,
             },
-            workflow: if T::DEF.workflow { Some(handler::call_async::<T>) } else { None },
-            keys: keys::of_payload::<T>,
+            workflow: if T::DEFINITION.workflow { Some(handler::call_async::<T>) } else { None },
+            keys: keys::of_payload::<T::Task>,
+            encode_again: |payload| T::Task::from_payload(payload)?.to_payload(),
             identity: TypeId::of::<T>,
+            task_identity: TypeId::of::<T::Task>,
         }
+    }
+
+    /// Returns arguments that were written as JSON in their stored form. The client encrypts the secrets among them.
+    pub(crate) fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
+        let observer = Observer::start();
+        let encoded = client.with_secrets(|| (self.encode_again)(&payload));
+        let secrets = observer.finish();
+        let may_have_secrets =
+            secrets.has_plain_value || secrets.error.is_some() || !self.def.secret_arguments.is_empty();
+        if may_have_secrets { encoded } else { Ok(payload) }
     }
 
     /// Replays a history with the function of this task. Writes nothing.

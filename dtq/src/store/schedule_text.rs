@@ -1,13 +1,15 @@
 //! The stored form of a schedule's definition: JSON without the payload.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::types::{
-    MissedRunPolicy, OverlapPolicy, Policy, Priority, ScheduleId, ScheduleSpec, Timing, check_task_name,
+    FailureHandler, Metadata, MissedRunPolicy, OverlapPolicy, Policy, Priority, ScheduleId, ScheduleSpec, Timing,
+    check_task_name,
 };
 
 /// The stored fields. Missing fields have their default values; unknown fields are ignored, because a newer version may
@@ -33,6 +35,10 @@ struct Text {
     dead_letter: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_failure: Option<FailureHandler>,
+    #[serde(default, skip_serializing_if = "Metadata::is_empty")]
+    meta: Metadata,
 }
 
 /// Returns the stored form. Equal definitions have equal texts.
@@ -56,6 +62,8 @@ pub(super) fn write(spec: &ScheduleSpec) -> String {
         retention_ms: millis(policy.retention),
         dead_letter: policy.dead_letter,
         ttl_ms: policy.ttl.map(millis),
+        on_failure: spec.on_failure.as_deref().cloned(),
+        meta: spec.metadata.clone(),
     };
     // Cannot fail: the text holds only strings and numbers.
     serde_json::to_string(&text).unwrap_or_default()
@@ -82,6 +90,8 @@ pub(super) fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<Schedul
         payload,
         priority: Priority::new(text.priority).ok()?,
         group: text.group,
+        on_failure: text.on_failure.map(Arc::new),
+        metadata: text.meta,
         policy: Policy {
             max_attempts: text.max_attempts,
             timeout: text.timeout_ms.map(Duration::from_millis),
@@ -111,6 +121,8 @@ mod tests {
             payload: Bytes::from_static(b"{}"),
             priority: Priority::HIGHEST,
             group: Some("tenant".into()),
+            on_failure: Some(Arc::new(FailureHandler::new("alert", "failed"))),
+            metadata: Metadata::from_iter([("team", "billing")]),
             policy: Policy { ttl: Some(Duration::from_millis(5)), ..Policy::DEFAULT },
         }
     }

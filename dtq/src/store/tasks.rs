@@ -11,7 +11,7 @@ use super::errors::Result;
 use super::schedules::DueSchedule;
 use super::workflows::Suspension;
 use crate::types::{
-    Delivery, Failure, Fraction, Lease, NewTask, QueueName, Record, Status, TaskId, Timestamp, WorkerId,
+    Delivery, Failure, Fraction, Lease, Metadata, NewTask, QueueName, Record, Status, TaskId, Timestamp, WorkerId,
 };
 #[cfg(doc)]
 use {
@@ -167,7 +167,7 @@ pub enum EnqueueOutcome {
     Existing {
         /// The id of that task.
         id: TaskId,
-        /// True when its payload differs from the one in the call.
+        /// True when its payload differs from the one in the call. Secrets are not compared.
         other_arguments: bool,
     },
     /// The store made no task, and there is no other task for the key.
@@ -312,6 +312,8 @@ pub struct LostAttempt {
     pub status: Status,
     /// The worker, and why the store considers it gone.
     pub reason: String,
+    /// The metadata of the task.
+    pub metadata: Metadata,
 }
 
 /// A request to settle one attempt.
@@ -345,6 +347,13 @@ pub enum Transition {
         /// Time until the attempt is repeated.
         delay: Duration,
     },
+    /// Like [`Transition::Snooze`], because this worker cannot run the task. The record keeps the failure.
+    Postpone {
+        /// Time until the attempt is repeated.
+        delay: Duration,
+        /// What the worker lacks.
+        failure: Failure,
+    },
     /// `running` to `queued`, before all other tasks, with the same attempt number. The record keeps the failure. Until `delay` has passed,
     /// no task of the same group starts, or no task with this name if the task has no group. If they are held already, the later
     /// end counts. Event: `Released`.
@@ -358,7 +367,8 @@ pub enum Transition {
     /// attempts count from 1 again. Event: `RetryScheduled`.
     Suspend(Suspension),
     /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. A step that is a workflow, and whose
-    /// cancellation was requested, always becomes a dead letter.
+    /// cancellation was requested, always becomes a dead letter. The same transition enqueues its [`NewTask::on_failure`] task, whatever
+    /// the depth limit is.
     Failed {
         /// Why the attempt failed.
         failure: Failure,
@@ -378,7 +388,7 @@ impl Transition {
         match self {
             Self::Succeeded { .. } => Status::Succeeded,
             Self::Retry { .. } => Status::Retrying,
-            Self::Snooze { .. } => Status::Delayed,
+            Self::Snooze { .. } | Self::Postpone { .. } => Status::Delayed,
             Self::Suspend(_) => Status::Waiting,
             Self::Failed { .. } if dead_letter => Status::DeadLettered,
             Self::Failed { .. } => Status::Failed,

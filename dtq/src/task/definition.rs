@@ -1,17 +1,17 @@
 //! The trait `Task`, which `#[dtq::task]` implements, and its options.
 
-use std::future::Future;
 use std::panic::Location;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::arguments::{Fields, Payload};
-use super::outcome::{AttemptOutcome, not_ready};
-use crate::context::Context;
-use crate::context::shared_state::StateType;
 use crate::schedule::{Recurrence, RecurrenceError};
-use crate::types::{Backoff, Idempotency, MissedRunPolicy, OverlapPolicy, Policy, QueueName, Rate, Unique};
+use crate::types::{
+    Backoff, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy, Priority, QueueName,
+    Rate, Unique,
+};
 
 /// A task. `#[dtq::task]` implements this trait for a struct with the function's name. The fields of the struct are the
 /// payload arguments, so that a value is one call.
@@ -26,10 +26,6 @@ pub trait Task: Sized + 'static {
 
     /// The name, the options and the location of the task.
     const DEF: TaskDef;
-
-    /// The types of shared state that the handler takes.
-    #[doc(hidden)]
-    const STATE: &'static [StateType] = &[];
 
     /// Returns the idempotency key of this call, built from its arguments by the option `idempotency_key`.
     fn idempotency(&self) -> Option<Idempotency> {
@@ -59,18 +55,6 @@ pub trait Task: Sized + 'static {
     /// Returns an error when an argument is missing, given twice, or of another type.
     #[doc(hidden)]
     fn read(from: &mut Payload<'_>) -> Result<Self, serde_json::Error>;
-
-    /// Runs one attempt of each of these calls, for a task with the option `batch`. They differ only in the argument that is
-    /// collected. The context is that of the first.
-    #[doc(hidden)]
-    fn batch(ctx: Context, calls: Vec<Self>) -> impl Future<Output = AttemptOutcome> + Send {
-        drop((ctx, calls));
-        std::future::ready(not_ready())
-    }
-
-    /// Runs one attempt. The future of a plain function ([`TaskDef::blocking`]) must be ready at the first poll. It is
-    /// polled on a thread for blocking work.
-    fn handler(ctx: Context, args: Self) -> impl Future<Output = AttemptOutcome> + Send;
 
     /// Encodes the arguments as a JSON object by argument name.
     ///
@@ -104,12 +88,13 @@ pub trait Task: Sized + 'static {
     }
 }
 
-/// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has `debounce`, or a
-/// unique key with `replace` or `reschedule`.
+/// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has `debounce`, a
+/// unique key with `replace` or `reschedule`, or an ordered group that a dead letter holds.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be awaited as a step",
-    label = "calls of this task are merged, so its result could belong to other arguments",
-    note = "a task with `debounce`, `on_conflict = \"replace\"` or `\"reschedule\"` must be detached: write `flow.enqueue(..)`"
+    label = "this task must be detached: write `flow.enqueue(..)`",
+    note = "`debounce`, `on_conflict = \"replace\"` and `\"reschedule\"` merge calls, so the result could belong to other arguments",
+    note = "`on_dead_letter = \"hold\"` needs a dead letter, but a failed step returns its error to the workflow"
 )]
 pub trait StepTask: Task {}
 
@@ -164,6 +149,10 @@ pub struct TaskDef {
     pub group_concurrency: Option<u32>,
     /// How often tasks of one group may start.
     pub group_rate: Option<Rate>,
+    /// Set if each task of a group starts only after the previous one has finished.
+    pub ordered: Option<OnDeadLetter>,
+    /// The task to enqueue when this one fails permanently.
+    pub on_failure: Option<&'static TaskDef>,
     /// How its tasks are collected, if its function takes many at once.
     pub batch: Option<BatchOptions>,
     /// The delay between attempts.
@@ -176,6 +165,8 @@ pub struct TaskDef {
     pub arguments: &'static [&'static str],
     /// Other names of payload arguments, such as their former names.
     pub argument_aliases: &'static [&'static str],
+    /// The payload arguments whose written types mention [`Secret`](crate::Secret).
+    pub secret_arguments: &'static [&'static str],
     /// Other stored names of the task, such as its former names.
     pub aliases: &'static [&'static str],
     /// The cron expression of the schedule that its workers declare. The schedule has the name and the queue of the
@@ -193,6 +184,8 @@ pub struct TaskDef {
     pub blocking: bool,
     /// True for a [workflow](crate::Flow).
     pub workflow: bool,
+    /// True for a task without a body. Only its implementation knows whether it is a plain function or a workflow.
+    pub is_declaration: bool,
     /// The location of the definition.
     pub location: &'static Location<'static>,
 }
@@ -206,6 +199,24 @@ impl TaskDef {
     /// Returns true if this is the name of the task or one of its aliases.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         self.names().any(|own| own == name)
+    }
+
+    /// Returns what is stored with each task for the `on_failure` option.
+    pub(crate) fn failure_handler(&self) -> Option<Arc<FailureHandler>> {
+        let handler = self.on_failure?;
+        Some(Arc::new(FailureHandler {
+            priority: Priority::new(handler.priority).unwrap_or_default(),
+            policy: handler.policy(),
+            ..FailureHandler::new(handler.name, *handler.arguments.first()?)
+        }))
+    }
+
+    /// Returns the definition of this declared task for an implementation at the caller's location.
+    #[doc(hidden)]
+    #[must_use]
+    #[track_caller]
+    pub const fn implemented(self, blocking: bool, workflow: bool) -> Self {
+        Self { blocking, workflow, location: Location::caller(), ..self }
     }
 
     /// Creates the definition of a task with every option at its default.
@@ -226,12 +237,15 @@ impl TaskDef {
             group: None,
             group_concurrency: None,
             group_rate: None,
+            ordered: None,
+            on_failure: None,
             batch: None,
             backoff: Backoff::DEFAULT,
             idempotency_key: None,
             unique: None,
             arguments: &[],
             argument_aliases: &[],
+            secret_arguments: &[],
             aliases: &[],
             cron: None,
             tz: "UTC",
@@ -240,6 +254,7 @@ impl TaskDef {
             overlap: OverlapPolicy::Allow,
             blocking: false,
             workflow: false,
+            is_declaration: false,
             location: Location::caller(),
         }
     }
@@ -267,4 +282,17 @@ impl TaskDef {
             ttl: self.ttl,
         }
     }
+}
+
+/// Compares two texts in a constant.
+pub(super) const fn is_same_text(one: &str, other: &str) -> bool {
+    let mut one = one.as_bytes();
+    let mut other = other.as_bytes();
+    while let ([first, rest @ ..], [other_first, other_rest @ ..]) = (one, other)
+        && *first == *other_first
+    {
+        one = rest;
+        other = other_rest;
+    }
+    one.is_empty() && other.is_empty()
 }

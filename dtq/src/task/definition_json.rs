@@ -1,11 +1,13 @@
 //! The JSON form of a task's definition. Workers store it, so that programs without the task function can enqueue the task.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::definition::TaskDef;
-use crate::types::Backoff;
+use crate::types::{Backoff, FailureHandler, OnDeadLetter, stored_secrets};
 
 /// The options and arguments of a task function.
 // A worker of another version may have stored it, so a new field must be optional.
@@ -29,11 +31,18 @@ pub(crate) struct DefinitionView {
     pub(crate) unique: Option<String>,
     /// The template of the group.
     pub(crate) group: Option<String>,
+    /// `null` unless the groups are ordered. Otherwise, what a dead letter does to its group.
+    pub(crate) ordered: Option<OnDeadLetter>,
+    /// The name and the options of the task that is enqueued when this one fails permanently.
+    #[cfg_attr(feature = "web", schema(value_type = Option<Object>))]
+    pub(crate) on_failure: Option<FailureHandler>,
     pub(crate) workflow: bool,
     pub(crate) blocking: bool,
     pub(crate) batch: bool,
     pub(crate) arguments: Vec<String>,
     pub(crate) argument_aliases: Vec<String>,
+    /// The arguments that are secrets. Only a program with the task function can encode them.
+    pub(crate) secret_arguments: Vec<String>,
     pub(crate) schedule: Option<String>,
     /// The source file of the task function.
     pub(crate) file: String,
@@ -59,14 +68,34 @@ impl DefinitionView {
             idempotency_key: def.idempotency_key.map(str::to_owned),
             unique: def.unique.map(str::to_owned),
             group: def.group.map(str::to_owned),
+            ordered: def.ordered,
+            on_failure: def.failure_handler().map(Arc::unwrap_or_clone),
             workflow: def.workflow,
             blocking: def.blocking,
             batch: def.batch.is_some(),
             arguments: owned(def.arguments),
             argument_aliases: owned(def.argument_aliases),
+            secret_arguments: owned(def.secret_arguments),
             schedule: recurrence(def),
             file: def.location.file().to_owned(),
             line: def.location.line(),
+        }
+    }
+
+    /// Returns an error if arguments that were written as JSON have a secret that would be stored as a plain value.
+    pub(crate) fn reject_plain_secrets(&self, payload: &[u8]) -> Result<(), String> {
+        if self.secret_arguments.is_empty() {
+            return Ok(());
+        }
+        let arguments: Map<String, Value> = serde_json::from_slice(&stored_secrets::mask(payload)).unwrap_or_default();
+        // An alias may belong to any argument.
+        let mut names = self.secret_arguments.iter().chain(&self.argument_aliases);
+        match names.find(|name| arguments.get(*name).is_some_and(|value| !value.is_null())) {
+            Some(name) => Err(format!(
+                "the argument `{name}` is a secret, which only a program with the task function can protect: use the command \
+                 line or the HTTP API of that program"
+            )),
+            None => Ok(()),
         }
     }
 }

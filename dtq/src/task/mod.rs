@@ -3,5 +3,7 @@
 pub(crate) mod arguments;
 pub(crate) mod definition;
 pub(crate) mod definition_json;
+pub(crate) mod failed_task;
+pub(crate) mod implementation;
 pub(crate) mod keys;
 pub(crate) mod outcome;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::internal::codec;
+use crate::secret::Secret;
 use crate::store::Suspension;
 use crate::types::task_error::{Directive, IntoTaskError, TaskError};
 use crate::types::{ErrorKind, Failure};
@@ -52,6 +53,18 @@ impl AttemptOutcome {
         match self {
             Self::Retry { failure, .. } | Self::RateLimited { failure, .. } | Self::Failed(failure) => Some(failure),
             Self::Succeeded(_) | Self::Snooze(_) | Self::Suspend(_) | Self::Drop(_) | Self::Batch(_) => None,
+        }
+    }
+
+    /// Replaces each error message with the text that `change` returns for it.
+    pub(crate) fn map_errors(&mut self, change: &impl Fn(&str) -> String) {
+        match self {
+            Self::Retry { failure, .. } | Self::RateLimited { failure, .. } | Self::Failed(failure) => {
+                *failure = Failure::new(failure.kind, change(&failure.message));
+            }
+            Self::Drop(reason) => *reason = change(reason),
+            Self::Batch(each) => each.iter_mut().for_each(|outcome| outcome.map_errors(change)),
+            Self::Succeeded(_) | Self::Snooze(_) | Self::Suspend(_) => {}
         }
     }
 }
@@ -204,6 +217,7 @@ impl From<TaskError> for AttemptOutcome {
             Directive::Permanent => Self::Failed(failure(ErrorKind::Permanent)),
             Directive::Retry => Self::Retry { after: None, failure: failure(ErrorKind::Error) },
             Directive::RetryAfter(delay) => Self::Retry { after: Some(delay), failure: failure(ErrorKind::Error) },
+            Directive::MissingKey => Self::Retry { after: None, failure: failure(ErrorKind::MissingKey) },
             Directive::Snooze(delay) => Self::Snooze(delay),
             Directive::RateLimited(delay) => Self::RateLimited { delay, failure: failure(ErrorKind::RateLimited) },
         }
@@ -242,6 +256,7 @@ plain_outputs! {
     serde_json::Value,
 }
 
+impl<T: Serialize + Send + 'static> TaskOutput for Secret<T> {}
 impl<T: TaskOutput> TaskOutput for Option<T> {}
 impl<T: TaskOutput> TaskOutput for Box<T> {}
 impl<T: TaskOutput> TaskOutput for Vec<T> {}

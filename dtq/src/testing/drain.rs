@@ -27,7 +27,8 @@ type Caller = &'static Location<'static>;
 #[allow(clippy::panic, reason = "a test fails by it")]
 impl TestApp {
     /// Runs every ready task, and the tasks that these enqueue, until no task is ready. Up to 64 handlers run at once,
-    /// as in a worker. Delayed tasks and retries are left: see [`TestApp::advance`] and [`TestApp::run_to_end`].
+    /// as in a worker, within the groups, the order and the limits of their tasks. Delayed tasks, retries and tasks that wait for a rate
+    /// are left: see [`TestApp::advance`] and [`TestApp::run_to_end`].
     ///
     /// # Panics
     /// Panics when a task takes shared state that the test did not provide, when two tasks have the same name, or when

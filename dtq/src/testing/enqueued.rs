@@ -8,6 +8,8 @@ use super::{TestApp, format_duration};
 use crate::internal::suggest;
 use crate::store;
 use crate::task::definition::Task;
+use crate::types::Metadata;
+use crate::types::stored_secrets::redacted_text;
 use crate::types::{Delay, Delivery, NewTask, Priority, TaskId};
 
 /// The maximum number of calls that a message lists.
@@ -25,6 +27,8 @@ pub struct EnqueuedCall<T> {
     pub priority: Priority,
     /// The delay it was enqueued with.
     pub delay: Option<Duration>,
+    /// The metadata, with inherited pairs.
+    pub metadata: Metadata,
 }
 
 impl<T> Deref for EnqueuedCall<T> {
@@ -46,14 +50,15 @@ struct RecordedCall {
     payload: bytes::Bytes,
     priority: Priority,
     delay: Delay,
+    metadata: Metadata,
 }
 
 impl CallLog {
     /// Adds a task that a client enqueued, if the store created one.
     pub(super) fn record(&mut self, task: NewTask, reply: &store::EnqueueOutcome) {
         let store::EnqueueOutcome::New(id) = reply else { return };
-        let NewTask { task, payload, priority, delay, .. } = task;
-        let recorded = RecordedCall { id: id.clone(), task, payload, priority, delay };
+        let NewTask { task, payload, priority, delay, metadata, .. } = task;
+        let recorded = RecordedCall { id: id.clone(), task, payload, priority, delay, metadata };
         // The task may have started before the client received the store's reply.
         match self.0.iter_mut().find(|known| known.id == recorded.id) {
             Some(known) => *known = recorded,
@@ -70,7 +75,14 @@ impl CallLog {
             let task = task.clone();
             let payload = payload.clone();
             let priority = *priority;
-            self.0.push(RecordedCall { id, task, payload, priority, delay: Delay::None });
+            self.0.push(RecordedCall {
+                id,
+                task,
+                payload,
+                priority,
+                delay: Delay::None,
+                metadata: delivery.metadata.clone(),
+            });
         }
     }
 
@@ -92,11 +104,11 @@ impl RecordedCall {
             Delay::After(delay) => Some(delay),
             _ => None,
         };
-        Ok(EnqueuedCall { id: self.id.clone(), args, priority: self.priority, delay })
+        Ok(EnqueuedCall { id: self.id.clone(), args, priority: self.priority, delay, metadata: self.metadata.clone() })
     }
 
     fn described<T: Task>(&self) -> String {
-        let mut line = String::from_utf8_lossy(&self.payload).into_owned();
+        let mut line = redacted_text(&self.payload);
         let mut add = |text: String| line.push_str(&text);
         if self.id.queue().as_str() != T::DEF.queue {
             add(format!(", in queue {:?}", self.id.queue().as_str()));
@@ -250,7 +262,7 @@ mod tests {
             reclaimed: false,
             suspect: false,
             resumes: false,
-            traceparent: None,
+            metadata: Metadata::new(),
         };
         let mut call_log = CallLog::default();
         call_log.record_delivery(&delivery);

@@ -12,6 +12,7 @@ mod schedules;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
+use std::marker::PhantomData;
 use std::panic::Location;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,11 +25,13 @@ pub use harness::{TestReturn, run};
 pub use report::{AttemptReport, DrainReport};
 
 use crate::client::{Client, ClientScope};
+use crate::context::Context;
 use crate::internal::clock::{Clock, ManualClock};
 use crate::internal::lock;
 use crate::registry::Registration;
 use crate::store::connect;
 use crate::task::definition::Task;
+use crate::task::implementation::Implementation;
 use crate::task::outcome::settled;
 use crate::task::outcome::{AttemptOutcome, Outcome, Storable};
 use crate::types::Timestamp;
@@ -125,7 +128,7 @@ impl TestApp {
     }
 
     /// Replaces the function of a task. Its calls are enqueued and run as usual, but `function` returns the result. It needs no
-    /// shared state. A later mock replaces an earlier one.
+    /// shared state, and a declared task needs no implementation. A later mock replaces an earlier one.
     ///
     /// ```standalone_crate
     /// # use dtq::prelude::*;
@@ -145,6 +148,7 @@ impl TestApp {
     {
         let mocks = self.mocks.clone();
         let number = *lock(&mocks).entry(T::DEF.name).and_modify(|count| *count += 1).or_default();
+        lock(&self.app).register_fallback::<Stub<T>>();
         lock(&self.app).middleware(move |ctx, next| {
             let is_mocked = ctx.task() == T::DEF.name && lock(&mocks).get(T::DEF.name) == Some(&number);
             let ended = is_mocked.then(|| {
@@ -185,7 +189,7 @@ impl TestApp {
     /// # }
     /// # tokio::runtime::Runtime::new().unwrap().block_on(test(&TestApp::new()));
     /// ```
-    pub fn replace<T: Task, V: Task>(&self) -> &Self {
+    pub fn replace<T: Task, V: Implementation>(&self) -> &Self {
         lock(&self.app).middleware(|ctx, mut next| {
             if ctx.task() == T::DEF.name {
                 next.redirect(&Registration::of::<V>());
@@ -196,7 +200,7 @@ impl TestApp {
     }
 
     /// Registers a task. This is only needed for tasks that are not linked, see [`App::register`].
-    pub fn register<T: Task>(&self) -> &Self {
+    pub fn register<T: Implementation>(&self) -> &Self {
         lock(&self.app).register::<T>();
         self
     }
@@ -211,7 +215,7 @@ impl TestApp {
         self.clock.now()
     }
 
-    /// Advances the clock of the store, which affects delays, backoff, times to live, retention and leases. It does not
+    /// Advances the clock of the store, which affects delays, backoff, rates, times to live, retention and leases. It does not
     /// run any task: call [`TestApp::drain`]. The option `timeout` and sleeps in handlers use real time.
     ///
     /// ```
@@ -253,6 +257,18 @@ impl TestApp {
 
     fn call_log(&self) -> MutexGuard<'_, CallLog> {
         lock(&self.call_log)
+    }
+}
+
+/// Stands in for the missing implementation of a mocked task.
+struct Stub<T>(PhantomData<T>);
+
+impl<T: Task> Implementation for Stub<T> {
+    type Task = T;
+
+    fn handler(_: Context, _: T) -> impl Future<Output = AttemptOutcome> + Send {
+        // The middleware of the mock returns before it gets here.
+        std::future::ready(TaskError::permanent("the task has no implementation").into())
     }
 }
 

@@ -30,6 +30,6 @@ impl TestApp {
         })?;
 
         let runtime = Runtime::new(0).map_err(|error| failure(format!("no thread can be started: {error}")))?;
-        task.replay(history, &runtime).await
+        self.scope(task.replay(history, &runtime)).await
     }
 }

@@ -11,6 +11,7 @@ use super::format_duration;
 use crate::internal::codec;
 use crate::store::{SettleOutcome, Settlement, Transition};
 use crate::task::definition::Task;
+use crate::types::stored_secrets::redacted_text;
 use crate::types::{ErrorKind, EventKind, Failure, Record, Status, TaskId};
 
 /// One attempt and how it ended, or a task that ended without an attempt.
@@ -46,9 +47,9 @@ impl AttemptReport {
         };
         let (failure, due_in, result) = match transition {
             Transition::Succeeded { result } => (None, None, result),
-            Transition::Retry { delay, failure } | Transition::RateLimited { delay, failure } => {
-                (Some(failure), Some(delay), None)
-            }
+            Transition::Retry { delay, failure }
+            | Transition::RateLimited { delay, failure }
+            | Transition::Postpone { delay, failure } => (Some(failure), Some(delay), None),
             Transition::Snooze { delay } => (None, Some(delay), None),
             Transition::Failed { failure } => (Some(failure), None, None),
             Transition::Cancelled { reason } => (Some(Failure::new(ErrorKind::Cancelled, reason)), None, None),
@@ -106,7 +107,7 @@ impl AttemptReport {
 
 impl fmt::Display for AttemptReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.task, String::from_utf8_lossy(&self.arguments), self.status)?;
+        write!(f, "{} {}: {}", self.task, redacted_text(&self.arguments), self.status)?;
         match (self.attempt, self.status) {
             (0, Status::Expired) => write!(f, ": it did not start in time")?,
             (0, _) => {}

@@ -49,6 +49,11 @@ pub struct Unique {
 }
 
 impl Unique {
+    /// Returns true if a conflict changes the task that holds the key.
+    pub(crate) fn merges_calls(&self) -> bool {
+        !matches!(self.on_conflict, OnConflict::Skip | OnConflict::Error)
+    }
+
     /// Creates a key that a task holds until it is finished. Meanwhile other calls with the key are skipped.
     pub fn new(key: impl Into<String>) -> Self {
         Self { key: key.into(), until: Until::default(), on_conflict: OnConflict::default() }

@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 use bytes::Bytes;
 
 use super::id::TaskId;
+use super::metadata::Metadata;
 use super::name::Priority;
 use super::options::Policy;
 use super::timestamp::Timestamp;
@@ -56,6 +57,6 @@ pub struct Delivery {
     pub suspect: bool,
     /// True when the task's record has a checkpoint.
     pub resumes: bool,
-    /// The span that enqueued the task.
-    pub traceparent: Option<String>,
+    /// The metadata.
+    pub metadata: Metadata,
 }

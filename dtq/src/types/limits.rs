@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::audit::Actor;
+use super::id::TaskId;
 pub use super::rate::Rate;
 use super::timestamp::Timestamp;
 
@@ -227,8 +228,24 @@ pub struct QueuedGroup {
 }
 
 impl QueuedGroup {
-    /// How many groups of a task [`TaskLimit::busiest_groups`] contains at most.
+    /// How many groups [`TaskLimit::busiest_groups`] and [`QueueLimits::held_groups`] contain at most.
     pub(crate) const LISTED: u32 = 20;
+}
+
+/// An ordered group that a dead letter holds, see [`OnDeadLetter::Hold`](super::OnDeadLetter::Hold).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeldGroup {
+    /// The name of the task.
+    pub task: String,
+    /// The group, such as `7` for `group = "{tenant}"`.
+    pub group: String,
+    /// The dead letter to requeue or discard.
+    pub dead_letter: TaskId,
+    /// When that task failed.
+    pub since: Timestamp,
+    /// The number of tasks that wait behind it.
+    pub waiting: u64,
 }
 
 /// The limits of one task in a queue.
@@ -294,6 +311,10 @@ pub struct QueueLimits {
     /// The limits by task, ordered by name. A task without a limit is listed while tasks still wait because of its
     /// former limit.
     pub tasks: Vec<TaskLimit>,
+    /// The number of ordered groups that dead letters hold.
+    pub held_group_count: u64,
+    /// The 20 of these groups that have been held longest, oldest first.
+    pub held_groups: Vec<HeldGroup>,
 }
 
 #[cfg(test)]

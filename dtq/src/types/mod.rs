@@ -5,7 +5,7 @@
 //! | to | use |
 //! |---|---|
 //! | identify a task | [`TaskId`], [`QueueName`], [`Priority`] |
-//! | inspect a task | [`Record`], [`Status`], [`Attempt`], [`Failure`], [`Progress`], [`LogLine`], [`Timestamp`] |
+//! | inspect a task | [`Record`], [`Status`], [`Attempt`], [`Failure`], [`Metadata`], [`Progress`], [`LogLine`], [`Timestamp`] |
 //! | enqueue a task without its Rust type | [`NewTask`], [`Policy`], [`Delay`] |
 
 mod audit;
@@ -17,14 +17,17 @@ mod lease;
 pub mod limits;
 #[cfg(feature = "subscribers")]
 mod message;
+mod metadata;
 pub mod metrics;
 mod name;
+mod on_failure;
 mod options;
 mod progress;
 mod rate;
 mod record;
 pub mod schedule;
 mod status;
+pub(crate) mod stored_secrets;
 #[cfg(feature = "subscribers")]
 pub mod subscriber;
 mod summary;
@@ -36,8 +39,10 @@ mod workflow;
 pub use audit::{Actor, AuditAction, AuditEntry};
 pub use id::{ParseTaskIdError, TaskId};
 pub use keys::{Idempotency, MAX_KEY_LEN, OnConflict, Unique, Until};
+pub use metadata::Metadata;
 pub use name::{NameError, Priority, PriorityError, QueueName};
-pub use options::{Backoff, Delay, NewTask, Policy};
+pub use on_failure::FailureHandler;
+pub use options::{Backoff, Delay, NewTask, OnDeadLetter, Policy};
 pub use progress::{Fraction, LogLine, Progress};
 pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, RequeueInfo};
 pub use status::Status;

@@ -1,11 +1,15 @@
 //! New tasks and their options.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::keys::{Idempotency, OnConflict, Unique};
+use super::metadata::Metadata;
 use super::name::{Priority, QueueName};
+use super::on_failure::FailureHandler;
 use super::timestamp::Timestamp;
 use super::workflow::WorkflowStep;
 
@@ -59,6 +63,20 @@ pub enum Delay {
     At(Timestamp),
 }
 
+/// What a dead letter does to its ordered group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub enum OnDeadLetter {
+    /// The next task of the group starts.
+    #[default]
+    Release,
+    /// No later task of the group starts until the dead letter is requeued, discarded or purged, or until its
+    /// [retention](Policy::DEAD_LETTER_RETENTION) ends.
+    Hold,
+}
+
 /// A task to enqueue. The store creates its id. Start with [`NewTask::new`], because new releases add fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -67,7 +85,7 @@ pub struct NewTask {
     pub queue: QueueName,
     /// The name of the task.
     pub task: String,
-    /// Other names of the task, such as its former names. Its keys apply to tasks with these names, too.
+    /// Other names of the task, such as its former names. Its keys and its order apply to tasks with these names, too.
     pub aliases: Vec<String>,
     /// The encoded arguments: a JSON object by argument name.
     pub payload: Bytes,
@@ -83,11 +101,16 @@ pub struct NewTask {
     pub unique: Option<Unique>,
     /// The group, if tasks with this name have groups. Groups are served round-robin.
     pub group: Option<String>,
+    /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until then, its
+    /// status is [`Waiting`](super::Status::Waiting).
+    pub ordered: Option<OnDeadLetter>,
+    /// The task to enqueue if this one fails permanently.
+    pub on_failure: Option<Arc<FailureHandler>>,
     /// The step of a workflow that the task performs.
     #[doc(hidden)]
     pub step: Option<WorkflowStep>,
-    /// The span of the caller, as in W3C Trace Context. With the `otel` feature, the default is the current span.
-    pub traceparent: Option<String>,
+    /// The metadata. The client adds inherited pairs and those of its hook.
+    pub metadata: Metadata,
 }
 
 impl NewTask {
@@ -104,14 +127,21 @@ impl NewTask {
             idempotency: None,
             unique: None,
             group: None,
+            ordered: None,
+            on_failure: None,
             step: None,
-            traceparent: None,
+            metadata: Metadata::new(),
         }
     }
 
     /// Returns true if the task has an idempotency key or a unique key.
     pub(crate) fn has_keys(&self) -> bool {
         self.idempotency.is_some() || self.unique.is_some()
+    }
+
+    /// Returns true if the store needs the task's aliases.
+    pub(crate) fn uses_aliases(&self) -> bool {
+        self.has_keys() || self.ordered.is_some()
     }
 
     /// Returns when the task becomes ready. A debounced task waits although its call has no delay.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Serialize, Serializer};
 
 use super::id::TaskId;
+use super::metadata::Metadata;
 use super::name::Priority;
 use super::options::Policy;
 use super::progress::{LogLine, Progress};
@@ -43,10 +44,12 @@ pub enum ErrorKind {
     /// A [workflow](crate::Flow) cannot continue with this version of the program, for example because its function no longer
     /// reproduces its history. Workers retry it.
     Blocked,
+    /// The task has a [secret](crate::Secret) whose encryption key the worker lacks. It waits, and uses no attempt.
+    MissingKey,
 }
 
 impl ErrorKind {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Error,
         Self::Permanent,
         Self::Panic,
@@ -59,6 +62,7 @@ impl ErrorKind {
         Self::RateLimited,
         Self::Cancelled,
         Self::Blocked,
+        Self::MissingKey,
     ];
 
     /// Returns the name used in stores, JSON and logs.
@@ -76,6 +80,7 @@ impl ErrorKind {
             Self::RateLimited => "rate_limited",
             Self::Cancelled => "cancelled",
             Self::Blocked => "blocked",
+            Self::MissingKey => "missing_key",
         }
     }
 
@@ -195,13 +200,16 @@ pub struct Record {
     pub policy: Policy,
     /// The encoded arguments.
     pub payload: Bytes,
+    /// The metadata.
+    pub metadata: Metadata,
     /// The encoded result, if the task succeeded and has one.
     pub result: Option<Bytes>,
     /// When it was enqueued.
     pub enqueued_at: Timestamp,
     /// When a delayed, retrying or waiting task becomes ready, or when it expires, if that is earlier.
     pub due_at: Option<Timestamp>,
-    /// The steps and signals that a suspended [workflow](crate::Flow) waits for, as display text. Empty if it only waits for a time.
+    /// What a waiting task waits for, as display text: the steps and signals of a [workflow](crate::Flow), or the earlier tasks
+    /// of an ordered group. Empty if a workflow only waits for a time.
     pub waits_for: Option<String>,
     /// The workflow that created this task as one of its steps.
     pub parent: Option<TaskId>,
@@ -244,6 +252,9 @@ pub struct RequeueInfo {
 }
 
 impl Record {
+    /// The value of [`Record::waits_for`] for a task in an ordered group.
+    pub(crate) const WAITS_FOR_GROUP: &'static str = "the earlier tasks of its group";
+
     /// Returns the record of a queued task with default options and no arguments, as a test fixture.
     pub fn new(id: TaskId, task: impl Into<String>) -> Self {
         Self {
@@ -254,6 +265,7 @@ impl Record {
             priority: Priority::default(),
             policy: Policy::DEFAULT,
             payload: Bytes::from_static(b"{}"),
+            metadata: Metadata::new(),
             result: None,
             enqueued_at: Timestamp::default(),
             due_at: None,
@@ -297,7 +309,7 @@ pub struct QueueStats {
     pub running: u64,
     /// Tasks that wait for a retry.
     pub retrying: u64,
-    /// Suspended workflows.
+    /// Suspended workflows, and tasks that wait for the earlier ones of their ordered group.
     pub waiting: u64,
     /// Dead letters that are kept. One whose retention is over counts until a worker of the queue deletes it.
     pub dead_letters: u64,

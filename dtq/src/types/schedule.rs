@@ -2,12 +2,15 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::id::TaskId;
+use super::metadata::Metadata;
 use super::name::{NameError, Priority, QueueName, check_schedule_name};
+use super::on_failure::FailureHandler;
 use super::options::{NewTask, Policy};
 use super::timestamp::Timestamp;
 
@@ -160,6 +163,10 @@ pub struct ScheduleSpec {
     pub group: Option<String>,
     /// The options that are stored with each task.
     pub policy: Policy,
+    /// The task to enqueue if a task of the schedule fails permanently.
+    pub on_failure: Option<Arc<FailureHandler>>,
+    /// The metadata of each task.
+    pub metadata: Metadata,
 }
 
 impl ScheduleSpec {
@@ -178,6 +185,8 @@ impl ScheduleSpec {
             priority: task.priority,
             group: task.group,
             policy: task.policy,
+            on_failure: task.on_failure,
+            metadata: task.metadata,
         })
     }
 
@@ -188,6 +197,8 @@ impl ScheduleSpec {
             priority: self.priority,
             group: self.group.clone(),
             policy: self.policy.clone(),
+            on_failure: self.on_failure.clone(),
+            metadata: self.metadata.clone(),
             ..NewTask::new(queue, self.task.as_str(), self.payload.clone())
         }
     }

@@ -1,9 +1,11 @@
 //! A task in a listing.
 
 use super::id::TaskId;
+use super::metadata::Metadata;
 use super::name::Priority;
 use super::record::{Failure, Record};
 use super::status::Status;
+use super::stored_secrets;
 use super::timestamp::Timestamp;
 
 /// A task in a listing: its record without the parts that can be large.
@@ -26,15 +28,17 @@ pub struct TaskSummary {
     pub enqueued_at: Timestamp,
     /// When the task got its status. `None` for a running task, and in a summary that was made from a [`Record`].
     pub status_since: Option<Timestamp>,
-    /// The first [`TaskSummary::PAYLOAD_PREVIEW`] bytes of the payload.
+    /// The first [`TaskSummary::PAYLOAD_PREVIEW`] bytes of the payload, with secrets redacted.
     pub payload_preview: String,
+    /// The metadata.
+    pub metadata: Metadata,
     /// The idempotency key.
     pub idempotency_key: Option<String>,
     /// The unique key, whether the task still holds it or not.
     pub unique_key: Option<String>,
     /// When a delayed, retrying or waiting task becomes ready.
     pub due_at: Option<Timestamp>,
-    /// The steps and signals that a suspended [workflow](crate::Flow) waits for, for people. Empty if it only waits for a time.
+    /// What a waiting task waits for, see [`Record::waits_for`].
     pub waits_for: Option<String>,
     /// When it finished.
     pub finished_at: Option<Timestamp>,
@@ -62,7 +66,7 @@ impl TaskSummary {
     /// Returns the start of a payload, up to the last whole character.
     pub(crate) fn start_of(payload: &[u8]) -> String {
         let start = &payload[..payload.len().min(Self::PAYLOAD_PREVIEW)];
-        start.utf8_chunks().next().map_or("", |chunk| chunk.valid()).to_owned()
+        stored_secrets::redacted_text(start.utf8_chunks().next().map_or("", |chunk| chunk.valid()))
     }
 }
 
@@ -78,6 +82,7 @@ impl From<&Record> for TaskSummary {
             enqueued_at: record.enqueued_at,
             status_since: None,
             payload_preview: Self::start_of(&record.payload),
+            metadata: record.metadata.clone(),
             idempotency_key: record.idempotency_key.clone(),
             unique_key: record.unique_key.clone(),
             due_at: record.due_at,

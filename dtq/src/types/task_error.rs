@@ -19,6 +19,8 @@ pub(crate) enum Directive {
     Snooze(Duration),
     RateLimited(Duration),
     Permanent,
+    /// See [`ErrorKind::MissingKey`](super::ErrorKind::MissingKey).
+    MissingKey,
 }
 
 /// An error of a handler, which also says whether the task is retried.
@@ -75,6 +77,11 @@ impl TaskError {
     /// Returns true when the task is not retried.
     pub fn is_permanent(&self) -> bool {
         self.0.directive == Directive::Permanent
+    }
+
+    /// Returns an error for a secret whose encryption key is missing.
+    pub(crate) fn missing_key(message: String) -> Self {
+        Self(ClassifiedError { directive: Directive::MissingKey, source: message.into() })
     }
 
     pub(crate) fn directive(&self) -> Directive {

@@ -6,11 +6,13 @@ use super::subscriptions::Subscribers;
 use crate::context::Context;
 use crate::context::shared_state::States;
 use crate::registry::Registration;
+use crate::registry::linked;
 use crate::registry::middleware::{Middleware, Next};
+use crate::registry::redaction::ErrorRedaction;
 use crate::registry::{Registry, RegistryError};
 #[cfg(feature = "subscribers")]
 use crate::subscriber::{Subscriber, SubscriberRegistration};
-use crate::task::definition::Task;
+use crate::task::implementation::Implementation;
 use crate::task::outcome::AttemptOutcome;
 #[cfg(feature = "subscribers")]
 use crate::types::SubscriberDef;
@@ -21,7 +23,10 @@ use crate::types::SubscriberDef;
 pub struct App {
     states: States,
     middleware: Middleware,
+    redaction: ErrorRedaction,
     explicit: Vec<Registration>,
+    /// Tasks that are registered only if no other has their name.
+    fallbacks: Vec<Registration>,
     subscribers: Subscribers,
     only_explicit: bool,
 }
@@ -73,11 +78,36 @@ impl App {
         self
     }
 
+    /// Adds a function that redacts the error message of each attempt before the worker logs, traces or stores it. This covers
+    /// tasks, workflows and subscribers. [Middleware](App::middleware) still sees the original message.
+    ///
+    /// The panics of handlers are then no longer printed to standard error. They are logged and stored like other errors. A message
+    /// is truncated to 4,096 bytes before the function sees it. If the function panics, the whole message is withheld.
+    ///
+    /// ```
+    /// # fn set_up(app: &mut dtq::App) {
+    /// app.redact_errors(|message| match message.split_once("token=") {
+    ///     Some((before, _)) => format!("{before}token=[redacted]"),
+    ///     None => message.to_owned(),
+    /// });
+    /// # }
+    /// ```
+    pub fn redact_errors(&mut self, function: impl Fn(&str) -> String + Send + Sync + 'static) -> &mut Self {
+        self.redaction.add(function);
+        self
+    }
+
     /// Registers a task explicitly, for platforms without link-time registration. A task that is also linked
-    /// in is registered once.
-    pub fn register<T: Task>(&mut self) -> &mut Self {
+    /// in is registered once. For a declared task, name the function that implements it.
+    pub fn register<T: Implementation>(&mut self) -> &mut Self {
         self.explicit.push(Registration::of::<T>());
         self
+    }
+
+    /// Registers a task unless the program has one with its name.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn register_fallback<T: Implementation>(&mut self) {
+        self.fallbacks.push(Registration::of::<T>());
     }
 
     /// Registers a subscriber explicitly, for platforms without link-time registration. A subscriber that is
@@ -112,12 +142,19 @@ impl App {
     /// See [`RegistryError`].
     #[doc(hidden)]
     pub fn registry(&self) -> Result<Registry, RegistryError> {
-        let explicit = self.explicit.iter().copied();
-        let tasks = if self.only_explicit { Registry::of(explicit) } else { Registry::with_linked(explicit) };
-        match tasks {
-            Err(RegistryError::Empty) if !self.subscribers().is_empty() => Ok(Registry::empty()),
-            tasks => Ok(tasks?.with_middleware(&self.middleware)),
+        let linked = linked::tasks().filter(|_| !self.only_explicit);
+        let mut tasks: Vec<_> = linked.chain(self.explicit.iter().copied()).collect();
+        for fallback in &self.fallbacks {
+            if tasks.iter().all(|task| task.def.name != fallback.def.name) {
+                tasks.push(*fallback);
+            }
         }
+
+        let registry = match Registry::of(tasks) {
+            Err(RegistryError::Empty) if !self.subscribers().is_empty() => Registry::empty(),
+            registry => registry?,
+        };
+        Ok(registry.with_hooks(&self.middleware, &self.redaction))
     }
 
     /// Returns the shared state that was added so far.

@@ -1,7 +1,9 @@
 //! A worker without background loops, for tests. The caller decides when it claims, settles and renews.
 //! Attempts run the same code as in other workers.
 
+use std::collections::HashSet;
 use std::io;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -10,6 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::attempt::execute::Executor;
 use super::attempt::settle::Finished;
 use super::claim::claim_request;
+use super::claim::queue::Queue;
 use super::claim::schedule_runs::{self, FailedRuns};
 use super::config::WorkerConfig;
 use super::declared_schedules::DeclaredSchedules;
@@ -18,6 +21,7 @@ use super::state::WorkerState;
 use super::state::capacity::Capacity;
 use crate::client::Client;
 use crate::context::shared_state::States;
+use crate::internal::lock;
 use crate::registry::Registry;
 use crate::store::{BATCH, Claim, ClaimKind, ClaimReply, Result, SettleOutcome, Settlement, Store};
 use crate::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
@@ -27,6 +31,8 @@ pub(crate) struct ManualWorker {
     executor: Executor,
     finished: mpsc::UnboundedReceiver<Finished>,
     capacity: Capacity,
+    /// The queues whose limits this worker has declared.
+    declared: Mutex<HashSet<QueueName>>,
     /// Sends the reports of attempts to the store.
     _reporter: AbortOnDropHandle<()>,
 }
@@ -42,7 +48,13 @@ impl ManualWorker {
         let capacity = Capacity::new(worker.slots.free.clone(), 0);
         // A batch takes the tasks that were claimed together.
         let executor = Executor::new(worker, sender, Duration::ZERO);
-        Ok(Self { executor, finished, capacity, _reporter: AbortOnDropHandle::new(reporter) })
+        Ok(Self {
+            executor,
+            finished,
+            capacity,
+            declared: Mutex::default(),
+            _reporter: AbortOnDropHandle::new(reporter),
+        })
     }
 
     fn worker(&self) -> &WorkerState {
@@ -56,6 +68,9 @@ impl ManualWorker {
         if max == 0 {
             // There may be more tasks than the worker has slots for.
             return Ok(ClaimReply { more: true, ..ClaimReply::default() });
+        }
+        if lock(&self.declared).insert(queue.clone()) {
+            Queue::new(queue.clone(), 1, &worker.registry).declare_limits(worker.store()).await?;
         }
         let claim = Claim {
             // Each claim looks for lost tasks, because a test does not wait for the next one.

@@ -13,14 +13,14 @@ use super::function::{EntryPoint, Program};
 use super::journal::{Entry, Journal, Number, Progress, Requeue};
 use super::requeue;
 use super::runtime::Runtime;
+use crate::client::Client;
 use crate::context::Context;
 use crate::handler::{self, ExecutionCall, HandlerFuture};
-use crate::internal::traces;
 use crate::store::{
     AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Replacement, Store, StoreError,
     Suspension,
 };
-use crate::task::definition::Task;
+use crate::task::implementation::Implementation;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure, Lease, NewTask, Record, Until};
 
@@ -37,7 +37,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 const RESTART_REMEDY: &str = "requeue it with `--restart` to run it from the beginning";
 
 /// Runs an attempt of a workflow.
-pub(crate) fn run<T: Task>(call: ExecutionCall) -> HandlerFuture {
+pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
     start(call, handler::call_async::<T>)
 }
 
@@ -343,7 +343,7 @@ impl Attempt<'_> {
         mut tasks: Vec<NewTask>,
         replace: Option<Replacement>,
     ) -> Result<(), Abort> {
-        traces::set_traceparent(&mut tasks);
+        complete_metadata(&mut tasks)?;
         let (entry, writes) = journal.prepare_write(entry)?;
         let request = AdvanceRequest {
             lease: self.ctx.lease().clone(),
@@ -375,6 +375,14 @@ impl Attempt<'_> {
             self.ctx.log(format!("ended with unread signals: {names}"));
         }
     }
+}
+
+/// Gives the tasks of a workflow the metadata that they inherit.
+fn complete_metadata(tasks: &mut [NewTask]) -> Result<(), Abort> {
+    Client::current()?.complete_metadata(tasks);
+    let broken_rule =
+        |task: &NewTask| Some(format!("the metadata of `{}` is invalid: {}", task.task, task.metadata.broken_rule()?));
+    tasks.iter().find_map(broken_rule).map_or(Ok(()), |reason| Err(Stop::Failed(reason).into()))
 }
 
 /// Returns the time until the next attempt of a blocked workflow.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::task::definition::TaskDef;
-use crate::types::{NewTask, Timestamp};
+use crate::types::{NewTask, Timestamp, stored_secrets};
 
 /// Something that a workflow function asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -36,7 +36,8 @@ pub(super) struct Invocation {
     aliases: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<String>,
-    /// The fingerprint of each argument. For many tasks, it covers the argument in all of them.
+    /// The fingerprint of each argument. For many tasks, it covers the argument in all of them. Secrets are left out, because a
+    /// short one could be guessed from its hash.
     args: BTreeMap<String, u64>,
     /// The number of tasks, for a step with many.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -102,8 +103,9 @@ impl Invocation {
         let mut args = BTreeMap::new();
         for task in tasks {
             let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&task.payload).unwrap_or_default();
-            for (name, value) in fields {
-                args.entry(name).or_insert(Fingerprint::EMPTY).add_json(value);
+            for (name, value) in fields.into_iter().filter(|(name, _)| !def.secret_arguments.contains(&name.as_str())) {
+                let value = stored_secrets::mask(value.get().as_bytes());
+                args.entry(name).or_insert(Fingerprint::EMPTY).add_json(&String::from_utf8_lossy(&value));
             }
         }
         let args = args.into_iter().map(|(name, Fingerprint(hash))| (name, hash)).collect();
@@ -186,11 +188,11 @@ struct Fingerprint(u64);
 impl Fingerprint {
     const EMPTY: Self = Self(0xcbf2_9ce4_8422_2325);
 
-    fn add_json(&mut self, json: &RawValue) {
-        let is_scalar = !json.get().starts_with(['{', '[']);
-        match serde_json::from_str(json.get()) {
+    fn add_json(&mut self, json: &str) {
+        let is_scalar = !json.starts_with(['{', '[']);
+        match serde_json::from_str(json) {
             Ok(value) if !is_scalar => self.add_value(&value),
-            _ => self.add(json.get()),
+            _ => self.add(json),
         }
     }
 

@@ -16,6 +16,8 @@ use super::futures::Phase;
 use crate::client::CallGuard;
 use crate::context::Context;
 use crate::handler::HandlerFuture;
+use crate::secret::OpenError;
+use crate::secret::decoding::Observer;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::TaskId;
 
@@ -59,10 +61,18 @@ impl Function {
         let _muted = (!is_live).then(|| tracing::dispatcher::set_default(&MUTED));
 
         let waker = Waker::from(self.woken.clone());
+        let secrets = Observer::start();
         while self.returned.is_none() && self.woken.0.swap(false, Relaxed) {
             if let Poll::Ready(outcome) = self.future.as_mut().poll(&mut TaskContext::from_waker(&waker)) {
                 self.returned = Some(outcome);
             }
+        }
+
+        // The secret is in the arguments, a result or a signal. It must not be mistaken for a value of another type.
+        match secrets.finish().error {
+            Some(error @ OpenError::MissingKey(_)) => self.flow.shared().stop(Stop::Blocked(error.to_string())),
+            Some(error @ OpenError::Damaged) => self.flow.shared().stop(Stop::Failed(error.to_string())),
+            None => {}
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct Issued {
     pub(super) command: Command,
     pub(super) source: &'static Location<'static>,
     pub(super) tasks: Vec<NewTask>,
-    /// True if the tasks are workflows.
+    /// True if the tasks may be workflows.
     pub(super) calls_workflow: bool,
 }
 
@@ -42,7 +42,7 @@ impl Issued {
 
     #[track_caller]
     pub(super) fn with_tasks(command: Command, def: &TaskDef, tasks: Vec<NewTask>) -> Self {
-        Self { tasks, calls_workflow: def.workflow, ..Self::new(command) }
+        Self { tasks, calls_workflow: def.workflow || def.is_declaration, ..Self::new(command) }
     }
 
     pub(super) fn has_future(&self) -> bool {

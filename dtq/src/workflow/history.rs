@@ -10,6 +10,7 @@ use super::errors::StepError;
 use super::journal::{Journal, Number, Received, Recorded, Tasks, result_of};
 use crate::client::Client;
 use crate::store::{HistoryCursor, StoreError};
+use crate::types::stored_secrets::redacted_text;
 use crate::types::{Status, TaskId, Timestamp};
 
 /// What a workflow has done since it started, or since it last continued as new.
@@ -163,7 +164,7 @@ impl<'a> Events<'a> {
         }
         events.extend(journal.unread_signals().map(|signal| HistoryEvent {
             state: HistoryEventState::Unread,
-            value: Some(signal.value.get().to_owned()),
+            value: Some(redacted_text(signal.value.get())),
             ..HistoryEvent::instant(HistoryEventKind::Signal, &signal.name, signal.at)
         }));
         events.sort_by_key(|event| event.started_at);
@@ -192,7 +193,7 @@ impl<'a> Events<'a> {
             Command::Signal(name) => {
                 event = new(HistoryEventKind::Signal, name);
                 let signal = received.and_then(|(received, _)| self.journal.signals.get(&received.signal?));
-                event.value = signal.map(|signal| signal.value.get().to_owned());
+                event.value = signal.map(|signal| redacted_text(signal.value.get()));
                 event.end(end);
             }
             Command::Enqueue(invocation) => event = new(HistoryEventKind::Enqueue, &invocation.task),
@@ -213,7 +214,7 @@ impl<'a> Events<'a> {
             .next()
             .and_then(Result::ok)
             .filter(|_| invocation.parts.is_none())
-            .map(|json| json.get().to_owned());
+            .map(|json| redacted_text(json.get()));
         event.task = (event.error.as_ref().and_then(|error| error.id.clone()))
             .or_else(|| self.unfinished.get(&tasks.number).cloned())
             .or_else(|| tasks.ends.values().next()?.task.clone());

@@ -41,7 +41,7 @@ use serde::de::DeserializeOwned;
 use crate::client::{Call, CallMany, Calls, ClientLimits};
 use crate::internal::lock;
 use crate::task::definition::{StepTask, Task, TaskDef};
-use crate::types::{Delay, NewTask, OnConflict, TaskId, Timestamp};
+use crate::types::{Delay, NewTask, TaskId, Timestamp, Unique};
 use commands::{Command, Invocation, Timer};
 use errors::Stop;
 pub use errors::{ReplayError, SignalError, StepError};
@@ -261,12 +261,7 @@ impl Flow {
     #[track_caller]
     fn step<T>(&self, def: &TaskDef, calls: &impl Calls, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
         let mut tasks = self.tasks(calls);
-        let merges = |task: &NewTask| {
-            task.unique
-                .as_ref()
-                .is_some_and(|unique| !matches!(unique.on_conflict, OnConflict::Skip | OnConflict::Error))
-        };
-        if tasks.iter().any(merges) {
+        if tasks.iter().any(|task| task.unique.as_ref().is_some_and(Unique::merges_calls)) {
             self.shared().stop(Stop::Failed(format!(
                 "`{}` cannot be a step, because `debounce`, `replace` and `reschedule` merge calls, and its result could belong \
                  to other arguments: enqueue it with `flow.enqueue(..)`",

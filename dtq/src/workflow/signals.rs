@@ -101,7 +101,8 @@ impl Client {
         value: T,
     ) -> Result<(), SignalError> {
         let name = signal.name.into_owned();
-        let value = encode(&name, &value).map_err(|detail| SignalError::Invalid { name: name.clone(), detail })?;
+        let encoded = self.with_secrets(|| encode(&name, &value));
+        let value = encoded.map_err(|detail| SignalError::Invalid { name: name.clone(), detail })?;
         let request =
             SignalRequest { workflow: workflow.clone(), id: Uuid::new_v4().simple().to_string(), name, value };
         match self.store().signal(request).await? {

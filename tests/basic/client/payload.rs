@@ -34,7 +34,7 @@ fn payload_weigh(grams: u128, extra: Value, by_id: BTreeMap<u64, i8>) {
     drop((grams, extra, by_id));
 }
 
-fn says<T: Task>(payload: &str) -> String {
+fn says<T: dtq::Implementation>(payload: &str) -> String {
     Registration::of::<T>().check_payload(payload.as_bytes()).map_or_else(|error| error.to_string(), |()| "fits".into())
 }
 

@@ -23,6 +23,7 @@ impl fmt::Display for Violation {
 const LAYERS: &[&str] = &[
     "types",
     "internal",
+    "secret",
     "schedule",
     "store",
     "context",
@@ -48,6 +49,7 @@ const OWNED: &[(&str, &str)] = &[
     ("RedisStore", "store/redis/"),
     ("rusqlite::", "store/sqlite/"),
     ("SqliteStore", "store/sqlite/"),
+    ("chacha20poly1305::", "secret/"),
     ("jiff::tz", "schedule/"),
     ("axum::", "web/"),
     ("hyper::", "web/"),

@@ -28,6 +28,10 @@ impl Task for Twin {
     fn read(_: &mut Payload<'_>) -> Read<Self> {
         Ok(Self)
     }
+}
+
+impl dtq::Implementation for Twin {
+    type Task = Self;
 
     async fn handler(_: Context, _: Self) -> AttemptOutcome {
         AttemptOutcome::Succeeded(None)

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::*;
 
 /// Starts a worker with one version of the workflow `versioned`.
-async fn deploy<T: Task>(fixture: &WorkerFixture<'_>) -> RunningWorker {
+async fn deploy<T: dtq::Implementation>(fixture: &WorkerFixture<'_>) -> RunningWorker {
     let mut app = fixture.app();
     app.only_registered().register::<T>().register::<step_note>();
     Worker::new(fixture.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap()
@@ -35,6 +35,10 @@ macro_rules! version {
             fn read(_: &mut Payload<'_>) -> Result<Self, serde_json::Error> {
                 Ok(Self)
             }
+        }
+
+        impl dtq::Implementation for $name {
+            type Task = Self;
 
             async fn handler(_: Context, _: Self) -> AttemptOutcome {
                 let $flow = &current_flow();

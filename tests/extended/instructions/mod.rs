@@ -97,7 +97,7 @@ fn charge(_: usize) -> NewTask {
 fn mixed(number: usize) -> NewTask {
     let mut task = charge(number);
     task.task = ["charge", "ship", "notify"][number % 3].into();
-    task.traceparent = Some(format!("00-{number:032x}-{number:016x}-01"));
+    task.metadata.insert("traceparent", format!("00-{number:032x}-{number:016x}-01"));
     task
 }
 

@@ -33,7 +33,10 @@ fn simple_tasks(path: Path) -> Vec<NewTask> {
     // A due time in the past changes nothing, except that the enqueue and the claim decode the options.
     let builders = builders.map(|task| if path == Path::General { task.at(Timestamp::from_millis(1)) } else { task });
     let mut tasks = Vec::from(builders.map(dtq_tests::TaskBuilder::build));
-    tasks.last_mut().unwrap().traceparent = Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".into());
+    let with_metadata = tasks.last_mut().unwrap();
+    with_metadata.metadata.insert("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01");
+    with_metadata.metadata.insert("request", "a/b \"é\" {c}");
+    with_metadata.on_failure = Some(dtq::types::FailureHandler::new("alert", "failed").into());
     tasks
 }
 

@@ -126,6 +126,8 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::Settings => "settings",
         Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
         Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
+        Kind::HeldGroup => "groups",
+        Kind::MissingKey => "secrets",
         Kind::BlockedWorkflow | Kind::StuckWorkflow => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",

@@ -82,7 +82,7 @@ async fn incompatibility(
     };
     if !registration.def.arguments.is_empty()
         && let Some(record) = client.get(&task.id).await?
-        && let Err(error) = (registration.keys)(&record.payload)
+        && let Err(error) = client.with_secrets(|| (registration.keys)(&record.payload))
     {
         return Ok(Some(handler::undecodable_message(&error)));
     }
@@ -91,5 +91,9 @@ async fn incompatibility(
         return Ok(None);
     }
     let Some(history) = client.export_history(&task.id).await? else { return Ok(None) };
-    Ok(registration.replay(history, runtime).await.err().map(|error| format!("it would be blocked: {error}")))
+    Ok(client
+        .scope(registration.replay(history, runtime))
+        .await
+        .err()
+        .map(|error| format!("it would be blocked: {error}")))
 }

@@ -34,6 +34,10 @@ pub(crate) enum Kind {
     FailingTask,
     /// Workflows cannot be replayed by the workers that run now.
     BlockedWorkflow,
+    /// Dead letters hold ordered groups.
+    HeldGroup,
+    /// Tasks wait for a worker that has the key of their secrets.
+    MissingKey,
     Expiring,
     Behind,
     Paused,
@@ -131,6 +135,13 @@ impl Finding {
                 "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} --error-kind blocked`; \
                  to give a workflow up, use `{program} cancel --force ID`"
             ),
+            Kind::HeldGroup => format!(
+                "remove the cause, then run `{program} requeue ID`; to skip the task, run `{program} dlq discard ID`; \
+                 `{program} queue limits {queue}` lists the groups"
+            ),
+            Kind::MissingKey => {
+                "give all workers of the queue this key; the tasks then continue within ten seconds".into()
+            }
             Kind::Expiring | Kind::Behind => "start more workers, or raise the limits of the queue".into(),
             Kind::Paused => format!("{program} queue resume {queue}"),
             Kind::Stopped => format!("{program} queue limits {queue} --concurrency N"),

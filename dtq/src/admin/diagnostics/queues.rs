@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::incident::{self, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
+use super::incident::{self, Cause, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
 use super::workflows::{self, FailedWorkflows};
 use super::{Finding, Kind};
 use crate::admin::overview::{Overview, QueueState};
@@ -10,8 +10,8 @@ use crate::client::Client;
 use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
 use crate::store::StoreError;
 use crate::types::{
-    Actor, AttemptCounts, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, TaskLimit, Timestamp,
-    WorkerInfo,
+    Actor, AttemptCounts, ErrorKind, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status,
+    TaskLimit, TaskSummary, Timestamp, WorkerInfo,
 };
 
 /// Shorter waits and attempts are never reported.
@@ -51,11 +51,46 @@ pub(super) async fn find(
     if !found.iter().any(explains_backlog) {
         found.extend(stalled(overview, queue).or_else(|| behind(queue)));
     }
+    found.extend(held_groups(queue, now));
+    found.extend(missing_key(client, overview, queue).await?);
     found.extend(workflows::blocked(queue));
     found.extend(workflows::stuck(queue));
     found.extend(long_running(client, overview, queue).await?);
     found.extend(late_schedules(queue, now));
     Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
+}
+
+/// Reports ordered groups that dead letters hold.
+fn held_groups(queue: &QueueState, now: Timestamp) -> Option<Finding> {
+    let HeldGroup { task, group, dead_letter, since, waiting } = queue.limits.held_groups.first()?;
+    let headline = format!("{} held in {}.", count_are(queue.limits.held_group_count, "ordered group"), queue.name);
+    let detail = format!(
+        "The dead letter {dead_letter} has held the group {group:?} of {task} since {}, with {} behind it.",
+        minute(*since, now),
+        count(*waiting, "task")
+    );
+    Some(Finding { task: Some(task.clone()), ..Finding::new(Kind::HeldGroup, headline, detail) })
+}
+
+/// Reports tasks that a worker has postponed, because it lacks the key of their secrets. They are among the next delayed tasks.
+async fn missing_key(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+    let limit =
+        usize::try_from(queue.stats.delayed).map_or(overview.sample_size, |delayed| delayed.min(overview.sample_size));
+    if limit == 0 {
+        return Ok(None);
+    }
+    let mut tasks = client.queue(&queue.name).tasks().status(Status::Delayed).page(None, limit).await?.tasks;
+    tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::MissingKey));
+    let Some(TaskSummary { id, task, last_failure: Some(failure), .. }) = tasks.first() else { return Ok(None) };
+
+    let at_least = if queue.stats.delayed > limit as u64 { "At least " } else { "" };
+    let headline =
+        format!("{at_least}{} waiting for an encryption key in {}.", count_are(tasks.len() as u64, "task"), queue.name);
+    let cause = Cause { error: failure.message.clone(), tasks: task.clone(), latest: id.clone(), main_kind: None };
+    Ok(Some(Finding {
+        cause: Some(cause),
+        ..Finding::new(Kind::MissingKey, headline, "They use no attempts, and nothing is lost.")
+    }))
 }
 
 fn waiting(tasks: u64) -> String {

@@ -2,6 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
+use crate::types::{HeldGroup, TaskId};
 use crate::types::{Limit, QueueLimits, QueueName, QueueStats, QueuedGroup, Status, TaskLimit, Timestamp};
 
 /// A queue with the number of its tasks by status.
@@ -51,6 +52,10 @@ pub(crate) struct LimitsView {
     /// Such as `100/m`.
     rate: Option<String>,
     tasks: Vec<TaskLimitsView>,
+    /// The number of ordered groups that dead letters hold.
+    held_group_count: u64,
+    /// The 20 of these groups that have been held longest.
+    held_groups: Vec<HeldGroupView>,
 }
 
 /// Who paused a queue, and why.
@@ -96,6 +101,18 @@ struct GroupView {
     rate_limited_until: Option<Timestamp>,
 }
 
+/// An ordered group in which no task starts until its dead letter is requeued or discarded.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = HeldGroup))]
+struct HeldGroupView {
+    task: String,
+    group: String,
+    dead_letter: TaskId,
+    since: Timestamp,
+    /// The number of tasks behind the dead letter.
+    waiting: u64,
+}
+
 /// A number, or `"none"` for no limit.
 pub(crate) struct LimitView(Limit);
 
@@ -124,6 +141,8 @@ impl LimitsView {
             concurrency: limits.concurrency,
             rate: limits.rate.map(|rate| rate.to_string()),
             tasks: limits.tasks.iter().map(TaskLimitsView::new).collect(),
+            held_group_count: limits.held_group_count,
+            held_groups: limits.held_groups.iter().cloned().map(HeldGroupView::new).collect(),
         }
     }
 }
@@ -142,6 +161,12 @@ impl TaskLimitsView {
             queued_groups: limits.queued_groups,
             busiest_groups: limits.busiest_groups.iter().map(GroupView::new).collect(),
         }
+    }
+}
+
+impl HeldGroupView {
+    fn new(HeldGroup { task, group, dead_letter, since, waiting }: HeldGroup) -> Self {
+        Self { task, group, dead_letter, since, waiting }
     }
 }
 

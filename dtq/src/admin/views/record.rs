@@ -5,10 +5,13 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::history::HistoryView;
 use super::millis;
-use crate::types::{Attempt, LogLine, Priority, Progress, QueueName, Record, Status, TaskId, Timestamp, attempt_limit};
+use crate::types::{
+    Attempt, LogLine, Metadata, Priority, Progress, QueueName, Record, Status, TaskId, Timestamp, attempt_limit,
+    stored_secrets,
+};
 
-/// Serializes the record as one flat JSON object. Arguments, result and checkpoint are JSON values, times are RFC 3339
-/// texts in UTC, and durations are milliseconds.
+/// Serializes the record as one flat JSON object. Arguments, result and checkpoint are JSON values without secrets, times are
+/// RFC 3339 texts in UTC, and durations are milliseconds.
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         RecordView::new(self, None).serialize(serializer)
@@ -32,11 +35,14 @@ pub(crate) struct RecordView {
     #[cfg_attr(feature = "web", schema(value_type = Option<RawJson>))]
     payload: RawJson,
     result: Option<RawJson>,
+    /// The metadata: string pairs, such as the id of a request.
+    #[cfg_attr(feature = "web", schema(value_type = std::collections::BTreeMap<String, String>))]
+    meta: Metadata,
     idempotency_key: Option<String>,
     unique_key: Option<String>,
     enqueued_at: Timestamp,
     due_at: Option<Timestamp>,
-    /// The steps and signals that a workflow waits for.
+    /// What a waiting task waits for: the steps and signals of a workflow, or the earlier tasks of an ordered group.
     waits_for: Option<String>,
     /// The workflow that created this task as one of its steps.
     parent: Option<TaskId>,
@@ -76,6 +82,7 @@ impl RecordView {
             priority: record.priority,
             payload: RawJson::new(&record.payload),
             result: record.result.as_deref().map(RawJson::new),
+            meta: record.metadata.clone(),
             idempotency_key: record.idempotency_key.clone(),
             unique_key: record.unique_key.clone(),
             enqueued_at: record.enqueued_at,
@@ -120,14 +127,14 @@ impl RecordView {
     }
 }
 
-/// Stored JSON on one line, with all its digits.
+/// Stored JSON on one line, with all its digits. Each secret is the string `"[redacted]"`.
 #[derive(Serialize)]
 pub(crate) struct RawJson(Box<RawValue>);
 
 impl RawJson {
     /// Text that is not JSON becomes a JSON string.
     pub(crate) fn new(bytes: &[u8]) -> Self {
-        let text = String::from_utf8_lossy(bytes);
+        let text = stored_secrets::redacted_text(bytes);
         // JSON allows line breaks only outside of strings, where they can be replaced by spaces.
         let json = RawValue::from_string(text.replace(['\n', '\r'], " ")).or_else(|_| to_raw_value(&text));
         json.map_or_else(|_| Self::null(), Self)

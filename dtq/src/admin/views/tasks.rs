@@ -5,7 +5,9 @@ use serde::Serialize;
 use crate::admin::ErrorGroup;
 use crate::client::Handle;
 use crate::store::CancelOutcome;
-use crate::types::{ErrorKind, Failure, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp, attempt_limit};
+use crate::types::{
+    ErrorKind, Failure, Metadata, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp, attempt_limit,
+};
 
 /// A task in a listing.
 #[derive(Serialize)]
@@ -19,13 +21,16 @@ pub(crate) struct TaskView {
     /// `null` for a workflow.
     max_attempts: Option<u32>,
     priority: Priority,
+    /// The metadata: string pairs, such as the id of a request.
+    #[cfg_attr(feature = "web", schema(value_type = std::collections::BTreeMap<String, String>))]
+    meta: Metadata,
     /// `null` for the `read` role.
     idempotency_key: Option<String>,
     /// `null` for the `read` role.
     unique_key: Option<String>,
     enqueued_at: Timestamp,
     due_at: Option<Timestamp>,
-    /// The steps and signals that a workflow waits for.
+    /// What a waiting task waits for: the steps and signals of a workflow, or the earlier tasks of an ordered group.
     waits_for: Option<String>,
     finished_at: Option<Timestamp>,
     cancel_requested: bool,
@@ -46,6 +51,7 @@ impl TaskView {
             attempt: task.attempt,
             max_attempts: attempt_limit(task.max_attempts),
             priority: task.priority,
+            meta: task.metadata.clone(),
             idempotency_key: task.idempotency_key.clone(),
             unique_key: task.unique_key.clone(),
             enqueued_at: task.enqueued_at,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::admin::enqueue_by_name::{Definition, EXAMPLE, NamedCall, unknown_task_hint};
+use crate::admin::filter::parse_pair;
 use crate::admin::views::EnqueuedView;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::note;
@@ -42,13 +43,17 @@ pub(in crate::cli) struct CallArgs {
     #[arg(long, value_name = "0..9")]
     priority: Option<u8>,
 
-    /// The group with which the task takes turns [default: the task's]
+    /// The group, such as a tenant [default: the task's]
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
 
     /// The maximum number of attempts [default: the task's]
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
+
+    /// Add a pair to the metadata; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
+    meta: Vec<(String, String)>,
 }
 
 /// The task to enqueue.
@@ -87,10 +92,10 @@ impl Enqueue {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let (definition, call) = self.call.checked(session).await?;
         let call = NamedCall { ttl: self.ttl, delay: self.delay(), ..call };
-        let task = definition.new_task(call).map_err(CliError::usage)?;
+        let task = definition.new_task(&session.client, call).map_err(CliError::usage)?;
         let idempotency = self.idempotency_key.as_deref().map(Idempotency::from);
         let keys = (idempotency, self.unique.as_deref().map(Unique::from), self.call.group.clone());
-        let task = definition.with_keys(task, keys).map_err(|error| self.call.refused(error))?;
+        let task = definition.with_keys(&session.client, task, keys).map_err(|error| self.call.refused(error))?;
         let results = session.client.enqueue_raw(vec![task]).await;
         let handles: Result<Vec<_>, _> = results.and_then(|results| results.into_iter().collect());
         let handles = handles.map_err(|error| match error {
@@ -138,8 +143,8 @@ impl CallArgs {
     /// Returns the task of the call, for a schedule.
     pub(super) async fn scheduled(&self, session: &Session) -> CliResult<NewTask> {
         let (definition, call) = self.checked(session).await?;
-        let task = definition.new_task(call).map_err(CliError::usage)?;
-        definition.scheduled(task, self.group.clone()).map_err(|error| self.refused(error))
+        let task = definition.new_task(&session.client, call).map_err(CliError::usage)?;
+        definition.scheduled(&session.client, task, self.group.clone()).map_err(|error| self.refused(error))
     }
 
     /// Returns the definition of the task, and the call with checked arguments.
@@ -162,7 +167,8 @@ impl CallArgs {
         let queue = self.queue.clone();
         let priority = self.priority;
         let max_attempts = self.max_attempts;
-        Ok((definition, NamedCall { task, payload, queue, priority, max_attempts, ..NamedCall::default() }))
+        let metadata = self.meta.iter().cloned().collect();
+        Ok((definition, NamedCall { task, payload, queue, priority, max_attempts, metadata, ..NamedCall::default() }))
     }
 
     /// Returns an error when there are several arguments, because the shell has split an unquoted JSON object.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
+use crate::admin::views::RawJson;
 use crate::admin::views::{HistoryView, RecordView};
 use crate::admin::workflows::{is_workflow, kind_name, state_name, task_counts};
 use crate::cli::error::{CliError, CliResult, exit};
@@ -13,6 +14,7 @@ use crate::cli::output::{
 use crate::cli::session::Session;
 use crate::internal::phrases::count;
 use crate::internal::times::{absolute, duration};
+use crate::types::stored_secrets::redacted_text;
 use crate::types::{
     Attempt, ErrorKind, Failure, Progress, QueueName, Record, RequeueInfo, Status, TaskId, Timestamp, attempt_limit,
 };
@@ -49,7 +51,7 @@ pub(in crate::cli) struct Get {
     #[arg(long, value_name = "N")]
     events: Option<usize>,
 
-    /// Export the arguments and the history of a workflow as JSON, for `TestApp::replay`
+    /// Export the arguments and the history of a workflow as JSON, for `TestApp::replay`; secrets are redacted
     #[arg(long, conflicts_with = "events")]
     history: bool,
 
@@ -105,13 +107,13 @@ async fn export(session: &mut Session, record: &Record) -> CliResult<bool> {
         note(&format!("{id} is unknown: its retention is over"));
         return Ok(false);
     };
-    session.out.json(&history)?;
+    session.out.json(&RawJson::new(&serde_json::to_vec(&history).map_err(CliError::failure)?))?;
     Ok(true)
 }
 
 /// `round`: how often a workflow has continued as new.
 fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliResult {
-    let text = |bytes: &[u8]| Cell::from(String::from_utf8_lossy(bytes));
+    let text = |bytes: &[u8]| Cell::from(redacted_text(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
     let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
     // Only a waiting task can expire.
@@ -124,6 +126,7 @@ fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliRes
         ("priority", record.priority.into()),
         ("arguments", text(&record.payload)),
     ];
+    rows.extend((!record.metadata.is_empty()).then(|| ("metadata", record.metadata.to_string().into())));
     rows.extend(record.idempotency_key.as_ref().map(|key| ("idempotency key", key.into())));
     rows.extend(record.unique_key.as_ref().map(|key| ("unique key", key.into())));
     rows.extend(record.parent.as_ref().map(|parent| ("step of", parent.into())));

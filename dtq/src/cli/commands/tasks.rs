@@ -67,11 +67,17 @@ impl Tasks {
     }
 }
 
-/// Formats the schedule, aliases, concurrency limit and keys of a task.
+/// Formats the schedule, aliases, concurrency limit, keys, order and `on_failure` task of a task.
 fn details(def: &TaskDef) -> String {
     let aliases = (!def.aliases.is_empty()).then(|| format!("alias {}", def.aliases.join(", ")));
     let limit = def.concurrency.map(|max| format!("{max} at once"));
     let unique = def.unique.map(|key| format!("unique {key:?}"));
     let key = def.idempotency_key.map(|key| format!("idempotency key {key:?}"));
-    [definition_json::recurrence(def), aliases, limit, unique, key].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    let order = def.group.filter(|_| def.ordered.is_some()).map(|group| format!("ordered by {group:?}"));
+    let on_failure = def.on_failure.map(|handler| format!("on failure {}", handler.name));
+    [definition_json::recurrence(def), aliases, limit, unique, key, order, on_failure]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join("; ")
 }

@@ -11,8 +11,9 @@ use serde_json::value::RawValue;
 use super::lease_token::Token;
 use super::reply;
 use crate::types::{
-    Attempt, Delay, Delivery, ErrorKind, Failure, Idempotency, NewTask, OnConflict, Policy, Priority, QueueName,
-    Record, RequeueInfo, Status, TaskId, TaskSummary, Timestamp, Unique, Until, WorkerId, WorkflowStep,
+    Attempt, Delay, Delivery, ErrorKind, Failure, FailureHandler, Idempotency, Metadata, NewTask, OnConflict,
+    OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, TaskId, TaskSummary, Timestamp, Unique,
+    Until, WorkerId, WorkflowStep,
 };
 
 /// The maximum duration that can be stored: a hundred years.
@@ -101,7 +102,7 @@ pub(crate) struct Options {
     unique_until: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unique_period: Option<u64>,
-    /// Only for a task with a key.
+    /// Only for a task with a key or an order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,7 +112,32 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     was_step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) traceparent: Option<String>,
+    ordered: Option<OnDeadLetter>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_failure: Option<Box<Handler>>,
+    #[serde(skip_serializing_if = "Metadata::is_empty")]
+    pub(crate) meta: Metadata,
+}
+
+/// The task to enqueue after a permanent failure, see `lua/on_failure.lua`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Handler {
+    name: String,
+    argument: String,
+    priority: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    options: Option<Options>,
+}
+
+impl Handler {
+    fn of(handler: &FailureHandler) -> Box<Self> {
+        Box::new(Self {
+            name: handler.task.clone(),
+            argument: handler.argument.clone(),
+            priority: handler.priority.level(),
+            options: Some(Options::of_policy(&handler.policy)).filter(|options| *options != Options::default()),
+        })
+    }
 }
 
 /// The queue and the id of the workflow, the number of the step, and the position of one of many tasks.
@@ -182,7 +208,9 @@ impl Options {
                 key_retention: _,
                 aliases: _,
                 group: _,
-                traceparent: _,
+                on_failure: _,
+                meta: _,
+                ordered: None,
                 id: None,
                 attempt: None,
                 reclaimed: false,
@@ -205,10 +233,12 @@ impl Options {
     fn of_task(task: &NewTask) -> Self {
         let options = Self::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
         Self {
-            aliases: if task.has_keys() { task.aliases.clone() } else { Vec::new() },
+            aliases: if task.uses_aliases() { task.aliases.clone() } else { Vec::new() },
             group: task.group.clone(),
             step: task.step.as_ref().map(Step::of),
-            traceparent: task.traceparent.clone(),
+            ordered: task.ordered,
+            on_failure: task.on_failure.as_deref().map(Handler::of),
+            meta: task.metadata.clone(),
             ..options
         }
     }
@@ -269,8 +299,12 @@ pub(crate) fn options(task: &NewTask) -> String {
 pub(crate) fn enqueue_arguments(task: &NewTask) -> (String, Cow<'static, str>) {
     let options = Options::of_task(task);
     let how = enqueue_options(task);
-    let is_simple = options.is_simple() && how.is_empty();
-    (options.write(), if is_simple { "simple".into() } else { how.into() })
+    let how = match &task.idempotency {
+        _ if !options.is_simple() || !how.is_empty() => how.into(),
+        Some(_) => "keyed".into(),
+        None => "simple".into(),
+    };
+    (options.write(), how)
 }
 
 /// The options of a simple task that the store needs beside its record.
@@ -419,6 +453,8 @@ struct StoredFields {
     cancel: Option<String>,
     discarded: Option<i64>,
     suspended: Option<String>,
+    /// See `lua/reports.lua`.
+    reports: String,
     failures: Vec<StoredFailure>,
 }
 
@@ -434,20 +470,27 @@ impl Parts {
     fn record(self, id: &TaskId, payload: Bytes, result: Option<Bytes>) -> Record {
         let Self { status, name, options, known } = self;
         let instant = |millis: Option<i64>| millis.map(Timestamp::from_millis);
+        let mut policy = options.policy();
+        if known.reports.contains('h') {
+            // The caller of a declared task did not know that it is a workflow.
+            policy.max_attempts = u32::MAX;
+        }
+        let waits_for_group = status == Status::Waiting && options.ordered.is_some() && known.suspended.is_none();
+        let waits_for = if waits_for_group { Some(Record::WAITS_FOR_GROUP.to_owned()) } else { known.suspended };
         Record {
             id: id.clone(),
             task: name,
             status,
             attempt: options.attempt(),
             priority: id.priority(),
-            policy: options.policy(),
+            policy,
             payload,
             result,
             enqueued_at: options.enqueued_at(id),
             due_at: instant(known.due)
                 .filter(|_| status.has_due_time())
-                .filter(|due| known.suspended.is_none() || *due < Timestamp::NEVER),
-            waits_for: known.suspended,
+                .filter(|due| waits_for.is_none() || *due < Timestamp::NEVER),
+            waits_for,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
             started_at: instant(known.started).filter(|_| known.worker.is_some()),
             worker: known.worker.map(WorkerId::named),
@@ -457,6 +500,7 @@ impl Parts {
             requeued: options.requeued(),
             idempotency_key: options.idempotency_key,
             unique_key: options.unique_key,
+            metadata: options.meta,
             progress: None,
             log: Vec::new(),
             checkpoint: None,

@@ -63,7 +63,8 @@ CREATE TABLE tasks (
     keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has rows in `keys`; codes: task_format.rs
     grp           TEXT,             -- its group
     flags         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
-    traceparent   TEXT,             -- the trace of the caller that enqueued it
+    meta          TEXT,             -- its metadata: a JSON object of strings
+    on_failure    TEXT,             -- JSON: `FailureHandler` in types/on_failure.rs
     wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a delayed or
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
                                     -- (NULL until it is renewed)
@@ -107,6 +108,19 @@ CREATE TABLE keys (
 ) STRICT;
 CREATE UNIQUE INDEX keys_held ON keys (queue, kind, key) WHERE held = 1;
 CREATE INDEX keys_of_task ON keys (task);
+
+-- The positions of tasks in ordered groups. A task has a row for its name and for each of its aliases, until it is deleted.
+CREATE TABLE group_order (
+    task       INTEGER NOT NULL, -- tasks.seq
+    name       TEXT    NOT NULL,
+    grp        TEXT    NOT NULL,
+    queue      INTEGER NOT NULL, -- queues.id
+    position   INTEGER,          -- see queues.sequence; NULL once the task has left the group
+    held_until INTEGER,          -- of a dead letter that holds the group: the end of its retention
+    PRIMARY KEY (task, name)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
+CREATE INDEX group_order_held ON group_order (queue, held_until) WHERE held_until IS NOT NULL;
 
 -- The reported data of each task.
 CREATE TABLE reports (

@@ -10,7 +10,8 @@ use super::errors::{JobError, JobResult};
 use super::lease_token::Token;
 use crate::store::{Report, Transition};
 use crate::types::{
-    Delivery, Lease, NewTask, Policy, Priority, QueueName, Status, TaskId, Timestamp, Unique, Until, WorkerId,
+    Delivery, Lease, Metadata, NewTask, OnDeadLetter, Policy, Priority, QueueName, Status, TaskId, Timestamp, Unique,
+    Until, WorkerId,
 };
 
 /// The columns of a [`Head`], in order, as text for `concat!`.
@@ -23,7 +24,7 @@ macro_rules! head {
 /// The columns of a [`Head`] and a [`Body`].
 macro_rules! head_and_body {
     () => {
-        concat!($crate::store::sqlite::task_format::head!(), ", name, payload, grp, traceparent")
+        concat!($crate::store::sqlite::task_format::head!(), ", name, payload, grp, meta")
     };
 }
 pub(crate) use {head, head_and_body};
@@ -111,7 +112,7 @@ impl TaskFlags {
     /// The task was created by a step of a workflow, and has a row in `parents`.
     pub(crate) const STEP: i64 = 32;
 
-    /// A service refused a call of the task. Then it has rows in `attempts`, although its attempt number has not increased.
+    /// The task was rate-limited or postponed. Then it has rows in `attempts`, although its attempt number has not increased.
     pub(crate) const REFUSED: i64 = 64;
     /// The last worker was lost. This is cleared when the attempt ends.
     pub(crate) const RECLAIMED: i64 = 128;
@@ -127,12 +128,40 @@ impl TaskFlags {
     pub(crate) const INTERRUPTED: i64 = 4096;
     /// The workflow has continued as new.
     pub(crate) const CONTINUED: i64 = 8192;
+    /// The task has rows in `group_order`.
+    const ORDERED: i64 = 16384;
+    /// The ordered task holds its group while it is a dead letter.
+    const HOLDS_GROUP: i64 = 32768;
+    /// The task has a value in the column `on_failure`.
+    const ON_FAILURE: i64 = 65536;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
     /// Decodes the stored bits.
     pub(crate) const fn read(bits: i64) -> Self {
         Self(bits)
+    }
+
+    /// Returns the bits of a new task.
+    pub(crate) fn of(task: &NewTask) -> Self {
+        let order = match task.ordered {
+            Some(OnDeadLetter::Hold) => Self::ORDERED | Self::HOLDS_GROUP,
+            Some(OnDeadLetter::Release) => Self::ORDERED,
+            None => 0,
+        };
+        Self(order | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
+    }
+
+    pub(crate) const fn is_ordered(self) -> bool {
+        self.0 & Self::ORDERED != 0
+    }
+
+    pub(crate) const fn holds_group(self) -> bool {
+        self.0 & Self::HOLDS_GROUP != 0
+    }
+
+    pub(crate) const fn has_failure_handler(self) -> bool {
+        self.0 & Self::ON_FAILURE != 0
     }
 
     pub(crate) const fn has_checkpoint(self) -> bool {
@@ -228,17 +257,18 @@ pub(crate) struct Head {
     pub(crate) merged_at: Option<Timestamp>,
 }
 
-/// The name, payload, group and trace of a task.
+/// The name, payload, group and metadata of a task.
 pub(crate) struct Body {
     pub(crate) name: String,
     pub(crate) payload: Bytes,
     pub(crate) group: Option<String>,
-    traceparent: Option<String>,
+    pub(crate) metadata: Metadata,
 }
 
 impl Head {
     /// Reads the columns of [`head!`].
     pub(crate) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+        let flags = TaskFlags::read(row.get(17)?);
         Ok(Self {
             seq: row.get(0)?,
             status: status_of(row.get(1)?, 1)?,
@@ -250,11 +280,11 @@ impl Head {
             priority: priority_of(row.get(6)?, 6)?,
             started_at: Timestamp::from_millis(row.get(7)?),
             enqueued_at: Timestamp::from_millis(row.get(8)?),
-            policy: read_policy(row)?,
+            policy: read_policy(row, flags)?,
             cancel_reason: row.get(14)?,
             worker: row.get(15)?,
             keyed: Keyed::read(row.get(16)?),
-            flags: TaskFlags::read(row.get(17)?),
+            flags,
             requeued_at: Timestamp::from_millis(row.get(18)?),
             merged_at: row.get::<_, Option<i64>>(19)?.map(Timestamp::from_millis),
         })
@@ -273,15 +303,15 @@ impl Head {
         }
     }
 
-    /// Returns the number of attempts after which a lost task fails. Only a worker ends a workflow that has started.
-    pub(crate) fn max_attempts(&self) -> u32 {
-        if self.flags.is_started_workflow() { u32::MAX } else { self.policy.max_attempts }
+    /// Returns true if the task waits for the earlier ones of its ordered group.
+    pub(crate) fn waits_for_group(&self) -> bool {
+        self.status == Status::Waiting && self.flags.is_ordered() && !self.flags.is_started_workflow()
     }
 
     /// Returns when the task is due, unless it has no due time or waits without a timer.
     pub(crate) fn due_at(&self) -> Option<Timestamp> {
         let due = Timestamp::from_millis(self.key);
-        let is_indefinite = self.flags.is_suspended() && due >= Timestamp::NEVER;
+        let is_indefinite = (self.flags.is_suspended() || self.waits_for_group()) && due >= Timestamp::NEVER;
         (self.status.has_due_time() && !is_indefinite).then_some(due)
     }
 
@@ -322,9 +352,10 @@ impl Head {
     }
 }
 
-fn read_policy(row: &Row<'_>) -> rusqlite::Result<Policy> {
+fn read_policy(row: &Row<'_>, flags: TaskFlags) -> rusqlite::Result<Policy> {
     Ok(Policy {
-        max_attempts: row.get(9)?,
+        // Only a worker ends a workflow that has started. The caller of a declared task did not know that it is one.
+        max_attempts: if flags.is_started_workflow() { u32::MAX } else { row.get(9)? },
         timeout: row.get::<_, Option<i64>>(10)?.map(duration),
         retention: duration(row.get(11)?),
         dead_letter: row.get(12)?,
@@ -336,8 +367,14 @@ impl Body {
     /// Reads the columns after [`head!`].
     pub(crate) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         let payload = Bytes::copy_from_slice(row.get_ref(HEAD + 1)?.as_blob()?);
-        Ok(Self { name: row.get(HEAD)?, payload, group: row.get(HEAD + 2)?, traceparent: row.get(HEAD + 3)? })
+        Ok(Self { name: row.get(HEAD)?, payload, group: row.get(HEAD + 2)?, metadata: metadata_at(row, HEAD + 3)? })
     }
+}
+
+/// Reads the column `meta`.
+pub(crate) fn metadata_at(row: &Row<'_>, column: usize) -> rusqlite::Result<Metadata> {
+    let text = row.get_ref(column)?.as_str_or_null()?;
+    Ok(text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default())
 }
 
 /// A grant of one task to one worker.
@@ -364,7 +401,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -
         reclaimed,
         suspect: head.flags.is_suspect(),
         resumes: head.flags.has_checkpoint(),
-        traceparent: body.traceparent,
+        metadata: body.metadata,
     }
 }
 
@@ -455,6 +492,7 @@ pub(crate) const fn transition_code(transition: &Transition) -> i64 {
         Transition::Release => 8,
         Transition::Suspend(_) => 9,
         Transition::RateLimited { .. } => 10,
+        Transition::Postpone { .. } => 11,
     }
 }
 

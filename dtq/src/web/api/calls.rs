@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use super::fields::{invalid, parse_field};
 use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::internal::times::duration;
-use crate::types::{Delay, NewTask, Priority, QueueName, check_task_name};
+use crate::types::{Delay, Metadata, NewTask, Priority, QueueName, check_task_name};
 use crate::web::Site;
 use crate::web::errors::HttpError;
 
@@ -32,6 +32,9 @@ pub(super) struct CallFields {
     /// The group, such as a tenant.
     #[schema(min_length = 1, max_length = 512)]
     pub(super) group: Option<String>,
+    /// The metadata: up to 16 string pairs. A key has 1 to 64 characters of `a-z A-Z 0-9 _ - .`, and a value up to 256 bytes.
+    #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
+    meta: Option<Metadata>,
 }
 
 impl CallFields {
@@ -46,6 +49,7 @@ impl CallFields {
             max_attempts: self.max_attempts,
             ttl: parse_field("ttl", self.ttl.as_deref(), duration)?,
             delay: Delay::None,
+            metadata: self.meta.clone().unwrap_or_default(),
         })
     }
 }
@@ -57,5 +61,5 @@ pub(super) fn new_task(site: &Site, definition: &Definition<'_>, call: NamedCall
         return Err(HttpError::too_large("the payload", call.payload.len(), limit).at("payload"));
     }
     definition.check_payload(call.payload.as_bytes())?;
-    Ok(definition.new_task(call)?)
+    Ok(definition.new_task(&site.client, call)?)
 }

@@ -298,6 +298,6 @@ fn submission(
             HttpError::forbidden("the server builds the group from the arguments: leave out `group`").at("group")
         );
     }
-    let task = definition.with_keys(calls::new_task(site, definition, call)?, keys)?;
+    let task = definition.with_keys(&site.client, calls::new_task(site, definition, call)?, keys)?;
     Ok(Submission::new(&site.client, definition, task, token, access.namespace().as_ref())?)
 }

@@ -282,7 +282,8 @@ impl ChangeScheduleRequest {
         let recurrence = self.timing.recurrence()?;
 
         let definition = site.definition(&call.task).await?;
-        let task = definition.scheduled(calls::new_task(site, &definition, call)?, self.call.group.clone())?;
+        let task =
+            definition.scheduled(&site.client, calls::new_task(site, &definition, call)?, self.call.group.clone())?;
         Ok(NewSchedule::from_task(name, recurrence, task)?
             .missed(missed.unwrap_or_default())
             .overlap(overlap.unwrap_or_default()))

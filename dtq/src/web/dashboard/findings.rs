@@ -20,6 +20,8 @@ pub(super) fn severity(finding: &Finding) -> Severity {
         | Kind::Stalled
         | Kind::StalledWorker
         | Kind::BlockedWorkflow
+        | Kind::HeldGroup
+        | Kind::MissingKey
         | Kind::Failing => Severity::Bad,
         _ => Severity::Warning,
     }
@@ -89,6 +91,14 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
             let filter = format!("queue:{} status:retrying error_kind:blocked", queue.name);
             html! { a.button.primary href=(tasks_link(&filter)) { "Open blocked workflows" } }
         }
+        (Kind::HeldGroup, Some(queue), _) => html! {
+            @if let Some(oldest) = queue.limits.held_groups.first() {
+                a.button.primary href=(task_link(&oldest.dead_letter)) { "Open dead letter" }
+            }
+        },
+        (Kind::MissingKey, Some(queue), _) => {
+            open(&tasks_link(&format!("queue:{} status:delayed error_kind:missing_key", queue.name)), "Open tasks")
+        }
         (Kind::Failing | Kind::FailingTask, _, Some(id)) => {
             html! { a.button.primary href=(task_link(id)) { "Open latest failure" } }
         }
@@ -124,7 +134,7 @@ pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
     match finding.kind {
         Kind::Failing if queue.limits.paused.is_none() => pause_or_resume(visit, queue),
         Kind::Paused => pause_or_resume(visit, queue),
-        Kind::Expiring | Kind::Behind | Kind::Stopped => {
+        Kind::Expiring | Kind::Behind | Kind::Stopped | Kind::HeldGroup => {
             html! { a.button href=(queue_link(&queue.name)) { "Open " (queue.name) } }
         }
         _ => html! {},
@@ -141,6 +151,8 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::Stalled => ("failing", "stalled", None),
         Kind::Stopped => ("paused", "limit is 0", None),
         Kind::BlockedWorkflow => ("failing", "blocked workflows", None),
+        Kind::HeldGroup => ("failing", "held groups", None),
+        Kind::MissingKey => ("failing", "missing key", None),
         Kind::FailingTask => ("retrying", "failing task", None),
         Kind::Expiring => ("retrying", "tasks expire", None),
         Kind::Behind => ("retrying", "falling behind", None),

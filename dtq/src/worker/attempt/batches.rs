@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::internal::lock;
+use crate::secret::KeyRing;
 use crate::task::arguments::Payload;
 use crate::task::definition::BatchOptions;
 use crate::types::Delivery;
+use crate::types::stored_secrets;
 use crate::worker::state::WorkerState;
 
 /// After each failed attempt, tasks return in batches of an eighth. So a task that makes its batch fail soon fails alone.
@@ -26,7 +28,15 @@ pub(super) struct Member {
 }
 
 /// What the tasks of a batch have in common: the name, the size of the batch, and the arguments that are not collected.
-type Key = (String, u32, String);
+type Key = (String, u32, Vec<u8>);
+
+/// Returns the arguments that are not collected. Equal secrets have different ciphertexts, so they are decrypted.
+fn shared_arguments(payload: &[u8], options: &BatchOptions, key_ring: &KeyRing) -> Vec<u8> {
+    let decrypt = |stored: &str| {
+        key_ring.open(stored).ok().and_then(|json| String::from_utf8(json).ok()).unwrap_or(stored.to_owned())
+    };
+    stored_secrets::replace(Payload::without(payload, options.each).as_bytes(), decrypt).into_owned()
+}
 
 /// A batch that takes more tasks.
 pub(super) struct OpenBatch {
@@ -80,11 +90,12 @@ impl Batches {
         options: &BatchOptions,
         delivery: Delivery,
         token: CancellationToken,
+        key_ring: &KeyRing,
     ) -> Option<Arc<OpenBatch>> {
         let failures = delivery.lease.attempt.saturating_sub(1);
         let size = if delivery.suspect { 1 } else { (options.size / SPLIT_FACTOR.saturating_pow(failures)).max(1) };
         let count = |size| usize::try_from(size).unwrap_or(usize::MAX);
-        let key = (delivery.task.clone(), size, Payload::without(&delivery.payload, options.each));
+        let key = (delivery.task.clone(), size, shared_arguments(&delivery.payload, options, key_ring));
 
         let mut open = lock(&self.open);
         let joined = open.batches.get(&key).cloned();

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use crate::internal::lock;
+use crate::types::Metadata;
 use crate::worker::health::outage::format_millis;
 
 /// How long one poll of a handler may take.
@@ -39,6 +40,8 @@ pub(crate) struct Handler<'a> {
     pub(crate) function: &'static str,
     /// The id of the task or message.
     pub(crate) id: &'a (dyn Display + Sync),
+    /// The metadata of the task.
+    pub(crate) metadata: &'a Metadata,
 }
 
 impl Handler<'_> {
@@ -53,6 +56,7 @@ impl Handler<'_> {
         let past_timeout = deadline.is_some_and(|deadline| deadline <= began + duration);
         if duration >= if past_timeout { THRESHOLD_AT_TIMEOUT } else { THRESHOLD } {
             tracing::warn!(id = %self.id, function = self.function, duration = %format_millis(duration), past_timeout,
+                meta = self.metadata.log_field(),
                 "an async function blocked its thread: make it a plain `fn`, or use `spawn_blocking`");
         }
         polled
@@ -88,7 +92,7 @@ mod tests {
     #[test]
     fn another_thread_finds_a_blocking_function_once() {
         let is_found = || std::thread::spawn(|| take_blocking(Duration::ZERO)).join().unwrap().contains(&"blocks");
-        let handler = Handler { function: "blocks", id: &7 };
+        let handler = Handler { function: "blocks", id: &7, metadata: &Metadata::new() };
         assert_eq!(handler.watch(None, || [is_found(), is_found()]), [true, false]);
         handler.watch(None, || ());
         assert!(!is_found());

@@ -21,7 +21,7 @@ use crate::registry::Registration;
 use crate::store::{Settlement, Transition};
 use crate::task::definition::BatchOptions;
 use crate::task::outcome::AttemptOutcome;
-use crate::types::{Backoff, Delivery, ErrorKind, Failure};
+use crate::types::{Backoff, Delivery, ErrorKind, Failure, Metadata};
 use crate::worker::health::outage::format_millis;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
@@ -62,6 +62,7 @@ impl Executor {
 
         if delivery.suspect {
             tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,
+                meta = delivery.metadata.log_field(),
                 "suspect started; this worker starts no other suspect until it ends or has run for ten minutes");
         }
         if let Some(batch) = def.and_then(|def| def.batch) {
@@ -110,7 +111,7 @@ impl Executor {
     /// Adds a task to its batch. The first task of a batch starts it.
     fn join_batch(&self, batch: BatchOptions, delivery: Delivery, token: CancellationToken, permits: Permits) {
         drop(permits);
-        let Some(opened) = self.batches.add(&batch, delivery, token) else { return };
+        let Some(opened) = self.batches.add(&batch, delivery, token, self.worker.client.key_ring()) else { return };
         let this = self.clone();
         self.worker.tracker.spawn(Box::pin(async move {
             let leave = |member: Member| this.release(member.delivery);
@@ -167,6 +168,10 @@ impl Executor {
         // The longest time limit applies, so that a short one of one call does not end the others.
         let timeouts = members.iter().map(|member| member.delivery.policy.timeout);
         first.policy.timeout = timeouts.reduce(|one, other| Some(one?.max(other?))).flatten();
+        // What the function logs and enqueues gets the pairs that all tasks share, and the trace context of the first.
+        let is_shared =
+            |key: &str, value: &str| members.iter().all(|member| member.delivery.metadata.get(key) == Some(value));
+        first.metadata.retain(|key, value| key == Metadata::TRACEPARENT || is_shared(key, value));
         let others = members[1..].iter().map(|member| member.delivery.payload.clone()).collect();
         // The others continue if one of them is cancelled.
         let attempt = self.run(&first, others, registration, CancellationToken::new(), slot);
@@ -250,20 +255,22 @@ impl Executor {
         // At the level `ERROR`, so that filters keep it.
         let span = tracing::error_span!(target: "dtq::attempt", "attempt", task = registration.def.name,
             id = %lease.task_id, attempt = lease.attempt, queue = %lease.task_id.queue(),
-            otel.name = Empty, otel.kind = Empty);
+            meta = delivery.metadata.log_field(), otel.name = Empty, otel.kind = Empty);
         traces::attempt_begins(&span, registration.def.name, delivery);
-        tracing::debug!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, "started");
+        tracing::debug!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt,
+            meta = delivery.metadata.log_field(), "started");
 
         let handler = || worker.registry.run(registration, call).instrument(span.clone());
         let began = Instant::now();
-        let identity = Handler { function: registration.def.name, id: &lease.task_id };
+        let identity = Handler { function: registration.def.name, id: &lease.task_id, metadata: &delivery.metadata };
         let ended = run_handler(worker, identity, &token, delivery.policy.timeout, handler).await;
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());
 
         match returned.filter(|returned| !returned.is_cancelled()) {
             Some(returned) => {
-                worker.slots.keep_while_hanging(slot, returned, delivery.task.clone(), lease.task_id.to_string());
+                let id = lease.task_id.to_string();
+                worker.slots.keep_while_hanging(slot, returned, delivery.task.clone(), id, delivery.metadata.clone());
             }
             None => drop(slot),
         }
@@ -312,13 +319,14 @@ impl Executor {
                 *lock(&self.worker.blocked_at) = Some(Instant::now());
             }
             let retry_in = match &transition {
-                Transition::Retry { delay, .. } | Transition::RateLimited { delay, .. } => {
-                    Some(format_millis(*delay).to_string())
-                }
+                Transition::Retry { delay, .. }
+                | Transition::RateLimited { delay, .. }
+                | Transition::Postpone { delay, .. } => Some(format_millis(*delay).to_string()),
                 _ => None,
             };
             tracing::warn!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, error = ?failure.message,
-                kind = failure.kind.as_str(), max_attempts = delivery.policy.max_attempts, retry_in, "attempt failed");
+                kind = failure.kind.as_str(), max_attempts = delivery.policy.max_attempts, retry_in,
+                meta = delivery.metadata.log_field(), "attempt failed");
         }
         transition
     }

@@ -42,10 +42,17 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
     };
 
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let mut running = pin!(worker.client.scope(panics::catch_handler(handler)));
+    let redaction = worker.registry.redaction();
+    let mut running = pin!(worker.client.inheriting(identity.metadata).into_scope(panics::catch_handler(handler)));
+    let running = poll_fn(|cx| {
+        identity.watch(deadline, || panics::silent_if(redaction.is_enabled(), || running.as_mut().poll(cx)))
+    });
     tokio::select! {
         biased;
-        ended = poll_fn(|cx| identity.watch(deadline, || running.as_mut().poll(cx))) => Some(ended),
+        mut ended = running => {
+            redaction.apply(&mut ended);
+            Some(ended)
+        }
         () = timed_out => {
             // A plain function cannot be stopped, but it can check the token.
             token.cancel();

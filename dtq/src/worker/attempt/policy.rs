@@ -1,11 +1,16 @@
 //! Turns the outcome of a handler into a settlement. Pure functions.
 
+use std::time::Duration;
+
 use crate::internal::backoff::delay;
 use crate::store::Transition;
-use crate::types::{Backoff, Policy};
+use crate::types::{Backoff, ErrorKind, Policy};
 
 use crate::handler::batch;
 use crate::task::outcome::AttemptOutcome;
+
+/// How long a task waits for a worker that has the key of its secrets.
+const MISSING_KEY_DELAY: Duration = Duration::from_secs(10);
 
 /// Returns how to settle a task after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of the
 /// retry delay.
@@ -18,6 +23,9 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
         AttemptOutcome::Drop(reason) => Transition::Cancelled { reason },
         AttemptOutcome::Failed(failure) => Transition::Failed { failure },
         each @ AttemptOutcome::Batch(_) => decide(batch::only(each), attempt, policy, backoff, roll),
+        AttemptOutcome::Retry { failure, .. } if failure.kind == ErrorKind::MissingKey => {
+            Transition::Postpone { delay: MISSING_KEY_DELAY, failure }
+        }
         AttemptOutcome::Retry { failure, .. } if attempt >= policy.max_attempts => Transition::Failed { failure },
         AttemptOutcome::Retry { after, failure } => {
             Transition::Retry { delay: after.unwrap_or_else(|| delay(backoff, attempt, roll)), failure }
@@ -28,9 +36,7 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
-
-    use crate::types::{ErrorKind, Failure};
+    use crate::types::Failure;
 
     fn again() -> AttemptOutcome {
         AttemptOutcome::Retry { after: None, failure: Failure::new(ErrorKind::Error, "no") }

@@ -169,9 +169,10 @@ fn log(settlement: &Settlement, reply: SettleOutcome) {
     let id = &settlement.delivery.lease.task_id;
     let attempt = settlement.delivery.lease.attempt;
     let task = settlement.delivery.task.as_str();
+    let meta = settlement.delivery.metadata.log_field();
     match reply {
         SettleOutcome::Stale => tracing::warn!(
-            %id, task, attempt,
+            %id, task, attempt, meta,
             "lease lost: this attempt's settlement was rejected (was the worker paused longer than its lease?)"
         ),
         SettleOutcome::Applied(status @ (Status::Failed | Status::DeadLettered)) => {
@@ -179,11 +180,11 @@ fn log(settlement: &Settlement, reply: SettleOutcome) {
                 Transition::Failed { failure } => failure.to_string(),
                 _ => String::new(),
             };
-            tracing::error!(%id, task, attempt, %status, ?error, "task failed");
+            tracing::error!(%id, task, attempt, meta, %status, ?error, "task failed");
         }
         SettleOutcome::Applied(Status::Queued) => {
-            tracing::info!(%id, task, attempt, "unfinished task released; the attempt does not count");
+            tracing::info!(%id, task, attempt, meta, "unfinished task released; the attempt does not count");
         }
-        SettleOutcome::Applied(status) => tracing::debug!(%id, task, attempt, %status, "settled"),
+        SettleOutcome::Applied(status) => tracing::debug!(%id, task, attempt, meta, %status, "settled"),
     }
 }

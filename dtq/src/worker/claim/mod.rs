@@ -3,7 +3,7 @@
 mod activity;
 mod checks;
 mod functions;
-mod queue;
+pub(crate) mod queue;
 mod round;
 pub(crate) mod schedule_runs;
 

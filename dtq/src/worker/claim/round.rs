@@ -209,11 +209,13 @@ impl ClaimLoop {
 /// Logs attempts whose worker is gone: one line for all tasks that run again, and one for each that does not.
 fn log_lost(lost: &[LostAttempt]) {
     let (again, ended): (Vec<_>, Vec<_>) = lost.iter().partition(|attempt| attempt.status == Status::Queued);
-    if let Some(LostAttempt { task: id, name: task, attempt, reason, .. }) = again.first() {
-        tracing::warn!(%id, task, attempt, reason, tasks = again.len(), "attempt lost; the task runs again");
+    if let Some(LostAttempt { task: id, name: task, attempt, reason, metadata, .. }) = again.first() {
+        tracing::warn!(%id, task, attempt, reason, tasks = again.len(), meta = metadata.log_field(),
+            "attempt lost; the task runs again");
     }
-    for LostAttempt { task: id, name: task, attempt, status, reason } in ended {
-        tracing::error!(%id, task, attempt, %status, reason, "attempt lost; the task does not run again");
+    for LostAttempt { task: id, name: task, attempt, status, reason, metadata } in ended {
+        tracing::error!(%id, task, attempt, %status, reason, meta = metadata.log_field(),
+            "attempt lost; the task does not run again");
     }
 }
 

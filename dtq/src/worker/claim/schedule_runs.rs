@@ -110,6 +110,8 @@ mod tests {
             payload: Bytes::new(),
             priority: Priority::default(),
             group: None,
+            on_failure: None,
+            metadata: crate::types::Metadata::new(),
             policy: Policy::DEFAULT,
         };
         let next = Some(Timestamp::from_millis(HOUR));

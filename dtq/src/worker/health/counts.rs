@@ -52,6 +52,7 @@ impl AttemptMetrics {
             Transition::Retry { .. } => |counts| counts.retried += 1,
             Transition::Failed { .. } => |counts| counts.failed += 1,
             Transition::Snooze { .. }
+            | Transition::Postpone { .. }
             | Transition::Suspend(_)
             | Transition::Cancelled { .. }
             | Transition::RateLimited { .. } => |counts| counts.other += 1,

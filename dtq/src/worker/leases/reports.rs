@@ -74,7 +74,7 @@ async fn send_batch(store: &dyn Store, batch: Vec<Arc<ReportBuffer>>, outage: &m
     for (report, sent) in reports.iter().zip(&sent) {
         let alone = send(store, std::slice::from_ref(report), std::slice::from_ref(sent), outage).await;
         if let Err(error) = alone {
-            tracing::warn!(id = %report.lease.task_id, %error, "report rejected by the store");
+            tracing::warn!(id = %report.lease.task_id, %error, meta = sent.reports.metadata.log_field(), "report rejected by the store");
             sent.answer(SendResult::Refused(error.to_string()));
         }
     }

@@ -79,6 +79,8 @@ impl WorkerState {
         if registry.has_workflows() {
             states.put(Runtime::new(config.workflow_cache)?);
         }
+        let unknown_tasks =
+            UnknownTasks::new(config.unknown_task_timeout, registry.unimplemented(&config.queue_names()));
         Ok(Arc::new(Self {
             id: WorkerId::random(),
             client,
@@ -88,7 +90,7 @@ impl WorkerState {
             isolation: Isolation::default(),
             slots: Slots::new(config.concurrency, config.threads)?,
             pending_reports: Arc::default(),
-            unknown_tasks: UnknownTasks::new(config.unknown_task_timeout),
+            unknown_tasks,
             contact: StoreContact::new(config.heartbeat_timeout()),
             counts: Arc::default(),
             shared_outage: Arc::default(),

@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::handler::threads::Threads;
+use crate::types::Metadata;
 use crate::worker::health::liveness::Liveness;
 use crate::worker::health::readiness::LoopMonitor;
 use crate::worker::state::capacity::{FunctionPermit, RunningPermit};
@@ -148,6 +149,7 @@ impl Slots {
         returned: CancellationToken,
         function: String,
         id: String,
+        metadata: Metadata,
     ) {
         self.hanging.send_modify(|hanging| *hanging += 1);
         let this = self.clone();
@@ -158,10 +160,16 @@ impl Slots {
                     function,
                     hanging = this.hanging(),
                     slots = this.count,
+                    meta = metadata.log_field(),
                     "the function hangs: it still runs after its attempt ended, and keeps its slot until it returns"
                 );
                 returned.cancelled().await;
-                tracing::info!(id, function, "the hanging function has returned; its slot is free");
+                tracing::info!(
+                    id,
+                    function,
+                    meta = metadata.log_field(),
+                    "the hanging function has returned; its slot is free"
+                );
             }
             this.hanging.send_modify(|hanging| *hanging -= 1);
             drop(permit);

@@ -26,6 +26,8 @@ const SNOOZE_DELAY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct UnknownTasks {
     names: Mutex<HashMap<String, Seen>>,
+    /// The names that the program declares, but does not implement. Claims always skip them.
+    unimplemented: Vec<String>,
     /// How long a task may wait for a worker that has its task function.
     timeout: Duration,
     /// How long claims skip a name before the worker checks its tasks again.
@@ -41,8 +43,9 @@ struct Seen {
 
 impl UnknownTasks {
     /// Creates the list. `timeout` is the time that a task may wait for a worker that has its task function.
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self { names: Mutex::default(), timeout, pause: (timeout / CHECKS_PER_TIMEOUT).clamp(PAUSE.0, PAUSE.1) }
+    pub(crate) fn new(timeout: Duration, unimplemented: Vec<String>) -> Self {
+        let pause = (timeout / CHECKS_PER_TIMEOUT).clamp(PAUSE.0, PAUSE.1);
+        Self { names: Mutex::default(), unimplemented, timeout, pause }
     }
 
     /// Returns the names that the next claim skips.
@@ -50,7 +53,8 @@ impl UnknownTasks {
         let mut names = lock(&self.names);
         // Forget names that were not claimed again.
         names.retain(|_, seen| seen.last.elapsed() < self.pause + PAUSE.1);
-        names.iter().filter(|(_, seen)| seen.last.elapsed() < self.pause).map(|(name, _)| name.clone()).collect()
+        let recent = names.iter().filter(|(_, seen)| seen.last.elapsed() < self.pause).map(|(name, _)| name);
+        recent.chain(&self.unimplemented).cloned().collect()
     }
 
     /// Returns how to settle a task that this worker has no function for.
@@ -83,7 +87,8 @@ impl UnknownTasks {
         if names.len() >= MAX_NAMES {
             return false;
         }
-        tracing::warn!(task = %delivery.task, queue = %delivery.lease.task_id.queue(), "unknown task returned to its queue");
+        tracing::warn!(task = %delivery.task, queue = %delivery.lease.task_id.queue(), meta = delivery.metadata.log_field(),
+            "unknown task returned to its queue");
         names.insert(delivery.task.clone(), Seen { first: now, last: now });
         true
     }
@@ -91,8 +96,8 @@ impl UnknownTasks {
     fn failure(&self, name: &str) -> Failure {
         let message = format!(
             "no task named {name:?} is registered in a live worker of this queue (the timeout for unknown tasks is {}): if it \
-             was renamed, add the old name to its `aliases`; if it is in a library, check that its crate is linked in; then \
-             requeue it",
+             was renamed, add the old name to its `aliases`; if it is in a library, check that its crate is linked in; if it \
+             has no body, implement it (or mock it in a test); then requeue it",
             format_millis(self.timeout)
         );
         Failure::new(ErrorKind::UnknownTask, message)

@@ -16,6 +16,7 @@ use crate::internal::lock;
 use crate::store::messages::Disposition;
 use crate::subscriber::{Message, MessageCall};
 use crate::task::outcome::AttemptOutcome;
+use crate::types::Metadata;
 use crate::types::{ErrorKind, Incoming};
 use crate::worker::attempt::blocking::Handler;
 use crate::worker::attempt::run_handler;
@@ -89,7 +90,8 @@ impl Subscription {
         let span = tracing::error_span!(target: "dtq::attempt", "message", subscriber = self.def().name,
             source = message.source(), id = message.id(), attempt = message.attempt());
         let handler = || (self.registration.handler)(call).instrument(span);
-        let identity = Handler { function: self.def().name, id: &message.id().unwrap_or_default() };
+        let identity =
+            Handler { function: self.def().name, id: &message.id().unwrap_or_default(), metadata: &Metadata::new() };
         let ended = run_handler(&self.worker, identity, token, self.def().timeout, handler).await;
 
         let ending = match ended {
@@ -102,6 +104,7 @@ impl Subscription {
                 returned,
                 self.def().name.to_owned(),
                 message.id().unwrap_or_default().to_owned(),
+                Metadata::new(),
             );
         }
         ending

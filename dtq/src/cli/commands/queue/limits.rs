@@ -6,7 +6,8 @@ use crate::admin::views;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
 use crate::cli::session::Session;
-use crate::types::{Limit, LimitChanges, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp};
+use crate::internal::phrases::count_are;
+use crate::types::{HeldGroup, Limit, LimitChanges, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp};
 
 /// The limits to show or to change.
 #[derive(Debug, Clone, Args)]
@@ -158,7 +159,28 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
     session.out.write("\n")?;
     session.out.table(&table, "")?;
     super::print_rate_limited(session, queue, limits, now)?;
-    limits.tasks.iter().filter(|task| task.queued_groups > 0).try_for_each(|task| show_groups(session, task, now))
+    limits.tasks.iter().filter(|task| task.queued_groups > 0).try_for_each(|task| show_groups(session, task, now))?;
+    show_held_groups(session, limits, now)
+}
+
+/// Prints the ordered groups that dead letters hold, if there are any.
+fn show_held_groups(session: &mut Session, limits: &QueueLimits, now: Timestamp) -> CliResult {
+    if limits.held_groups.is_empty() {
+        return Ok(());
+    }
+    let headings = [
+        name_column("task"),
+        name_column("group"),
+        name_column("dead letter"),
+        name_column("held for"),
+        number_column("waiting"),
+    ];
+    let mut table = Table::new(&headings);
+    for HeldGroup { task, group, dead_letter, since, waiting } in &limits.held_groups {
+        table.row([task.into(), group.into(), dead_letter.into(), span(now.since(*since)).into(), (*waiting).into()]);
+    }
+    session.out.write(&format!("\n{} held by dead letters\n", count_are(limits.held_group_count, "ordered group")))?;
+    session.out.table(&table, "")
 }
 
 /// Prints the groups of a task with the most queued tasks.

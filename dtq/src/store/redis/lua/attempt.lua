@@ -3,6 +3,8 @@
 local due = require('due')
 local keys = require('keys')
 local limits = require('limits')
+local on_failure = require('on_failure')
+local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
@@ -24,6 +26,7 @@ function attempt.finish(q, task, status, result)
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
+  if task.options.ordered then order.finish(q, task, status) end
 end
 
 -- Finishes a task whose time to live has ended.
@@ -43,6 +46,7 @@ function attempt.fail(q, task)
   local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
   local status = task.options.dead_letter == false and not is_compensation and 'failed' or 'dead_lettered'
   attempt.finish(q, task, status)
+  if task.options.on_failure then on_failure(q, task) end
   return status
 end
 
@@ -60,8 +64,8 @@ end
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
--- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
---            suspend `<wakes> <writes> <waits_for>`
+-- kind, text kind and message of the failure, which a snooze may have, too. `text` is the reason for cancelled, the result or nil
+--            for succeeded, and for suspend `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
@@ -94,6 +98,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
     return 'queued'
   end
   if outcome == 'snooze' then
+    if kind ~= '' then tasks.add_failure(q, task, kind, text) end
     due.add(q, task, 'delayed', q.now + delay, delay)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return 'delayed'

@@ -3,6 +3,7 @@
 local due = require('due')
 local keys = require('keys')
 local limits = require('limits')
+local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
@@ -73,7 +74,7 @@ local function resolve(q, name, payload, options, how, holder, id)
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
   -- A workflow must get the result of exactly the call that it made.
   local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
-  if options.step or is_awaited then return 'unique ' .. id end
+  if options.step or is_awaited or holder.options.ordered then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.
   local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
@@ -98,26 +99,37 @@ local function conflict(q, name, payload, options, how)
   end
 end
 
+-- Returns a new task that is not ready yet.
+local function reserve(q, priority, name, payload, options)
+  local id = ready.reserve(q, priority)
+  if ready.is_ahead(q, id) then options.enqueued = q.now end
+  return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
+end
+
 -- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
 -- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
--- time if it is delayed.
+-- time if it is not ready.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  local is_simple = how == 'simple'
+  local is_simple = how == 'simple' or how == 'keyed'
   how = is_simple and {} or tasks.decode(how)
   local answer = conflict(q, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)
   local id
-  if time then
-    id = ready.reserve(q, priority)
-    if ready.is_ahead(q, id) then options.enqueued = q.now end
+  if options.ordered and not order.is_first(q, nil, name, options) then
+    local task = reserve(q, priority, name, payload, options)
+    id, time = task.id, due.NEVER
+    order.wait(q, task)
+  elseif time then
+    local task = reserve(q, priority, name, payload, options)
+    id = task.id
     -- The delay counts from the time in the id, which readers show as the time of the enqueue.
     time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
-    local task = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
     due.add(q, task, 'delayed', time, how.delay)
   else
     id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
   end
+  if options.ordered then order.join(q, id, name, options) end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
   return id, true, time

@@ -4,6 +4,7 @@
 --          contains the id of the entry.
 
 local keys = require('keys')
+local order = require('order')
 local queue = require('queue')
 local reports = require('reports')
 local tasks = require('tasks')
@@ -47,7 +48,11 @@ function dead.requeue(q, task, changes)
   if tasks.is_started_workflow(task) then
     workflows.append(q, task.id, cjson.encode({ requeue = { restart = changes.restart or task.status == 'succeeded' } }), false)
   end
-  tasks.make_ready(q, task, tasks.priority(task))
+  if options.ordered and not order.rejoin(q, task) then
+    order.wait(q, task)
+  else
+    tasks.make_ready(q, task, tasks.priority(task))
+  end
   keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
   queue.event(q, 'requeued', task.id, 1)
   return 'done'

@@ -1,7 +1,8 @@
 -- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
 --
 --   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
---          that wait for a time, or `~` for a queue that does (see limits/eligible.lua)
+--          that wait for a time, or `~` for a queue that does (see limits/eligible.lua), and `!<id>` of dead letters that
+--          hold a group (see order.lua)
 --   next   the first of these times. A claim reads only this string while nothing is due.
 --   timers sorted set: the started workflows in `due` that have a time, for the claims of resumptions. The score is 0 if the
 --          workflow is due and its cancellation was requested, because a pause does not stop it.
@@ -101,16 +102,16 @@ function due.promote_task(q, task, expire)
 end
 
 -- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
--- ended, `schedule(name)` for schedules, and `reached(name)` for task names.
-function due.promote(q, expire, schedule, reached)
+-- ended, and `others[prefix](name)` for the members that are not tasks.
+function due.promote(q, expire, others)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}
   local bytes = 0
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
-    local kind, name = string.match(member, '^([@~])(.*)$')
+    local kind, name = string.match(member, '^([@~!])(.*)$')
     local task = not name and tasks.find_unfinished(q, member)
     if kind ~= '@' then redis.call('ZREM', q.root .. 'due', member) end
-    if kind == '@' then schedule(name) elseif kind == '~' then reached(name) end
+    if kind then others[kind](name) end
     if task and task.record.due then
       found[#found + 1] = task
       bytes = bytes + #task.payload

@@ -29,22 +29,43 @@ local function is_texts(list)
   return true
 end
 
+local function is_metadata(pairs_by_key)
+  if type(pairs_by_key) ~= 'table' then return false end
+  for key, value in pairs(pairs_by_key) do
+    if not is_text(key) or not is_text(value) then return false end
+  end
+  return true
+end
+
+local function is_order(value) return value == 'release' or value == 'hold' end
+
+local are_options
+
+local function is_handler(handler)
+  return type(handler) == 'table' and is_text(handler.name) and is_text(handler.argument)
+    and is_count(handler.priority) and handler.priority <= 9 and (handler.options == nil or are_options(handler.options))
+end
+
 local CHECKS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
   enqueued = is_millis, merged_at = is_millis, requeued = is_requeued,
-  group = is_text, traceparent = is_text, step = is_step, was_step = is_step,
+  group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_millis,
 }
+
+function are_options(options)
+  if type(options) ~= 'table' or options[1] ~= nil or options.ordered and not options.group then return false end
+  for name, value in pairs(options) do
+    if CHECKS[name] and not CHECKS[name](value) then return false end
+  end
+  return true
+end
 
 -- Returns the options as a table, or nil if they are invalid. Unknown options are kept, because a later version may
 -- have written them.
 return function(text)
   local is_json, options = pcall(cjson.decode, text)
-  if not is_json or type(options) ~= 'table' or options[1] ~= nil then return nil end
-  for name, value in pairs(options) do
-    if CHECKS[name] and not CHECKS[name](value) then return nil end
-  end
-  return options
+  return is_json and are_options(options) and options or nil
 end

@@ -58,6 +58,7 @@ function queue.open(root, max_events)
     ended = false, -- entries to acknowledge and delete: lists of ids by stream
     notified = false,
     has_resumptions = false,
+    has_new_tasks = false, -- the end of a task has made another one ready, which a claim may not have seen
     config = false, -- see limits/config.lua
   }, clock)
 end

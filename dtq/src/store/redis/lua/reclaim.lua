@@ -35,7 +35,7 @@ local function close(q, entry, worker, reason, idle, lost)
     status = attempt.close(q, task, 'lost', nil, 'worker_lost', reason)
   end
   if status then
-    for _, value in ipairs({ task.id, task.name, number, status, reason }) do lost[#lost + 1] = value end
+    queue.extend(lost, { task.id, task.name, number, status, reason, cjson.encode(task.options.meta or {}) })
   end
   return #task.payload
 end
@@ -80,7 +80,7 @@ local function clean_up(q, priorities, consumer)
 end
 
 -- Ends lost attempts. Their tasks are ready or finished afterwards. Adds to `lost`, for each: task id, task name, attempt,
--- new status, reason. Returns when a claim must check next, and whether this one changed anything.
+-- new status, reason, metadata. Returns when a claim must check next, and whether this one changed anything.
 function reclaim.run(q, consumer, priorities, cleanup_at, lost)
   local worker, lease = workers.parse(consumer)
   local list, timed_out = workers.timed_out(q, worker)

@@ -38,7 +38,9 @@
 --   merged_at                              when the latest call was merged into the task; `ttl` counts from then
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
---   traceparent                            the span that enqueued the task
+--   ordered                                see order.lua
+--   on_failure                             see on_failure.lua
+--   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 
@@ -155,9 +157,14 @@ function tasks.attach(task, text)
   end
 end
 
+-- Returns a payload without its secrets, for comparisons. See `mask` in stored_secrets.rs.
+local function masked(payload)
+  return string.find(payload, '{"$secret":"', 1, true) and string.gsub(payload, '{"%$secret":"[^"\\]*"}', 'null') or payload
+end
+
 -- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.
 function tasks.pruned_payload(payload)
-  return '"pruned:' .. redis.sha1hex(payload) .. '"'
+  return '"pruned:' .. redis.sha1hex(masked(payload)) .. '"'
 end
 
 -- Returns whether the payload of a task was pruned.
@@ -165,9 +172,10 @@ function tasks.is_pruned(task)
   return task.status == 'succeeded' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
--- Returns whether a task has this payload, or had it before it was pruned.
+-- Returns whether a task has this payload, or had it before it was pruned. Secrets are not compared.
 function tasks.has_payload(task, payload)
-  return task.payload == (tasks.is_pruned(task) and tasks.pruned_payload(payload) or payload)
+  if tasks.is_pruned(task) then return task.payload == tasks.pruned_payload(payload) end
+  return task.payload == payload or masked(task.payload) == masked(payload)
 end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
@@ -345,7 +353,7 @@ function tasks.summary(task)
     is_step = (task.options.step or task.options.was_step) and true,
     since = task.status == 'queued' and tasks.ready_since(task) or record.since or record.ended,
     record = {
-      due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended,
+      due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended, reports = record.reports,
       failures = failures and { failures[#failures] },
     },
   }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
@@ -356,7 +364,7 @@ end
 local function add_dead_letter(q, task)
   local summary = tasks.summary({
     status = 'dead_lettered', name = task.name, options = own_options(task) or {}, payload = task.payload,
-    record = { ended = q.now, failures = task.record.failures },
+    record = { ended = q.now, failures = task.record.failures, reports = task.record.reports },
   })
   return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end

@@ -13,7 +13,8 @@
 -- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
 --
 -- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
--- step creates has it as the option `step`. The `reports` field of a task's record lists the keys that exist.
+-- step creates stores this list in its `step` option. The `reports` field of a task's record marks which of the keys above exist
+-- (see reports.lua).
 
 local due = require('due')
 local queue = require('queue')

@@ -144,6 +144,7 @@ fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
             attempt: u32::try_from(reply::int(&values.next()?)?).ok()?,
             status: task_format::status(&reply::text(values.next()?)?)?,
             reason: reply::text(values.next()?)?,
+            metadata: serde_json::from_slice(&reply::bytes(values.next()?)?).unwrap_or_default(),
         });
     }
     Some(lost)
@@ -178,7 +179,7 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
         reclaimed: options.reclaimed,
         suspect: options.suspect,
         resumes: options.checkpoint,
-        traceparent: options.traceparent,
+        metadata: options.meta,
         lease: Lease { task_id: id, attempt, token },
     })
 }

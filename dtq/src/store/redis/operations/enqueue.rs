@@ -74,14 +74,17 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     // order.
     let mut next = calls.iter();
     let mut in_progress = FuturesOrdered::new();
-    let mut limit = 1;
+    // Calls that are repeated after a broken connection may overtake each other, which ordered tasks must not.
+    let concurrent_calls = if tasks.iter().any(|task| task.ordered.is_some()) { 1 } else { CONCURRENT_CALLS };
+    let mut is_first = true;
     loop {
+        let limit = if is_first { 1 } else { concurrent_calls };
         let free = limit - in_progress.len();
         in_progress.extend(next.by_ref().take(free).map(|call| send(store, &tasks, call)));
         let Some(answered) = in_progress.next().await else { break };
         // If a later call fails, earlier ones were already applied.
-        let answered = if limit == 1 { answered? } else { answered.map_err(partially_applied)? };
-        limit = CONCURRENT_CALLS;
+        let answered = if is_first { answered? } else { answered.map_err(partially_applied)? };
+        is_first = false;
         for (index, reply) in answered {
             replies[index] = Some(reply);
         }

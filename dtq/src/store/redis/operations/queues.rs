@@ -10,7 +10,9 @@ use super::inspect;
 use crate::store::redis::RedisStore;
 use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
+use crate::store::redis::task_format;
 use crate::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest, Result};
+use crate::types::HeldGroup;
 use crate::types::{
     Actor, GroupLimits, Limit, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
 };
@@ -88,7 +90,7 @@ pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<Queu
     call.arg(QueuedGroup::LISTED);
     let answer = store.router.call(OPERATION, &LIBRARY.get_limits, &call).await?;
     let detail = || format!("the limits of {queue:?} cannot be read");
-    let mut limits = read(answer).ok_or_else(|| store.router.corrupt(OPERATION, detail()))?;
+    let mut limits = read(queue, answer).ok_or_else(|| store.router.corrupt(OPERATION, detail()))?;
     let stats = inspect::stats(store, queue).await?;
     limits.depth = stats.backlog();
     limits.running = stats.running;
@@ -113,10 +115,13 @@ struct StoredConfig {
     groups: BTreeMap<String, [u32; 4]>,
 }
 
-fn read(answer: Value) -> Option<QueueLimits> {
+fn read(queue: &QueueName, answer: Value) -> Option<QueueLimits> {
     let mut values = reply::list(answer)?.into_iter();
     let stored: StoredConfig = serde_json::from_slice(&reply::bytes(values.next()?)?).ok()?;
+    let (held_group_count, held_groups) = held_groups(queue, reply::list(values.next()?)?)?;
     let mut limits = QueueLimits {
+        held_group_count,
+        held_groups,
         paused: stored.paused.map(|(since, actor, reason)| PauseInfo {
             since: Timestamp::from_millis(since),
             actor: Actor { name: actor, reason },
@@ -151,6 +156,23 @@ fn read(answer: Value) -> Option<QueueLimits> {
     }
     limits.tasks.sort_by(|a, b| a.task.cmp(&b.task));
     Some(limits)
+}
+
+/// Parses the list of `order.held_groups`.
+fn held_groups(queue: &QueueName, values: Vec<Value>) -> Option<(u64, Vec<HeldGroup>)> {
+    let mut values = values.into_iter();
+    let count = u64::try_from(reply::int(&values.next()?)?).ok()?;
+    let mut groups = Vec::new();
+    while let Some(id) = values.next() {
+        groups.push(HeldGroup {
+            dead_letter: task_format::task_id(queue, &reply::text(id)?)?,
+            since: Timestamp::from_millis(reply::int(&values.next()?)?),
+            task: reply::text(values.next()?)?,
+            group: reply::text(values.next()?)?,
+            waiting: u64::try_from(reply::int(&values.next()?)?).ok()?,
+        });
+    }
+    Some((count, groups))
 }
 
 fn groups(values: Vec<Value>) -> Option<Vec<QueuedGroup>> {

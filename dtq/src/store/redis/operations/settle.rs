@@ -139,6 +139,9 @@ fn write_transition(command: &mut Cmd, transition: &Transition) {
             .arg(failure.kind.as_str())
             .arg(&failure.message),
         Transition::Snooze { delay } => command.arg("snooze").arg(task_format::millis(*delay)).arg("").arg(""),
+        Transition::Postpone { delay, failure } => {
+            command.arg("snooze").arg(task_format::millis(*delay)).arg(failure.kind.as_str()).arg(&failure.message)
+        }
         Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => command
             .arg("suspend")
             .arg(task_format::instant(until.unwrap_or(Timestamp::NEVER)))

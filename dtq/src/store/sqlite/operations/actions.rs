@@ -158,7 +158,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     }
     txn.queue.count_transition(None, Status::Queued);
     txn.queue.event(EventKind::Requeued, 1, head.id());
-    Ok(())
+    if head.flags.is_ordered() { txn.rejoin_order(head.seq) } else { Ok(()) }
 }
 
 /// Updates the number of dead letters for a finished task that may leave their list.
@@ -177,5 +177,5 @@ fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     unlist(txn, head);
     let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3 WHERE seq = ?1";
     txn.prepare(sql)?.execute(params![head.seq, DISCARDED, txn.now.as_millis()])?;
-    Ok(())
+    if head.flags.is_ordered() { txn.leave_order(head.seq) } else { Ok(()) }
 }

@@ -40,6 +40,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         });
     }
 
+    queue_txn.release_expired_holds()?;
     promote(&mut queue_txn)?;
     let due_schedules = schedule_runs::due(&mut queue_txn, &claim.queue)?;
     redelivery::run(&mut queue_txn, &mut claimed)?;

@@ -2,20 +2,23 @@
 
 use std::time::Duration;
 
-use rusqlite::params;
+use rusqlite::{Row, params};
+use serde::Serialize;
 
 use super::task_keys::Kind;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::JobResult;
-use crate::store::sqlite::task_format::{Head, Keyed, LocalId, OPEN, millis, place, status_code};
+use crate::store::sqlite::errors::{JobError, JobResult};
+use crate::store::sqlite::task_format::{
+    Head, Keyed, LocalId, OPEN, TaskFlags, metadata_at, millis, place, status_code,
+};
 use crate::store::{EnqueueOutcome, QueueFull, Refusal};
-use crate::types::{Delay, EventKind, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
+use crate::types::{Delay, EventKind, Failure, FailureHandler, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
 
 const INSERT: &str =
     "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
-        enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, traceparent,
-        wait_ms)
-    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18)";
+        enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, meta,
+        wait_ms, flags, on_failure)
+    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)";
 
 /// Stores tasks of any number of queues.
 pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> JobResult<Vec<EnqueueOutcome>> {
@@ -66,7 +69,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
     // A workflow that has begun is like a running task.
     let waiting = head.filter(|head| head.status != Status::Running && !head.flags.is_workflow());
     // A workflow must get the result of exactly the call that it made.
-    let changeable = waiting.filter(|head| task.step.is_none() && !head.flags.is_awaited());
+    let changeable = waiting.filter(|head| task.step.is_none() && !head.flags.is_awaited() && !head.flags.is_ordered());
     let id = holder.task.in_queue(&task.queue);
     match (unique.on_conflict, changeable) {
         (OnConflict::Skip, _) => {}
@@ -132,6 +135,9 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     let limit = task.policy.ttl.map(|ttl| txn.now.plus(ttl));
     let due = due(task.delay(), txn.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
     let (status, key) = match due {
+        _ if task.ordered.is_some() && txn.has_predecessor(task)? => {
+            (Status::Waiting, limit.map_or(Timestamp::NEVER, |limit| limit.min(Timestamp::NEVER)).as_millis())
+        }
         Some(due) => (Status::Delayed, due.as_millis()),
         None => (Status::Queued, place(task.priority, sequence)),
     };
@@ -155,20 +161,42 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
         &task.payload[..],
         keyed as i64,
         task.group,
-        task.traceparent,
+        (!task.metadata.is_empty()).then(|| json(&task.metadata)),
         due.and(delay(task.delay())).map(millis),
+        TaskFlags::of(task).0,
+        task.on_failure.as_deref().map(json),
     ])?;
 
     let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };
     if keyed != Keyed::No {
         txn.assign_keys(id, task)?;
     }
+    if task.ordered.is_some() {
+        txn.join_order(seq, task)?;
+    }
     txn.queue.count_transition(None, status);
     txn.queue.event(EventKind::Queued, 1, id);
-    if status == Status::Delayed {
+    if status != Status::Queued {
         txn.queue.wakes.due_at(key);
     }
     Ok(id.in_queue(&task.queue))
+}
+
+/// Enqueues the task that handles the permanent failure of another one.
+pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, failure: &Failure) -> JobResult<()> {
+    let read = |row: &Row<'_>| Ok((row.get::<_, String>(0)?, row.get::<_, Vec<u8>>(1)?, metadata_at(row, 2)?));
+    let sql = "SELECT on_failure, payload, meta FROM tasks WHERE seq = ?1";
+    let (handler, payload, metadata) = txn.prepare(sql)?.query_row([failed.seq], read)?;
+    let handler: FailureHandler =
+        serde_json::from_str(&handler).map_err(|error| JobError::Data(format!("on_failure: {error}")))?;
+
+    let task = handler.task_for(&failed.id().in_queue(&txn.queue.name), &payload, failure);
+    insert(txn, &NewTask { metadata, ..task }).map(drop)
+}
+
+/// Serializes to JSON. Cannot fail: the values only contain text and numbers.
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
 }
 
 /// Returns the length of the delay, or `None` if the task waits for an instant.

@@ -87,6 +87,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         priority: head.priority,
         policy: head.policy,
         payload: body.payload,
+        metadata: body.metadata,
         result: tail.result,
         enqueued_at: head.enqueued_at,
         due_at,

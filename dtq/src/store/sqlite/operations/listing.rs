@@ -6,7 +6,7 @@ use super::inspect::read_failure;
 use super::{task_keys, workflows};
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::errors::{JobError, JobResult};
-use crate::store::sqlite::task_format::{HEAD, Head, PARKED, head, status_code};
+use crate::store::sqlite::task_format::{HEAD, Head, PARKED, head, metadata_at, status_code};
 use crate::store::{ListOrder, ListedTasks, MAX_SCAN, TaskQuery};
 use crate::types::{Failure, Status, TaskSummary, Timestamp};
 
@@ -46,7 +46,7 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
     let mut by_seq = view.conn.prepare_cached(concat!(
         "SELECT ",
         head!(),
-        ", name, finished_at, requeues, payload FROM tasks WHERE seq = ?1"
+        ", name, finished_at, requeues, payload, meta FROM tasks WHERE seq = ?1"
     ))?;
     // One more than the limit, to find out whether there are more.
     let limit = i64::try_from(MAX_SCAN + 1).unwrap_or(i64::MAX);
@@ -127,6 +127,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
             _ => finished_at.or(Some(head.started_at)),
         },
         payload_preview: TaskSummary::start_of(payload(row)?),
+        metadata: metadata_at(row, HEAD + 4)?,
         idempotency_key,
         unique_key,
         due_at: head.due_at(),

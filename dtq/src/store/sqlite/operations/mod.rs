@@ -14,6 +14,7 @@ mod inspect;
 mod listing;
 mod may_start;
 mod once;
+mod order;
 mod probe;
 mod pruning;
 mod queues;

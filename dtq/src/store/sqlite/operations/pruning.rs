@@ -11,6 +11,7 @@ use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, Keyed, TaskFlags, sql_limit, status_code};
 use crate::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
+use crate::types::stored_secrets;
 use crate::types::{AuditAction, Status};
 
 /// The number of tasks and of bytes after which a call stops.
@@ -71,7 +72,7 @@ impl Prunable {
 /// Returns what replaces a payload that is pruned: a JSON string with its 64-bit FNV-1a hash.
 pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
     let mut hash = FnvHasher::default();
-    hash.write(payload);
+    hash.write(&stored_secrets::mask(payload));
     format!("{PRUNED}{:016x}\"", hash.finish()).into_bytes()
 }
 

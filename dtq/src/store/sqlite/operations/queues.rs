@@ -3,6 +3,7 @@
 use rusqlite::{OptionalExtension, params};
 
 use super::inspect::stats;
+use super::order;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
@@ -138,6 +139,7 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimit
     limits.depth = stats.backlog();
     limits.running = stats.running;
     limits.tasks = tasks(view, id)?;
+    (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, id, queue)?;
     Ok(limits)
 }
 

@@ -56,6 +56,11 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
             delay_task(txn, head, Status::Retrying, delay, settled)
         }
         Transition::Snooze { delay } => delay_task(txn, head, Status::Delayed, *delay, settled),
+        Transition::Postpone { delay, failure } => {
+            txn.add_attempt(head, failure)?;
+            txn.set_flags(head.seq, TaskFlags::REFUSED)?;
+            delay_task(txn, head, Status::Delayed, *delay, settled)
+        }
         Transition::RateLimited { delay, failure } => {
             txn.add_attempt(head, failure)?;
             txn.set_flags(head.seq, TaskFlags::REFUSED)?;
@@ -104,6 +109,7 @@ fn task_end<'a>(head: &Head, settlement: &'a Settlement, settled: i64) -> Option
         Transition::Cancelled { reason } => Some(cancelled(reason)),
         Transition::Retry { .. }
         | Transition::Snooze { .. }
+        | Transition::Postpone { .. }
         | Transition::RateLimited { .. }
         | Transition::Suspend(_)
         | Transition::Release => None,

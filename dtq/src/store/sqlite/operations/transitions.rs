@@ -5,12 +5,12 @@ use std::time::Duration;
 use rusqlite::{OptionalExtension, params};
 
 use super::pruning::pruned_payload;
-use super::workers;
+use super::{enqueue, workers};
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::{Head, Keyed, LocalId, TaskFlags, head, millis, status_code};
-use crate::types::{Attempt, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
+use crate::types::{Attempt, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp, stored_secrets};
 
 /// How a task ends.
 pub(super) struct TaskEnd<'a> {
@@ -170,13 +170,22 @@ impl QueueTxn<'_> {
         if head.flags.is_awaited() {
             self.end_steps(head, end)?;
         }
-        match self.delete_at(head, end.status) {
-            None => self.remove(head)?,
-            Some(delete_at) => self.keep_finished(head, end, delete_at)?,
-        }
         self.count_transition(head, end.status);
         self.queue.event(end.event(), head.attempt, head.id());
-        Ok(())
+
+        let delete_at = self.delete_at(head, end.status);
+        if head.flags.is_ordered() {
+            self.finish_in_order(head, end.status, delete_at)?;
+        }
+        if let (Status::Failed | Status::DeadLettered, Some(failure)) = (end.status, &end.failure)
+            && head.flags.has_failure_handler()
+        {
+            enqueue::insert_failure_handler(self, head, failure)?;
+        }
+        match delete_at {
+            None => self.remove(head),
+            Some(delete_at) => self.keep_finished(head, end, delete_at),
+        }
     }
 
     fn count_transition(&mut self, head: &Head, to: Status) {
@@ -186,11 +195,15 @@ impl QueueTxn<'_> {
         self.queue.count_transition(Some(head.status), to);
     }
 
-    /// Returns true if the task has a different payload, or had one before it was pruned.
+    /// Returns true if the task has a different payload, or had one before it was pruned. Secrets are not compared.
     pub(super) fn differs(&self, id: LocalId, payload: &[u8]) -> JobResult<bool> {
-        let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND payload <> ?2";
-        let differs_from = |payload: &[u8]| JobResult::Ok(self.prepare(sql)?.exists(params![id.seq, payload])?);
-        Ok(differs_from(payload)? && differs_from(&pruned_payload(payload))?)
+        let sql = "SELECT payload FROM tasks WHERE seq = ?1 AND payload <> ?2";
+        let other: Option<Vec<u8>> =
+            self.prepare(sql)?.query_row(params![id.seq, payload], |row| row.get(0)).optional()?;
+        let differs = |other: Vec<u8>| {
+            stored_secrets::mask(&other) != stored_secrets::mask(payload) && other != pruned_payload(payload)
+        };
+        Ok(other.is_some_and(differs))
     }
 
     /// Changes the due time of a waiting task. A ready task becomes delayed again.
@@ -265,6 +278,10 @@ impl QueueTxn<'_> {
     pub(super) fn delete(&mut self, seq: i64, attempts: bool, keyed: Keyed, flags: TaskFlags) -> JobResult<()> {
         if keyed != Keyed::No {
             self.delete_keys(seq)?;
+        }
+        if flags.is_ordered() {
+            self.leave_order(seq)?;
+            self.prepare("DELETE FROM group_order WHERE task = ?1")?.execute([seq])?;
         }
         if attempts {
             self.prepare("DELETE FROM attempts WHERE task = ?1")?.execute([seq])?;

@@ -8,6 +8,7 @@ use rusqlite::{OptionalExtension, Row};
 use tokio::time::Instant;
 
 use super::claim::RECLAIM_INTERVAL;
+use super::order;
 use super::{resumptions, suspects};
 use crate::internal::clock::Clock;
 use crate::store::sqlite::SqliteStore;
@@ -80,6 +81,7 @@ struct QueueState {
     id: i64,
     paused: bool,
     has_running: bool,
+    has_waiting: bool,
     /// True if the concurrency limit is reached.
     exhausted: bool,
     by_name: bool,
@@ -94,7 +96,7 @@ impl QueueState {
     fn read(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Self>> {
         let sql =
             "SELECT id, paused_at IS NOT NULL, coalesce(running - resuming >= concurrency, 0), by_name, schedules_at, rate, tat,
-                   running > 0 FROM queues
+                   running > 0, waiting > 0 FROM queues
                    WHERE name = ?1 AND (queued + running + delayed + retrying + waiting > 0 OR schedules_at IS NOT NULL)";
         let read = |row: &Row<'_>| {
             let id = row.get(0)?;
@@ -104,7 +106,16 @@ impl QueueState {
             let rate = rate_at(row, 5)?;
             let tat = row.get(6)?;
             let starts_at = rate.map(|rate| rate.next_start(tat, view.now)).unwrap_or_default();
-            Ok(Self { id, paused, has_running: row.get(7)?, exhausted, by_name, starts_at, schedules_at: row.get(4)? })
+            Ok(Self {
+                id,
+                paused,
+                has_running: row.get(7)?,
+                has_waiting: row.get(8)?,
+                exhausted,
+                by_name,
+                starts_at,
+                schedules_at: row.get(4)?,
+            })
         };
         Ok(view.conn.prepare_cached(sql)?.query_row([queue.as_str()], read).optional()?)
     }
@@ -117,7 +128,7 @@ impl QueueState {
         Ok(first.map(|first| Timestamp::from_millis(first).since(view.now)))
     }
 
-    /// Returns when a task may start, a task or schedule is due, or a lease ends.
+    /// Returns when a task may start, a task or schedule is due, or a lease or the hold of a group ends.
     fn next_work(&self, view: &View<'_>, unknown: &[String]) -> JobResult<Option<i64>> {
         if self.paused {
             return Ok(None);
@@ -125,6 +136,9 @@ impl QueueState {
         let mut first = self.schedules_at.into_iter().chain(self.next_start(view, unknown)?).min();
         for status in [Status::Delayed, Status::Retrying, Status::Waiting, Status::Running] {
             first = first.into_iter().chain(first_key(view, self.id, status)?).min();
+        }
+        if self.has_waiting {
+            first = first.into_iter().chain(order::first_hold_end(view.conn, self.id)?).min();
         }
         Ok(first)
     }

@@ -16,6 +16,7 @@ use crate::store::{
     AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Replacement, SignalOutcome,
     SignalRequest, Suspension,
 };
+use crate::types::Record;
 use crate::types::{EventKind, Status, TaskId, Timestamp};
 
 /// The counters in the row of a workflow. All are zero before the row exists.
@@ -75,6 +76,9 @@ fn entries_from(conn: &Connection, workflow: i64, start: usize) -> JobResult<Vec
 
 /// Returns what a suspended workflow waits for.
 pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String>> {
+    if head.waits_for_group() {
+        return Ok(Some(Record::WAITS_FOR_GROUP.to_owned()));
+    }
     if !head.flags.is_suspended() {
         return Ok(None);
     }

@@ -11,6 +11,7 @@ use crate::internal::phrases::{count, duration, number, percent, time_of_day};
 use crate::store::StoreError;
 use crate::types::{AttemptCounts, QueueName, QueueSample, SeriesPoint, SeriesSpan};
 use crate::web::dashboard::charts::{Bars, Row, Series};
+use crate::web::dashboard::fields::task_link;
 use crate::web::dashboard::fields::tasks_link;
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::{Form, pause_or_resume};
@@ -38,7 +39,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         (or_notice("The charts", points.map(|points| charts(&visit, queue, span, &points))))
         div.two {
             div { (or_notice("The tasks", tasks)) (or_notice("Manual actions", actions)) }
-            div { (groups(&visit, queue)) }
+            div { (held_groups(&visit, queue)) (groups(&visit, queue)) }
         }
     };
     Ok(Page::new("Overview", name.as_str(), main))
@@ -224,6 +225,22 @@ async fn tasks(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> 
             }
         }
     })
+}
+
+/// Returns the table of the ordered groups that dead letters hold.
+fn held_groups(visit: &Visit, queue: &QueueState) -> Markup {
+    let groups = &queue.limits.held_groups;
+    html! {
+        @if !groups.is_empty() {
+            table {
+                thead { tr { th { "Held group" } th { "Task" } (heads(&["Waiting", "Held since"])) } }
+                tbody { @for held in groups { tr {
+                    th title=(held.group) { a href=(task_link(&held.dead_letter)) { (held.group) } } td { (held.task) }
+                    (Cell::number(held.waiting)) (Cell::time(Some(held.since), visit.now()))
+                } } }
+            }
+        }
+    }
 }
 
 /// Returns the table of the 20 groups with the most ready tasks.

@@ -39,6 +39,7 @@ local delivery = require('delivery')
 local due = require('due')
 local eligible = require('limits/eligible')
 local limits = require('limits')
+local order = require('order')
 local queue = require('queue')
 local rate = require('limits/rate')
 local ready = require('ready')
@@ -131,10 +132,11 @@ local function promote_and_reclaim(q, claim, state)
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
     claim.schedules = {}
-    due.promote(q,
-      function(task) attempt.expire(q, task) end,
-      function(name) schedules.claim(q, name, claim.schedules) end,
-      function(name) limits.name_due(q, name) end)
+    due.promote(q, function(task) attempt.expire(q, task) end, {
+      ['@'] = function(name) schedules.claim(q, name, claim.schedules) end,
+      ['~'] = function(name) limits.name_due(q, name) end,
+      ['!'] = function(id) order.release(q, id) end,
+    })
   end
 
   local has_reclaimed = false
@@ -283,8 +285,9 @@ return function(KEYS, ARGV)
   if config.read(q).paused then return finish_paused(q, claim) end
 
   state = promote_and_reclaim(q, claim, state)
+  q.has_new_tasks = false
   if state.has_limits then start_within_queue_limits(q, claim, state) else start_tasks(q, claim, state) end
-  if state.restarting then claim.has_more = true end -- It continues with each claim.
+  if state.restarting or q.has_new_tasks then claim.has_more = true end -- The next claim continues.
   eligible.flush(q)
 
   announce_backlog(q, claim, state)

@@ -6,6 +6,7 @@
 
 local actions = require('actions')
 local dead = require('dead')
+local order = require('order')
 local queue = require('queue')
 local tasks = require('tasks')
 
@@ -18,6 +19,7 @@ return function(KEYS, ARGV)
     if refusal then return refusal end
 
     dead.unlist(q, task)
+    if task.options.ordered then order.release(q, task.id) end
     if is_deleted then
       dead.delete(q, task)
     else

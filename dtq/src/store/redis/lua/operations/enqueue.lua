@@ -2,7 +2,8 @@
 -- KEYS   1 root, `dtq:{queue}:`
 -- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each run of tasks that differ only in their
 --        payloads: priority, name, options (JSON, see tasks.lua; or empty), how they are enqueued, their number, their payloads.
---        How is `simple` for simple tasks (see successes.lua) without a delay, else JSON or empty:
+--        How is `simple` for simple tasks (see successes.lua) without a delay, or `keyed` if they have an idempotency key.
+--        Otherwise it is JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
@@ -50,8 +51,7 @@ end
 -- stored none.
 local function store_simple(q, call, run, ARGV)
   local count = run.last - run.first + 1
-  local has_key = string.find(run.text, '"idempotency_key"', 1, true)
-  if run.how ~= 'simple' or has_key or count > call.left then return false end
+  if run.how ~= 'simple' or count > call.left then return false end
   local head = tasks.head(run.name, run.text)
   local ids = { ready.add(q, run.priority, head, ARGV[run.first]) }
   -- If the clock was set back, the options must record the time: see `tasks.add_entry`. One check for each stream is enough.

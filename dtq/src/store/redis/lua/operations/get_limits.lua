@@ -1,13 +1,14 @@
 -- get_limits.lua: returns the limits of a queue and whether it is paused.
 -- KEYS   1 root
 -- ARGV   1 number of groups to return for each name
--- Reply  the configuration (JSON, see ../limits/config.lua), then for each limited name: the name, the number of running
---        tasks, the number of parked tasks without a group, the number of groups with parked tasks, and a list of the largest
---        groups: group, number of parked tasks, and the end of its hold or 0
+-- Reply  the configuration (JSON, see ../limits/config.lua), the held groups (see ../order.lua), then for each limited
+--        name: the name, the number of running tasks, the number of parked tasks without a group, the number of groups with
+--        parked tasks, and a list of the largest groups: group, number of parked tasks, and the end of its hold or 0
 
 local config = require('limits/config')
 local eligible = require('limits/eligible')
 local holds = require('limits/holds')
+local order = require('order')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
@@ -31,7 +32,7 @@ return function(KEYS, ARGV)
   local names = config.names(q)
   for _, name in ipairs(eligible.names(q)) do names[name] = true end
 
-  local reply = { cjson.encode(config.read(q)) }
+  local reply = { cjson.encode(config.read(q)), order.held_groups(q, ARGV[1]) }
   for name in pairs(names) do
     table.insert(reply, name)
     table.insert(reply, permits.count(q, name))

@@ -106,7 +106,7 @@ local function list_due(q, listing, cursor)
     if listing.left == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
     listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
-    local task = not string.find(found[1], '^[@~]') and tasks.find_unfinished(q, found[1])
+    local task = not string.find(found[1], '^[@~!]') and tasks.find_unfinished(q, found[1])
     if task then bytes = bytes + #task.payload end
     if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
     at = at + (listing.is_newest and -1 or 1)

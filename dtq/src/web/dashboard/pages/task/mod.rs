@@ -4,21 +4,25 @@ mod attempts;
 mod history;
 mod json;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use maud::{Markup, html};
 
 use super::activity::describe;
+use crate::admin::TaskFilter;
 use crate::admin::bulk::Action;
 use crate::admin::workflows::is_workflow;
 use crate::internal::phrases::{count, duration, minute, number, time_of_day};
 use crate::internal::times::absolute;
 use crate::store::StoreError;
+use crate::types::Metadata;
+use crate::types::stored_secrets::redact;
 use crate::types::{ErrorKind, Record, Status, Timestamp, attempt_limit};
 use crate::web::Role;
+use crate::web::dashboard::fields::tasks_link;
 use crate::web::dashboard::fields::{link, queue_link, task_link};
 use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::Form;
@@ -73,13 +77,14 @@ pub(in crate::web::dashboard) async fn download(visit: &Visit) -> Result<Respons
     let found = stored_json(&task).find(|(name, _)| *name == visit.fields.text("part"));
     let (name, json) = found.ok_or_else(|| HttpError::not_found("the task has no such data"))?;
     let file = format!("attachment; filename={}.json", name.to_lowercase());
-    Ok(([(CONTENT_TYPE, "application/json"), (CONTENT_DISPOSITION, &file)], json.clone()).into_response())
+    Ok(([(CONTENT_TYPE, "application/json"), (CONTENT_DISPOSITION, &file)], json.into_owned()).into_response())
 }
 
-fn stored_json(task: &Record) -> impl Iterator<Item = (&'static str, &Bytes)> {
+/// Returns the payload, the result and the checkpoint, with their secrets redacted.
+fn stored_json(task: &Record) -> impl Iterator<Item = (&'static str, Cow<'_, [u8]>)> {
     let parts =
         [("Payload", Some(&task.payload)), ("Result", task.result.as_ref()), ("Checkpoint", task.checkpoint.as_ref())];
-    parts.into_iter().filter_map(|(name, json)| Some((name, json?)))
+    parts.into_iter().filter_map(|(name, json)| Some((name, redact(json?))))
 }
 
 fn head(visit: &Visit, task: &Record, parent: Option<&Record>, history: &WorkflowHistory) -> Markup {
@@ -167,7 +172,7 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
         } @else if task.status != Status::Succeeded {
             (form().button("requeue", "Requeue"))
             @if task.payload.len() <= SHOWN_BYTES {
-                @let payload = html! { label { "Payload" textarea name="payload" rows="8" { (json::indent(&task.payload)) } } };
+                @let payload = html! { label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } } };
                 @let effect = "The task runs again with these arguments.";
                 (form().with(payload).ask("Requeue with another payload", effect, &[("requeue-changed", "Requeue with this payload")]))
             }
@@ -228,7 +233,7 @@ fn data(visit: &Visit, task: &Record) -> Markup {
                     @let file = link("download", [("id", task.id.to_string().as_str()), ("part", name)]);
                     p { a href=(file) { "Download " (number(json.len() as u64)) " bytes" } }
                 } @else {
-                    pre { (json::indent(json)) }
+                    pre { (json::indent(&json)) }
                 }
                 @if index == 0 { (options(visit, task)) }
             }
@@ -237,6 +242,12 @@ fn data(visit: &Visit, task: &Record) -> Markup {
             section.section { h2 { "Log" } pre { @for line in &task.log { (time_of_day(line.at)) " " (line.text) "\n" } } }
         }
     }
+}
+
+/// Returns a link to the tasks that have this pair of metadata.
+fn same_pair_link(key: &str, value: &str) -> Markup {
+    let filter = TaskFilter { meta: Metadata::from_iter([(key, value)]), ..TaskFilter::default() };
+    html! { a href=(tasks_link(&filter.to_string())) { code { (key) "=" (value) } } }
 }
 
 fn options(visit: &Visit, task: &Record) -> Markup {
@@ -259,6 +270,9 @@ fn options(visit: &Visit, task: &Record) -> Markup {
         dl {
             (fact("Id", html! { code { (task.id) } button.plain.copy type="button" { "Copy" } }))
             @for (name, value) in options { @if let Some(value) = value { (fact(name, value)) } }
+            @if !task.metadata.is_empty() {
+                (fact("Metadata", html! { @for (key, value) in task.metadata.iter() { (same_pair_link(key, value)) " " } }))
+            }
         }
     }
 }

@@ -1,0 +1,173 @@
+//! Options and parameters of a task that contradict each other.
+
+use syn::{Expr, ExprLit, Lit};
+
+use crate::entries::{Entry, Value};
+use crate::errors::Errors;
+use crate::function::Function;
+use crate::params::{self, Argument, Param};
+use crate::values;
+
+/// What the values of a task's options imply.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Traits {
+    /// A call may be merged into another one.
+    pub(crate) merges: bool,
+    /// A dead letter holds its ordered group.
+    pub(crate) holds_group: bool,
+}
+
+/// Reports the errors that concern several options or parameters of a task.
+pub(crate) fn check(function: &Function, params: &[Param], settings: &[Entry], traits: Traits, errors: &mut Errors) {
+    if function.body.is_none() {
+        check_declaration(params, settings, errors);
+    } else if params::is_workflow(params) {
+        for entry in find_all(settings, &["timeout", "max_attempts", "concurrency", "rate", "group", "batch"]) {
+            errors.at(&entry.key, "a workflow only calls tasks: write this option on the task that it limits");
+        }
+        check_workflow(function, params, errors);
+    }
+    check_batch(params, settings, errors);
+    check_limits(settings, errors);
+    check_order(settings, traits, errors);
+    check_schedule(params, settings, errors);
+}
+
+fn find<'a>(settings: &'a [Entry], name: &str) -> Option<&'a Entry> {
+    settings.iter().find(|entry| entry.key == name)
+}
+
+fn find_all<'a>(settings: &'a [Entry], names: &'a [&str]) -> impl Iterator<Item = &'a Entry> {
+    names.iter().filter_map(|name| find(settings, name))
+}
+
+fn check_declaration(params: &[Param], settings: &[Entry], errors: &mut Errors) {
+    const MESSAGE: &str =
+        "a declaration has only the arguments: move this parameter to the function with `#[dtq::implement]`";
+    for param in params {
+        match param {
+            Param::Context(span) | Param::Flow(span) => errors.at_span(*span, MESSAGE),
+            Param::State(ty) => errors.at(ty, MESSAGE),
+            Param::Argument(_) => {}
+        }
+    }
+    if let Some(entry) = find(settings, "permanent_if") {
+        errors.at(
+            &entry.key,
+            "this option belongs to the implementation: write `#[dtq::implement(task, permanent_if = ..)]`",
+        );
+    }
+}
+
+/// Checks the function of a workflow.
+pub(crate) fn check_workflow(function: &Function, params: &[Param], errors: &mut Errors) {
+    if function.sig.asyncness.is_none() {
+        errors.at(&function.sig.ident, "a workflow awaits its steps: write `async fn`");
+    }
+    for param in params {
+        match param {
+            Param::State(ty) => {
+                errors.at(ty, "a workflow only calls tasks: take shared state in the task that uses it")
+            }
+            Param::Context(span) => errors.at_span(*span, "a workflow takes `flow: &Flow` in place of a context"),
+            Param::Flow(_) | Param::Argument(_) => {}
+        }
+    }
+}
+
+fn check_batch(params: &[Param], settings: &[Entry], errors: &mut Errors) {
+    match (find(settings, "batch"), params::arguments(params).find(|argument| argument.each)) {
+        (Some(batch), None) => {
+            errors.at(&batch.key, "mark the argument that is collected, as in `#[each] documents: Vec<String>`");
+        }
+        (None, Some(Argument { ident, .. })) => {
+            errors.at(ident, "`#[each]` belongs to a batch: write `#[dtq::task(batch(size = 100, wait = \"1s\"))]`");
+        }
+        (Some(_), Some(_)) => {
+            check_batch_function(params, errors);
+            for entry in find_all(settings, &["concurrency", "group_concurrency"]) {
+                errors
+                    .at(&entry.key, "it counts tasks, not batches, and would only make the batches smaller: remove it");
+            }
+        }
+        (None, None) => {}
+    }
+}
+
+/// Checks a function that has an argument with `#[each]`.
+pub(crate) fn check_batch_function(params: &[Param], errors: &mut Errors) {
+    if let Some(Argument { ident, .. }) = params::arguments(params).filter(|argument| argument.each).nth(1) {
+        errors.at(ident, "a batch collects one argument: put both into one type, or into a tuple");
+    }
+    for param in params {
+        if let Param::Context(span) = param {
+            errors.at_span(*span, "a batch has many tasks, and so no context: remove this");
+        }
+    }
+}
+
+fn check_limits(settings: &[Entry], errors: &mut Errors) {
+    let find = |name| find(settings, name);
+    if let (Some(unique), Some(_)) = (find("unique"), find("debounce")) {
+        errors.at(&unique.key, "the `key` of `debounce` is a unique key: remove this one");
+    }
+    if let (Some(burst), None) = (find("burst"), find("rate").or(find("group_rate"))) {
+        errors.at(&burst.key, "`burst` belongs to a rate: write `rate = \"100/m\"` beside it");
+    }
+    if find("group").is_none() {
+        for entry in find_all(settings, &["group_concurrency", "group_rate", "ordered"]) {
+            errors.at(
+                &entry.key,
+                format!("`{}` belongs to a group: write `group = \"{{tenant}}\"` beside it", entry.name()),
+            );
+        }
+    }
+}
+
+fn check_order(settings: &[Entry], traits: Traits, errors: &mut Errors) {
+    let find = |name| find(settings, name);
+    if find("ordered").is_none() {
+        return;
+    }
+    for entry in find_all(settings, &["group_concurrency", "batch"]) {
+        errors.at(&entry.key, "an ordered group runs one task at a time: remove this option, or `ordered`");
+    }
+    if let Some(entry) = find("debounce").or(find("unique")).filter(|_| traits.merges) {
+        errors.at(
+            &entry.key,
+            "a later call would change or move an ordered task: use `unique` with `on_conflict = \"skip\"`",
+        );
+    }
+    if let Some(entry) = find("dead_letter").filter(|entry| traits.holds_group && is_false(entry)) {
+        errors.at(
+            &entry.key,
+            "only a dead letter can hold an ordered group: remove this option, or `on_dead_letter = \"hold\"`",
+        );
+    }
+}
+
+fn is_false(entry: &Entry) -> bool {
+    let Value::Set(value) = &entry.value else { return false };
+    matches!(values::peel(value), Expr::Lit(ExprLit { lit: Lit::Bool(value), .. }) if !value.value)
+}
+
+fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
+    let cron = find(settings, "cron");
+    let every = find(settings, "every");
+    for (option, schedule) in [("tz", cron), ("missed", cron.or(every)), ("overlap", cron.or(every))] {
+        if let (Some(entry), None) = (find(settings, option), schedule) {
+            errors.at(&entry.key, format!("`{option}` belongs to a schedule: write `cron = \"..\"` beside it"));
+        }
+    }
+    if cron.or(every).is_none() {
+        return;
+    }
+
+    let keys = find_all(settings, &["unique", "debounce", "idempotency_key", "group"]);
+    for entry in cron.and(every).into_iter().chain(keys) {
+        errors.at(&entry.key, "a scheduled task has one schedule and no keys: remove this, or add it at run time");
+    }
+    for Argument { ident, .. } in params::arguments(params).filter(|argument| !argument.default) {
+        errors.at(ident, format!("a schedule calls the task without arguments: write `#[arg(default)] {ident}`"));
+    }
+}

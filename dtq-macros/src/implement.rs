@@ -1,0 +1,103 @@
+//! `#[dtq::implement]`.
+
+use proc_macro2::{TokenStream, TokenTree};
+use quote::quote;
+use syn::{FnArg, Type};
+
+use crate::entries::OptionTable;
+use crate::errors::Errors;
+use crate::function::{self, Function, Input};
+use crate::handler::Handler;
+use crate::options::{self, some};
+use crate::params::{self, Param};
+use crate::{conflicts, types};
+
+const OPTIONS: &OptionTable =
+    &[("permanent_if fatal_if retry_if", "permanent_if = is_permanent"), ("crate", "crate = \"path::to::dtq\"")];
+
+pub(crate) fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
+    let mut args = args.into_iter();
+    let task =
+        args.by_ref().take_while(|token| !matches!(token, TokenTree::Punct(comma) if comma.as_char() == ',')).collect();
+
+    function::expand((args.collect(), item), "an implementation", OPTIONS, |input, mut errors| {
+        let Input { function, is_broken, settings, private } = input;
+        let before = errors.count();
+        let declaration = declaration(task, &function, &mut errors);
+        let params = params::validate_task(&function.sig, &mut errors);
+        let is_broken = is_broken || errors.count() > before;
+
+        check_parameters(&function, &params, &mut errors);
+        let permanent_if =
+            settings.first().and_then(|entry| options::permanent_if(entry.set(&mut errors)?, &mut errors));
+        let errors = errors.into_tokens(&function::attributes(&function.attrs, "cfg"));
+        let stripped = function::stripped(&function);
+        let code = declaration.filter(|_| function.sig.receiver().is_none()).map(|task| {
+            let permanent_if = permanent_if.as_ref();
+            expand(&Handler {
+                function: &function,
+                params: &params,
+                is_broken,
+                private: &private,
+                permanent_if,
+                declaration: Some(&task),
+            })
+        });
+        quote!(#errors #stripped #code)
+    })
+}
+
+/// Parses the path of the declared task.
+fn declaration(path: TokenStream, function: &Function, errors: &mut Errors) -> Option<Type> {
+    let ident = &function.sig.ident;
+    let task = syn::parse2::<Type>(path).ok();
+    match task.as_ref().map(types::peel) {
+        Some(Type::Path(path)) if path.path.is_ident(ident) => errors.at(
+            ident,
+            format!("the implementation would hide its declaration: give it another name, or write a path such as `tasks::{ident}`"),
+        ),
+        Some(Type::Path(_)) => return task,
+        _ => errors.at_span(proc_macro2::Span::call_site(), "name the declared task first, as in `#[dtq::implement(welcome)]`"),
+    }
+    None
+}
+
+fn check_parameters(function: &Function, params: &[Param], errors: &mut Errors) {
+    if params::is_workflow(params) {
+        conflicts::check_workflow(function, params, errors);
+    }
+    if params::arguments(params).any(|argument| argument.each) {
+        conflicts::check_batch_function(params, errors);
+    }
+    for input in &function.sig.inputs {
+        let FnArg::Typed(input) = input else { continue };
+        for attr in input.attrs.iter().filter(|attr| attr.path().is_ident("arg")) {
+            errors.at(&attr.meta, "the declaration says how arguments are stored: move this attribute there");
+        }
+    }
+}
+
+/// The type that stands for the function, its handler, and the comparison with the declaration.
+fn expand(handler: &Handler<'_>) -> TokenStream {
+    let Handler { function: Function { attrs, vis, sig, .. }, params, private, .. } = handler;
+    let ident = function::without_lints(&sig.ident);
+    let attributes = function::inherited_attributes(attrs);
+    let docs = function::docs(attrs, "The implementation of a declared task, for `App::register`.");
+    let implementation = handler.expand();
+
+    let count = params::arguments(params).count();
+    let each = params::arguments(params).find(|argument| argument.each).map(|argument| some(argument.name()));
+    let each = each.unwrap_or(quote!(::core::option::Option::None));
+    let conflict =
+        quote!(#private::implementation_conflict(&<#ident as #private::Implementation>::DEFINITION, #count, #each));
+    let check = function::reject_conflict(conflict, &sig.ident);
+    let check = (!handler.is_broken).then(|| quote!(#attributes #check));
+
+    quote! {
+        #docs #attributes
+        #[allow(dead_code)]
+        #vis struct #ident {}
+        #implementation
+        #check
+    }
+}

@@ -1,0 +1,58 @@
+//! The secrets in the new arguments of a requeue. An operator edits the arguments as they are shown, with their secrets redacted.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::key_arguments::KnownTask;
+use crate::client::Client;
+use crate::types::stored_secrets::{self, REDACTED};
+
+type Arguments<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Returns the payload to store. An argument that is unchanged keeps its secrets, and new secrets get their stored form.
+pub(super) fn with_secrets(client: &Client, known: &KnownTask, stored: &[u8], edited: &Bytes) -> Result<Bytes, String> {
+    let Ok(arguments) = serde_json::from_slice::<Arguments<'_>>(edited) else { return Ok(edited.clone()) };
+    let mut secret: Arguments<'_> = serde_json::from_slice(stored).unwrap_or_default();
+    secret.retain(|_, value| stored_secrets::any(value.get().as_bytes()));
+
+    let is_kept =
+        |(name, value): &(String, &RawValue)| secret.get(name).is_some_and(|stored| is_shown_as(stored, value));
+    let (kept, others): (Arguments<'_>, Arguments<'_>) = arguments.into_iter().partition(is_kept);
+    for (name, value) in others.iter().filter(|(name, _)| secret.contains_key(*name)) {
+        if value.get().contains(REDACTED) {
+            return Err(format!(
+                "the changed argument `{name}` still contains {REDACTED}: write the value of each secret in it"
+            ));
+        }
+        if known.function.is_none() {
+            return Err(format!(
+                "the argument `{name}` has a secret, which only a program with the task function can change: requeue the task \
+                 through that program"
+            ));
+        }
+    }
+
+    secret.retain(|name, _| kept.contains_key(name));
+    let payload =
+        if kept.is_empty() { edited.clone() } else { encode(&others.clone().into_iter().chain(secret).collect()) };
+    match known {
+        KnownTask { function: Some(function), .. } => function.protect_secrets(client, payload),
+        KnownTask { definition: Some(definition), .. } => {
+            definition.reject_plain_secrets(&encode(&others)).map(|()| payload)
+        }
+        _ => Ok(payload),
+    }
+}
+
+fn encode(arguments: &Arguments<'_>) -> Bytes {
+    serde_json::to_vec(arguments).unwrap_or_default().into()
+}
+
+/// Returns true if an edited value is the stored one, as the front ends show it.
+fn is_shown_as(stored: &RawValue, edited: &RawValue) -> bool {
+    let shown = |json: &RawValue| serde_json::from_slice::<Value>(&stored_secrets::redact(json.get().as_bytes())).ok();
+    shown(stored) == shown(edited)
+}

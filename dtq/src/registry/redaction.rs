@@ -1,0 +1,41 @@
+//! The program's functions that redact error messages.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use crate::handler::panics;
+use crate::task::outcome::AttemptOutcome;
+
+type Function = dyn Fn(&str) -> String + Send + Sync;
+
+/// The functions of [`App::redact_errors`](crate::App::redact_errors), in the order in which they were added.
+#[derive(Clone, Default)]
+pub(crate) struct ErrorRedaction(Vec<Arc<Function>>);
+
+impl ErrorRedaction {
+    pub(crate) fn add(&mut self, function: impl Fn(&str) -> String + Send + Sync + 'static) {
+        self.0.push(Arc::new(function));
+    }
+
+    /// Redacts the error messages of an attempt.
+    pub(crate) fn apply(&self, outcome: &mut AttemptOutcome) {
+        for function in &self.0 {
+            outcome.map_errors(&|message| {
+                let redacted = panics::silent_if(true, || catch_unwind(AssertUnwindSafe(|| function(message))));
+                redacted.unwrap_or_else(|_| "[redacted: the function of `App::redact_errors` panicked]".to_owned())
+            });
+        }
+    }
+
+    /// Returns true if the program redacts errors.
+    pub(crate) fn is_enabled(&self) -> bool {
+        !self.0.is_empty()
+    }
+}
+
+impl fmt::Debug for ErrorRedaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ErrorRedaction").field(&self.0.len()).finish()
+    }
+}

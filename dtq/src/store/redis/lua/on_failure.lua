@@ -1,0 +1,24 @@
+-- on_failure.lua: enqueues the task that handles a permanent failure. `FailureHandler::task_for` does the same in Rust.
+--
+-- The `on_failure` option has the `name`, `priority` and `options` of that task, and the name of its `argument`.
+
+local create = require('create')
+local queue = require('queue')
+
+local function payload_for(q, task, argument)
+  local failures = task.record.failures
+  local failure = failures[#failures]
+  return '{' .. cjson.encode(argument) .. ':{"id":"' .. queue.name(q) .. ':' .. task.id .. '","error":{"kind":'
+    .. cjson.encode(failure[4]) .. ',"message":' .. cjson.encode(failure[5]) .. '},"args":' .. task.payload .. '}}'
+end
+
+return function(q, task)
+  local handler = task.options.on_failure
+  local options = { meta = task.options.meta }
+  for name, value in pairs(handler.options or {}) do options[name] = value end
+
+  local text = next(options) and cjson.encode(options) or ''
+  create.enqueue(q, handler.priority, handler.name, payload_for(q, task, handler.argument), options, text, '')
+  queue.notify(q)
+  q.has_new_tasks = true
+end

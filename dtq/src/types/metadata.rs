@@ -1,0 +1,176 @@
+//! The metadata of a task.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// String pairs that describe where a task comes from, such as the id of a request or a tenant.
+///
+/// Set them with [`Call::meta`](crate::Call::meta), [`Client::with_meta`](crate::Client::with_meta) or
+/// [`Client::with_enqueue_hook`](crate::Client::with_enqueue_hook). Steps and tasks that a handler enqueues inherit them. They
+/// appear in logs and are visible to every role, so they must not contain secrets.
+///
+/// A task can have [`Metadata::MAX_PAIRS`] pairs. A key has 1 to [`Metadata::MAX_KEY_LEN`] ASCII letters, digits, `_`, `-` and
+/// `.`. A value has up to [`Metadata::MAX_VALUE_LEN`] bytes and no control characters. The enqueue checks these limits.
+///
+/// ```
+/// use dtq::types::Metadata;
+///
+/// let metadata = Metadata::from_iter([("tenant", "7"), ("request", "f3a9")]);
+/// assert_eq!(metadata.get("tenant"), Some("7"));
+/// assert_eq!(metadata.to_string(), "request=f3a9 tenant=7");
+/// ```
+// `None` if there are no pairs, so that a task without metadata allocates nothing.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Metadata(Option<Arc<BTreeMap<String, String>>>);
+
+impl Metadata {
+    /// The maximum number of pairs, not counting [`Metadata::TRACEPARENT`].
+    pub const MAX_PAIRS: usize = 16;
+
+    /// The maximum length of a key in bytes.
+    pub const MAX_KEY_LEN: usize = 64;
+
+    /// The maximum length of a value in bytes.
+    pub const MAX_VALUE_LEN: usize = 256;
+
+    /// The key of the span that enqueued the task, in the format of W3C Trace Context. The `otel` feature sets it.
+    pub const TRACEPARENT: &'static str = "traceparent";
+
+    /// Creates metadata without pairs.
+    pub const fn new() -> Self {
+        Self(None)
+    }
+
+    /// Returns the value of a key.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.0.as_ref()?.get(key).map(String::as_str)
+    }
+
+    /// Sets the value of a key.
+    pub fn insert(&mut self, key: impl Into<String>, value: impl Into<String>) {
+        Arc::make_mut(self.0.get_or_insert_default()).insert(key.into(), value.into());
+    }
+
+    /// Keeps only the pairs for which `keep` returns true.
+    pub fn retain(&mut self, mut keep: impl FnMut(&str, &str) -> bool) {
+        *self = self.iter().filter(|(key, value)| keep(key, value)).collect();
+    }
+
+    /// Returns the pairs, sorted by key.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().flat_map(|pairs| pairs.iter()).map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    /// Returns true if there are no pairs.
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns true if all pairs of `other` are among these.
+    pub fn contains(&self, other: &Self) -> bool {
+        other.iter().all(|(key, value)| self.get(key) == Some(value))
+    }
+
+    /// Adds the pairs of `other`, which replace those with the same keys.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        if self.is_empty() {
+            return self.clone_from(other);
+        }
+        other.iter().for_each(|(key, value)| self.insert(key, value));
+    }
+
+    /// Returns the field for a log line, which is left out if there are no pairs.
+    pub(crate) fn log_field(&self) -> Option<tracing::field::DisplayValue<&Self>> {
+        (!self.is_empty()).then(|| tracing::field::display(self))
+    }
+
+    /// Returns the rule that the pairs break, if any.
+    pub(crate) fn broken_rule(&self) -> Option<&'static str> {
+        if self.iter().filter(|(key, _)| *key != Self::TRACEPARENT).count() > Self::MAX_PAIRS {
+            return Some("a task can have 16 pairs, including those that it inherits: pass other data as arguments");
+        }
+        let is_key_character = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+        self.iter().find_map(|(key, value)| {
+            if !(1..=Self::MAX_KEY_LEN).contains(&key.len()) || !key.bytes().all(is_key_character) {
+                Some("a key must have 1 to 64 characters of `a-z A-Z 0-9 _ - .`")
+            } else if value.len() > Self::MAX_VALUE_LEN || value.contains(char::is_control) {
+                Some("a value can have 256 bytes and no control characters: pass other data as arguments")
+            } else {
+                None
+            }
+        })
+    }
+}
+
+impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Metadata {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
+        let mut metadata = Self::new();
+        pairs.into_iter().for_each(|(key, value)| metadata.insert(key, value));
+        metadata
+    }
+}
+
+/// Formats the pairs as `key=value`, separated by spaces.
+impl fmt::Display for Metadata {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, (key, value)) in self.iter().enumerate() {
+            let separator = if index == 0 { "" } else { " " };
+            write!(f, "{separator}{key}={value}")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Metadata {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+/// Serializes the pairs as a JSON object.
+impl Serialize for Metadata {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.iter())
+    }
+}
+
+impl<'de> Deserialize<'de> for Metadata {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let pairs = BTreeMap::deserialize(deserializer)?;
+        Ok(Self((!pairs.is_empty()).then(|| Arc::new(pairs))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_without_pairs_equals_new_metadata() {
+        let mut emptied = Metadata::from_iter([("a", "1")]);
+        emptied.retain(|_, _| false);
+        assert_eq!(emptied, Metadata::new());
+        assert_eq!(serde_json::from_str::<Metadata>("{}").unwrap(), Metadata::new());
+    }
+
+    #[test]
+    fn the_trace_context_does_not_count_towards_the_limit() {
+        let mut full: Metadata = (0..Metadata::MAX_PAIRS).map(|number| (number.to_string(), "")).collect();
+        full.insert(Metadata::TRACEPARENT, "00");
+        assert_eq!(full.broken_rule(), None);
+        full.insert("one_more", "");
+        assert!(full.broken_rule().unwrap().contains("16 pairs"));
+    }
+
+    #[test]
+    fn keys_and_values_are_bounded() {
+        let is_valid = |key: &str, value: &str| Metadata::from_iter([(key, value)]).broken_rule().is_none();
+        assert!(is_valid(&"k".repeat(64), &"é".repeat(128)));
+        for (key, value) in [("", ""), ("a b", ""), (&"k".repeat(65), ""), ("k", &"v".repeat(257)), ("k", "a\nb")] {
+            assert!(!is_valid(key, value), "{key:?} {value:?}");
+        }
+    }
+}
