@@ -10,7 +10,7 @@ use crate::values;
 
 /// What the values of a task's options imply.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Traits {
+pub(crate) struct OptionEffects {
     /// A call may be merged into another one.
     pub(crate) merges: bool,
     /// A dead letter holds its ordered group.
@@ -18,7 +18,13 @@ pub(crate) struct Traits {
 }
 
 /// Reports the errors that concern several options or parameters of a task.
-pub(crate) fn check(function: &Function, params: &[Param], settings: &[Entry], traits: Traits, errors: &mut Errors) {
+pub(crate) fn check(
+    function: &Function,
+    params: &[Param],
+    settings: &[Entry],
+    effects: OptionEffects,
+    errors: &mut Errors,
+) {
     if function.body.is_none() {
         check_declaration(params, settings, errors);
     } else if params::is_workflow(params) {
@@ -29,7 +35,7 @@ pub(crate) fn check(function: &Function, params: &[Param], settings: &[Entry], t
     }
     check_batch(params, settings, errors);
     check_limits(settings, errors);
-    check_order(settings, traits, errors);
+    check_order(settings, effects, errors);
     check_schedule(params, settings, errors);
 }
 
@@ -67,7 +73,7 @@ pub(crate) fn check_workflow(function: &Function, params: &[Param], errors: &mut
     for param in params {
         match param {
             Param::State(ty) => {
-                errors.at(ty, "a workflow only calls tasks: take shared state in the task that uses it")
+                errors.at(ty, "a workflow only calls tasks: take shared state in the task that uses it");
             }
             Param::Context(span) => errors.at_span(*span, "a workflow takes `flow: &Flow` in place of a context"),
             Param::Flow(_) | Param::Argument(_) => {}
@@ -124,7 +130,7 @@ fn check_limits(settings: &[Entry], errors: &mut Errors) {
     }
 }
 
-fn check_order(settings: &[Entry], traits: Traits, errors: &mut Errors) {
+fn check_order(settings: &[Entry], effects: OptionEffects, errors: &mut Errors) {
     let find = |name| find(settings, name);
     if find("ordered").is_none() {
         return;
@@ -132,13 +138,13 @@ fn check_order(settings: &[Entry], traits: Traits, errors: &mut Errors) {
     for entry in find_all(settings, &["group_concurrency", "batch"]) {
         errors.at(&entry.key, "an ordered group runs one task at a time: remove this option, or `ordered`");
     }
-    if let Some(entry) = find("debounce").or(find("unique")).filter(|_| traits.merges) {
+    if let Some(entry) = find("debounce").or(find("unique")).filter(|_| effects.merges) {
         errors.at(
             &entry.key,
             "a later call would change or move an ordered task: use `unique` with `on_conflict = \"skip\"`",
         );
     }
-    if let Some(entry) = find("dead_letter").filter(|entry| traits.holds_group && is_false(entry)) {
+    if let Some(entry) = find("dead_letter").filter(|entry| effects.holds_group && is_false(entry)) {
         errors.at(
             &entry.key,
             "only a dead letter can hold an ordered group: remove this option, or `on_dead_letter = \"hold\"`",

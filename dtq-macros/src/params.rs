@@ -46,6 +46,12 @@ impl Argument {
         }
     }
 
+    /// The name in the payload and its aliases, separated by commas.
+    pub(crate) fn names(&self) -> TokenStream {
+        let (name, aliases) = (self.name(), &self.aliases);
+        quote!(#name #(, #aliases)*)
+    }
+
     /// The field of the task's type, which has the same name if Rust permits that.
     pub(crate) fn field(&self) -> Ident {
         let name = self.name();

@@ -6,7 +6,7 @@ use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Expr, FnArg, Path, ReturnType, Type};
 
-use crate::conflicts::{self, Traits};
+use crate::conflicts::{self, OptionEffects};
 use crate::entries::{self, Entry, OptionTable, Value};
 use crate::errors::Errors;
 use crate::function::{self, Function, Input};
@@ -81,7 +81,7 @@ struct Task {
     keys: TokenStream,
     permanent_if: Option<Path>,
     on_failure: Option<Path>,
-    traits: Traits,
+    effects: OptionEffects,
 }
 
 pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
@@ -94,18 +94,17 @@ pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
             let name = function.sig.ident.unraw().to_string();
             let params = params::validate_task(&function.sig, &mut errors);
             let is_broken = is_broken || errors.count() > before;
-            let (def, keys, traits) = Default::default();
             let mut task = Task {
                 function,
                 params,
                 is_broken,
                 private,
                 name,
-                def,
-                keys,
+                def: Default::default(),
+                keys: Default::default(),
                 permanent_if: None,
                 on_failure: None,
-                traits,
+                effects: OptionEffects::default(),
             };
             // Both options would generate the function `unique`. This is reported as a conflict.
             let is_debounced = settings.iter().any(|entry| entry.key == "debounce");
@@ -113,7 +112,7 @@ pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
                 let assigned = task.option(entry, &mut errors);
                 task.def.extend(assigned);
             }
-            conflicts::check(&task.function, &task.params, &settings, task.traits, &mut errors);
+            conflicts::check(&task.function, &task.params, &settings, task.effects, &mut errors);
             if !values::is_name(&task.name, true) {
                 let rule = values::name_rule("task");
                 errors
@@ -185,7 +184,7 @@ impl Task {
 
         let mut settings = match &*entry.name() {
             "debounce" => {
-                self.traits.merges = true;
+                self.effects.merges = true;
                 let Some(wait) = find("wait") else {
                     errors.at(&entry.key, format!("`debounce` needs a time to wait: write `{}`", entry.example));
                     return None;
@@ -209,7 +208,7 @@ impl Task {
                 }
                 _ => {
                     let way = values::one_of(value, &["skip", "replace", "reschedule", "error"], errors)?;
-                    self.traits.merges |= way == "Replace" || way == "Reschedule";
+                    self.effects.merges |= way == "Replace" || way == "Reschedule";
                     quote!(.on_conflict(#private::OnConflict::#way))
                 }
             });
@@ -255,10 +254,8 @@ impl Task {
         let size = values::integer(size, 2..=u32::MAX, "the maximum number of tasks in a batch, 2 or more", errors)?;
         let wait = find("wait").map_or(Some(1000), |wait| values::millis(wait.set(errors)?, 1, errors))?;
         let each = params::arguments(&self.params).find(|argument| argument.each)?;
-        let name = each.name();
-        let aliases = &each.aliases;
-        let each = quote!(&[#name #(, #aliases)*]);
-        let batch = quote!(#private::BatchOptions::new(#size, #private::millis(#wait), #each));
+        let each = each.names();
+        let batch = quote!(#private::BatchOptions::new(#size, #private::millis(#wait), &[#each]));
         Some(set(&entry.key, &some(batch)))
     }
 
@@ -277,7 +274,7 @@ impl Task {
             Some(field) => values::one_of(field.set(errors)?, &["release", "hold"], errors)?,
             None => Ident::new("Release", entry.key.span()),
         };
-        self.traits.holds_group = on_dead_letter == "Hold";
+        self.effects.holds_group = on_dead_letter == "Hold";
         Some(set(&entry.key, &some(quote!(#private::OnDeadLetter::#on_dead_letter))))
     }
 
@@ -323,7 +320,7 @@ impl Task {
         let failure_handling = self.failure_handling();
         let enqueue = self.enqueue();
         let by_key = self.by_key();
-        let can_be_step = !self.traits.merges && !self.traits.holds_group;
+        let can_be_step = !self.effects.merges && !self.effects.holds_group;
         let step = can_be_step.then(|| quote!(#inherited_attributes impl #private::StepTask for #ident {}));
 
         quote! {
@@ -354,7 +351,7 @@ impl Task {
         if function.body.is_none() {
             return quote! {
                 #attributes impl #private::Declaration for #ident {}
-                #private::register! { #attributes DECLARATIONS: Declared<#ident> }
+                #private::register! { #attributes DECLARATIONS: Signature<#ident> }
             };
         }
         let permanent_if = permanent_if.as_ref();
@@ -470,8 +467,8 @@ impl Task {
         let Self { function: Function { sig, .. }, private, name, def, .. } = self;
         let names = self.arguments().map(Argument::name);
         let aliases = self.arguments().flat_map(|argument| &argument.aliases);
-        let secrets: Vec<_> =
-            self.arguments().filter(|one| types::mentions(&one.ty, "Secret")).map(Argument::name).collect();
+        let secrets = self.arguments().filter(|argument| types::mentions(&argument.ty, "Secret"));
+        let secrets: Vec<_> = secrets.map(Argument::names).collect();
         let secrets = (!secrets.is_empty()).then(|| quote!(def.secret_arguments = &[#(#secrets),*];));
         let blocking = sig.asyncness.is_none();
         let kind = match self.function.body {
@@ -510,10 +507,10 @@ impl Task {
             call(&argument.ty, "write", quote!(&self.#field, #name, __to))
         });
         let reads = self.arguments().map(|argument| {
-            let Argument { ty, default, aliases, .. } = argument;
+            let Argument { ty, default, .. } = argument;
             let field = argument.field();
-            let name = argument.name();
-            let names = quote!(&[#name #(, #aliases)*]);
+            let names = argument.names();
+            let names = quote!(&[#names]);
             let value = if *default {
                 let fallback = function::item_of(ty, quote!(#private::Fallback), "fallback");
                 call(ty, "take_or", quote!(__from, #names, #fallback))

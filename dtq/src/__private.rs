@@ -8,7 +8,7 @@ pub use crate::context::shared_state::StateType;
 pub use crate::handler::batch::{each, only};
 pub use crate::register;
 pub use crate::registry::Registration;
-pub use crate::registry::linked::Declared;
+pub use crate::registry::signature::Signature;
 #[cfg(feature = "subscribers")]
 pub use crate::subscriber::generated::*;
 pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};

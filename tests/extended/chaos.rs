@@ -40,6 +40,7 @@ fn assert_nothing_is_lost(line: &Value, code: Option<i32>) {
     assert_eq!(sum(line, &["executed_once", "executed_more", "never_executed"]), TASKS);
     assert_eq!(sum(line, &["succeeded", "dead_lettered", "failed", "cancelled", "expired"]), TASKS);
     assert_eq!(sum(&line["workflows"], &["continued as new", "requeued", "shared a step"]), 21, "{line}");
+    assert!(number(&line["hooks"], "ordered_starts") > 0 && number(&line["hooks"], "failures") > 0, "{line}");
 }
 
 #[test]

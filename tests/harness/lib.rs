@@ -11,6 +11,7 @@ mod eventually;
 mod folders;
 #[cfg(feature = "standard")]
 pub mod http;
+mod logs;
 mod operations;
 #[cfg(doctest)]
 mod pages;
@@ -28,6 +29,7 @@ mod world;
 pub use checks::*;
 pub use eventually::{TIMEOUT, eventually, lasting, promptly};
 pub use folders::{temp_dir, workspace_dir};
+pub use logs::logs_of;
 pub use operations::Snapshot;
 pub use processes::*;
 pub use queues::{all_pages, applied};

@@ -52,6 +52,16 @@ const FILTERS: &[Case] = &[
         selects: &["panicked"],
     },
     Case {
+        fields: &[("meta", "of=charge,, a task")],
+        methods: |tasks| tasks.meta("of", "charge, a task"),
+        selects: &["late", "queued", "retrying"],
+    },
+    Case {
+        fields: &[("meta", "of=charge,, a task,label=late")],
+        methods: |tasks| tasks.meta("of", "charge, a task").meta("label", "late"),
+        selects: &["late"],
+    },
+    Case {
         fields: &[("error_kind", "panic")],
         methods: |tasks| tasks.error_kind(ErrorKind::Panic),
         selects: &["panicked"],
@@ -190,7 +200,11 @@ impl Fixture {
     }
 
     fn task(&self, label: &str, name: &str) -> dtq_tests::TaskBuilder {
-        task(name).queue(&self.queue).payload(json!({ "label": label }).to_string())
+        task(name)
+            .queue(&self.queue)
+            .payload(json!({ "label": label }).to_string())
+            .meta("label", label)
+            .meta("of", &format!("{name}, a task"))
     }
 
     async fn add_failed(&mut self, w: &World, label: &'static str, name: &str, failure: Failure) {

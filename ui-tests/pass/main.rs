@@ -20,6 +20,7 @@ mod cfgs;
 mod conditional_tasks;
 mod const_generics_and_tuples;
 mod context_everywhere;
+mod declarations;
 mod docs_and_attributes;
 mod documented;
 mod enqueue_many_items;

@@ -57,6 +57,22 @@ fn refund(order: u64) -> Result<u64, TaskError> {
     if order == 0 { Err(TaskError::permanent("no order")) } else { Ok(order) }
 }
 
+/// Calls a customer's endpoint.
+#[dtq::task(group = "{customer}", ordered, on_failure = disable)]
+pub async fn hook(customer: u64, token: Secret<String>) -> Result<u64, TaskError>;
+
+/// Implements `hook`.
+#[dtq::implement(hook, permanent_if = is_final)]
+async fn deliver(_ctx: &Context, customer: u64, _token: Secret<String>) -> Result<u64, TaskError> {
+    ready(Ok(customer)).await
+}
+
+/// Disables the endpoint.
+#[dtq::task]
+pub async fn disable(failed: FailedTask<hook>) {
+    drop(ready(failed).await);
+}
+
 /// Books one order.
 ///
 /// # Errors
@@ -79,6 +95,7 @@ fn hear(news: String) -> Result<(), TaskError> {
 fn works() {
     drop((charge::enqueue(1, String::new()), refund::enqueue(1)));
     let mut app = App::new();
+    app.register::<deliver>();
     app.subscribe::<book>();
     app.subscribe::<hear>();
 }

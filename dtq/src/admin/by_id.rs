@@ -129,7 +129,7 @@ impl Requeue {
             let mut payload = edited.clone();
             if let Some(task) = self.client.get(id).await? {
                 let known = key_arguments::KnownTask::find(&self.client, &task.task).await?;
-                payload = edited_arguments::with_secrets(&self.client, &known, &task.payload, edited)
+                payload = edited_arguments::merge_secrets(&self.client, &known, &task.payload, edited)
                     .map_err(|detail| RequeueError::Secret { id: id.clone(), detail })?;
                 self.client.with_secrets(|| key_arguments::check_unchanged(&known, &task, &payload))?;
             }

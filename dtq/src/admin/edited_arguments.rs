@@ -13,7 +13,12 @@ use crate::types::stored_secrets::{self, REDACTED};
 type Arguments<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Returns the payload to store. An argument that is unchanged keeps its secrets, and new secrets get their stored form.
-pub(super) fn with_secrets(client: &Client, known: &KnownTask, stored: &[u8], edited: &Bytes) -> Result<Bytes, String> {
+pub(super) fn merge_secrets(
+    client: &Client,
+    known: &KnownTask,
+    stored: &[u8],
+    edited: &Bytes,
+) -> Result<Bytes, String> {
     let Ok(arguments) = serde_json::from_slice::<Arguments<'_>>(edited) else { return Ok(edited.clone()) };
     let mut secret: Arguments<'_> = serde_json::from_slice(stored).unwrap_or_default();
     secret.retain(|_, value| stored_secrets::any(value.get().as_bytes()));
@@ -21,13 +26,14 @@ pub(super) fn with_secrets(client: &Client, known: &KnownTask, stored: &[u8], ed
     let is_kept =
         |(name, value): &(String, &RawValue)| secret.get(name).is_some_and(|stored| is_shown_as(stored, value));
     let (kept, others): (Arguments<'_>, Arguments<'_>) = arguments.into_iter().partition(is_kept);
+    stored_secrets::reject(&encode(&others))?;
     for (name, value) in others.iter().filter(|(name, _)| secret.contains_key(*name)) {
         if value.get().contains(REDACTED) {
             return Err(format!(
                 "the changed argument `{name}` still contains {REDACTED}: write the value of each secret in it"
             ));
         }
-        if known.function.is_none() {
+        if known.signature.is_none() {
             return Err(format!(
                 "the argument `{name}` has a secret, which only a program with the task function can change: requeue the task \
                  through that program"
@@ -39,7 +45,11 @@ pub(super) fn with_secrets(client: &Client, known: &KnownTask, stored: &[u8], ed
     let payload =
         if kept.is_empty() { edited.clone() } else { encode(&others.clone().into_iter().chain(secret).collect()) };
     match known {
-        KnownTask { function: Some(function), .. } => function.protect_secrets(client, payload),
+        // Arguments that do not decode may have a secret after the error.
+        KnownTask { signature: Some(signature), .. } if stored_secrets::any(stored) => {
+            client.with_secrets(|| (signature.reencode)(&payload))
+        }
+        KnownTask { signature: Some(signature), .. } => signature.protect_secrets(client, payload),
         KnownTask { definition: Some(definition), .. } => {
             definition.reject_plain_secrets(&encode(&others)).map(|()| payload)
         }

@@ -9,10 +9,11 @@ use crate::client::validation::check_order_overrides;
 use crate::client::{Client, EnqueueError, new_task};
 use crate::internal::suggest;
 use crate::registry::payload_check::{self, PayloadError};
-use crate::registry::{Keys, Registration, Registry};
+use crate::registry::signature::Signature;
+use crate::registry::{Keys, Registry};
 use crate::store::StoreError;
 use crate::task::definition_json::DefinitionView;
-use crate::types::{Delay, Metadata, NewTask, Policy, Priority, QueueName, WorkerInfo};
+use crate::types::{Delay, Metadata, NewTask, Policy, Priority, QueueName, WorkerInfo, stored_secrets};
 
 /// The arguments in messages about a task whose arguments are unknown.
 pub(crate) const EXAMPLE: &str = r#"{"order": 17}"#;
@@ -31,9 +32,9 @@ pub(crate) struct NamedCall {
 }
 
 /// What a program knows about a task name.
-pub(crate) enum Definition<'a> {
-    /// The program has the task function.
-    Own(&'a Registration),
+pub(crate) enum Definition {
+    /// The program has the task function, or its declaration.
+    Own(Box<Signature>),
     /// A worker has stored the definition.
     Stored(Box<DefinitionView>),
     /// The task gets default options.
@@ -67,11 +68,11 @@ pub(crate) enum KeyError {
     Payload(PayloadError),
 }
 
-impl<'a> Definition<'a> {
+impl Definition {
     /// Finds a task in the program, or else in the store.
-    pub(crate) async fn find(client: &Client, own: Option<&'a Registry>, task: &str) -> Result<Self, StoreError> {
-        if let Some(task) = own.and_then(|registry| registry.get(task)) {
-            return Ok(Self::Own(task));
+    pub(crate) async fn find(client: &Client, own: Option<&Registry>, task: &str) -> Result<Self, StoreError> {
+        if let Some(task) = Signature::find(own, task) {
+            return Ok(Self::Own(Box::new(task)));
         }
         let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else { return Ok(Self::Unknown) };
         serde_json::from_str(&text).map(Self::Stored).map_err(|error| StoreError::Corrupt {
@@ -84,7 +85,7 @@ impl<'a> Definition<'a> {
     /// Checks the arguments: their names if the task is known, and their types if the program has it.
     pub(crate) fn check_payload(&self, payload: &[u8]) -> Result<(), PayloadError> {
         match self {
-            Self::Own(task) => task.check_payload(payload),
+            Self::Own(task) => payload_check::check(task, payload),
             Self::Stored(stored) => {
                 payload_check::check_names(payload, &as_strs(&stored.arguments), &as_strs(&stored.argument_aliases))
             }
@@ -92,10 +93,10 @@ impl<'a> Definition<'a> {
         }
     }
 
-    /// Returns whether the task is a workflow, if that is known.
+    /// Returns whether the task is a workflow, if that is known. A declaration does not say it.
     pub(crate) fn is_workflow(&self) -> Option<bool> {
         match self {
-            Self::Own(task) => Some(task.def.workflow),
+            Self::Own(task) => (!task.def.is_declaration).then_some(task.def.workflow),
             Self::Stored(stored) => Some(stored.workflow),
             Self::Unknown => None,
         }
@@ -104,7 +105,7 @@ impl<'a> Definition<'a> {
     /// Returns the task of a call, without keys.
     pub(crate) fn new_task(&self, client: &Client, call: NamedCall) -> Result<NewTask, EnqueueError> {
         let (queue, priority, policy) = match self {
-            Self::Own(Registration { def, .. }) => (def.queue, def.priority, def.policy()),
+            Self::Own(own) => (own.def.queue, own.def.priority, own.def.policy()),
             Self::Stored(stored) => (stored.queue.as_str(), stored.priority, stored.policy()),
             Self::Unknown => (QueueName::DEFAULT, Priority::default().level(), Policy::DEFAULT),
         };
@@ -122,7 +123,7 @@ impl<'a> Definition<'a> {
         )?;
 
         let (ordered, on_failure) = match self {
-            Self::Own(Registration { def, .. }) => (def.ordered, def.failure_handler()),
+            Self::Own(own) => (own.def.ordered, own.def.failure_handler()),
             Self::Stored(stored) => (stored.ordered, stored.on_failure.clone().map(Arc::new)),
             Self::Unknown => (None, None),
         };
@@ -132,8 +133,9 @@ impl<'a> Definition<'a> {
         Ok(task)
     }
 
-    /// Returns arguments that were written as JSON in their stored form. Only the task function knows where their secrets are.
+    /// Returns arguments that were written as JSON in their stored form. Only their types show where the secrets are.
     fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
+        stored_secrets::reject(&payload)?;
         match self {
             Self::Own(task) => task.protect_secrets(client, payload),
             Self::Stored(stored) => stored.reject_plain_secrets(&payload).map(|()| payload),
@@ -144,7 +146,7 @@ impl<'a> Definition<'a> {
     /// Returns the name and the aliases of the task, except the one that a call uses.
     fn other_names(&self, used: &str) -> Vec<String> {
         let names = match self {
-            Self::Own(Registration { def, .. }) => def.names().collect(),
+            Self::Own(own) => own.def.names().collect(),
             Self::Stored(stored) => [vec![stored.name.as_str()], as_strs(&stored.aliases)].concat(),
             Self::Unknown => Vec::new(),
         };
@@ -154,7 +156,7 @@ impl<'a> Definition<'a> {
     /// Returns the options that give a task its keys, each with its template, in the order of [`Keys`].
     fn templates(&self) -> [(&'static str, Option<&str>); 3] {
         let (idempotency, unique, group) = match self {
-            Self::Own(Registration { def, .. }) => (def.idempotency_key, def.unique, def.group),
+            Self::Own(own) => (own.def.idempotency_key, own.def.unique, own.def.group),
             Self::Stored(stored) => {
                 (stored.idempotency_key.as_deref(), stored.unique.as_deref(), stored.group.as_deref())
             }

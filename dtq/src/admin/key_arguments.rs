@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::admin::RequeueError;
 use crate::client::Client;
-use crate::registry::Registration;
 use crate::registry::linked;
+use crate::registry::signature::Signature;
 use crate::store::StoreError;
 use crate::task::definition_json::DefinitionView;
 use crate::types::Record;
@@ -24,8 +24,8 @@ impl DefinitionView {
 }
 
 /// Returns whether the idempotency key, the unique key and the group of a task certainly stay valid.
-fn still_valid(function: Option<&Registration>, task: &Record, payload: &[u8]) -> [bool; 3] {
-    let keys_of = |payload| function.and_then(|function| (function.keys)(payload).ok()).unwrap_or_default();
+fn still_valid(signature: Option<&Signature>, task: &Record, payload: &[u8]) -> [bool; 3] {
+    let keys_of = |payload| signature.and_then(|signature| (signature.keys)(payload).ok()).unwrap_or_default();
     let (idempotency, unique, group) = keys_of(payload);
     [
         task.idempotency_key.is_none() || task.idempotency_key == idempotency.map(|new| new.key),
@@ -36,32 +36,33 @@ fn still_valid(function: Option<&Registration>, task: &Record, payload: &[u8]) -
 
 /// What a program knows about a stored task.
 pub(super) struct KnownTask {
-    /// Its function, if the program has it.
-    pub(super) function: Option<Registration>,
-    /// The definition of that function, or else the one that a worker has stored.
+    /// Its signature, if the program has its function or its declaration.
+    pub(super) signature: Option<Signature>,
+    /// The definition in that signature, or else the one that a worker has stored.
     pub(super) definition: Option<DefinitionView>,
 }
 
 impl KnownTask {
     pub(super) async fn find(client: &Client, name: &str) -> Result<Self, StoreError> {
         let function = linked::tasks().find(|function| function.def.has_name(name));
-        let definition = match &function {
-            Some(function) => Some(DefinitionView::new(&function.def)),
+        let signature = function.map(|function| function.signature()).or_else(|| Signature::declared(name));
+        let definition = match &signature {
+            Some(signature) => Some(DefinitionView::new(&signature.def)),
             None => {
                 let stored = client.store().definitions(Some(name)).await?.remove(name);
                 stored.and_then(|json| serde_json::from_str(&json).ok())
             }
         };
-        Ok(Self { function, definition })
+        Ok(Self { signature, definition })
     }
 }
 
 /// Returns an error if new arguments would give a task another key or group.
 ///
-/// A program with the task function computes the keys. Any other program compares the arguments in the templates that a
+/// A program with the signature computes the keys. Any other program compares the arguments in the templates that a
 /// worker has stored. Without either, nothing is known about the keys, and the arguments are accepted.
 pub(super) fn check_unchanged(known: &KnownTask, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
-    let KnownTask { function, definition: Some(templates) } = known else { return Ok(()) };
+    let KnownTask { signature, definition: Some(templates) } = known else { return Ok(()) };
 
     let old = serde_json::from_slice(&task.payload).unwrap_or_default();
     let new = serde_json::from_slice(payload).unwrap_or_default();
@@ -70,7 +71,7 @@ pub(super) fn check_unchanged(known: &KnownTask, task: &Record, payload: &[u8]) 
         ("unique key", &templates.unique),
         ("group", &templates.group),
     ];
-    for ((part, template), is_valid) in parts.into_iter().zip(still_valid(function.as_ref(), task, payload)) {
+    for ((part, template), is_valid) in parts.into_iter().zip(still_valid(signature.as_ref(), task, payload)) {
         if let Some(template) = template.as_deref().filter(|_| !is_valid)
             && let Some(argument) = templates.changed_argument(template, &old, &new)
         {

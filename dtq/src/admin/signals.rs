@@ -5,7 +5,7 @@ use serde_json::value::RawValue;
 use super::enqueue_by_name::Definition;
 use crate::client::Client;
 use crate::registry::Registry;
-use crate::types::Record;
+use crate::types::{Record, stored_secrets};
 use crate::workflow::{Signal, SignalError};
 
 /// Why a signal was not sent.
@@ -33,6 +33,10 @@ pub(crate) async fn send(
     let definition = Definition::find(client, registry, &task.task).await.map_err(SignalError::Store)?;
     if definition.is_workflow() == Some(false) {
         return Err(SendError::NotAWorkflow(task.task.clone()));
+    }
+    if let Some(value) = value {
+        stored_secrets::reject(value.get().as_bytes())
+            .map_err(|detail| SignalError::Invalid { name: name.to_owned(), detail })?;
     }
     Ok(client.signal(&task.id, Signal::dynamic(name), value).await?)
 }

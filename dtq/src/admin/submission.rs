@@ -71,7 +71,7 @@ impl Submission {
     /// Checks a task. Without a namespace, it shares its keys with the tasks that programs enqueue.
     pub(crate) fn new(
         client: &Client,
-        definition: &Definition<'_>,
+        definition: &Definition,
         mut task: NewTask,
         token: &str,
         namespace: Option<&Namespace>,

@@ -40,11 +40,13 @@ impl RetryingWorkflows {
 
         let tasks = client.queue(queue).tasks().status(Status::Retrying).page(None, limit).await?.tasks;
         let mut found = Self { is_partial: stats.retrying > limit as u64, ..Self::default() };
-        for task in tasks.into_iter().filter(|task| is_workflow(task.max_attempts)) {
-            if task.last_failure.as_ref().is_none_or(|failure| failure.kind != ErrorKind::Blocked) {
-                found.failing.push(task);
-            } else if task.attempt > QUICK_RETRIES {
+        for task in tasks {
+            // A declared workflow can be blocked before the store knows that it is a workflow.
+            let is_blocked = task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked);
+            if is_blocked && task.attempt > QUICK_RETRIES {
                 found.blocked.push(task);
+            } else if !is_blocked && is_workflow(task.max_attempts) {
+                found.failing.push(task);
             }
         }
         Ok(found)

@@ -16,7 +16,8 @@ const STORE: &str = "Store";
 /// The end of the help text.
 pub(super) const EXIT_CODES: &str = "\
 Settings are taken from flags, else from the environment (DTQ_..),
-else from dtq.toml, else from defaults.
+else from dtq.toml, else from defaults. The keys that encrypt secrets
+are read from DTQ_ENCRYPTION_KEYS.
 
 Exit codes:
   0    done

@@ -101,7 +101,7 @@ impl NewSchedule {
             }
         }
         if task.ordered.is_some() {
-            let rule = "the tasks of a schedule are in no ordered group: schedule a task that enqueues this one";
+            let rule = "a scheduled task cannot be ordered: schedule a task that enqueues this one";
             return Err(EnqueueError::Invalid { task: task.task, option: "ordered", rule }.into());
         }
         if stored_secrets::any(&task.payload) {

@@ -101,7 +101,7 @@ impl ClientLimits {
         if let Some((option, rule)) = order_conflict(task) {
             return invalid(option, rule);
         }
-        if let Some(rule) = task.metadata.broken_rule() {
+        if let Some(rule) = task.metadata.validation_error() {
             return invalid("meta", rule);
         }
         if let Some(handler) = &task.on_failure {

@@ -1,10 +1,36 @@
 //! Encodes and decodes results as JSON.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::finite_numbers;
+
+thread_local! {
+    static IS_DECODING_STORED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a function that decodes JSON from the store. Secrets are decrypted only there. Otherwise a request with a stolen
+/// ciphertext could make the application decrypt it.
+pub(crate) fn decoding_stored<R>(decode: impl FnOnce() -> R) -> R {
+    struct Restore(bool);
+
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_DECODING_STORED.set(self.0);
+        }
+    }
+
+    let _restore = Restore(IS_DECODING_STORED.replace(true));
+    decode()
+}
+
+/// Returns true inside [`decoding_stored`].
+pub(crate) fn is_decoding_stored() -> bool {
+    IS_DECODING_STORED.get()
+}
 
 /// Encodes a value.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
@@ -19,7 +45,7 @@ fn json_of<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, String> {
 
 /// Decodes a value.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(bytes).map_err(|error| error.to_string())
+    decoding_stored(|| serde_json::from_slice(bytes)).map_err(|error| error.to_string())
 }
 
 /// Encodes a result. JSON `null` gives `None`, so that it takes no space in a store.

@@ -5,7 +5,7 @@
 //! the whole program if one crate enables it.
 
 use super::registration::Registration;
-use crate::task::definition::{Task, TaskDef};
+use super::signature::Signature;
 
 #[cfg(not(feature = "linkme"))]
 inventory::collect!(Registration);
@@ -15,31 +15,19 @@ inventory::collect!(Registration);
 #[linkme::distributed_slice]
 pub static TASKS: [Registration];
 
-/// A task that is declared without a body.
-#[derive(Debug, Clone, Copy)]
-pub struct Declared(&'static TaskDef);
-
-impl Declared {
-    /// Returns the declaration of a task.
-    pub const fn of<T: Task>() -> Self {
-        Self(&T::DEF)
-    }
-}
-
 #[cfg(not(feature = "linkme"))]
-inventory::collect!(Declared);
+inventory::collect!(Signature);
 
 /// All linked declarations of the program.
 #[cfg(feature = "linkme")]
 #[linkme::distributed_slice]
-pub static DECLARATIONS: [Declared];
+pub static DECLARATIONS: [Signature];
 
-pub(crate) fn declarations() -> impl Iterator<Item = &'static TaskDef> {
+pub(crate) fn declarations() -> impl Iterator<Item = &'static Signature> {
     #[cfg(not(feature = "linkme"))]
-    let all = inventory::iter::<Declared>();
+    return inventory::iter::<Signature>();
     #[cfg(feature = "linkme")]
-    let all = DECLARATIONS.iter();
-    all.map(|declared| declared.0)
+    DECLARATIONS.iter()
 }
 
 pub(crate) fn tasks() -> impl Iterator<Item = Registration> {

@@ -5,6 +5,7 @@ pub(crate) mod middleware;
 pub(crate) mod payload_check;
 pub(crate) mod redaction;
 mod registration;
+pub(crate) mod signature;
 
 use std::collections::BTreeMap;
 use std::panic::Location;
@@ -180,7 +181,9 @@ impl Registry {
 
     /// Returns the names and aliases of the declared tasks in these queues that have no implementation here.
     pub(crate) fn unimplemented(&self, queues: &[QueueName]) -> Vec<String> {
-        let declared = linked::declarations().filter(|def| queues.iter().any(|queue| queue.as_str() == def.queue));
+        let declared = linked::declarations()
+            .map(|declared| &declared.def)
+            .filter(|def| queues.iter().any(|queue| queue.as_str() == def.queue));
         declared.flat_map(TaskDef::names).filter(|name| self.get(name).is_none()).map(str::to_owned).collect()
     }
 
@@ -291,7 +294,7 @@ mod tests {
             state: &[],
             handler: |_| Box::pin(async { AttemptOutcome::Succeeded(None) }),
             keys: |_| Ok(Keys::default()),
-            encode_again: |_| Ok(bytes::Bytes::new()),
+            reencode: |_| Ok(bytes::Bytes::new()),
             identity: TypeId::of::<T>,
             task_identity: TypeId::of::<T>,
         }

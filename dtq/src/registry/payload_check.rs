@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::registration::Registration;
+use super::signature::Signature;
 use crate::internal::suggest;
 
 /// An error of arguments that do not match a task function.
@@ -50,13 +51,7 @@ impl Registration {
     /// # Errors
     /// Returns an error when an argument is unknown, or when a worker could not decode the arguments.
     pub fn check_payload(&self, payload: &[u8]) -> Result<(), PayloadError> {
-        check(self, payload)
-    }
-
-    /// Returns an example of valid arguments, for help texts.
-    #[cfg(feature = "cli")]
-    pub(crate) fn example(&self) -> String {
-        example(self.def.arguments)
+        check(&self.signature(), payload)
     }
 }
 
@@ -69,7 +64,8 @@ pub(crate) fn check_names(payload: &[u8], arguments: &[&str], aliases: &[&str]) 
     }
 }
 
-fn check(task: &Registration, payload: &[u8]) -> Result<(), PayloadError> {
+/// Checks the names and types of encoded arguments.
+pub(crate) fn check(task: &Signature, payload: &[u8]) -> Result<(), PayloadError> {
     check_names(payload, task.def.arguments, task.def.argument_aliases)?;
     // Decodes the arguments like a worker, whose error names the argument.
     let Err(error) = (task.keys)(payload) else { return Ok(()) };
@@ -87,7 +83,7 @@ fn check(task: &Registration, payload: &[u8]) -> Result<(), PayloadError> {
 }
 
 /// Returns an example of valid arguments.
-fn example(arguments: &[&str]) -> String {
+pub(crate) fn example(arguments: &[&str]) -> String {
     let arguments: Vec<_> = arguments.iter().map(|name| format!("\"{name}\": ..")).collect();
     format!("{{{}}}", arguments.join(", "))
 }

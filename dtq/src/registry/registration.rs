@@ -4,13 +4,12 @@ use std::any::TypeId;
 
 use bytes::Bytes;
 
-use crate::client::Client;
+use super::signature::{self, Signature};
 use crate::context::shared_state::StateType;
 use crate::handler;
 use crate::handler::batch;
 use crate::handler::{ExecutionCall, HandlerFuture};
-use crate::secret::decoding::Observer;
-use crate::task::definition::{Task, TaskDef};
+use crate::task::definition::TaskDef;
 use crate::task::implementation::Implementation;
 use crate::task::keys;
 use crate::task::keys::Keys;
@@ -33,7 +32,7 @@ pub struct Registration {
     /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options.
     pub keys: fn(&[u8]) -> Result<Keys, String>,
     /// Decodes a payload and encodes it again, which gives plain values of secrets their stored form.
-    pub(crate) encode_again: fn(&[u8]) -> Result<Bytes, String>,
+    pub(crate) reencode: fn(&[u8]) -> Result<Bytes, String>,
     /// Returns the id of the implementation's type.
     pub identity: fn() -> TypeId,
     /// Returns the id of the task's type.
@@ -55,20 +54,14 @@ impl Registration {
             },
             workflow: if T::DEFINITION.workflow { Some(handler::call_async::<T>) } else { None },
             keys: keys::of_payload::<T::Task>,
-            encode_again: |payload| T::Task::from_payload(payload)?.to_payload(),
+            reencode: signature::reencode::<T::Task>,
             identity: TypeId::of::<T>,
             task_identity: TypeId::of::<T::Task>,
         }
     }
 
-    /// Returns arguments that were written as JSON in their stored form. The client encrypts the secrets among them.
-    pub(crate) fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
-        let observer = Observer::start();
-        let encoded = client.with_secrets(|| (self.encode_again)(&payload));
-        let secrets = observer.finish();
-        let may_have_secrets =
-            secrets.has_plain_value || secrets.error.is_some() || !self.def.secret_arguments.is_empty();
-        if may_have_secrets { encoded } else { Ok(payload) }
+    pub(crate) const fn signature(&self) -> Signature {
+        Signature { def: self.def, keys: self.keys, reencode: self.reencode }
     }
 
     /// Replays a history with the function of this task. Writes nothing.

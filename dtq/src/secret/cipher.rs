@@ -19,7 +19,8 @@ impl Cipher {
 
     /// Returns the nonce, followed by the ciphertext and its tag. The tag also covers the key id.
     pub(super) fn encrypt(&self, id: &str, plaintext: &[u8]) -> Result<Vec<u8>, &'static str> {
-        let nonce = XNonce::try_generate().map_err(|_| "the system has no random numbers to encrypt a secret with")?;
+        let nonce = XNonce::try_generate()
+            .map_err(|_| "cannot encrypt a secret: the system's random number generator failed")?;
         let encrypted = self.0.encrypt(&nonce, Payload { msg: plaintext, aad: id.as_bytes() });
         Ok([&nonce[..], &encrypted.map_err(|_| "a secret is too large to be encrypted")?].concat())
     }

@@ -51,7 +51,7 @@ pub(super) fn record_plain_value() {
     REPORT.with_borrow_mut(|report| report.has_plain_value = true);
 }
 
-/// Decodes a value that an earlier attempt has stored. `describe` words the error if the value has another type.
+/// Decodes a value that an earlier attempt has stored. `describe` formats the error if the value has another type.
 pub(crate) fn decode_in_handler<T>(
     decode: impl FnOnce() -> Result<T, String>,
     describe: impl FnOnce(String) -> String,

@@ -10,6 +10,7 @@ pub(crate) mod decoding;
 mod key_ring;
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::de::{self, DeserializeOwned};
 use serde::ser::{self, SerializeMap};
@@ -20,6 +21,9 @@ pub(crate) use self::key_ring::OpenError;
 pub use self::key_ring::{KeyRing, KeyRingError};
 use crate::internal::codec;
 use crate::types::stored_secrets::{FIELD, REDACTED};
+
+/// How long a task waits for a worker that has the key of its secrets.
+pub(crate) const MISSING_KEY_DELAY: Duration = Duration::from_secs(10);
 
 tokio::task_local! {
     /// The key ring of the current client.
@@ -50,8 +54,8 @@ tokio::task_local! {
 /// ```
 ///
 /// A secret serializes to its stored form. That works only inside a call of dtq, a handler or a
-/// [`Client::scope`](crate::Client::scope), and is an error elsewhere. It deserializes from its stored form and from a plain `T`, so
-/// an argument can become a secret while tasks are queued.
+/// [`Client::scope`](crate::Client::scope), and is an error elsewhere. It deserializes from a plain `T`, so it can be a field of a
+/// request, and an argument can become a secret while tasks are queued. Only dtq itself decodes the stored form.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret<T>(T);
 
@@ -116,6 +120,9 @@ fn seal(json: &[u8]) -> Result<String, &'static str> {
 fn plaintext(value: &Value) -> Result<Vec<u8>, String> {
     let stored = value.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.get(FIELD)?.as_str());
     match stored {
+        Some(_) if !codec::is_decoding_stored() => {
+            Err(format!("only dtq decodes a secret from `{FIELD}`: give its plain value"))
+        }
         Some(stored) => {
             let opened = KEY_RING.try_get().unwrap_or_else(|_| KeyRing::empty()).open(stored);
             opened.inspect_err(decoding::record_error).map_err(|error| error.to_string())
@@ -139,7 +146,14 @@ mod tests {
     #[test]
     fn a_secret_keeps_its_exact_value() {
         let secret = Secret::new((u128::MAX, "a\"b".to_owned()));
-        assert_eq!(serde_json::from_str::<Secret<(u128, String)>>(&encode(&secret)).unwrap(), secret);
+        assert_eq!(codec::decode::<Secret<(u128, String)>>(encode(&secret).as_bytes()).unwrap(), secret);
+    }
+
+    #[test]
+    fn the_stored_form_is_rejected_in_other_input() {
+        let stored = encode(&Secret::new(1));
+        let decoded = KEY_RING.sync_scope(KeyRing::empty(), || serde_json::from_str::<Secret<u8>>(&stored));
+        assert!(decoded.unwrap_err().to_string().contains("give its plain value"));
     }
 
     #[test]
@@ -158,11 +172,11 @@ mod tests {
     fn no_decode_error_quotes_the_value() {
         let stored = encode(&Secret::new("marker"));
         let errors = [
-            serde_json::from_str::<Secret<u8>>(&stored).unwrap_err(),
-            serde_json::from_str::<Secret<u8>>(r#""marker""#).unwrap_err(),
-            serde_json::from_str::<String>(&stored).unwrap_err(),
+            codec::decode::<Secret<u8>>(stored.as_bytes()).unwrap_err(),
+            codec::decode::<Secret<u8>>(br#""marker""#).unwrap_err(),
+            codec::decode::<String>(stored.as_bytes()).unwrap_err(),
         ];
-        for error in errors.map(|error| error.to_string()) {
+        for error in errors {
             assert!(!error.contains("marker") && !error.contains("Im1hcmtlciI"), "{error}");
         }
     }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::message::Message;
+use crate::internal::codec;
 
 /// A type that a subscriber can take as the payload: [`Json`], [`Fields`], `String`, `Bytes` or `Vec<u8>`.
 #[diagnostic::on_unimplemented(
@@ -58,7 +59,7 @@ pub trait FromJson: Sized {
 #[diagnostic::do_not_recommend]
 impl<T: DeserializeOwned> FromJson for T {
     fn from_json(json: &[u8]) -> serde_json::Result<Self> {
-        serde_json::from_slice(json)
+        codec::decoding_stored(|| serde_json::from_slice(json))
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::arguments::{Fields, Payload};
+use crate::internal::codec;
 use crate::schedule::{Recurrence, RecurrenceError};
 use crate::types::{
     Backoff, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy, Priority, QueueName,
@@ -83,7 +84,7 @@ pub trait Task: Sized + 'static {
     /// Returns an error when the payload is not a JSON object, or when an argument cannot be decoded. The error names
     /// the argument.
     fn from_payload(payload: &[u8]) -> Result<Self, String> {
-        let read = Payload::parse(payload).and_then(|mut payload| Self::read(&mut payload));
+        let read = codec::decoding_stored(|| Self::read(&mut Payload::parse(payload)?));
         read.map_err(|error| error.to_string())
     }
 }
@@ -165,7 +166,7 @@ pub struct TaskDef {
     pub arguments: &'static [&'static str],
     /// Other names of payload arguments, such as their former names.
     pub argument_aliases: &'static [&'static str],
-    /// The payload arguments whose written types mention [`Secret`](crate::Secret).
+    /// The names and aliases of the arguments whose written types mention [`Secret`](crate::Secret).
     pub secret_arguments: &'static [&'static str],
     /// Other stored names of the task, such as its former names.
     pub aliases: &'static [&'static str],
@@ -216,7 +217,7 @@ impl TaskDef {
     #[must_use]
     #[track_caller]
     pub const fn implemented(self, blocking: bool, workflow: bool) -> Self {
-        Self { blocking, workflow, location: Location::caller(), ..self }
+        Self { blocking, workflow, is_declaration: false, location: Location::caller(), ..self }
     }
 
     /// Creates the definition of a task with every option at its default.

@@ -1,13 +1,14 @@
 //! The JSON form of a task's definition. Workers store it, so that programs without the task function can enqueue the task.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::definition::TaskDef;
-use crate::types::{Backoff, FailureHandler, OnDeadLetter, stored_secrets};
+use crate::types::{Backoff, FailureHandler, OnDeadLetter};
 
 /// The options and arguments of a task function.
 // A worker of another version may have stored it, so a new field must be optional.
@@ -87,10 +88,9 @@ impl DefinitionView {
         if self.secret_arguments.is_empty() {
             return Ok(());
         }
-        let arguments: Map<String, Value> = serde_json::from_slice(&stored_secrets::mask(payload)).unwrap_or_default();
-        // An alias may belong to any argument.
-        let mut names = self.secret_arguments.iter().chain(&self.argument_aliases);
-        match names.find(|name| arguments.get(*name).is_some_and(|value| !value.is_null())) {
+        let arguments: BTreeMap<String, Option<IgnoredAny>> =
+            serde_json::from_slice(payload).map_err(|error| error.to_string())?;
+        match self.secret_arguments.iter().find(|name| arguments.get(*name).is_some_and(Option::is_some)) {
             Some(name) => Err(format!(
                 "the argument `{name}` is a secret, which only a program with the task function can protect: use the command \
                  line or the HTTP API of that program"

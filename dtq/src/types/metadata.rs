@@ -88,7 +88,7 @@ impl Metadata {
     }
 
     /// Returns the rule that the pairs break, if any.
-    pub(crate) fn broken_rule(&self) -> Option<&'static str> {
+    pub(crate) fn validation_error(&self) -> Option<&'static str> {
         if self.iter().filter(|(key, _)| *key != Self::TRACEPARENT).count() > Self::MAX_PAIRS {
             return Some("a task can have 16 pairs, including those that it inherits: pass other data as arguments");
         }
@@ -160,14 +160,14 @@ mod tests {
     fn the_trace_context_does_not_count_towards_the_limit() {
         let mut full: Metadata = (0..Metadata::MAX_PAIRS).map(|number| (number.to_string(), "")).collect();
         full.insert(Metadata::TRACEPARENT, "00");
-        assert_eq!(full.broken_rule(), None);
+        assert_eq!(full.validation_error(), None);
         full.insert("one_more", "");
-        assert!(full.broken_rule().unwrap().contains("16 pairs"));
+        assert!(full.validation_error().unwrap().contains("16 pairs"));
     }
 
     #[test]
     fn keys_and_values_are_bounded() {
-        let is_valid = |key: &str, value: &str| Metadata::from_iter([(key, value)]).broken_rule().is_none();
+        let is_valid = |key: &str, value: &str| Metadata::from_iter([(key, value)]).validation_error().is_none();
         assert!(is_valid(&"k".repeat(64), &"é".repeat(128)));
         for (key, value) in [("", ""), ("a b", ""), (&"k".repeat(65), ""), ("k", &"v".repeat(257)), ("k", "a\nb")] {
             assert!(!is_valid(key, value), "{key:?} {value:?}");

@@ -1,9 +1,12 @@
 //! Finds the [secrets](crate::Secret) in stored JSON. This needs neither their types nor their keys.
 //!
 //! A secret is stored as `{"$secret":"<key id>:<data>"}`, where the data is Base64. The key id is empty if the data is not
-//! encrypted. No JSON string can imitate this form, because its quotes would be escaped.
+//! encrypted. No JSON string can imitate this form, because its quotes would be escaped. Serde merges the field into
+//! the enclosing object if the secret is flattened, or is the content of an internally tagged enum.
 
 use std::borrow::Cow;
+
+use serde_json::Value;
 
 /// The only field of a stored secret.
 pub(crate) const FIELD: &str = "$secret";
@@ -11,16 +14,16 @@ pub(crate) const FIELD: &str = "$secret";
 /// What is shown instead of a secret.
 pub(crate) const REDACTED: &str = "[redacted]";
 
-const OPENING: &[u8] = br#"{"$secret":""#;
-const CLOSING: &[u8] = br#""}"#;
+const OPENING: &[u8] = br#""$secret":""#;
 
-/// Returns the position of the first secret.
+/// Returns the position of the first secret's field.
 fn find(json: &[u8]) -> Option<usize> {
     // Fast path for the many texts without a dollar sign.
     if !json.contains(&b'$') {
         return None;
     }
-    json.windows(OPENING.len()).position(|window| window == OPENING)
+    let is_field = |window: &[u8]| matches!(window, [b'{' | b',', field @ ..] if field == OPENING);
+    json.windows(1 + OPENING.len()).position(is_field).map(|separator| separator + 1)
 }
 
 /// Returns true if the JSON contains a secret.
@@ -28,24 +31,41 @@ pub(crate) fn any(json: &[u8]) -> bool {
     find(json).is_some()
 }
 
+/// Returns an error if JSON from outside has the field of a stored secret. It could name any key, or skip the encryption.
+pub(crate) fn reject(json: &[u8]) -> Result<(), String> {
+    // Parsing removes whitespace and needless escapes.
+    let normalized = serde_json::from_slice::<Value>(json).map(|value| value.to_string());
+    if any(normalized.as_ref().map_or(json, String::as_bytes)) {
+        return Err(format!("the field name `{FIELD}` is reserved: give the plain value of a secret"));
+    }
+    Ok(())
+}
+
 /// Replaces each secret with the JSON that `replacement` returns for the text in its field. The last secret may be truncated.
 pub(crate) fn replace(json: &[u8], replacement: impl Fn(&str) -> String) -> Cow<'_, [u8]> {
     let mut replaced = Vec::new();
     let mut rest = json;
     while let Some(start) = find(rest) {
-        let after_opening = &rest[start + OPENING.len()..];
+        let (before, after_opening) = (&rest[..start], &rest[start + OPENING.len()..]);
         let length = after_opening.iter().position(|byte| b"\"\\".contains(byte)).unwrap_or(after_opening.len());
         let (text, after_text) = after_opening.split_at(length);
+        let value = || replacement(&String::from_utf8_lossy(text));
 
-        if after_text.starts_with(CLOSING) || CLOSING.starts_with(after_text) {
-            replaced.extend_from_slice(&rest[..start]);
-            replaced.extend_from_slice(replacement(&String::from_utf8_lossy(text)).as_bytes());
-            rest = after_text.get(CLOSING.len()..).unwrap_or_default();
-        } else {
-            // The application's own data has a field with this name.
-            replaced.extend_from_slice(&rest[..start + OPENING.len()]);
-            rest = after_opening;
-        }
+        rest = match (before, after_text) {
+            // This is the application's own data, because Base64 has no backslash.
+            (_, [b'\\', ..]) => {
+                replaced.extend_from_slice(&rest[..start + OPENING.len()]);
+                after_opening
+            }
+            ([outside @ .., b'{'], [] | [_] | [_, b'}', ..]) => {
+                replaced.extend([outside, value().as_bytes()].concat());
+                after_text.get(2..).unwrap_or_default()
+            }
+            _ => {
+                replaced.extend([before, format!("\"{FIELD}\":{}", value()).as_bytes()].concat());
+                after_text.get(1..).unwrap_or_default()
+            }
+        };
     }
 
     if replaced.is_empty() {
@@ -65,8 +85,8 @@ pub(crate) fn redacted_text(json: impl AsRef<[u8]>) -> String {
     String::from_utf8_lossy(&redact(json.as_ref())).into_owned()
 }
 
-/// Replaces each secret with `null`, for comparisons. A secret is encrypted with a new nonce each time, so its stored form
-/// differs even if its value does not.
+/// Replaces each secret with `null`, for comparisons. A secret is encrypted with a new nonce each time, and a store has no keys. So
+/// values that differ only in their secrets count as equal.
 pub(crate) fn mask(json: &[u8]) -> Cow<'_, [u8]> {
     replace(json, |_| "null".to_owned())
 }
@@ -83,6 +103,19 @@ mod tests {
     }
 
     #[test]
+    fn a_secret_that_serde_has_merged_into_an_object_is_redacted() {
+        let json = r#"[{"type":"a","$secret":":MQ=="},{"$secret":":MQ==","b":1}]"#;
+        assert_eq!(redacted_text(json), r#"[{"type":"a","$secret":"[redacted]"},{"$secret":"[redacted]","b":1}]"#);
+    }
+
+    #[test]
+    fn the_stored_form_is_rejected_in_any_spelling() {
+        assert!(reject(br#"[{ "\u0024secret" : "k:AA" }]"#).is_err());
+        assert!(reject(br#"{"a":1e999,"b":{"$secret":"k:AA"}}"#).is_err());
+        assert_eq!(reject(br#"{"a":"$secret"}"#), Ok(()));
+    }
+
+    #[test]
     fn a_truncated_text_shows_no_part_of_a_secret() {
         let json = r#"{"a":{"$secret":":XXXXXXXX"}}"#;
         for length in 0..=json.len() {
@@ -92,7 +125,7 @@ mod tests {
 
     #[test]
     fn data_that_resembles_a_secret_is_unchanged() {
-        for json in [r#"{"a":"{\"$secret\":\"x\"}"}"#, r#"{"$secret":"x","b":1}"#, r#"{"$secret":"x\"}"}"#] {
+        for json in [r#"{"a":"{\"$secret\":\"x\"}"}"#, r#"{"a\"$secret":"x"}"#, r#"{"$secret":"x\"}"}"#] {
             assert_eq!(redacted_text(json), json);
         }
     }

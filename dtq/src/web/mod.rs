@@ -194,7 +194,7 @@ impl Site {
         worker.map(|worker| &worker.registry).or(self.linked.as_ref())
     }
 
-    async fn definition(&self, task: &str) -> Result<Definition<'_>, StoreError> {
+    async fn definition(&self, task: &str) -> Result<Definition, StoreError> {
         Definition::find(&self.client, self.registry(), task).await
     }
 

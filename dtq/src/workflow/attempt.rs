@@ -380,9 +380,10 @@ impl Attempt<'_> {
 /// Gives the tasks of a workflow the metadata that they inherit.
 fn complete_metadata(tasks: &mut [NewTask]) -> Result<(), Abort> {
     Client::current()?.complete_metadata(tasks);
-    let broken_rule =
-        |task: &NewTask| Some(format!("the metadata of `{}` is invalid: {}", task.task, task.metadata.broken_rule()?));
-    tasks.iter().find_map(broken_rule).map_or(Ok(()), |reason| Err(Stop::Failed(reason).into()))
+    let validation_error = |task: &NewTask| {
+        Some(format!("the metadata of `{}` is invalid: {}", task.task, task.metadata.validation_error()?))
+    };
+    tasks.iter().find_map(validation_error).map_or(Ok(()), |reason| Err(Stop::Failed(reason).into()))
 }
 
 /// Returns the time until the next attempt of a blocked workflow.

@@ -68,7 +68,7 @@ impl Function {
             }
         }
 
-        // The secret is in the arguments, a result or a signal. It must not be mistaken for a value of another type.
+        // An unreadable secret in the arguments, a result or a signal must not be mistaken for a value of another type.
         match secrets.finish().error {
             Some(error @ OpenError::MissingKey(_)) => self.flow.shared().stop(Stop::Blocked(error.to_string())),
             Some(error @ OpenError::Damaged) => self.flow.shared().stop(Stop::Failed(error.to_string())),

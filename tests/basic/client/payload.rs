@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use dtq::Task;
 use dtq::registry::Registration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -3,6 +3,7 @@
 
 mod clock;
 mod isolation;
+mod limits;
 mod messages;
 mod middleware;
 mod running;

@@ -1,6 +1,6 @@
 //! `doctor`: its findings and remedies.
 
-use dtq::types::Status;
+use dtq::types::{OnDeadLetter, Status};
 use dtq_tests::{info, queue, task, with};
 
 use super::same_in_a_users_program;
@@ -52,6 +52,24 @@ async fn tasks_that_no_live_worker_knows_are_found(w: &World) {
     let says = "No worker knows the task chrage. Of the next tasks in default, no live worker has chrage (2, oldest ";
     assert!(look["message"].as_str().unwrap().starts_with(says), "{look}");
     assert!(look["remedy"].as_str().unwrap().contains("aliases"), "{look}");
+}
+
+async fn a_held_group_is_found_and_the_remedy_releases_it(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.heartbeat(info("w1"), std::time::Duration::from_secs(3600)).await;
+    let ids = w.enqueue_many(2, || task("hook").ordered("acme", OnDeadLetter::Hold)).await;
+    w.fail(&w.claim_one().await).await;
+    let dead_letter = ids[0].to_string();
+    let finding = json_lines(&fixture.dtq(&["doctor", "--quiet", "--json"]).out).remove(0);
+    assert_eq!(finding["check"], "groups", "{finding}");
+    assert!(finding["message"].as_str().unwrap().contains(&dead_letter), "{finding}");
+    assert!(finding["remedy"].as_str().unwrap().contains("dtq dlq discard ID"), "{finding}");
+    let limits = tidy(&fixture.stdout(&["queue", "limits", "default"]));
+    assert!(limits.contains("hook acme default:ID SPAN 1"), "{limits}");
+
+    fixture.stdout(&["dlq", "discard", &dead_letter]);
+    assert_eq!(w.record(&ids[1]).await.status, Status::Queued);
+    assert_eq!(fixture.stdout(&["doctor", "--quiet"]), "");
 }
 
 async fn functions_that_hang_are_found(w: &World) {
@@ -113,6 +131,11 @@ mod sqlite {
         super::functions_that_hang_are_found(&World::sqlite().await).await;
     }
 
+    #[tokio::test]
+    async fn a_held_group_is_found_and_the_remedy_releases_it() {
+        super::a_held_group_is_found_and_the_remedy_releases_it(&World::sqlite().await).await;
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn workflows_that_cannot_continue_are_found() {
         super::workflows_that_cannot_continue_are_found(&World::sqlite().await).await;
@@ -145,6 +168,11 @@ mod redis {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn functions_that_hang_are_found() {
         super::functions_that_hang_are_found(&sound_redis().await).await;
+    }
+
+    #[tokio::test]
+    async fn a_held_group_is_found_and_the_remedy_releases_it() {
+        super::a_held_group_is_found_and_the_remedy_releases_it(&sound_redis().await).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

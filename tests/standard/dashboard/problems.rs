@@ -1,9 +1,10 @@
 //! The problems that the overview reports.
 
+use dtq::store::Transition;
 use dtq::store::sampling::sample_queues;
-use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::worker::RunningTask;
+use dtq::types::{ErrorKind, Failure, OnDeadLetter, Status};
 use dtq_tests::{every, info, on_both_stores, task, with};
 
 use super::*;
@@ -167,7 +168,37 @@ async fn tasks_that_wait_beside_idle_workers_are_a_problem(w: &World) {
     assert_eq!(problems(w).await, [""; 0], "a rate explains the wait");
 }
 
+async fn a_held_group_is_a_problem_until_its_dead_letter_is_requeued(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    let ids = w.enqueue_many(3, || task("hook").ordered("acme", OnDeadLetter::Hold)).await;
+    w.fail(&w.claim_one().await).await;
+    assert_eq!(problems(w).await, ["1 ordered group is held in default."]);
+    let dead_letter = ids[0].to_string();
+    let overview = open(w, "/").await;
+    overview.shows("with 2 tasks behind it").follow("Open dead letter").await.shows(&dead_letter);
+    open(w, "/queues/default").await.shows("Held group").follow("acme").await.shows(&dead_letter);
+    open(w, &format!("/tasks/{}", ids[1])).await.shows("the earlier tasks of its group");
+
+    w.client().requeue([ids[0].clone()]).send("the endpoint is back").await.unwrap();
+    assert_eq!(problems(w).await, [""; 0]);
+}
+
+async fn tasks_without_their_key_are_a_problem(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    let failure = Failure::new(ErrorKind::MissingKey, "no key with the id 2026");
+    w.settle_to(
+        &w.running(task("hook")).await,
+        Transition::Postpone { delay: Duration::from_secs(10), failure },
+        Status::Delayed,
+    )
+    .await;
+    assert_eq!(problems(w).await, ["1 task is waiting for an encryption key in default."]);
+    open(w, "/").await.shows("no key with the id 2026").follow("Open tasks").await.shows("hook");
+}
+
 on_both_stores!(
+    a_held_group_is_a_problem_until_its_dead_letter_is_requeued,
+    tasks_without_their_key_are_a_problem,
     one_failing_task_is_found_in_a_busy_queue,
     expiring_tasks_are_a_problem,
     an_incident_is_followed_from_its_start_to_the_requeue,

@@ -42,6 +42,17 @@ async fn options_given_by_hand_are_the_tasks(w: &World) {
     w.assert_same_step(record.due_at.unwrap(), record.enqueued_at.plus(Duration::from_secs(3600)));
 }
 
+async fn metadata_can_be_given_by_hand(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let ended = enqueue(&fixture, &["quick", r#"{"n":1}"#, "--meta", "request=a=b", "--meta", "user=7"]);
+    let record = w.record(&ended.out.trim().parse().unwrap()).await;
+    assert_eq!(record.metadata.iter().collect::<Vec<_>>(), [("request", "a=b"), ("user", "7")]);
+    assert!(fixture.stdout(&["get", ended.out.trim()]).contains("request=a=b"));
+
+    let rejected = enqueue(&fixture, &["quick", r#"{"n":1}"#, "--meta", "request"]);
+    assert!(rejected.code == Some(2) && rejected.err.contains("KEY=VALUE"), "{rejected:?}");
+}
+
 async fn a_time_and_a_time_to_live_can_be_given_by_hand(w: &World) {
     let fixture = ProgramFixture::new(w);
     let record = async |options: &[&str]| {
@@ -142,6 +153,7 @@ async fn large_arguments_come_from_a_file_or_from_standard_input(w: &World) {
 on_both_stores! {
     what_is_enqueued_by_hand_runs,
     options_given_by_hand_are_the_tasks,
+    metadata_can_be_given_by_hand,
     a_time_and_a_time_to_live_can_be_given_by_hand,
     the_same_key_enqueued_twice_by_hand_is_one_task,
     a_tasks_own_keys_hold_by_hand_too,

@@ -11,6 +11,7 @@ mod poison;
 mod reclaim;
 mod rolling_deployment;
 mod schedule_runs;
+mod secrets;
 mod settings;
 mod signals;
 #[cfg(target_os = "linux")]

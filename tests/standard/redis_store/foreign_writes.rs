@@ -1,7 +1,7 @@
 //! People and other programs write to the streams of a queue on Redis, too. What they break ends visibly, and blocks nothing.
 
 use dtq::store::TaskQuery;
-use dtq::types::{Status, TaskId};
+use dtq::types::{OnDeadLetter, Status, TaskId};
 use dtq_tests::{LEASE, World, queue, task};
 
 const STREAM: &str = "dtq:{default}:p5";
@@ -33,6 +33,21 @@ async fn a_lost_task_whose_entry_was_deleted_is_a_dead_letter_and_frees_its_keys
     assert_eq!(record.status, Status::DeadLettered);
     assert!(record.attempts[0].failure.message.contains("payload missing"), "{record:?}");
     w.enqueue(task("a").unique("u")).await;
+}
+
+#[tokio::test]
+async fn an_ordered_group_whose_first_entry_was_deleted_continues_at_an_enqueue_or_by_hand() {
+    let w = World::redis().await;
+    let hook = |group| task("hook").ordered(group, OnDeadLetter::Hold);
+    let [a, b] = [w.enqueue_many(2, || hook("a")).await, w.enqueue_many(2, || hook("b")).await];
+    delete_entry(&w, &a[0]);
+    delete_entry(&w, &b[0]);
+
+    let third = w.enqueue(hook("a")).await;
+    assert_eq!(w.claim_one().await.lease.task_id, a[1]);
+    assert_eq!(w.record(&third).await.status, Status::Waiting);
+    w.client().run_now(&b[1], "its predecessor is gone").await.unwrap();
+    assert_eq!(w.claim_one().await.lease.task_id, b[1]);
 }
 
 #[tokio::test]

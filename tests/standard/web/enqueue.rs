@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_tests::{RedisServer, eventually, info};
+use dtq_tests::{RedisServer, claim_request, eventually, info};
 
 use super::*;
 
@@ -17,6 +17,17 @@ use super::*;
 async fn web_order(shop: String, order: u64) -> String {
     format!("{shop} {order}")
 }
+
+#[dtq::task(queue = "web-hooks", group = "{customer}", ordered, on_failure = web_hook_failed)]
+async fn web_hook(customer: u64, tokens: Vec<Token>);
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Token {
+    value: Secret<String>,
+}
+
+#[dtq::task(queue = "web-hooks")]
+async fn web_hook_failed(_failed: FailedTask<web_hook>) {}
 
 const POST: &str = "POST /tasks";
 
@@ -55,6 +66,30 @@ async fn a_task_has_the_options_of_its_definition_or_of_the_request(w: &World) {
     let at = w.now().plus(Duration::from_secs(900));
     let id = id_of(&api.expect(202, POST, with(number(1), "at", at.to_string())).await);
     assert_eq!(w.record(&id).await.due_at, Some(at));
+}
+
+async fn a_declaration_gives_the_group_the_order_the_failure_handler_and_the_secrets(w: &World) {
+    let api = Api::new(w).await;
+    let payload = json!({ "customer": 7, "tokens": [{ "value": "t0ps3cret" }] });
+    let hook = json!({ "task": "web_hook", "payload": payload, "meta": { "request": "r1" } });
+    let first = id_of(&api.expect(202, POST, hook.clone()).await);
+    let second = id_of(&api.expect(202, POST, hook.clone()).await);
+    assert_eq!(w.record(&second).await.status, Status::Waiting);
+    let shown = api.get(&format!("/tasks/{first}")).await;
+    assert_eq!(shown["meta"], json!({ "request": "r1" }));
+    assert_eq!(shown["payload"]["tokens"], json!([{ "value": "[redacted]" }]));
+    for (field, value) in [("delay", json!("1h")), ("priority", json!(1)), ("queue", json!("other"))] {
+        api.refuses(POST, with(hook.clone(), field, value), &format!("/{field}"), "ordered").await;
+    }
+    let forged = json!({ "customer": 7, "tokens": [{ "value": { "$secret": ":ImEi" } }] });
+    api.refuses(POST, with(hook.clone(), "payload", forged), "/payload", "reserved").await;
+    api.refuses(POST, with(hook, "meta", json!({ "request": "x".repeat(9000) })), "/meta", "bytes").await;
+
+    let claim = || dtq_tests::with!(claim_request(9), queue = first.queue().clone());
+    w.fail(&w.drain(claim()).await[0]).await;
+    let mut next: Vec<_> = w.drain(claim()).await.into_iter().map(|delivery| delivery.task).collect();
+    next.sort();
+    assert_eq!(next, ["web_hook", "web_hook_failed"]);
 }
 
 async fn an_idempotency_key_has_one_task(w: &World) {
@@ -232,6 +267,7 @@ async fn a_repeated_batch_takes_no_round_trip_for_each_task() {
 
 on_both_stores! {
     a_task_has_the_options_of_its_definition_or_of_the_request,
+    a_declaration_gives_the_group_the_order_the_failure_handler_and_the_secrets,
     an_idempotency_key_has_one_task,
     a_token_is_remembered_for_five_minutes_after_its_task,
     a_thousand_lost_replies_create_no_second_task,

@@ -14,10 +14,12 @@ mod explain;
 mod faults;
 mod fleet;
 mod history;
+mod hooks;
 mod inject;
 mod ledger;
 mod leftovers;
 mod limits;
+mod order;
 mod place;
 mod plan;
 mod producer;
@@ -87,6 +89,9 @@ fn print_plan(options: &Options) -> anyhow::Result<()> {
     }
     for scenario in workflows::plan(options) {
         println!("{scenario}");
+    }
+    for group in hooks::plan(options) {
+        println!("{group}");
     }
     Ok(())
 }

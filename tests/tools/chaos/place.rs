@@ -66,7 +66,7 @@ impl Place {
 
     /// A client without a proxy.
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
-        Ok(worker::open(&self.url(None), self.is_normal())?)
+        worker::open(&self.url(None), self.is_normal())
     }
 
     /// The address, through a proxy on that port if there is one.

@@ -6,6 +6,7 @@ use dtq::types::Status;
 use serde::Serialize;
 
 use crate::args::{Options, Persistence};
+use crate::hooks;
 use crate::inject::{Cause, Diary, Window};
 use crate::reconcile::Balance;
 use crate::recovery::Times;
@@ -42,6 +43,7 @@ pub(crate) struct Report {
     repeated_by: BTreeMap<&'static str, u64>,
     /// The outcomes of the scenarios with workflows.
     workflows: BTreeMap<&'static str, u64>,
+    hooks: hooks::Counts,
     succeeded: u64,
     dead_lettered: u64,
     failed: u64,
@@ -72,6 +74,7 @@ pub(crate) struct Findings<'a> {
     pub(crate) observed: &'a Observed,
     pub(crate) diary: &'a Diary,
     pub(crate) workflows: &'a BTreeMap<&'static str, u64>,
+    pub(crate) hooks: hooks::Counts,
     pub(crate) drained: bool,
     pub(crate) tasks: Times,
     pub(crate) server: Times,
@@ -108,6 +111,7 @@ impl Report {
             server_recovery_ms_max: found.server.max(),
             repeated_by: balance.reasons.clone(),
             workflows: found.workflows.clone(),
+            hooks: found.hooks,
             succeeded: ended(Status::Succeeded),
             dead_lettered: ended(Status::DeadLettered),
             failed: ended(Status::Failed),
@@ -166,6 +170,10 @@ impl Report {
             self.succeeded, self.dead_lettered, self.failed, self.cancelled, self.expired
         );
         eprintln!("  workflows   {}", list(&self.workflows));
+        eprintln!(
+            "  hooks       {} starts in order, {} `on_failure` tasks ({} after the loss of a worker)",
+            self.hooks.ordered_starts, self.hooks.failures, self.hooks.failures_by_lost_workers
+        );
         eprintln!("  starts      {} in turn, {} at a rate", self.starts_in_turn, self.starts_at_a_rate);
         eprintln!("  absorbed    {}; reclaimed {}", self.absorbed, self.reclaimed);
         eprintln!(

@@ -25,7 +25,7 @@ use crate::starts::Starts;
 use crate::tail::{Observed, Tail};
 use crate::tasks::step_key;
 use crate::workflows::{self, Checker};
-use crate::{leftovers, recovery, stalls};
+use crate::{hooks, leftovers, recovery, stalls};
 
 /// The number of problems that are printed in full. The ledgers have all of them.
 const SHOWN: usize = 20;
@@ -51,7 +51,8 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
     let tail = Tail::start(client.clone(), queues.clone());
     let fleet = Arc::new(Fleet::start(options, &place, folder).await?);
     let injector = Injector { fleet: fleet.clone(), place: place.clone(), diary: diary.clone() };
-    let scenarios = workflows::run_during(injector.run(faults(options)), &client, options).await?;
+    let scenarios = workflows::run_during(injector.run(faults(options)), &client, options);
+    let (scenarios, ()) = tokio::try_join!(scenarios, hooks::enqueue_all(&client, options))?;
 
     let drained =
         fleet.producer_ends(options.drain()).await? && leftovers::drained(&client, &queues, options.drain()).await;
@@ -72,6 +73,7 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
     let checker =
         Checker { options, client: &client, ledgers: &histories.tasks, observed: &observed, explainer: &explainer };
     let workflows = checker.check(&scenarios, &mut problems).await;
+    let hooks = hooks::check(&client, options, &mut problems).await?;
     problems.iter().take(SHOWN).for_each(|problem| eprintln!("PROBLEM {problem}"));
     let report = Report::of(&Findings {
         options,
@@ -80,6 +82,7 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
         observed: &observed,
         diary: &diary,
         workflows: &workflows,
+        hooks,
         drained,
         tasks: recovery::of_tasks(&histories.tasks, &diary.windows),
         server: recovery::of_server(&histories.tasks, &diary.windows),

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use dtq::types::QueueName;
-use dtq::{App, Client, RedisOptions, SqliteOptions, StoreError, Synchronous, Worker, WorkerConfig};
+use dtq::{App, Client, KeyRing, RedisOptions, SqliteOptions, Synchronous, Worker, WorkerConfig};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{PlaceArgs, WorkerArgs};
+use crate::hooks::KEY_ID;
 use crate::ledger::{Entry, Ledger, SECOND, now};
 use crate::plan::QUEUES;
 
@@ -55,8 +56,8 @@ pub(crate) async fn connect(place: &PlaceArgs) -> Client {
 }
 
 /// Opens the store of a run. Its event log is large, because the program must be able to read all events.
-pub(crate) fn open(url: &str, normal: bool) -> Result<Client, StoreError> {
-    match url.strip_prefix("sqlite:") {
+pub(crate) fn open(url: &str, normal: bool) -> anyhow::Result<Client> {
+    let client = match url.strip_prefix("sqlite:") {
         Some(path) => {
             let synchronous = if normal { Synchronous::Normal } else { Synchronous::Full };
             let options = SqliteOptions::default().synchronous(synchronous).event_log_size(10_000_000);
@@ -71,7 +72,8 @@ pub(crate) fn open(url: &str, normal: bool) -> Result<Client, StoreError> {
                 .event_log_size(1 << 17);
             Client::redis(url, options)
         }
-    }
+    };
+    Ok(client?.with_key_ring(KeyRing::new(KEY_ID, [7; 32])?))
 }
 
 /// Records when this process did not run for a quarter of a lease, because it was stopped or the machine was busy.

@@ -10,7 +10,8 @@ use tokio::time::sleep;
 use crate::faults::STEP_BACK;
 use crate::handlers::{SCHEDULES, plain, work};
 use crate::ledger::{self, Entry, Event};
-use crate::plan::{Feature, Kind, WORKERS};
+use crate::order;
+use crate::plan::{Feature, Kind, Store, WORKERS};
 use crate::run::{Run, eventually};
 use crate::worker::CONCURRENCY;
 
@@ -18,6 +19,8 @@ const SUBSCRIBERS: [Feature; 3] = [Feature::Streams, Feature::Claiming, Feature:
 
 pub(crate) async fn all(run: &Run) -> anyhow::Result<()> {
     let accepted = run.workload.accepted();
+    // The events of the probes can push earlier ones out of the log.
+    groups_keep_their_order(run).await?;
     eventually(async || only_the_poison_is_dead(run).await).await??;
     // The poison task is dead, so no worker exits from here on.
     every_worker_runs_new_work(run, "end").await?;
@@ -30,6 +33,8 @@ pub(crate) async fn all(run: &Run) -> anyhow::Result<()> {
     let entries = ledger::read(&run.folder);
     recovered_values_are_fenced(&entries)?;
     races_stay_decided(run, &entries)?;
+    failures_have_one_handler(run, &entries)?;
+    groups_keep_their_order(run).await?;
     eventually(async || no_step_outlives_its_workflow(run).await).await?;
     logs_report_no_bug(run)
 }
@@ -151,6 +156,37 @@ fn races_stay_decided(run: &Run, entries: &[Entry]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that no failed task has two `on_failure` tasks. A failover can take back a failure whose handler has already run,
+/// and a frozen or busy primary can cause a failover, too.
+fn failures_have_one_handler(run: &Run, entries: &[Entry]) -> anyhow::Result<()> {
+    if matches!(run.plan.store, Store::Sentinel | Store::Cluster) {
+        return Ok(());
+    }
+    let mut handlers = HashMap::new();
+    for entry in entries {
+        if let Event::HandledFailure { failed, handler } = &entry.event {
+            let first = *handlers.entry(failed).or_insert(handler);
+            ensure!(first == handler, "{failed} has two `on_failure` tasks: {first} and {handler}");
+        }
+    }
+    Ok(())
+}
+
+async fn groups_keep_their_order(run: &Run) -> anyhow::Result<()> {
+    if !run.plan.has(Feature::OrderedGroups) {
+        return Ok(());
+    }
+    let positions = run.workload.accepted().ordered;
+    let read = async || eventually(async || order::check(&run.client, "main", &positions).await).await;
+    let mut order = read().await?;
+    if !order.problems.is_empty() {
+        // A failover between two pages mixes the logs of two primaries. A real violation stays in the log.
+        order = read().await?;
+    }
+    ensure!(order.problems.is_empty(), "of {} ordered starts: {:?}", order.starts, order.problems);
+    Ok(())
+}
+
 /// Checks that the delayed steps of cancelled workflows are gone. All other delays take seconds.
 async fn no_step_outlives_its_workflow(run: &Run) -> anyhow::Result<()> {
     let delayed = run.client.queue("other").stats().await?.delayed;
@@ -171,7 +207,7 @@ fn recovered_values_are_fenced(entries: &[Entry]) -> anyhow::Result<()> {
             Event::Settled(delivery) if recovered.contains(&(process, delivery)) => {
                 bail!("{process} settled its delivery {delivery} after another worker had recovered it");
             }
-            Event::Settled(_) | Event::Started(_) | Event::Done(_) => {}
+            Event::Settled(_) | Event::Started(_) | Event::Done(_) | Event::HandledFailure { .. } => {}
         }
     }
     Ok(())

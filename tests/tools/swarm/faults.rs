@@ -76,6 +76,7 @@ impl Run {
         let queue = self.client.queue("main");
         eventually(async || queue.pause("poison").await).await?;
         self.enqueue(call).await?;
+        self.workload.expect("poison/worker_lost".to_owned());
         for n in 0..NEIGHBOURS {
             let key = format!("neighbour-{n}");
             self.enqueue(|| work::enqueue(key.clone(), 1000).max_attempts(max_attempts)).await?;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dtq::prelude::*;
+use dtq::types::TaskId;
 
 use crate::ledger::{Event, Ledger};
 use crate::plan::Feature;
@@ -18,12 +19,14 @@ pub(crate) const SCHEDULES: [&str; 2] = ["tick", "tock"];
 
 /// Registers the functions of some features, and those that every run uses.
 pub(crate) fn register(app: &mut App, features: &[Feature]) {
-    app.only_registered().register::<work>().register::<poison>();
+    app.only_registered().register::<work>().register::<poison>().register::<poison_failed>();
     for feature in features {
         match feature {
             Feature::Retries => app.register::<flaky>(),
             Feature::PlainFunctions => app.register::<plain>(),
             Feature::Groups => app.register::<grouped>(),
+            Feature::OrderedGroups => app.register::<in_order>(),
+            Feature::OnFailure => app.register::<rejected>().register::<rejected_failed>(),
             Feature::Rates => app.register::<rated>(),
             Feature::Batches => app.register::<batched>(),
             Feature::Debounce => app.register::<debounced>(),
@@ -52,10 +55,32 @@ pub(crate) async fn work(#[state] ledger: &Ledger, key: String, millis: u64) {
     ledger.done(key);
 }
 
-#[dtq::task(queue = "main")]
+#[dtq::task(queue = "main", on_failure = poison_failed)]
 pub(crate) async fn poison() {
     pause(200).await;
     std::process::abort();
+}
+
+#[dtq::task(queue = "main", max_attempts = 100)]
+async fn poison_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedTask<poison>) {
+    record_failure(ctx, ledger, failed.id, format!("poison/{}", failed.error.kind));
+}
+
+/// Fails permanently. Its `on_failure` task completes the item.
+#[dtq::task(queue = "other", dead_letter = false, on_failure = rejected_failed)]
+pub(crate) async fn rejected(key: String, millis: u64) -> Result<(), TaskError> {
+    pause(millis).await;
+    Err(TaskError::permanent(format!("{key} fails on purpose")))
+}
+
+#[dtq::task(queue = "other", max_attempts = 100)]
+async fn rejected_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedTask<rejected>) {
+    record_failure(ctx, ledger, failed.id, failed.args.key);
+}
+
+fn record_failure(ctx: &Context, ledger: &Ledger, failed: TaskId, key: String) {
+    ledger.write(Event::HandledFailure { failed, handler: ctx.task_id().clone() });
+    ledger.done(key);
 }
 
 #[dtq::task(queue = "main", backoff = fixed("200ms"))]
@@ -76,6 +101,22 @@ pub(crate) fn plain(#[state] ledger: &Ledger, key: String, millis: u64) {
 #[dtq::task(queue = "other", group = "{customer}", group_concurrency = 1, concurrency = 3)]
 pub(crate) async fn grouped(#[state] ledger: &Ledger, key: String, customer: u32) {
     work(ledger, key, 20 + u64::from(customer)).await;
+}
+
+/// The retry delay is long enough for later tasks of the group to arrive.
+#[dtq::task(queue = "main", group = "{customer}", ordered, backoff = fixed("600ms"))]
+pub(crate) async fn in_order(
+    ctx: &Context,
+    #[state] ledger: &Ledger,
+    key: String,
+    customer: usize,
+    fails_once: bool,
+) -> Result<(), TaskError> {
+    if fails_once {
+        return flaky(ctx, ledger, key).await;
+    }
+    work(ledger, key, 20 + customer as u64).await;
+    Ok(())
 }
 
 #[dtq::task(queue = "other", rate = "20/s")]

@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use dtq::types::TaskId;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,6 +13,8 @@ pub(crate) enum Event {
     Started(String),
     /// A handler has completed the item with this key.
     Done(String),
+    /// An `on_failure` task has run for a failed task.
+    HandledFailure { failed: TaskId, handler: TaskId },
     /// A handler has received a value of the reliable list. The number identifies the delivery within its process.
     Received(u64),
     /// The handler is about to settle that value.

@@ -13,6 +13,8 @@ mod faults;
 mod fleet;
 mod handlers;
 mod ledger;
+#[path = "../chaos/order.rs"]
+mod order;
 mod plan;
 mod run;
 mod servers;

@@ -56,6 +56,8 @@ pub(crate) enum Feature {
     Claiming,
     ReliableLists,
     OperatorActions,
+    OrderedGroups,
+    OnFailure,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! The calls of each feature. A call is repeated until the store accepts it, and its item must then be completed.
 
+use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use redis::FromRedisValue;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::handlers::{self, batched, debounced, flaky, grouped, plain, rated, resumed, work};
+use crate::handlers::{self, batched, debounced, flaky, grouped, in_order, plain, rated, rejected, resumed, work};
+use crate::order::Position;
 use crate::plan::Feature;
 use crate::run::{Run, eventually};
 
@@ -30,6 +32,8 @@ pub(crate) struct Accepted {
     pub(crate) requeued: Vec<TaskId>,
     /// Pairs of keys of which the ledger must get only one.
     pub(crate) alternatives: Vec<[String; 2]>,
+    /// The tasks of ordered groups.
+    pub(crate) ordered: HashMap<TaskId, Position>,
     pub(crate) workflows_to_cancel: Vec<TaskId>,
     pub(crate) workflows_to_requeue: Vec<TaskId>,
 }
@@ -85,6 +89,19 @@ impl Run {
             Feature::Groups => {
                 self.submit(&key, || grouped::enqueue(owned(), choice.into()).max_attempts(attempts)).await
             }
+            Feature::OrderedGroups => {
+                let group = usize::from(choice % 2);
+                let id =
+                    self.enqueue(|| in_order::enqueue(owned(), group, choice < 4).max_attempts(attempts + 1)).await?;
+                self.workload.change(|accepted| {
+                    let index = accepted.ordered.len();
+                    accepted.ordered.insert(id, Position { group, index });
+                });
+                self.workload.expect(owned());
+                Ok(())
+            }
+            // The only attempt may be lost with its worker.
+            Feature::OnFailure => self.submit(&key, || rejected::enqueue(owned(), millis).max_attempts(1)).await,
             Feature::Rates => self.submit(&key, || rated::enqueue(owned()).max_attempts(attempts)).await,
             Feature::Batches => self.submit(&key, || batched::enqueue(owned()).max_attempts(attempts)).await,
             Feature::Checkpoints => self.submit(&key, || resumed::enqueue(owned()).max_attempts(attempts)).await,

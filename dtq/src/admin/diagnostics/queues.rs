@@ -8,6 +8,7 @@ use super::{Finding, Kind};
 use crate::admin::overview::{Overview, QueueState};
 use crate::client::Client;
 use crate::internal::phrases::{count, count_are, duration, minute, number, percent};
+use crate::secret::MISSING_KEY_DELAY;
 use crate::store::StoreError;
 use crate::types::{
     Actor, AttemptCounts, ErrorKind, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status,
@@ -81,6 +82,8 @@ async fn missing_key(client: &Client, overview: &Overview, queue: &QueueState) -
     }
     let mut tasks = client.queue(&queue.name).tasks().status(Status::Delayed).page(None, limit).await?.tasks;
     tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::MissingKey));
+    // A task that is due much later has found its key, and has snoozed since.
+    tasks.retain(|task| task.due_at.is_some_and(|due| due <= overview.now().plus(6 * MISSING_KEY_DELAY)));
     let Some(TaskSummary { id, task, last_failure: Some(failure), .. }) = tasks.first() else { return Ok(None) };
 
     let at_least = if queue.stats.delayed > limit as u64 { "At least " } else { "" };

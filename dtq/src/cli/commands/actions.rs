@@ -14,6 +14,8 @@ use crate::cli::output::note;
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
 use crate::internal::phrases::count;
+use crate::registry::payload_check;
+use crate::registry::signature::Signature;
 use crate::store::TaskAction;
 use crate::types::{QueueName, Status, TaskId};
 
@@ -317,13 +319,12 @@ impl Requeue {
     }
 }
 
-/// Checks new arguments against the task functions of the given tasks, if this program has them.
+/// Checks new arguments against the types of the given tasks, if this program has them.
 async fn check_arguments(session: &Session, ids: &[TaskId], arguments: &str) -> CliResult {
     for id in ids {
         let Some(record) = session.client.get(id).await? else { continue };
-        match session.registry.as_ref().and_then(|registry| registry.get(&record.task)) {
-            Some(task) => task
-                .check_payload(arguments.as_bytes())
+        match Signature::find(session.registry.as_ref(), &record.task) {
+            Some(task) => payload_check::check(&task, arguments.as_bytes())
                 .map_err(|error| CliError::usage(format!("task {:?}: {error}", record.task)))?,
             None => note(&format!(
                 "{id}: {} does not have the task {:?}: its arguments are not checked",

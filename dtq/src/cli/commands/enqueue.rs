@@ -13,8 +13,9 @@ use crate::cli::output::note;
 use crate::cli::session::{Session, unknown};
 use crate::client::EnqueueError;
 use crate::internal::times::{duration, rfc3339};
-use crate::registry::Registration;
 use crate::registry::Registry;
+use crate::registry::payload_check;
+use crate::registry::signature::Signature;
 use crate::types::{Delay, Idempotency, NewTask, Timestamp, Unique};
 
 /// Options of a call. Missing options have the values of the task.
@@ -148,10 +149,11 @@ impl CallArgs {
     }
 
     /// Returns the definition of the task, and the call with checked arguments.
-    async fn checked<'a>(&self, session: &'a Session) -> CliResult<(Definition<'a>, NamedCall)> {
-        match &session.registry {
-            Some(registry) => self.one_object(&self.registration(registry)?.example())?,
-            None => self.one_object(EXAMPLE)?,
+    async fn checked(&self, session: &Session) -> CliResult<(Definition, NamedCall)> {
+        match (Signature::find(session.registry.as_ref(), &self.task), &session.registry) {
+            (Some(task), _) => self.one_object(&payload_check::example(task.def.arguments))?,
+            (None, Some(registry)) => return Err(self.unknown(registry)),
+            (None, None) => self.one_object(EXAMPLE)?,
         }
         let task = self.task.clone();
         let payload = self.payload()?;
@@ -180,11 +182,9 @@ impl CallArgs {
         }
     }
 
-    fn registration<'a>(&self, registry: &'a Registry) -> CliResult<&'a Registration> {
-        registry.get(&self.task).ok_or_else(|| {
-            let known: Vec<_> = registry.iter().map(|task| task.def.name).collect();
-            unknown("task", &self.task, &known, "The command `tasks` lists them")
-        })
+    fn unknown(&self, registry: &Registry) -> CliError {
+        let known: Vec<_> = registry.iter().map(|task| task.def.name).collect();
+        unknown("task", &self.task, &known, "The command `tasks` lists them")
     }
 
     fn refused(&self, error: impl ToString) -> CliError {

@@ -299,10 +299,12 @@ pub(crate) fn options(task: &NewTask) -> String {
 pub(crate) fn enqueue_arguments(task: &NewTask) -> (String, Cow<'static, str>) {
     let options = Options::of_task(task);
     let how = enqueue_options(task);
-    let how = match &task.idempotency {
-        _ if !options.is_simple() || !how.is_empty() => how.into(),
-        Some(_) => "keyed".into(),
-        None => "simple".into(),
+    let how = if !options.is_simple() || !how.is_empty() {
+        how.into()
+    } else if task.idempotency.is_some() {
+        "keyed".into()
+    } else {
+        "simple".into()
     };
     (options.write(), how)
 }

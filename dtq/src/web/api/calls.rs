@@ -55,7 +55,7 @@ impl CallFields {
 }
 
 /// Checks the payload of a call. Returns its task, without keys.
-pub(super) fn new_task(site: &Site, definition: &Definition<'_>, call: NamedCall) -> Result<NewTask, HttpError> {
+pub(super) fn new_task(site: &Site, definition: &Definition, call: NamedCall) -> Result<NewTask, HttpError> {
     let limit = site.client.limits().max_payload;
     if call.payload.len() > limit {
         return Err(HttpError::too_large("the payload", call.payload.len(), limit).at("payload"));

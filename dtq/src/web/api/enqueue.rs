@@ -288,7 +288,7 @@ impl TaskRequest {
 fn submission(
     site: &Site,
     access: &Access,
-    definition: &Definition<'_>,
+    definition: &Definition,
     (call, keys): (NamedCall, Keys),
     token: &str,
 ) -> Result<Submission, HttpError> {

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use crate::internal::backoff::delay;
+use crate::secret::MISSING_KEY_DELAY;
 use crate::store::Transition;
 use crate::types::{Backoff, ErrorKind, Policy};
 
 use crate::handler::batch;
 use crate::task::outcome::AttemptOutcome;
-
-/// How long a task waits for a worker that has the key of its secrets.
-const MISSING_KEY_DELAY: Duration = Duration::from_secs(10);
 
 /// Returns how to settle a task after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of the
 /// retry delay.

@@ -116,9 +116,11 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   if answer then return answer end
   local time = due_time(q, how)
   local id
+  if options.ordered then order.drop_lost(q, name, options) end
   if options.ordered and not order.is_first(q, nil, name, options) then
     local task = reserve(q, priority, name, payload, options)
-    id, time = task.id, due.NEVER
+    id = task.id
+    time = due.NEVER
     order.wait(q, task)
   elseif time then
     local task = reserve(q, priority, name, payload, options)

@@ -76,6 +76,18 @@ local function leave(q, id, name, options)
   end
 end
 
+-- Removes the first task from each group of a task if it no longer exists: somebody has deleted or damaged its entry.
+function order.drop_lost(q, name, options)
+  for _, group_key in ipairs(keys_of(q, name, options)) do
+    local first = first_of(group_key)
+    if first and not tasks.find_unfinished(q, first) and redis.call('HEXISTS', q.root .. 'holders', first) == 0 then
+      redis.call('ZREM', group_key, first)
+      local second = first_of(group_key)
+      if second then start_if_first(q, second) end
+    end
+  end
+end
+
 -- Ends the hold of a dead letter, which keeps its position. Returns its holder entry, or nil if it held no group.
 local function end_hold(q, id)
   local text = redis.call('HGET', q.root .. 'holders', id)

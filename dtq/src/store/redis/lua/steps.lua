@@ -45,7 +45,7 @@ end
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
 local function accepts_arguments(task, call)
   local old, new = task.options, call.options
-  return task.payload == call.payload
+  return tasks.has_payload(task, call.payload)
     or old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
 end
 

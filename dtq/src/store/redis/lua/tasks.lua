@@ -159,7 +159,9 @@ end
 
 -- Returns a payload without its secrets, for comparisons. See `mask` in stored_secrets.rs.
 local function masked(payload)
-  return string.find(payload, '{"$secret":"', 1, true) and string.gsub(payload, '{"%$secret":"[^"\\]*"}', 'null') or payload
+  if not string.find(payload, '"$secret":"', 1, true) then return payload end
+  local without_objects = string.gsub(payload, '{"%$secret":"[^"\\]*"}', 'null')
+  return (string.gsub(without_objects, '([{,]"%$secret":)"[^"\\]*"', '%1null'))
 end
 
 -- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.

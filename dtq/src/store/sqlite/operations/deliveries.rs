@@ -86,7 +86,6 @@ impl<'a> Deliveries<'a> {
             // One more than fits, to find out whether more tasks are ready.
             let wanted = self.free_slots() + 1;
             let ready = first_by_status(txn, Status::Queued, PARKED - 1, wanted)?;
-            let last = ready.len() < wanted;
             let expired_before = expiring;
             for (head, body) in ready {
                 if head.expired(txn.now) && expiring > 0 {
@@ -101,7 +100,8 @@ impl<'a> Deliveries<'a> {
                     self.grant(txn, &head, body)?;
                 }
             }
-            if last || expiring == expired_before {
+            // A task that expires can make the next one of its ordered group ready.
+            if expiring == expired_before {
                 return Ok(());
             }
         }

@@ -134,12 +134,12 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     // A task that expires before it is due is checked at its expiry.
     let limit = task.policy.ttl.map(|ttl| txn.now.plus(ttl));
     let due = due(task.delay(), txn.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
-    let (status, key) = match due {
-        _ if task.ordered.is_some() && txn.has_predecessor(task)? => {
-            (Status::Waiting, limit.map_or(Timestamp::NEVER, |limit| limit.min(Timestamp::NEVER)).as_millis())
-        }
-        Some(due) => (Status::Delayed, due.as_millis()),
-        None => (Status::Queued, place(task.priority, sequence)),
+    let (status, key) = if task.ordered.is_some() && txn.has_predecessor(task)? {
+        (Status::Waiting, limit.map_or(Timestamp::NEVER, |limit| limit.min(Timestamp::NEVER)).as_millis())
+    } else if let Some(due) = due {
+        (Status::Delayed, due.as_millis())
+    } else {
+        (Status::Queued, place(task.priority, sequence))
     };
 
     let policy = &task.policy;

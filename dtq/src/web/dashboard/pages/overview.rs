@@ -65,14 +65,10 @@ fn workflows(visit: &Visit) -> Markup {
     let retrying = || queues.iter().map(|queue| &queue.retrying_workflows);
     let blocked: u64 = retrying().map(|workflows| workflows.blocked.len() as u64).sum();
     let is_partial = retrying().any(|workflows| workflows.is_partial && !workflows.blocked.is_empty());
-    // Only tasks with groups can wait in an ordered group.
-    let has_ordered_tasks = queues
-        .iter()
-        .any(|queue| queue.stats.waiting > 0 && queue.limits.tasks.iter().any(|task| task.groups.is_some()));
     html! {
         @if waiting + blocked > 0 {
             dl.workflows {
-                (fact(if has_ordered_tasks { "Workflows and ordered tasks" } else { "Workflows" }, html! {
+                (fact("Workflows and ordered tasks", html! {
                     a href=(tasks_link("status:waiting")) { (number(waiting)) " waiting" } ", "
                     @if blocked > 0 {
                         a.bad href=(tasks_link("status:retrying error_kind:blocked")) {

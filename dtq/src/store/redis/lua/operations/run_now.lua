@@ -7,7 +7,9 @@
 local actions = require('actions')
 local attempt = require('attempt')
 local due = require('due')
+local order = require('order')
 local queue = require('queue')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
@@ -15,6 +17,10 @@ return function(KEYS, ARGV)
   local function expire(task) attempt.expire(q, task) end
 
   local function run_now(task)
+    if task.status == 'waiting' and task.options.ordered then
+      order.drop_lost(q, task.name, task.options)
+      if tasks.find_unfinished(q, task.id).status ~= 'waiting' then return 'done' end
+    end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
     due.remove(q, task.id)
     return due.promote_task(q, task, expire) and 'done' or 'expired'

@@ -1,0 +1,38 @@
+//! The task declarations that the API and the worker share. The worker implements them.
+
+use dtq::prelude::*;
+use serde::{Deserialize, Serialize};
+
+/// How to reach a customer.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Contact {
+    /// The address for emails, which is personal data.
+    pub email: Secret<String>,
+    /// The URL for webhooks, which may contain a token.
+    pub webhook_url: Secret<String>,
+    /// The key with which webhooks are signed.
+    pub signing_key: Secret<String>,
+}
+
+/// Welcomes a new customer, and sends tips three days later.
+#[dtq::task]
+pub async fn onboard(email: Secret<String>) -> Result<(), TaskError>;
+
+/// Sends an email.
+#[dtq::task]
+pub async fn send_email(to: Secret<String>, subject: String);
+
+/// Posts an event to a customer. Each customer receives its events in order, and at most five in a second.
+#[dtq::task(
+    queue = "webhooks",
+    group = "{customer}",
+    ordered,
+    group_rate = "5/s",
+    timeout = "10s",
+    on_failure = report_failure
+)]
+pub async fn send_webhook(customer: u64, contact: Contact, event: String) -> Result<(), TaskError>;
+
+/// Notifies a customer that an event could not be delivered.
+#[dtq::task(queue = "webhooks")]
+pub async fn report_failure(failed: FailedTask<send_webhook>) -> Result<(), TaskError>;

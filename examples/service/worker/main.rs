@@ -1,0 +1,71 @@
+//! The worker of the service. It implements the declared tasks. `../README.md` says what to try.
+
+mod network;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests;
+
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use dtq::prelude::*;
+use network::{HttpError, Network};
+use ring::hmac;
+use service_tasks::{Contact, onboard, report_failure, send_email, send_webhook};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+#[dtq::main]
+async fn main(app: &mut App) {
+    set_up(app);
+}
+
+fn set_up(app: &mut App) {
+    app.state(Network::default());
+    app.redact_errors(without_query);
+}
+
+/// Removes the query from the URL at the end of an error message, because it may contain a token.
+fn without_query(message: &str) -> String {
+    match message.split_once('?') {
+        Some((before, _)) => format!("{before}?[redacted]"),
+        None => message.to_owned(),
+    }
+}
+
+/// The `Flow` makes this implementation a workflow. The API does not need to know that.
+#[dtq::implement(onboard)]
+async fn run_onboarding(flow: &Flow, email: Secret<String>) -> Result<(), TaskError> {
+    flow.run(send_email::enqueue(email.clone(), "Welcome".into())).await?;
+    flow.sleep(3 * DAY).await;
+    flow.run(send_email::enqueue(email, "Five tips for your first week".into())).await?;
+    Ok(())
+}
+
+/// A real implementation passes `to.expose()` to its email provider.
+#[dtq::implement(send_email)]
+async fn log_email(to: Secret<String>, subject: String) {
+    tracing::info!(?to, subject, "email sent");
+}
+
+#[dtq::implement(send_webhook, permanent_if = HttpError::is_gone)]
+async fn post_event(
+    ctx: &Context,
+    #[state] network: &Network,
+    _customer: u64,
+    contact: Contact,
+    event: String,
+) -> Result<(), HttpError> {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, contact.signing_key.expose().as_bytes());
+    let signature = BASE64_STANDARD.encode(hmac::sign(&key, event.as_bytes()));
+    let headers = [("x-signature", signature.as_str()), ("x-request-id", ctx.meta("request").unwrap_or_default())];
+    network.post(contact.webhook_url.expose(), &headers, &event).await
+}
+
+/// The email inherits the request id from this task, which inherits it from the failed webhook.
+#[dtq::implement(report_failure)]
+async fn email_customer(failed: FailedTask<send_webhook>) -> Result<(), TaskError> {
+    let subject = format!("{} was not delivered: {}", failed.args.event, failed.error.message);
+    send_email::enqueue(failed.args.contact.email, subject).await?;
+    Ok(())
+}

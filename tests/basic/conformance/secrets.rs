@@ -1,0 +1,55 @@
+//! What the store does about secrets, which it cannot read.
+
+use std::time::Duration;
+
+use dtq::store::{EnqueueOutcome, PruneRequest, Transition};
+use dtq::types::Status;
+use dtq_tests::{DEFAULT, TaskBuilder, World, failure, on_both_stores, queue, task};
+
+/// The payload is long enough to be pruned.
+fn call(customer: u32, ciphertext: &str) -> TaskBuilder {
+    let padding = "x".repeat(4096);
+    let secret = format!(r#""$secret":"k1:{ciphertext}""#);
+    let secrets = format!(r#""token":{{{secret}}},"tagged":{{"type":"a",{secret}}},"flat":{{{secret},"b":1}}"#);
+    task("a").key("k").payload(format!(r#"{{{secrets},"customer":{customer},"note":"{padding}"}}"#))
+}
+
+async fn assert_only_other_arguments_differ(w: &World) {
+    for (customer, differs) in [(7, false), (8, true)] {
+        let reply = w.enqueue_again(call(customer, "BBBB")).await;
+        assert!(
+            matches!(reply, EnqueueOutcome::Existing { other_arguments, .. } if other_arguments == differs),
+            "{reply:?}"
+        );
+    }
+}
+
+async fn a_key_comparison_ignores_the_ciphertext_even_after_pruning(w: &World) {
+    w.succeed(&w.running(call(7, "AAAA")).await).await;
+    assert_only_other_arguments_differ(w).await;
+
+    let pruned =
+        w.store().prune(PruneRequest { queue: queue(DEFAULT), keep: 0, min_age: Duration::ZERO, actor: None }).await;
+    assert_eq!(pruned.unwrap().tasks, 1);
+    assert_only_other_arguments_differ(w).await;
+}
+
+async fn a_listing_shows_no_part_of_a_secret(w: &World) {
+    w.enqueue(call(7, &"A".repeat(400))).await;
+    let listed = w.client().queue(DEFAULT).tasks().list(1).await.unwrap();
+    assert_eq!(listed[0].payload_preview, r#"{"token":"[redacted]""#);
+}
+
+async fn a_postponed_task_keeps_its_attempt_and_records_the_reason(w: &World) {
+    let running = w.running(task("a").max_attempts(1)).await;
+    w.settle_to(&running, Transition::Postpone { delay: Duration::ZERO, failure: failure("no key") }, Status::Delayed)
+        .await;
+    assert_eq!(w.record(&running.lease.task_id).await.last_failure(), Some(&failure("no key")));
+    assert_eq!(w.claim_one().await.lease.attempt, 1);
+}
+
+on_both_stores! {
+    a_key_comparison_ignores_the_ciphertext_even_after_pruning,
+    a_listing_shows_no_part_of_a_secret,
+    a_postponed_task_keeps_its_attempt_and_records_the_reason,
+}

@@ -1,0 +1,83 @@
+//! Groups, order, concurrency limits and rates on the test's clock, and declared tasks.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use dtq::prelude::*;
+
+#[dtq::task(group = "{customer}", ordered, backoff = fixed("1m"))]
+async fn ordered_event(ctx: &Context, customer: u32, event: u32) -> Result<(u32, u32), TaskError> {
+    if event == 2 && ctx.attempt() == 1 { Err("down".into()) } else { Ok((customer, event)) }
+}
+
+#[dtq::task(group = "{customer}", group_rate = "1/m")]
+async fn rated_by_group(customer: u32) -> u32 {
+    customer
+}
+
+#[dtq::task(rate = "1/m")]
+async fn rated() {}
+
+#[dtq::task(group = "{customer}", concurrency = 1)]
+async fn one_at_a_time(customer: u32) -> u32 {
+    static RUNNING: AtomicU32 = AtomicU32::new(0);
+    assert_eq!(RUNNING.fetch_add(1, Ordering::SeqCst), 0);
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    RUNNING.fetch_sub(1, Ordering::SeqCst);
+    customer
+}
+
+#[dtq::task]
+async fn only_declared(token: Secret<String>) -> Result<usize, TaskError>;
+
+#[dtq::task]
+async fn calls_declared(flow: &Flow) -> Result<usize, TaskError> {
+    Ok(flow.run(only_declared::enqueue(Secret::new("abc".into()))).await?)
+}
+
+#[dtq::test]
+async fn an_ordered_group_waits_for_a_retry_and_a_crash(t: &TestApp) {
+    ordered_event::enqueue_many([(7, 1), (7, 2), (7, 3)]).await.unwrap();
+    assert_eq!(t.crash_worker().await.len(), 1);
+    t.drain().await.assert_nothing_ran();
+
+    t.advance("1m").await;
+    assert_eq!(t.drain().await.attempts().iter().map(|attempt| attempt.attempt).collect::<Vec<_>>(), [2, 1]);
+    let rest = t.run_to_end().await;
+    assert_eq!(rest.attempts().iter().map(|attempt| attempt.result()).collect::<Vec<(u32, u32)>>(), [(7, 2), (7, 3)]);
+}
+
+#[dtq::test]
+async fn rates_follow_the_clock_of_the_test(t: &TestApp) {
+    rated::enqueue_many([(); 3]).await.unwrap();
+    rated_by_group::enqueue_many([7, 7, 8]).await.unwrap();
+    let began = t.now();
+    t.drain().await.assert_ran::<rated>(1).assert_ran::<rated_by_group>(2);
+
+    t.advance("59s").await;
+    t.drain().await.assert_nothing_ran();
+    t.run_to_end().await.assert_ran::<rated>(2).assert_ran::<rated_by_group>(1);
+    assert_eq!(t.now().since(began), Duration::from_secs(120));
+}
+
+#[dtq::test]
+async fn groups_are_served_round_robin_within_the_concurrency_limit(t: &TestApp) {
+    one_at_a_time::enqueue_many([7, 7, 7, 8, 8]).await.unwrap();
+    assert_eq!(t.drain().await.results::<one_at_a_time>(), [7, 8, 7, 8, 7]);
+}
+
+#[dtq::test]
+async fn a_declared_task_can_be_mocked_without_an_implementation(t: &TestApp) {
+    t.mock::<only_declared>(|call| Ok(call.token.expose().len()));
+    calls_declared::enqueue().meta("request", "r1").await.unwrap();
+    assert_eq!(t.run_to_end().await.results::<only_declared>(), [3]);
+    let call = t.assert_enqueued::<only_declared>(|call| call.token.expose() == "abc");
+    assert_eq!(call.metadata.get("request"), Some("r1"));
+}
+
+#[dtq::test]
+async fn a_declared_task_without_a_mock_fails_with_the_remedy(t: &TestApp) {
+    only_declared::enqueue(Secret::new("abc".into())).await.unwrap();
+    let report = t.drain().await.to_string();
+    assert!(report.contains("mock it in a test") && report.contains("[redacted]"), "{report}");
+}

@@ -1,0 +1,183 @@
+//! Encrypted secrets with workers. `standard/program/secrets.rs` checks that they are shown nowhere.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::{ErrorKind, NewTask, Record, Status};
+use dtq::{KeyRing, NewSchedule, Recurrence, RunningWorker, Worker};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores};
+
+const TOKEN: Signal<Secret<String>> = Signal::new("token");
+
+fn secret(text: &str) -> Secret<String> {
+    Secret::new(text.to_owned())
+}
+
+#[dtq::task(max_attempts = 1)]
+async fn echoes_secret(token: Secret<String>) -> Secret<String> {
+    token
+}
+
+#[dtq::task(idempotency_key = "{order}")]
+async fn pays_secretly(#[state] probe: &Probe, order: u32, card: Vec<Secret<String>>) -> Secret<String> {
+    probe.note(format!("paid {order}"));
+    card[0].clone()
+}
+
+#[dtq::task(batch(size = 2, wait = "1h"))]
+async fn batches_by_secret(token: Secret<String>, #[each] tokens: Vec<Secret<String>>) -> Vec<String> {
+    tokens.iter().map(|own| format!("{} {}", token.expose(), own.expose())).collect()
+}
+
+#[dtq::task(max_attempts = 1)]
+async fn resumes_secretly(ctx: &Context) -> Result<Secret<String>, TaskError> {
+    if let Some(token) = ctx.last_checkpoint()? {
+        return Ok(token);
+    }
+    ctx.checkpoint(&secret("saved"))?;
+    Err(TaskError::snooze(Duration::from_secs(3600)))
+}
+
+#[dtq::task]
+async fn pays_twice_secretly(flow: &Flow, card: Secret<String>) -> Result<Secret<String>, TaskError> {
+    let first = flow.run(pays_secretly::enqueue(1, vec![card.clone()])).await?;
+    let token = flow.signal(TOKEN).await;
+    let second = flow.run(pays_secretly::enqueue(1, vec![card])).await?;
+    Ok(Secret::new([first, token, second].map(Secret::into_inner).join(" ")))
+}
+
+/// Returns a client with the keys that have these one-letter ids.
+fn with_keys(w: &World, ids: &str) -> Client {
+    let key = |id: &str| [id.as_bytes()[0]; 32];
+    let (first, others) = ids.split_at(1);
+    let key_ring = KeyRing::new(first, key(first)).unwrap();
+    let add = |key_ring: KeyRing, id| key_ring.with_key(id, key(id)).unwrap();
+    w.client().with_key_ring(others.split_inclusive(|_| true).fold(key_ring, add))
+}
+
+async fn worker(fixture: &WorkerFixture<'_>, ids: &str) -> RunningWorker {
+    Worker::new(with_keys(fixture.w, ids), fixture.app(), WorkerFixture::config()).unwrap().start().await.unwrap()
+}
+
+async fn waits_for_key<T>(w: &World, handle: &Handle<T>, id: &str) -> Record {
+    let names_key = |record: &Record| {
+        record.status != Status::Running
+            && record.last_failure().is_some_and(|failure| failure.message.contains(&format!("key {id:?}")))
+    };
+    eventually("the missing key is reported", || async { w.get(handle.id()).await.filter(names_key) }).await
+}
+
+async fn waits_for_token<T>(w: &World, handle: &Handle<T>) {
+    eventually("it waits for its signal", || async {
+        w.record(handle.id()).await.waits_for.filter(|what| what.contains("token"))
+    })
+    .await;
+}
+
+async fn a_task_waits_for_its_key_and_uses_no_attempt(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = echoes_secret::enqueue(secret("abc")).on(&with_keys(w, "ba")).await.unwrap();
+    let without = worker(&fixture, "a").await;
+    let record = waits_for_key(w, &handle, "b").await;
+    assert_eq!((record.attempt, record.last_failure().unwrap().kind), (1, ErrorKind::MissingKey));
+    without.stop().await;
+
+    let with = worker(&fixture, "ab").await;
+    assert_eq!(fixture.runs_out(&handle).await.attempt, 1);
+    with.stop().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), secret("abc"));
+    let error = w.client().handle::<Secret<String>>(handle.id().clone()).result(TIMEOUT).await.unwrap_err();
+    assert!(error.to_string().contains(r#"needs the encryption key "a""#), "{error}");
+}
+
+async fn a_task_waits_for_the_key_of_its_checkpoint(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handle = resumes_secretly::enqueue().on(&with_keys(w, "a")).await.unwrap();
+    let first = worker(&fixture, "a").await;
+    fixture.reaches(&handle, Status::Delayed).await;
+    first.stop().await;
+
+    w.advance(Duration::from_secs(3600));
+    let without = worker(&fixture, "b").await;
+    waits_for_key(w, &handle, "a").await;
+    without.stop().await;
+
+    let with = worker(&fixture, "a").await;
+    fixture.runs_out(&handle).await;
+    with.stop().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), secret("saved"));
+}
+
+async fn a_changed_secret_is_a_dead_letter(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let client = with_keys(w, "a");
+    let payload = client.scope(async { echoes_secret { token: secret("abc") }.to_payload() }).await.unwrap();
+    let changed = String::from_utf8_lossy(&payload).replace("\"a:", "\"a:AAAA");
+
+    let worker = worker(&fixture, "a").await;
+    for (name, argument) in [("echoes_secret", "token"), ("pays_twice_secretly", "card")] {
+        let task = NewTask::new(QueueName::default(), name, changed.replace("token", argument));
+        let handle = client.enqueue_raw(vec![task]).await.unwrap().remove(0).unwrap();
+        let record = fixture.reaches(&handle, Status::DeadLettered).await;
+        assert!(record.last_failure().unwrap().message.contains("cannot be decrypted"), "{record:?}");
+    }
+    worker.stop().await;
+}
+
+async fn a_workflow_continues_after_a_rotation_and_loses_no_signal(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let flow = pays_twice_secretly::enqueue(secret("card")).on(&with_keys(w, "ab")).await.unwrap();
+    let old = worker(&fixture, "a").await;
+    waits_for_token(w, &flow).await;
+    with_keys(w, "b").signal(flow.id(), TOKEN, secret("token")).await.unwrap();
+    assert_eq!(waits_for_key(w, &flow, "b").await.last_failure().unwrap().kind, ErrorKind::Blocked);
+    old.stop().await;
+
+    w.advance(Duration::from_secs(600));
+    let new = worker(&fixture, "ba").await;
+    assert_eq!(flow.result(TIMEOUT).await.unwrap(), secret("card token card"));
+    assert_eq!(fixture.probe.notes(), ["paid 1"], "the second step has the same key and arguments");
+    new.stop().await;
+}
+
+async fn only_tasks_with_equal_secrets_share_a_batch(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let calls = [("x", "1"), ("y", "2"), ("x", "3"), ("y", "4")];
+    let secrets = calls.map(|(shared, own)| (secret(shared), secret(own)));
+    let handles = batches_by_secret::enqueue_many(secrets).on(&with_keys(w, "a")).await.unwrap();
+    let worker = worker(&fixture, "a").await;
+    for (handle, (shared, own)) in handles.iter().zip(calls) {
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), format!("{shared} {own}"));
+    }
+    worker.stop().await;
+}
+
+async fn each_way_to_enqueue_encrypts(w: &World) {
+    let client = with_keys(w, "a");
+    let call = || echoes_secret::enqueue(secret("abc"));
+    let handles = [
+        call().on(&client).await.unwrap(),
+        client.scope(call()).await.unwrap(),
+        client.enqueue_all(call()).await.unwrap(),
+        w.client().scope(call().on(&client.with_limits(Default::default()).acting_as("test"))).await.unwrap(),
+    ];
+    for handle in handles {
+        assert!(w.record(handle.id()).await.payload.starts_with(br#"{"token":{"$secret":"a:"#));
+    }
+}
+
+#[test]
+fn a_schedule_cannot_have_a_secret() {
+    let hourly = Recurrence::every(Duration::from_secs(3600)).unwrap();
+    let error = NewSchedule::new("hourly", hourly, &echoes_secret::enqueue(secret("abc"))).unwrap_err();
+    assert!(error.to_string().contains("pass an id"), "{error}");
+}
+
+on_both_stores! {
+    a_task_waits_for_its_key_and_uses_no_attempt,
+    a_task_waits_for_the_key_of_its_checkpoint,
+    a_changed_secret_is_a_dead_letter,
+    a_workflow_continues_after_a_rotation_and_loses_no_signal,
+    only_tasks_with_equal_secrets_share_a_batch,
+    each_way_to_enqueue_encrypts,
+}

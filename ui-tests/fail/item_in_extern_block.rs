@@ -1,6 +1,0 @@
-unsafe extern "C" {
-    #[dtq::task]
-    fn charge(order: u64);
-}
-
-fn main() {}
