@@ -4,23 +4,19 @@ use proc_macro2::{TokenStream, TokenTree};
 use quote::quote;
 use syn::{FnArg, Type};
 
-use crate::entries::OptionTable;
 use crate::errors::Errors;
 use crate::function::{self, Function, Input};
 use crate::handler::Handler;
 use crate::options::{self, some};
 use crate::params::{self, Param};
-use crate::{conflicts, types};
-
-const OPTIONS: &OptionTable =
-    &[("permanent_if fatal_if retry_if", "permanent_if = is_permanent"), ("crate", "crate = \"path::to::dtq\"")];
+use crate::{conflicts, task, types};
 
 pub(crate) fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
     let mut args = args.into_iter();
     let task =
         args.by_ref().take_while(|token| !matches!(token, TokenTree::Punct(comma) if comma.as_char() == ',')).collect();
 
-    function::expand((args.collect(), item), "an implementation", OPTIONS, |input, mut errors| {
+    function::expand((args.collect(), item), "an implementation", task::OPTIONS, |input, mut errors| {
         let Input { function, is_broken, settings, private } = input;
         let before = errors.count();
         let declaration = declaration(task, &function, &mut errors);
@@ -28,8 +24,14 @@ pub(crate) fn implement(args: TokenStream, item: TokenStream) -> TokenStream {
         let is_broken = is_broken || errors.count() > before;
 
         check_parameters(&function, &params, &mut errors);
-        let permanent_if =
-            settings.first().and_then(|entry| options::permanent_if(entry.set(&mut errors)?, &mut errors));
+        let mut permanent_if = None;
+        for entry in &settings {
+            if entry.key == "permanent_if" {
+                permanent_if = entry.set(&mut errors).and_then(|path| options::permanent_if(path, &mut errors));
+            } else {
+                errors.at(&entry.key, "this option belongs to the declaration: move it there");
+            }
+        }
         let errors = errors.into_tokens(&function::attributes(&function.attrs, "cfg"));
         let stripped = function::stripped(&function);
         let code = declaration.filter(|_| function.sig.receiver().is_none()).map(|task| {

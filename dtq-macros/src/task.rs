@@ -15,7 +15,7 @@ use crate::options::{set, some};
 use crate::params::{self, Argument, Param};
 use crate::{options, suggest, types, values};
 
-const OPTIONS: &OptionTable = &[
+pub(crate) const OPTIONS: &OptionTable = &[
     ("name rename task", "name = \"charge\""),
     ("aliases alias", "aliases = [\"old_name\"]"),
     ("queue", "queue = \"high\""),
@@ -28,13 +28,13 @@ const OPTIONS: &OptionTable = &[
     ("ttl expires expires_in", "ttl = \"1h\""),
     ("dead_letter dlq", "dead_letter = false"),
     ("concurrency max_concurrency concurrency_limit max_running", "concurrency = 10"),
-    ("on_failure on_error on_dead_letter link_error retries_exhausted", "on_failure = alert"),
+    ("on_failure on_error link_error retries_exhausted", "on_failure = alert"),
     ("rate rate_limit throttle", "rate = \"100/m\""),
     ("burst", "burst = 10"),
     ("group group_by partition partition_by", "group = \"{tenant}\""),
     ("group_concurrency", "group_concurrency = 3"),
     ("group_rate", "group_rate = \"10/s\""),
-    ("ordered fifo sequence sequential", "ordered"),
+    ("ordered fifo sequence sequential on_dead_letter", "ordered"),
     ("idempotency_key key idempotent", "idempotency_key = \"order-{order}\""),
     ("batch batch_size", "batch(size = 100, wait = \"1s\")"),
     ("debounce", "debounce(key = \"{user}\", wait = \"10s\")"),

@@ -81,7 +81,12 @@ impl Action {
         match (self, outcome) {
             (_, ActionOutcome::Done) => self.past_participle().to_owned(),
             (Self::RunNow, ActionOutcome::InvalidStatus(Status::Waiting)) => {
-                format!("{outcome}; a workflow continues after its step, signal or timer")
+                format!(
+                    "{outcome}; a workflow continues after its step, signal or timer, and an ordered task after those before it"
+                )
+            }
+            (Self::Cancel, ActionOutcome::InvalidStatus(Status::DeadLettered)) => {
+                format!("{outcome}; to give a dead letter up, discard it")
             }
             (Self::RunNow, ActionOutcome::InvalidStatus(status)) if status.is_terminal() => {
                 format!("not queued: it is {status}; use requeue to run a finished task again")

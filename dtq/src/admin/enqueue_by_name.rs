@@ -84,6 +84,7 @@ impl Definition {
 
     /// Checks the arguments: their names if the task is known, and their types if the program has it.
     pub(crate) fn check_payload(&self, payload: &[u8]) -> Result<(), PayloadError> {
+        stored_secrets::reject(payload).map_err(PayloadError::Undecodable)?;
         match self {
             Self::Own(task) => payload_check::check(task, payload),
             Self::Stored(stored) => {
@@ -135,7 +136,6 @@ impl Definition {
 
     /// Returns arguments that were written as JSON in their stored form. Only their types show where the secrets are.
     fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
-        stored_secrets::reject(&payload)?;
         match self {
             Self::Own(task) => task.protect_secrets(client, payload),
             Self::Stored(stored) => stored.reject_plain_secrets(&payload).map(|()| payload),

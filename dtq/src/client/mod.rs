@@ -124,6 +124,13 @@ impl Client {
         Self { inner: Self::new(store.clone(), limits, recorder.clone()).inner, ..self.clone() }
     }
 
+    /// Returns the same client with another connection to its store.
+    #[cfg(all(feature = "cli", feature = "web"))]
+    pub(crate) async fn dedicated(&self) -> Result<Self, StoreError> {
+        let Inner { store, limits, recorder, .. } = &*self.inner;
+        Ok(Self { inner: Self::new(store.dedicated().await?, limits.clone(), recorder.clone()).inner, ..self.clone() })
+    }
+
     /// Returns the same client with these keys for [secrets](crate::Secret), instead of those in `DTQ_ENCRYPTION_KEYS`. A worker
     /// uses the keys of its client. Without the `encryption` feature, a client with keys cannot store secrets.
     #[must_use]

@@ -64,6 +64,16 @@ pub(crate) fn check_names(payload: &[u8], arguments: &[&str], aliases: &[&str]) 
     }
 }
 
+/// Checks the new arguments of a stored task. If it has secrets, the requeue checks the types after it has restored them.
+#[cfg(any(feature = "cli", feature = "web"))]
+pub(crate) fn check_edited(task: &Signature, stored: &[u8], edited: &[u8]) -> Result<(), PayloadError> {
+    if crate::types::stored_secrets::any(stored) {
+        check_names(edited, task.def.arguments, task.def.argument_aliases)
+    } else {
+        check(task, edited)
+    }
+}
+
 /// Checks the names and types of encoded arguments.
 pub(crate) fn check(task: &Signature, payload: &[u8]) -> Result<(), PayloadError> {
     check_names(payload, task.def.arguments, task.def.argument_aliases)?;

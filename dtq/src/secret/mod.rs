@@ -103,8 +103,9 @@ impl<T: Serialize> Serialize for Secret<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Secret<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = plaintext(&Value::deserialize(deserializer)?).map_err(de::Error::custom)?;
-        let has_other_type =
-            |_| de::Error::custom(format_args!("a secret is not a valid `{}`", std::any::type_name::<T>()));
+        let has_other_type = |_| {
+            de::Error::custom(format_args!("the value of a secret is not a valid `{}`", std::any::type_name::<T>()))
+        };
         serde_json::from_slice(&json).map(Self).map_err(has_other_type)
     }
 }

@@ -98,9 +98,7 @@ pub trait HandlesFailure<A> {
 pub const fn on_failure_conflict(def: &TaskDef) -> Option<&'static str> {
     let Some(handler) = def.on_failure else { return None };
     if !is_same_text(handler.queue, def.queue) {
-        Some(
-            "one transition fails a task and enqueues its `on_failure` task, so both need one queue: give them the same `queue`",
-        )
+        Some("a task and its `on_failure` task must have the same `queue`")
     } else if handler.unique.is_some() || handler.group.is_some() || handler.on_failure.is_some() {
         Some(
             "an `on_failure` task cannot have a key, a group or its own `on_failure`: let it enqueue a task with that option",

@@ -31,6 +31,7 @@ use crate::admin::overview::Overview;
 use crate::client::Client;
 use crate::internal::labels::Labels;
 use crate::registry::Registry;
+use crate::registry::payload_check;
 use crate::store::StoreError;
 use crate::types::{Record, TaskId, Timestamp};
 use crate::worker::lifecycle::Observed;
@@ -198,9 +199,12 @@ impl Site {
         Definition::find(&self.client, self.registry(), task).await
     }
 
-    /// Checks arguments against what this program or the store knows about a task.
-    async fn check_payload(&self, task: &str, payload: &[u8]) -> Result<(), HttpError> {
-        Ok(self.definition(task).await?.check_payload(payload)?)
+    /// Checks the new arguments of a task against what this program or the store knows about it.
+    async fn check_edited(&self, task: &Record, edited: &[u8]) -> Result<(), HttpError> {
+        Ok(match self.definition(&task.task).await? {
+            Definition::Own(own) => payload_check::check_edited(&own, &task.payload, edited),
+            other => other.check_payload(edited),
+        }?)
     }
 }
 

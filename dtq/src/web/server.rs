@@ -58,11 +58,9 @@ impl Server {
         let stop = stopping.clone();
         let serve = async move {
             let listener = TcpListener::from_std(listener)?;
-            let store = client.store().dedicated().await.map_err(io::Error::other)?;
-            let router = Site::with(Client::with_store(store), authenticator, ready)
-                .label(label)
-                .shutdown(stop.clone().cancelled_owned())
-                .router();
+            let client = client.dedicated().await.map_err(io::Error::other)?;
+            let router =
+                Site::with(client, authenticator, ready).label(label).shutdown(stop.clone().cancelled_owned()).router();
             let router =
                 router.fallback(async || HttpError::not_found("there is no such path: see docs/reference/http.md"));
             run(&listener, router, &stop).await;

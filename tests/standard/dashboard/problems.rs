@@ -176,8 +176,8 @@ async fn a_held_group_is_a_problem_until_its_dead_letter_is_requeued(w: &World) 
     let dead_letter = ids[0].to_string();
     let overview = open(w, "/").await;
     overview.shows("with 2 tasks behind it").follow("Open dead letter").await.shows(&dead_letter);
-    open(w, "/queues/default").await.shows("Held group").follow("acme").await.shows(&dead_letter);
-    open(w, &format!("/tasks/{}", ids[1])).await.shows("the earlier tasks of its group");
+    open(w, "/queue?name=default").await.shows("Held group").follow("acme").await.shows(&dead_letter);
+    open(w, &format!("/task?id={}", ids[1])).await.shows("the earlier tasks of its group");
 
     w.client().requeue([ids[0].clone()]).send("the endpoint is back").await.unwrap();
     assert_eq!(problems(w).await, [""; 0]);

@@ -136,7 +136,7 @@ async fn a_pause_by_hand_outlasts_new_workers(w: &World) {
 fn the_list_of_tasks_shows_their_schedules() {
     let list = |arguments: &[&str]| run(&mut Program::command_of(env!("CARGO_BIN_EXE_e2e_ticks"), arguments)).out;
     let shown = list(&["tasks"]).split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(shown.contains("_unused every second"), "{shown}");
+    assert!(shown.contains(" unused every second"), "{shown}");
     let seldom = list(&["tasks", "--json"]);
     let seldom = seldom.lines().find(|line| line.contains("\"seldom\"")).unwrap();
     assert!(seldom.contains(r#""schedule":"at 02:30 on the 29th in February, Europe/Berlin""#), "{seldom}");

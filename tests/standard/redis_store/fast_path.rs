@@ -35,7 +35,7 @@ fn simple_tasks(path: Path) -> Vec<NewTask> {
     let mut tasks = Vec::from(builders.map(dtq_tests::TaskBuilder::build));
     let with_metadata = tasks.last_mut().unwrap();
     with_metadata.metadata.insert("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01");
-    with_metadata.metadata.insert("request", "a/b \"é\" {c}");
+    with_metadata.metadata.insert("request", "a-b \"é\" {c}");
     with_metadata.on_failure = Some(dtq::types::FailureHandler::new("alert", "failed").into());
     tasks
 }

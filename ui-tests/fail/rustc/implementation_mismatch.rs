@@ -45,4 +45,5 @@ async fn second_body() {}
 
 fn main() {
     App::new().register::<hook>();
+    hook(7, 1);
 }

@@ -10,6 +10,7 @@ use crate::admin::workflows::is_workflow;
 use crate::client::Client;
 use crate::handler;
 use crate::registry::Registry;
+use crate::registry::signature::Signature;
 use crate::store::StoreError;
 use crate::types::{QueueName, Status, TaskSummary};
 use crate::workflow::runtime::Runtime;
@@ -76,9 +77,12 @@ async fn incompatibility(
     task: &TaskSummary,
 ) -> Result<Option<String>, StoreError> {
     let Some(registration) = registry.get(&task.task) else {
-        return Ok(Some(
-            "this program has no task of this name; if it was renamed, add the old name to its `aliases`".into(),
-        ));
+        return Ok(Some(match Signature::declared(&task.task) {
+            Some(_) => "this program declares the task, but has no function with `#[dtq::implement]` for it".into(),
+            None => {
+                "this program has no task of this name; if it was renamed, add the old name to its `aliases`".into()
+            }
+        }));
     };
     if !registration.def.arguments.is_empty()
         && let Some(record) = client.get(&task.id).await?

@@ -324,7 +324,7 @@ async fn check_arguments(session: &Session, ids: &[TaskId], arguments: &str) -> 
     for id in ids {
         let Some(record) = session.client.get(id).await? else { continue };
         match Signature::find(session.registry.as_ref(), &record.task) {
-            Some(task) => payload_check::check(&task, arguments.as_bytes())
+            Some(task) => payload_check::check_edited(&task, &record.payload, arguments.as_bytes())
                 .map_err(|error| CliError::usage(format!("task {:?}: {error}", record.task)))?,
             None => note(&format!(
                 "{id}: {} does not have the task {:?}: its arguments are not checked",

@@ -9,6 +9,7 @@ use crate::cli::session::Session;
 use crate::registry::Registry;
 use crate::task::definition::TaskDef;
 use crate::task::definition_json::{self, DefinitionView};
+use crate::types::OnDeadLetter;
 use crate::types::QueueName;
 
 /// Output options and checks.
@@ -73,7 +74,10 @@ fn details(def: &TaskDef) -> String {
     let limit = def.concurrency.map(|max| format!("{max} at once"));
     let unique = def.unique.map(|key| format!("unique {key:?}"));
     let key = def.idempotency_key.map(|key| format!("idempotency key {key:?}"));
-    let order = def.group.filter(|_| def.ordered.is_some()).map(|group| format!("ordered by {group:?}"));
+    let order = def.group.zip(def.ordered).map(|(group, on_dead_letter)| match on_dead_letter {
+        OnDeadLetter::Release => format!("ordered by {group:?}"),
+        OnDeadLetter::Hold => format!("ordered by {group:?}, held by a dead letter"),
+    });
     let on_failure = def.on_failure.map(|handler| format!("on failure {}", handler.name));
     [definition_json::recurrence(def), aliases, limit, unique, key, order, on_failure]
         .into_iter()

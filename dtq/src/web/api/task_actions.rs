@@ -100,7 +100,7 @@ pub(super) async fn requeue(
 
     let mut requeue = site.client_for(&access).requeue([id.clone()]);
     if let Some(payload) = request.payload {
-        site.check_payload(&record.task, payload.get().as_bytes()).await?;
+        site.check_edited(&record, payload.get().as_bytes()).await?;
         requeue = requeue.arguments(payload.get().to_owned());
     }
     if request.include_succeeded == Some(true) {

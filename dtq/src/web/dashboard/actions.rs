@@ -75,7 +75,7 @@ fn check_applied(action: Action, outcome: &ActionOutcome) -> Result<(), HttpErro
 async fn requeue_changed(visit: &Visit) -> Result<(), HttpError> {
     let record = super::pages::task::requested(visit).await?;
     let payload = visit.fields.text("payload");
-    visit.site.check_payload(&record.task, payload.as_bytes()).await?;
+    visit.site.check_edited(&record, payload.as_bytes()).await?;
     let requeue = visit.client().requeue([record.id]).arguments(payload.to_owned());
     requeue
         .send(visit.fields.text("reason"))

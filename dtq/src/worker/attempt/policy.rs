@@ -1,7 +1,5 @@
 //! Turns the outcome of a handler into a settlement. Pure functions.
 
-use std::time::Duration;
-
 use crate::internal::backoff::delay;
 use crate::secret::MISSING_KEY_DELAY;
 use crate::store::Transition;
@@ -33,6 +31,8 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::types::Failure;
 

@@ -33,24 +33,45 @@ local function is_texts(list)
   return true
 end
 
+local function is_metadata(pairs_by_key)
+  if type(pairs_by_key) ~= 'table' then return false end
+  for key, value in pairs(pairs_by_key) do
+    if not is_text(key) or not is_text(value) then return false end
+  end
+  return true
+end
+
+local function is_order(value) return value == 'release' or value == 'hold' end
+
+local are_options
+
+local function is_handler(handler)
+  return type(handler) == 'table' and is_text(handler.name) and is_text(handler.argument)
+    and is_count(handler.priority) and handler.priority <= 9 and (handler.options == nil or are_options(handler.options))
+end
+
 local CHECKS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
   enqueued = is_millis, merged_at = is_millis, requeued = is_requeued,
-  group = is_text, traceparent = is_text, step = is_step, was_step = is_step,
+  group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_millis,
 }
+
+function are_options(options)
+  if type(options) ~= 'table' or options[1] ~= nil or options.ordered and not options.group then return false end
+  for name, value in pairs(options) do
+    if CHECKS[name] and not CHECKS[name](value) then return false end
+  end
+  return true
+end
 
 -- Returns the options as a table, or nil if they are invalid. Unknown options are kept, because a later version may
 -- have written them.
 return function(text)
   local is_json, options = pcall(cjson.decode, text)
-  if not is_json or type(options) ~= 'table' or options[1] ~= nil then return nil end
-  for name, value in pairs(options) do
-    if CHECKS[name] and not CHECKS[name](value) then return nil end
-  end
-  return options
+  return is_json and are_options(options) and options or nil
 end
 end)()
 modules['trim_before'] = (function(...)
@@ -129,6 +150,7 @@ function queue.open(root, max_events)
     ended = false, -- entries to acknowledge and delete: lists of ids by stream
     notified = false,
     has_resumptions = false,
+    has_new_tasks = false, -- the end of a task has made another one ready, which a claim may not have seen
     config = false, -- see limits/config.lua
   }, clock)
 end
@@ -552,7 +574,9 @@ modules['tasks'] = (function(...)
 --   merged_at                              when the latest call was merged into the task; `ttl` counts from then
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
---   traceparent                            the span that enqueued the task
+--   ordered                                see order.lua
+--   on_failure                             see on_failure.lua
+--   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 
@@ -669,9 +693,16 @@ function tasks.attach(task, text)
   end
 end
 
+-- Returns a payload without its secrets, for comparisons. See `mask` in stored_secrets.rs.
+local function masked(payload)
+  if not string.find(payload, '"$secret":"', 1, true) then return payload end
+  local without_objects = string.gsub(payload, '{"%$secret":"[^"\\]*"}', 'null')
+  return (string.gsub(without_objects, '([{,]"%$secret":)"[^"\\]*"', '%1null'))
+end
+
 -- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.
 function tasks.pruned_payload(payload)
-  return '"pruned:' .. redis.sha1hex(payload) .. '"'
+  return '"pruned:' .. redis.sha1hex(masked(payload)) .. '"'
 end
 
 -- Returns whether the payload of a task was pruned.
@@ -679,9 +710,10 @@ function tasks.is_pruned(task)
   return task.status == 'succeeded' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
--- Returns whether a task has this payload, or had it before it was pruned.
+-- Returns whether a task has this payload, or had it before it was pruned. Secrets are not compared.
 function tasks.has_payload(task, payload)
-  return task.payload == (tasks.is_pruned(task) and tasks.pruned_payload(payload) or payload)
+  if tasks.is_pruned(task) then return task.payload == tasks.pruned_payload(payload) end
+  return task.payload == payload or masked(task.payload) == masked(payload)
 end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
@@ -859,7 +891,7 @@ function tasks.summary(task)
     is_step = (task.options.step or task.options.was_step) and true,
     since = task.status == 'queued' and tasks.ready_since(task) or record.since or record.ended,
     record = {
-      due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended,
+      due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended, reports = record.reports,
       failures = failures and { failures[#failures] },
     },
   }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
@@ -870,7 +902,7 @@ end
 local function add_dead_letter(q, task)
   local summary = tasks.summary({
     status = 'dead_lettered', name = task.name, options = own_options(task) or {}, payload = task.payload,
-    record = { ended = q.now, failures = task.record.failures },
+    record = { ended = q.now, failures = task.record.failures, reports = task.record.reports },
   })
   return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
@@ -1218,7 +1250,8 @@ modules['due'] = (function(...)
 -- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
 --
 --   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
---          that wait for a time, or `~` for a queue that does (see limits/eligible.lua)
+--          that wait for a time, or `~` for a queue that does (see limits/eligible.lua), and `!<id>` of dead letters that
+--          hold a group (see order.lua)
 --   next   the first of these times. A claim reads only this string while nothing is due.
 --   timers sorted set: the started workflows in `due` that have a time, for the claims of resumptions. The score is 0 if the
 --          workflow is due and its cancellation was requested, because a pause does not stop it.
@@ -1318,16 +1351,16 @@ function due.promote_task(q, task, expire)
 end
 
 -- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
--- ended, `schedule(name)` for schedules, and `reached(name)` for task names.
-function due.promote(q, expire, schedule, reached)
+-- ended, and `others[prefix](name)` for the members that are not tasks.
+function due.promote(q, expire, others)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}
   local bytes = 0
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
-    local kind, name = string.match(member, '^([@~])(.*)$')
+    local kind, name = string.match(member, '^([@~!])(.*)$')
     local task = not name and tasks.find_unfinished(q, member)
     if kind ~= '@' then redis.call('ZREM', q.root .. 'due', member) end
-    if kind == '@' then schedule(name) elseif kind == '~' then reached(name) end
+    if kind then others[kind](name) end
     if task and task.record.due then
       found[#found + 1] = task
       bytes = bytes + #task.payload
@@ -1464,6 +1497,148 @@ function keys.finish(q, task, status, retention)
 end
 
 return keys
+end)()
+modules['order'] = (function(...)
+-- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are `waiting`
+-- and have no entry, so no retry, release or reclaim can change the order.
+--
+--   order:<name> <group>   sorted set: the ids of the group's unfinished tasks, by position. A dead letter that holds the group
+--                          stays in it.
+--   held_groups            sorted set: these dead letters, by the time of their failure
+--   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
+--
+-- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
+-- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter when its
+-- retention does.
+
+local due = require('due')
+local queue = require('queue')
+local tasks = require('tasks')
+
+local order = {}
+
+local function key(q, name, group) return q.root .. 'order:' .. name .. ' ' .. group end
+
+local function keys_of(q, name, options)
+  local keys = { key(q, name, options.group) }
+  for _, alias in ipairs(options.aliases or {}) do keys[#keys + 1] = key(q, alias, options.group) end
+  return keys
+end
+
+local function first_of(group_key)
+  return redis.call('ZRANGE', group_key, '0', '0')[1]
+end
+
+-- Returns whether no other task precedes a task. `id`: nil for a task that is not stored yet.
+function order.is_first(q, id, name, options)
+  for _, group_key in ipairs(keys_of(q, name, options)) do
+    if first_of(group_key) ~= id then return false end
+  end
+  return true
+end
+
+-- Adds a task to the end of its group, unless it is in it.
+function order.join(q, id, name, options)
+  for _, group_key in ipairs(keys_of(q, name, options)) do
+    local last = redis.call('ZRANGE', group_key, '-1', '-1', 'WITHSCORES')[2]
+    redis.call('ZADD', group_key, 'NX', (last or 0) + 1, id)
+  end
+end
+
+-- Stores a task until it is the first of its group, or until it expires. `due` is written immediately here and in
+-- `start_if_first`, because one call may do both.
+function order.wait(q, task)
+  local time = tasks.deadline(task) or due.NEVER
+  tasks.write_delayed(q, task, 'waiting', time)
+  redis.call('ZADD', q.root .. 'due', time, task.id)
+  due.refresh(q)
+  queue.count(q, 'waiting', 1)
+end
+
+-- Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that one
+-- call does not expire a whole group.
+local function start_if_first(q, id)
+  local task = tasks.find_unfinished(q, id)
+  if not task or task.status ~= 'waiting' or tasks.is_started_workflow(task) or task.record.due <= q.now then return end
+  if not order.is_first(q, id, task.name, task.options) then return end
+
+  redis.call('ZREM', q.root .. 'due', id)
+  due.refresh(q)
+  due.promote_task(q, task)
+  q.has_new_tasks = true
+end
+
+local function leave(q, id, name, options)
+  local keys = keys_of(q, name, options)
+  for _, group_key in ipairs(keys) do redis.call('ZREM', group_key, id) end
+  for _, group_key in ipairs(keys) do
+    local first = first_of(group_key)
+    if first then start_if_first(q, first) end
+  end
+end
+
+-- Removes the first task from each group of a task if it no longer exists: somebody has deleted or damaged its entry.
+function order.drop_lost(q, name, options)
+  for _, group_key in ipairs(keys_of(q, name, options)) do
+    local first = first_of(group_key)
+    if first and not tasks.find_unfinished(q, first) and redis.call('HEXISTS', q.root .. 'holders', first) == 0 then
+      redis.call('ZREM', group_key, first)
+      local second = first_of(group_key)
+      if second then start_if_first(q, second) end
+    end
+  end
+end
+
+-- Ends the hold of a dead letter, which keeps its position. Returns its holder entry, or nil if it held no group.
+local function end_hold(q, id)
+  local text = redis.call('HGET', q.root .. 'holders', id)
+  if not text then return nil end
+  redis.call('HDEL', q.root .. 'holders', id)
+  redis.call('ZREM', q.root .. 'held_groups', id)
+  redis.call('ZREM', q.root .. 'due', '!' .. id)
+  due.refresh(q)
+  return cjson.decode(text)
+end
+
+-- Called when an ordered task finishes.
+function order.finish(q, task, status)
+  local options = task.options
+  if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
+
+  local holder = { name = task.name, group = options.group, aliases = options.aliases }
+  redis.call('HSET', q.root .. 'holders', task.id, cjson.encode(holder))
+  redis.call('ZADD', q.root .. 'held_groups', q.now, task.id)
+  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, '!' .. task.id)
+  due.refresh(q)
+end
+
+-- Releases the group that a dead letter holds, if there is one.
+function order.release(q, id)
+  local holder = end_hold(q, id)
+  if holder then leave(q, id, holder.name, holder) end
+end
+
+-- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
+function order.rejoin(q, task)
+  end_hold(q, task.id)
+  order.join(q, task.id, task.name, task.options)
+  return order.is_first(q, task.id, task.name, task.options)
+end
+
+-- Returns the number of held groups. Then, for the `count` that have been held longest: the dead letter, the time of its failure, the
+-- task name, the group, and the number of waiting tasks.
+function order.held_groups(q, count)
+  local list = { redis.call('ZCARD', q.root .. 'held_groups') }
+  local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
+  for i = 1, #oldest, 2 do
+    local holder = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
+    local waiting = redis.call('ZCARD', key(q, holder.name, holder.group)) - 1
+    queue.extend(list, { oldest[i], tonumber(oldest[i + 1]), holder.name, holder.group, waiting })
+  end
+  return list
+end
+
+return order
 end)()
 modules['limits/config'] = (function(...)
 -- limits/config.lua: the configured limits of a queue.
@@ -2593,6 +2768,7 @@ modules['create'] = (function(...)
 local due = require('due')
 local keys = require('keys')
 local limits = require('limits')
+local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
@@ -2663,7 +2839,7 @@ local function resolve(q, name, payload, options, how, holder, id)
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
   -- A workflow must get the result of exactly the call that it made.
   local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
-  if options.step or is_awaited then return 'unique ' .. id end
+  if options.step or is_awaited or holder.options.ordered then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.
   local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
@@ -2688,32 +2864,71 @@ local function conflict(q, name, payload, options, how)
   end
 end
 
+-- Returns a new task that is not ready yet.
+local function reserve(q, priority, name, payload, options)
+  local id = ready.reserve(q, priority)
+  if ready.is_ahead(q, id) then options.enqueued = q.now end
+  return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
+end
+
 -- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
 -- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
--- time if it is delayed.
+-- time if it is not ready.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  local is_simple = how == 'simple'
+  local is_simple = how == 'simple' or how == 'keyed'
   how = is_simple and {} or tasks.decode(how)
   local answer = conflict(q, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)
   local id
-  if time then
-    id = ready.reserve(q, priority)
-    if ready.is_ahead(q, id) then options.enqueued = q.now end
+  if options.ordered then order.drop_lost(q, name, options) end
+  if options.ordered and not order.is_first(q, nil, name, options) then
+    local task = reserve(q, priority, name, payload, options)
+    id = task.id
+    time = due.NEVER
+    order.wait(q, task)
+  elseif time then
+    local task = reserve(q, priority, name, payload, options)
+    id = task.id
     -- The delay counts from the time in the id, which readers show as the time of the enqueue.
     time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
-    local task = { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
     due.add(q, task, 'delayed', time, how.delay)
   else
     id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
   end
+  if options.ordered then order.join(q, id, name, options) end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
   return id, true, time
 end
 
 return create
+end)()
+modules['on_failure'] = (function(...)
+-- on_failure.lua: enqueues the task that handles a permanent failure. `FailureHandler::task_for` does the same in Rust.
+--
+-- The `on_failure` option has the `name`, `priority` and `options` of that task, and the name of its `argument`.
+
+local create = require('create')
+local queue = require('queue')
+
+local function payload_for(q, task, argument)
+  local failures = task.record.failures
+  local failure = failures[#failures]
+  return '{' .. cjson.encode(argument) .. ':{"id":"' .. queue.name(q) .. ':' .. task.id .. '","error":{"kind":'
+    .. cjson.encode(failure[4]) .. ',"message":' .. cjson.encode(failure[5]) .. '},"args":' .. task.payload .. '}}'
+end
+
+return function(q, task)
+  local handler = task.options.on_failure
+  local options = { meta = task.options.meta }
+  for name, value in pairs(handler.options or {}) do options[name] = value end
+
+  local text = next(options) and cjson.encode(options) or ''
+  create.enqueue(q, handler.priority, handler.name, payload_for(q, task, handler.argument), options, text, '')
+  queue.notify(q)
+  q.has_new_tasks = true
+end
 end)()
 modules['transfers'] = (function(...)
 -- transfers.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
@@ -2866,7 +3081,8 @@ modules['workflows'] = (function(...)
 -- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
 --
 -- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
--- step creates has it as the option `step`. The `reports` field of a task's record lists the keys that exist.
+-- step creates stores this list in its `step` option. The `reports` field of a task's record marks which of the keys above exist
+-- (see reports.lua).
 
 local due = require('due')
 local queue = require('queue')
@@ -3032,6 +3248,8 @@ modules['attempt'] = (function(...)
 local due = require('due')
 local keys = require('keys')
 local limits = require('limits')
+local on_failure = require('on_failure')
+local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
@@ -3053,6 +3271,7 @@ function attempt.finish(q, task, status, result)
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
+  if task.options.ordered then order.finish(q, task, status) end
 end
 
 -- Finishes a task whose time to live has ended.
@@ -3072,6 +3291,7 @@ function attempt.fail(q, task)
   local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
   local status = task.options.dead_letter == false and not is_compensation and 'failed' or 'dead_lettered'
   attempt.finish(q, task, status)
+  if task.options.on_failure then on_failure(q, task) end
   return status
 end
 
@@ -3089,8 +3309,8 @@ end
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
--- kind, text kind and message of the failure. `text` is the reason for cancelled, the result or nil for succeeded, and for
---            suspend `<wakes> <writes> <waits_for>`
+-- kind, text kind and message of the failure, which a snooze may have, too. `text` is the reason for cancelled, the result or nil
+--            for succeeded, and for suspend `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
@@ -3123,6 +3343,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
     return 'queued'
   end
   if outcome == 'snooze' then
+    if kind ~= '' then tasks.add_failure(q, task, kind, text) end
     due.add(q, task, 'delayed', q.now + delay, delay)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return 'delayed'
@@ -3721,7 +3942,7 @@ local function close(q, entry, worker, reason, idle, lost)
     status = attempt.close(q, task, 'lost', nil, 'worker_lost', reason)
   end
   if status then
-    for _, value in ipairs({ task.id, task.name, number, status, reason }) do lost[#lost + 1] = value end
+    queue.extend(lost, { task.id, task.name, number, status, reason, cjson.encode(task.options.meta or {}) })
   end
   return #task.payload
 end
@@ -3766,7 +3987,7 @@ local function clean_up(q, priorities, consumer)
 end
 
 -- Ends lost attempts. Their tasks are ready or finished afterwards. Adds to `lost`, for each: task id, task name, attempt,
--- new status, reason. Returns when a claim must check next, and whether this one changed anything.
+-- new status, reason, metadata. Returns when a claim must check next, and whether this one changed anything.
 function reclaim.run(q, consumer, priorities, cleanup_at, lost)
   local worker, lease = workers.parse(consumer)
   local list, timed_out = workers.timed_out(q, worker)
@@ -4061,6 +4282,7 @@ modules['dead'] = (function(...)
 --          contains the id of the entry.
 
 local keys = require('keys')
+local order = require('order')
 local queue = require('queue')
 local reports = require('reports')
 local tasks = require('tasks')
@@ -4104,7 +4326,11 @@ function dead.requeue(q, task, changes)
   if tasks.is_started_workflow(task) then
     workflows.append(q, task.id, cjson.encode({ requeue = { restart = changes.restart or task.status == 'succeeded' } }), false)
   end
-  tasks.make_ready(q, task, tasks.priority(task))
+  if options.ordered and not order.rejoin(q, task) then
+    order.wait(q, task)
+  else
+    tasks.make_ready(q, task, tasks.priority(task))
+  end
   keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
   queue.event(q, 'requeued', task.id, 1)
   return 'done'
@@ -4166,7 +4392,7 @@ end
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
 local function accepts_arguments(task, call)
   local old, new = task.options, call.options
-  return task.payload == call.payload
+  return tasks.has_payload(task, call.payload)
     or old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
 end
 
@@ -4285,7 +4511,8 @@ modules['operations/enqueue'] = (function(...)
 -- KEYS   1 root, `dtq:{queue}:`
 -- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each run of tasks that differ only in their
 --        payloads: priority, name, options (JSON, see tasks.lua; or empty), how they are enqueued, their number, their payloads.
---        How is `simple` for simple tasks (see successes.lua) without a delay, else JSON or empty:
+--        How is `simple` for simple tasks (see successes.lua) without a delay, or `keyed` if they have an idempotency key.
+--        Otherwise it is JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
@@ -4333,8 +4560,7 @@ end
 -- stored none.
 local function store_simple(q, call, run, ARGV)
   local count = run.last - run.first + 1
-  local has_key = string.find(run.text, '"idempotency_key"', 1, true)
-  if run.how ~= 'simple' or has_key or count > call.left then return false end
+  if run.how ~= 'simple' or count > call.left then return false end
   local head = tasks.head(run.name, run.text)
   local ids = { ready.add(q, run.priority, head, ARGV[run.first]) }
   -- If the clock was set back, the options must record the time: see `tasks.add_entry`. One check for each stream is enough.
@@ -4429,6 +4655,7 @@ local delivery = require('delivery')
 local due = require('due')
 local eligible = require('limits/eligible')
 local limits = require('limits')
+local order = require('order')
 local queue = require('queue')
 local rate = require('limits/rate')
 local ready = require('ready')
@@ -4521,10 +4748,11 @@ local function promote_and_reclaim(q, claim, state)
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
     claim.schedules = {}
-    due.promote(q,
-      function(task) attempt.expire(q, task) end,
-      function(name) schedules.claim(q, name, claim.schedules) end,
-      function(name) limits.name_due(q, name) end)
+    due.promote(q, function(task) attempt.expire(q, task) end, {
+      ['@'] = function(name) schedules.claim(q, name, claim.schedules) end,
+      ['~'] = function(name) limits.name_due(q, name) end,
+      ['!'] = function(id) order.release(q, id) end,
+    })
   end
 
   local has_reclaimed = false
@@ -4673,8 +4901,9 @@ return function(KEYS, ARGV)
   if config.read(q).paused then return finish_paused(q, claim) end
 
   state = promote_and_reclaim(q, claim, state)
+  q.has_new_tasks = false
   if state.has_limits then start_within_queue_limits(q, claim, state) else start_tasks(q, claim, state) end
-  if state.restarting then claim.has_more = true end -- It continues with each claim.
+  if state.restarting or q.has_new_tasks then claim.has_more = true end -- The next claim continues.
   eligible.flush(q)
 
   announce_backlog(q, claim, state)
@@ -5102,7 +5331,9 @@ modules['operations/run_now'] = (function(...)
 local actions = require('actions')
 local attempt = require('attempt')
 local due = require('due')
+local order = require('order')
 local queue = require('queue')
+local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
@@ -5110,6 +5341,10 @@ return function(KEYS, ARGV)
   local function expire(task) attempt.expire(q, task) end
 
   local function run_now(task)
+    if task.status == 'waiting' and task.options.ordered then
+      order.drop_lost(q, task.name, task.options)
+      if tasks.find_unfinished(q, task.id).status ~= 'waiting' then return 'done' end
+    end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
     due.remove(q, task.id)
     return due.promote_task(q, task, expire) and 'done' or 'expired'
@@ -5127,6 +5362,7 @@ modules['operations/discard'] = (function(...)
 
 local actions = require('actions')
 local dead = require('dead')
+local order = require('order')
 local queue = require('queue')
 local tasks = require('tasks')
 
@@ -5139,6 +5375,7 @@ return function(KEYS, ARGV)
     if refusal then return refusal end
 
     dead.unlist(q, task)
+    if task.options.ordered then order.release(q, task.id) end
     if is_deleted then
       dead.delete(q, task)
     else
@@ -5356,7 +5593,7 @@ local function list_due(q, listing, cursor)
     if listing.left == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
     listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
-    local task = not string.find(found[1], '^[@~]') and tasks.find_unfinished(q, found[1])
+    local task = not string.find(found[1], '^[@~!]') and tasks.find_unfinished(q, found[1])
     if task then bytes = bytes + #task.payload end
     if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
     at = at + (listing.is_newest and -1 or 1)
@@ -5828,13 +6065,14 @@ modules['operations/get_limits'] = (function(...)
 -- get_limits.lua: returns the limits of a queue and whether it is paused.
 -- KEYS   1 root
 -- ARGV   1 number of groups to return for each name
--- Reply  the configuration (JSON, see ../limits/config.lua), then for each limited name: the name, the number of running
---        tasks, the number of parked tasks without a group, the number of groups with parked tasks, and a list of the largest
---        groups: group, number of parked tasks, and the end of its hold or 0
+-- Reply  the configuration (JSON, see ../limits/config.lua), the held groups (see ../order.lua), then for each limited
+--        name: the name, the number of running tasks, the number of parked tasks without a group, the number of groups with
+--        parked tasks, and a list of the largest groups: group, number of parked tasks, and the end of its hold or 0
 
 local config = require('limits/config')
 local eligible = require('limits/eligible')
 local holds = require('limits/holds')
+local order = require('order')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
@@ -5858,7 +6096,7 @@ return function(KEYS, ARGV)
   local names = config.names(q)
   for _, name in ipairs(eligible.names(q)) do names[name] = true end
 
-  local reply = { cjson.encode(config.read(q)) }
+  local reply = { cjson.encode(config.read(q)), order.held_groups(q, ARGV[1]) }
   for name in pairs(names) do
     table.insert(reply, name)
     table.insert(reply, permits.count(q, name))

@@ -132,6 +132,12 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
     ];
     rows.extend(limits.rate.map(|rate| ("rate", rate.to_string().into())));
     session.out.key_values(&rows)?;
+    show_task_limits(session, queue, limits, now)?;
+    show_held_groups(session, limits, now)
+}
+
+/// Prints the limits by task, if there are any.
+fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
     if limits.tasks.is_empty() {
         return Ok(());
     }
@@ -159,8 +165,7 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
     session.out.write("\n")?;
     session.out.table(&table, "")?;
     super::print_rate_limited(session, queue, limits, now)?;
-    limits.tasks.iter().filter(|task| task.queued_groups > 0).try_for_each(|task| show_groups(session, task, now))?;
-    show_held_groups(session, limits, now)
+    limits.tasks.iter().filter(|task| task.queued_groups > 0).try_for_each(|task| show_groups(session, task, now))
 }
 
 /// Prints the ordered groups that dead letters hold, if there are any.
