@@ -79,7 +79,7 @@ fn check_parameters(function: &Function, params: &[Param], errors: &mut Errors) 
     }
 }
 
-/// The type that stands for the function, its handler, and the comparison with the declaration.
+/// Generates a type with the name of the function, its handler, and the checks against the declaration.
 fn expand(handler: &Handler<'_>) -> TokenStream {
     let Handler { function: Function { attrs, vis, sig, .. }, params, private, .. } = handler;
     let ident = function::without_lints(&sig.ident);

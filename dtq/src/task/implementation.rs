@@ -29,7 +29,7 @@ pub trait Implementation: 'static {
     #[doc(hidden)]
     const STATE: &'static [StateType] = &[];
 
-    /// Runs one attempt of each of these calls, for a task with the option `batch`. They differ only in the argument that is
+    /// Runs one attempt for a batch of calls. They differ only in the argument that is
     /// collected. The context is that of the first.
     #[doc(hidden)]
     fn batch(ctx: Context, calls: Vec<Self::Task>) -> impl Future<Output = AttemptOutcome> + Send {

@@ -1,7 +1,9 @@
 //! The metadata that the store keeps with a task.
 
+use std::time::Duration;
+
 use dtq::store::Claim;
-use dtq::types::{Metadata, Status};
+use dtq::types::{Metadata, OnConflict, Status, Unique};
 use dtq_tests::{LEASE, World, claim_request, in_progress, on_both_stores, task, worker};
 
 /// Has the characters that the stored formats use as separators.
@@ -36,7 +38,25 @@ async fn a_key_comparison_ignores_it(w: &World) {
     assert_eq!(w.record(&id).await.metadata.get("request"), Some("1"));
 }
 
+async fn it_is_replaced_together_with_the_arguments(w: &World) {
+    for (conflict, delay, request) in
+        [(OnConflict::Replace, 0, "2"), (OnConflict::Replace, 60, "2"), (OnConflict::Reschedule, 60, "1")]
+    {
+        let key = || Unique::new("u").on_conflict(conflict);
+        let call = |request| task("a").unique(key()).delay(Duration::from_secs(delay)).meta("request", request);
+        let id = w.enqueue(call("1")).await;
+        w.enqueue_again(call("2")).await;
+        assert_eq!(w.record(&id).await.metadata.get("request"), Some(request));
+        w.advance(Duration::from_secs(delay));
+        let delivery = w.claim_one().await;
+        assert_eq!(delivery.metadata.get("request"), Some(request));
+        w.succeed(&delivery).await;
+        assert_eq!(w.record(&id).await.metadata.get("request"), Some(request));
+    }
+}
+
 on_both_stores! {
+    it_is_replaced_together_with_the_arguments,
     each_status_keeps_it_in_the_record_and_the_listing,
     a_lost_attempt_and_a_requeue_keep_it,
     a_key_comparison_ignores_it,

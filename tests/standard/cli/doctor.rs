@@ -67,7 +67,7 @@ async fn a_held_group_is_found_and_the_remedy_releases_it(w: &World) {
     let limits = tidy(&fixture.stdout(&["queue", "limits", "default"]));
     assert!(limits.contains("hook acme default:ID SPAN 1"), "{limits}");
 
-    fixture.stdout(&["dlq", "discard", &dead_letter]);
+    fixture.stdout(&["dlq", "discard", "--yes", &dead_letter]);
     assert_eq!(w.record(&ids[1]).await.status, Status::Queued);
     assert_eq!(fixture.stdout(&["doctor", "--quiet"]), "");
 }

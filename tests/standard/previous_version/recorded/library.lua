@@ -547,7 +547,7 @@ modules['tasks'] = (function(...)
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
---                   lifetime       `ttl`, `merged_at` and `retention`, which replace these options of the entry
+--                   merged         `ttl`, `merged_at`, `retention` and `meta`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
@@ -660,9 +660,10 @@ function tasks.update(q, task)
   task.has_record = true
 end
 
--- Like `update`, after the options `ttl`, `merged_at` and `retention` have changed. An entry cannot be changed.
-function tasks.update_lifetime(q, task)
-  task.record.lifetime = { ttl = task.options.ttl, merged_at = task.options.merged_at, retention = task.options.retention }
+-- Like `update`, after a merged call has changed options. An entry cannot be changed.
+function tasks.update_merged(q, task)
+  local options = task.options
+  task.record.merged = { ttl = options.ttl, merged_at = options.merged_at, retention = options.retention, meta = options.meta }
   tasks.update(q, task)
 end
 
@@ -686,10 +687,11 @@ function tasks.attach(task, text)
   if not text then return end
   task.record, task.new_payload = queue.decode(text)
   task.has_record, task.payload = true, task.new_payload or task.payload
-  local lifetime = task.record.lifetime
+  local merged = task.record.merged
   local options = task.options
-  if lifetime and options then
-    options.ttl, options.merged_at, options.retention = lifetime.ttl, lifetime.merged_at, lifetime.retention
+  if merged and options then
+    options.ttl, options.merged_at, options.retention = merged.ttl, merged.merged_at, merged.retention
+    options.meta = merged.meta
   end
 end
 
@@ -1499,8 +1501,8 @@ end
 return keys
 end)()
 modules['order'] = (function(...)
--- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are `waiting`
--- and have no entry, so no retry, release or reclaim can change the order.
+-- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
+-- `waiting` and have no entry, so no retry, release or reclaim can change the order.
 --
 --   order:<name> <group>   sorted set: the ids of the group's unfinished tasks, by position. A dead letter that holds the group
 --                          stays in it.
@@ -1508,8 +1510,8 @@ modules['order'] = (function(...)
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
 --
 -- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
--- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter when its
--- retention does.
+-- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter
+-- when its retention does.
 
 local due = require('due')
 local queue = require('queue')
@@ -1555,8 +1557,8 @@ function order.wait(q, task)
   queue.count(q, 'waiting', 1)
 end
 
--- Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that one
--- call does not expire a whole group.
+-- Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that
+-- one call does not expire a whole group.
 local function start_if_first(q, id)
   local task = tasks.find_unfinished(q, id)
   if not task or task.status ~= 'waiting' or tasks.is_started_workflow(task) or task.record.due <= q.now then return end
@@ -1625,8 +1627,8 @@ function order.rejoin(q, task)
   return order.is_first(q, task.id, task.name, task.options)
 end
 
--- Returns the number of held groups. Then, for the `count` that have been held longest: the dead letter, the time of its failure, the
--- task name, the group, and the number of waiting tasks.
+-- Returns the number of held groups. Then, for the `count` that have been held longest: the dead letter, the time of its
+-- failure, the task name, the group, and the number of waiting tasks.
 function order.held_groups(q, count)
   local list = { redis.call('ZCARD', q.root .. 'held_groups') }
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
@@ -2790,7 +2792,7 @@ local function merge_lifetime(q, holder, options)
   own.retention = retention ~= tasks.RETENTION and retention or nil
 end
 
--- Merges a call into a waiting task. `changes`: its new `payload` and `group` if `replaces` is set, and if `reschedules`
+-- Merges a call into a waiting task. `changes`: its new `payload`, `group` and `meta` if `replaces` is set, and if `reschedules`
 -- is set, the `time` at which it is due, or nil for now, and the `delay` until then (see `due.add`).
 local function merge(q, holder, options, changes)
   local is_queued = holder.status == 'queued'
@@ -2804,6 +2806,7 @@ local function merge(q, holder, options, changes)
   if changes.replaces then
     ready.record_size(q, changes.payload)
     holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
+    holder.options.meta = options.meta
   end
 
   if not is_queued then
@@ -2817,7 +2820,7 @@ local function merge(q, holder, options, changes)
   elseif moves then
     tasks.make_ready(q, holder, tasks.priority(holder))
   else
-    tasks.update_lifetime(q, holder)
+    tasks.update_merged(q, holder)
   end
   if changes.reschedules and (changes.time or not is_queued) then
     queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
@@ -3614,7 +3617,7 @@ local function start_within_limits(q, claim, task, fields, candidate)
     claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
   end
   queue.event(q, 'started', task.id, task.attempt)
-  deliver_task(claim, task, fields, task.record.lifetime)
+  deliver_task(claim, task, fields, task.record.merged)
 end
 
 -- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started.
@@ -3839,7 +3842,7 @@ function delivery.redeliver(q, claim, priorities)
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
           local task = tasks.load(q, entry, fields)
           task.options.checkpoint = reports.has(task, 'c') or nil
-          deliver_task(claim, task, fields, task.options.checkpoint or task.record.lifetime)
+          deliver_task(claim, task, fields, task.options.checkpoint or task.record.merged)
         end
         from = '(' .. pending[1]
       end

@@ -25,7 +25,7 @@ local function merge_lifetime(q, holder, options)
   own.retention = retention ~= tasks.RETENTION and retention or nil
 end
 
--- Merges a call into a waiting task. `changes`: its new `payload` and `group` if `replaces` is set, and if `reschedules`
+-- Merges a call into a waiting task. `changes`: its new `payload`, `group` and `meta` if `replaces` is set, and if `reschedules`
 -- is set, the `time` at which it is due, or nil for now, and the `delay` until then (see `due.add`).
 local function merge(q, holder, options, changes)
   local is_queued = holder.status == 'queued'
@@ -39,6 +39,7 @@ local function merge(q, holder, options, changes)
   if changes.replaces then
     ready.record_size(q, changes.payload)
     holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
+    holder.options.meta = options.meta
   end
 
   if not is_queued then
@@ -52,7 +53,7 @@ local function merge(q, holder, options, changes)
   elseif moves then
     tasks.make_ready(q, holder, tasks.priority(holder))
   else
-    tasks.update_lifetime(q, holder)
+    tasks.update_merged(q, holder)
   end
   if changes.reschedules and (changes.time or not is_queued) then
     queue.event(q, 'retry_scheduled', holder.id, holder.attempt)

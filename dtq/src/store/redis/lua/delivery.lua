@@ -86,7 +86,7 @@ local function start_within_limits(q, claim, task, fields, candidate)
     claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
   end
   queue.event(q, 'started', task.id, task.attempt)
-  deliver_task(claim, task, fields, task.record.lifetime)
+  deliver_task(claim, task, fields, task.record.merged)
 end
 
 -- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started.
@@ -311,7 +311,7 @@ function delivery.redeliver(q, claim, priorities)
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
           local task = tasks.load(q, entry, fields)
           task.options.checkpoint = reports.has(task, 'c') or nil
-          deliver_task(claim, task, fields, task.options.checkpoint or task.record.lifetime)
+          deliver_task(claim, task, fields, task.options.checkpoint or task.record.merged)
         end
         from = '(' .. pending[1]
       end

@@ -1,5 +1,5 @@
--- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are `waiting`
--- and have no entry, so no retry, release or reclaim can change the order.
+-- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
+-- `waiting` and have no entry, so no retry, release or reclaim can change the order.
 --
 --   order:<name> <group>   sorted set: the ids of the group's unfinished tasks, by position. A dead letter that holds the group
 --                          stays in it.
@@ -7,8 +7,8 @@
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
 --
 -- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
--- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter when its
--- retention does.
+-- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter
+-- when its retention does.
 
 local due = require('due')
 local queue = require('queue')
@@ -54,8 +54,8 @@ function order.wait(q, task)
   queue.count(q, 'waiting', 1)
 end
 
--- Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that one
--- call does not expire a whole group.
+-- Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that
+-- one call does not expire a whole group.
 local function start_if_first(q, id)
   local task = tasks.find_unfinished(q, id)
   if not task or task.status ~= 'waiting' or tasks.is_started_workflow(task) or task.record.due <= q.now then return end
@@ -124,8 +124,8 @@ function order.rejoin(q, task)
   return order.is_first(q, task.id, task.name, task.options)
 end
 
--- Returns the number of held groups. Then, for the `count` that have been held longest: the dead letter, the time of its failure, the
--- task name, the group, and the number of waiting tasks.
+-- Returns the number of held groups. Then, for the `count` that have been held longest: the dead letter, the time of its
+-- failure, the task name, the group, and the number of waiting tasks.
 function order.held_groups(q, count)
   local list = { redis.call('ZCARD', q.root .. 'held_groups') }
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')

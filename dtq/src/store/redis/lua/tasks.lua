@@ -11,7 +11,7 @@
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
---                   lifetime       `ttl`, `merged_at` and `retention`, which replace these options of the entry
+--                   merged         `ttl`, `merged_at`, `retention` and `meta`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
@@ -124,9 +124,10 @@ function tasks.update(q, task)
   task.has_record = true
 end
 
--- Like `update`, after the options `ttl`, `merged_at` and `retention` have changed. An entry cannot be changed.
-function tasks.update_lifetime(q, task)
-  task.record.lifetime = { ttl = task.options.ttl, merged_at = task.options.merged_at, retention = task.options.retention }
+-- Like `update`, after a merged call has changed options. An entry cannot be changed.
+function tasks.update_merged(q, task)
+  local options = task.options
+  task.record.merged = { ttl = options.ttl, merged_at = options.merged_at, retention = options.retention, meta = options.meta }
   tasks.update(q, task)
 end
 
@@ -150,10 +151,11 @@ function tasks.attach(task, text)
   if not text then return end
   task.record, task.new_payload = queue.decode(text)
   task.has_record, task.payload = true, task.new_payload or task.payload
-  local lifetime = task.record.lifetime
+  local merged = task.record.merged
   local options = task.options
-  if lifetime and options then
-    options.ttl, options.merged_at, options.retention = lifetime.ttl, lifetime.merged_at, lifetime.retention
+  if merged and options then
+    options.ttl, options.merged_at, options.retention = merged.ttl, merged.merged_at, merged.retention
+    options.meta = merged.meta
   end
 end
 

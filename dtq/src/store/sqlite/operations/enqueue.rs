@@ -105,8 +105,8 @@ fn merge(txn: &mut QueueTxn<'_>, mut head: Head, call: &NewTask, rule: OnConflic
         txn.make_ready(&head, head.attempt, head.settled, txn.now)?;
     }
     if replaces {
-        let sql = "UPDATE tasks SET payload = ?2, grp = ?3 WHERE seq = ?1";
-        txn.prepare(sql)?.execute(params![head.seq, &call.payload[..], call.group])?;
+        let sql = "UPDATE tasks SET payload = ?2, grp = ?3, meta = ?4 WHERE seq = ?1";
+        txn.prepare(sql)?.execute(params![head.seq, &call.payload[..], call.group, stored_metadata(call)])?;
     }
     txn.assign_merged_key(head.id(), call)
 }
@@ -126,6 +126,10 @@ fn merge_lifetime(txn: &QueueTxn<'_>, head: &mut Head, call: &Policy) -> JobResu
 pub(super) fn has_other_group(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -> JobResult<bool> {
     let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND grp IS NOT ?2";
     Ok(txn.prepare(sql)?.exists(params![head.seq, call.group])?)
+}
+
+fn stored_metadata(task: &NewTask) -> Option<String> {
+    (!task.metadata.is_empty()).then(|| json(&task.metadata))
 }
 
 /// Stores a task and its keys.
@@ -161,7 +165,7 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
         &task.payload[..],
         keyed as i64,
         task.group,
-        (!task.metadata.is_empty()).then(|| json(&task.metadata)),
+        stored_metadata(task),
         due.and(delay(task.delay())).map(millis),
         TaskFlags::of(task).0,
         task.on_failure.as_deref().map(json),
