@@ -93,19 +93,28 @@ async fn the_cost_of_a_task_does_not_grow_with_the_number_of_queues() {
     let w = World::redis().await;
     let fixture = WorkerFixture::new(&w);
     let names: Vec<_> = (0..QUEUES).map(|number| format!("tenant-{number}")).collect();
-    let worker = apart(&fixture, still().queues(names.iter().map(|name| queue(name)))).await;
+    let mut config = still().queues(names.iter().map(|name| queue(name)));
+    // A poll would add calls on a machine that needs more than a minute.
+    config.poll = Duration::from_secs(3600);
+    let worker = apart(&fixture, config).await;
     let enqueue = async |text: &str, name: &str| {
         is_noted::enqueue(text.into()).queue(name).on(&fixture.client).await.unwrap();
     };
     let calls = || commands_sent(&w, "fcall") + commands_sent(&w, "bzpopmin");
+    // The time limit applies to each task, because a busy machine needs long for all of them.
+    let wait_for_all = async |text: &str| {
+        for count in 1..=QUEUES {
+            fixture.probe.wait_for(text, count).await;
+        }
+    };
 
     let before = calls();
     for name in &names {
         enqueue("single", name).await;
     }
-    fixture.probe.wait_for("single", QUEUES).await;
+    wait_for_all("single").await;
     join_all(names.iter().map(|name| enqueue("burst", name))).await;
-    fixture.probe.wait_for("burst", QUEUES).await;
+    wait_for_all("burst").await;
     let cost = calls() - before;
     assert!(cost <= 10 * 2 * QUEUES as u64, "{cost} calls for {} tasks", 2 * QUEUES);
     worker.stop().await;
