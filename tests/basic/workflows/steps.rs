@@ -99,7 +99,9 @@ async fn a_workflow_gets_each_end_of_a_step(w: &World) {
     let unread = fixture.client.queue("unread");
     let waits = || async { (unread.stats().await.unwrap().queued == 1).then_some(()) };
     eventually("the first step waits", waits).await;
-    unread.tasks().backlog().cancel("not needed").await.unwrap();
+    // By id: the clock stands still, so a bulk cancellation could also reach the second step.
+    let first = unread.tasks().list(1).await.unwrap().remove(0);
+    fixture.client.cancel(&first.id, "not needed").await.unwrap();
     eventually("the second step waits", waits).await;
     w.advance(2 * HOUR);
     let other = fixture.worker_with(WorkerFixture::config().queues([queue("unread")])).await;
