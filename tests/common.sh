@@ -19,13 +19,17 @@ failures_last() { # failures_last COMMAND...
     return "$status"
 }
 
+apt_install() {
+    as_root apt-get update -qq
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$1"
+}
+
 # Installs a package unless its command is there already.
 need() { # need COMMAND APT_PACKAGE [BREW_FORMULA]
     has "$1" && return
     echo "installing $1"
     if has apt-get; then
-        as_root apt-get update -qq
-        as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2"
+        apt_install "$2"
     elif has brew && [ $# -eq 3 ]; then
         brew install "$3"
     fi

@@ -25,6 +25,7 @@
 //! - A worker runs tasks: use [`macro@main`], or [`Worker`] inside an existing program.
 //! - A subscriber handles messages that other programs write to Redis streams, lists and channels: see
 //!   [`macro@subscriber`]. `publish::Publisher` sends such messages.
+//! - A task can be enqueued inside a transaction of the application's database: see [`outbox`].
 //! - A store keeps the tasks: a SQLite file, or a Redis or Valkey server. The URL selects it.
 //!
 //! The file `docs/reference/guarantee.md` in the repository states the exact guarantees.
@@ -47,6 +48,7 @@ mod client;
 mod context;
 mod handler;
 mod internal;
+pub mod outbox;
 pub mod prelude;
 #[doc(hidden)]
 pub mod registry;
@@ -108,7 +110,7 @@ pub use worker::{
 };
 pub use workflow::{
     Flow, FlowFuture, HistoryEvent, HistoryEventKind, HistoryEventState, HistoryExport, ReplayError, Signal,
-    SignalError, StepError, WorkflowHistory,
+    SignalCall, SignalError, StepError, WorkflowHistory,
 };
 
 /// Turns a function into a task.

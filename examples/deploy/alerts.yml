@@ -57,3 +57,19 @@ groups:
           severity: warning
         annotations:
           summary: "The schedule {{ $labels.schedule }} is {{ $value | humanizeDuration }} late."
+
+      - alert: DtqOutboxStuck
+        expr: dtq_outbox_relays_failing > 0 or dtq_outbox_oldest_seconds > 60
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Committed tasks do not leave the outbox. `doctor` shows why."
+
+      - alert: DtqOutboxRowsFailing
+        expr: dtq_outbox_failing > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} rows in the outbox cannot be applied."

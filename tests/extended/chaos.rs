@@ -41,6 +41,7 @@ fn assert_nothing_is_lost(line: &Value, code: Option<i32>) {
     assert_eq!(sum(line, &["succeeded", "dead_lettered", "failed", "cancelled", "expired"]), TASKS);
     assert_eq!(sum(&line["workflows"], &["continued as new", "requeued", "shared a step"]), 21, "{line}");
     assert!(number(&line["hooks"], "ordered_starts") > 0 && number(&line["hooks"], "failures") > 0, "{line}");
+    assert!(number(line, "commits") > 0, "{line}");
 }
 
 #[test]
@@ -62,6 +63,14 @@ fn a_failover_by_sentinel_loses_no_replicated_task() {
     let (line, code) = result("--store sentinel --seed 6");
     assert_nothing_is_lost(&line, code);
     assert_eq!(number(&line, "failovers"), 1, "{line}");
+}
+
+/// Other tasks are lost here, and the tool explains that. A committed task that is missing counts as unexplained.
+#[test]
+fn a_failover_without_replication_loses_no_committed_task() {
+    let (line, _) = result("--store sentinel --unreplicated --seed 6");
+    assert_eq!((number(&line, "failovers"), number(&line, "unexplained")), (1, 0), "{line}");
+    assert!(number(&line, "commits") > 0 && line["drained"] == true, "{line}");
 }
 
 #[test]

@@ -54,6 +54,9 @@ need valgrind valgrind
 need chromium chromium
 need systemd-analyze systemd
 need python3 python3
+# Debian keeps the programs of the server out of the PATH. Diesel links the client library.
+compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt_install postgresql
+dpkg -s libpq-dev >/dev/null 2>&1 || apt_install libpq-dev
 python3 -m pip --version >/dev/null 2>&1 || need pip3 python3-pip
 
 install promtool unpack_promtool promtool

@@ -8,6 +8,7 @@ mod fan_out;
 mod full_disk;
 mod installed;
 mod instructions;
+mod outbox;
 mod packaging;
 mod python_producer;
 mod schemathesis;

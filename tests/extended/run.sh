@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
 
-PARTS=(lints features suite swarm topologies servers oldest-rust)
+PARTS=(lints features suite swarm topologies postgres servers oldest-rust)
 tools="$PWD/target/test-tools"
 valkey="$tools/valkey-9.1/bin/valkey-server"
 
@@ -59,6 +59,9 @@ swarm() {
     step "random features and faults, once on each store"
     cargo build-for-tests --bin swarm
     target/debug/swarm --runs 4
+    # A new feature changes the plan of every seed, so these faults are named.
+    step "a poison task, a step of the clock and a broken network"
+    target/debug/swarm --runs 1 --store redis --features ordered-groups,on-failure,outbox --faults poison,clock-back,network
 }
 
 topologies() {
@@ -66,6 +69,11 @@ topologies() {
     DTQ_TEST_TOPOLOGY=sentinel rerun basic ::redis::
     step "the basic tier on a Valkey cluster"
     DTQ_TEST_TOPOLOGY=cluster DTQ_TEST_SERVER="$valkey" rerun basic ::redis::
+}
+
+postgres() {
+    step "the outbox on Postgres"
+    DTQ_TEST_DATABASE=postgres cargo test-standard --locked --quiet --test outbox
 }
 
 on_server() ( # on_server PROGRAM BASIC_FILTER STANDARD_FILTER...

@@ -6,6 +6,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a harness fails by panicking")]
 
 mod checks;
+#[cfg(feature = "database")]
+mod database;
 mod ends;
 mod eventually;
 mod folders;
@@ -27,6 +29,8 @@ mod worker_fixture;
 mod world;
 
 pub use checks::*;
+#[cfg(feature = "database")]
+pub use database::{AppDatabase, RecordingPool, Statement, connect_pool};
 pub use eventually::{TIMEOUT, eventually, lasting, promptly};
 pub use folders::{temp_dir, workspace_dir};
 pub use logs::logs_of;

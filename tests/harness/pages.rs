@@ -36,6 +36,8 @@ pages! {
     Declarations "docs/guide/declarations.md"
     Metadata "docs/guide/metadata.md"
     Secrets "docs/guide/secrets.md"
+    Transactions "docs/guide/transactions.md"
+    Outbox "docs/operations/outbox.md"
     Batches "docs/guide/batches.md"
     Keys "docs/guide/keys.md"
     Cancellation "docs/guide/cancellation.md"

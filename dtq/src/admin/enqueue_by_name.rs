@@ -1,4 +1,4 @@
-//! Calls of a task by its name, with arguments as JSON: from the command line and from the HTTP API.
+//! Calls of a task by its name, with arguments as JSON: from the command line, the HTTP API and outbox rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,13 +7,12 @@ use bytes::Bytes;
 
 use crate::client::validation::check_order_overrides;
 use crate::client::{Client, EnqueueError, new_task};
-use crate::internal::suggest;
 use crate::registry::payload_check::{self, PayloadError};
 use crate::registry::signature::Signature;
 use crate::registry::{Keys, Registry};
 use crate::store::StoreError;
 use crate::task::definition_json::DefinitionView;
-use crate::types::{Delay, Metadata, NewTask, Policy, Priority, QueueName, WorkerInfo, stored_secrets};
+use crate::types::{Delay, Metadata, NewTask, Policy, Priority, QueueName, stored_secrets};
 
 /// The arguments in messages about a task whose arguments are unknown.
 pub(crate) const EXAMPLE: &str = r#"{"order": 17}"#;
@@ -62,6 +61,7 @@ pub(crate) enum KeyError {
          set the option in the call"
     )]
     NeedsFunction { option: &'static str, template: String },
+    #[cfg(any(feature = "cli", feature = "web"))]
     #[error("the tasks of a schedule cannot have the option `{0}`: schedule a task that enqueues this one")]
     InSchedule(&'static str),
     #[error(transparent)]
@@ -144,7 +144,7 @@ impl Definition {
     }
 
     /// Returns the name and the aliases of the task, except the one that a call uses.
-    fn other_names(&self, used: &str) -> Vec<String> {
+    pub(crate) fn other_names(&self, used: &str) -> Vec<String> {
         let names = match self {
             Self::Own(own) => own.def.names().collect(),
             Self::Stored(stored) => [vec![stored.name.as_str()], as_strs(&stored.aliases)].concat(),
@@ -166,6 +166,7 @@ impl Definition {
     }
 
     /// Adds the group to the task of a schedule, which can have no other key.
+    #[cfg(any(feature = "cli", feature = "web"))]
     pub(crate) fn scheduled(&self, client: &Client, task: NewTask, group: Option<String>) -> Result<NewTask, KeyError> {
         match self.templates() {
             [(option, Some(_)), _, _] | [_, (option, Some(_)), _] => Err(KeyError::InSchedule(option)),
@@ -211,14 +212,17 @@ pub(crate) async fn all_definitions(
 }
 
 /// Returns a sentence about a task name that is not among the names of the live workers, if there are any.
-pub(crate) fn unknown_task_hint(workers: &[WorkerInfo], task: &str) -> Option<String> {
+#[cfg(any(feature = "cli", feature = "web"))]
+pub(crate) fn unknown_task_hint(workers: &[crate::types::WorkerInfo], task: &str) -> Option<String> {
     let mut known: Vec<_> = workers.iter().flat_map(|worker| as_strs(&worker.tasks)).collect();
     known.sort_unstable();
     known.dedup();
     if known.is_empty() || known.contains(&task) {
         return None;
     }
-    let suggestion = suggest::nearest(task, &known).map(|name| format!(" Did you mean {name:?}?")).unwrap_or_default();
+    let suggestion = crate::internal::suggest::nearest(task, &known)
+        .map(|name| format!(" Did you mean {name:?}?"))
+        .unwrap_or_default();
     Some(format!(" No live worker has a task with this name.{suggestion}"))
 }
 

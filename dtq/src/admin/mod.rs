@@ -10,7 +10,6 @@ mod by_id;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod diagnostics;
 mod edited_arguments;
-#[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod enqueue_by_name;
 mod error_groups;
 #[cfg(any(feature = "cli", feature = "web"))]

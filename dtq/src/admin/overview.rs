@@ -9,9 +9,11 @@ use crate::admin::unavailable::{FLEET, Unavailable};
 use crate::admin::unknown_tasks::{self, UnknownTasks};
 use crate::admin::workflows::RetryingWorkflows;
 use crate::client::{Client, ScheduleInfo};
+use crate::internal::phrases::{count, duration, number};
 use crate::store::{StoreError, StoreInfo};
 use crate::types::{
-    ProgramVersion, QueueLimits, QueueName, QueueStats, SeriesPoint, SeriesSpan, Timestamp, WorkerInfo,
+    Backlog, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint, SeriesSpan, Timestamp,
+    WorkerInfo,
 };
 
 /// The number of queues that are read at the same time.
@@ -37,10 +39,11 @@ pub(crate) struct Overview {
     pub(crate) queues: Vec<QueueState>,
     /// The queues whose data is damaged. They are not in `queues`.
     pub(crate) unreadable: Vec<(QueueName, StoreError)>,
-    /// Set if the node with the lists of queues and workers is down. There are then no workers and versions, and the other
+    /// Set if the node with the lists of queues and workers is down. There are then no workers, relays and versions, and the other
     /// queues of that node are missing.
     pub(crate) fleet_error: Option<StoreError>,
     pub(crate) workers: Vec<WorkerInfo>,
+    pub(crate) relays: Vec<RelayInfo>,
     /// Oldest first.
     pub(crate) versions: Vec<ProgramVersion>,
     pub(super) depth: CheckDepth,
@@ -77,8 +80,8 @@ impl Overview {
         let mut unavailable = Unavailable::default();
         let names = unavailable.queues(client).await?;
         let fleet_error = unavailable.0.pop().map(|(_, error)| error);
-        let (workers, versions) = match fleet_error {
-            None => (client.workers().await?, client.versions().await?),
+        let (workers, relays, versions) = match fleet_error {
+            None => tokio::try_join!(client.workers(), client.relays(), client.versions())?,
             Some(_) => Default::default(),
         };
         let began = Instant::now();
@@ -90,6 +93,7 @@ impl Overview {
             unreadable: Vec::new(),
             fleet_error,
             workers,
+            relays,
             versions,
             depth,
             sample_size: match depth {
@@ -140,6 +144,26 @@ impl Overview {
     /// Returns when the state was read, by the store's clock.
     pub(crate) fn now(&self) -> Timestamp {
         self.store.now
+    }
+
+    /// Returns the largest numbers that any relay reports, because the relays of one outbox count the same rows. Returns `None` if no
+    /// relay has counted its rows.
+    pub(crate) fn backlog(&self) -> Option<Backlog> {
+        let largest = |one: Backlog, other: Backlog| Backlog {
+            waiting: one.waiting.max(other.waiting),
+            oldest: one.oldest.max(other.oldest),
+            failing: one.failing.max(other.failing),
+            last_error: if one.failing >= other.failing { one.last_error } else { other.last_error },
+        };
+        self.relays.iter().filter_map(|relay| relay.backlog.clone()).reduce(largest)
+    }
+
+    /// Describes the relays and their backlog, such as `2 relays, 5 rows waiting, 0 failing`.
+    pub(crate) fn outbox_summary(&self) -> String {
+        let relays = count(self.relays.len() as u64, "relay");
+        let Some(Backlog { waiting, oldest, failing, .. }) = self.backlog() else { return relays };
+        let oldest = if waiting > 0 { format!(" for up to {}", duration(oldest)) } else { String::new() };
+        format!("{relays}, {} waiting{oldest}, {} failing", count(waiting, "row"), number(failing))
     }
 
     /// Returns the bytes of memory that the store uses, and its limit, if it has one.

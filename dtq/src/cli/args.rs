@@ -6,6 +6,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::commands::StoreCommand;
 use super::commands::completions::{Completions, named};
+use super::commands::outbox::OutboxCommand;
 use super::commands::tasks::Tasks;
 
 /// The help section for settings that only a worker reads.
@@ -100,6 +101,10 @@ pub(super) struct WorkerArgs {
     #[arg(long, value_name = "URL")]
     pub(super) subscribe_url: Option<String>,
 
+    /// The time between two reads of an outbox without due rows [env: DTQ_OUTBOX_POLL] [default: 100ms]
+    #[arg(long, value_name = "DURATION")]
+    pub(super) outbox_poll: Option<String>,
+
     /// A worker is not ready when it could not claim tasks for this long [env: DTQ_READY_THRESHOLD] [default: 10s]
     #[arg(long, value_name = "DURATION")]
     pub(super) ready_threshold: Option<String>,
@@ -147,6 +152,7 @@ impl WorkerArgs {
             drain_timeout: self.drain_timeout.or(others.drain_timeout),
             cancel_grace: self.cancel_grace.or(others.cancel_grace),
             subscribe_url: self.subscribe_url.or(others.subscribe_url),
+            outbox_poll: self.outbox_poll.or(others.outbox_poll),
             ready_threshold: self.ready_threshold.or(others.ready_threshold),
             stall_timeout: self.stall_timeout.or(others.stall_timeout),
             retention_size: self.retention_size.or(others.retention_size),
@@ -198,6 +204,9 @@ pub(super) enum Command {
     Serve(ServeArgs),
     /// Create a key for the dashboard and the HTTP API
     Key(KeyArgs),
+    /// Set up the outbox, which enqueues tasks inside database transactions
+    #[command(subcommand)]
+    Outbox(OutboxCommand),
     /// Print completions for a shell
     Completions(Completions),
 }

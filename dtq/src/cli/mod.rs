@@ -90,6 +90,7 @@ fn run_program(
             serve(&store?, flags.listen.or(args.worker.listen), flags.label.or(args.worker.label))?;
         }
         Command::Key(key) => web::create_key(&key)?,
+        Command::Outbox(command) => command.run()?,
         Command::Tasks(tasks) => {
             let store = store?;
             let registry = registry(&store, set_up, tasks.set_up)?;
@@ -124,6 +125,7 @@ fn run_tool(name: &'static str, args: ToolArgs) -> CliResult<ExitCode> {
         Command::Completions(completions) => completions.run::<ToolArgs>(name)?,
         Command::Serve(flags) => serve(&StoreSettings::read(&args.store, Client::connect)?, flags.listen, flags.label)?,
         Command::Key(key) => web::create_key(&key)?,
+        Command::Outbox(command) => command.run()?,
         Command::Store(command) => {
             run_store_command(name, command, &StoreSettings::read(&args.store, Client::connect)?, None)?;
         }

@@ -149,6 +149,10 @@ impl Settings {
         if let Some(found) = sources.pick("cancel-grace", flags.cancel_grace, file.cancel_grace.clone())? {
             worker.cancel_grace = duration("cancel-grace", &found)?;
         }
+        if let Some(found) = sources.pick("outbox-poll", flags.outbox_poll, file.outbox_poll.clone())? {
+            worker.outbox_poll = duration("outbox-poll", &found)?;
+            worker.check().map_err(|rule| format!("outbox-poll (from {}): {rule}", found.source))?;
+        }
         if let Some(found) = sources.pick("ready-threshold", flags.ready_threshold, file.ready_threshold.clone())? {
             worker.ready_threshold = duration("ready-threshold", &found)?;
             worker.check().map_err(|rule| format!("ready-threshold (from {}): {rule}", found.source))?;

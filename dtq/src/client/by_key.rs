@@ -28,22 +28,24 @@ type Lookup = Pin<Box<dyn Future<Output = Result<Option<Handle<()>>, StoreError>
 /// ```
 #[must_use = "a lookup does nothing until it is awaited"]
 pub struct KeyLookup<T: Task> {
-    query: Query,
+    query: KeyQuery,
     lookup: Option<Lookup>,
     task: PhantomData<fn() -> T>,
 }
 
+/// A lookup without the type of its task.
 #[derive(Debug, Clone)]
-struct Query {
-    key: String,
-    queue: String,
-    client: Option<Client>,
+pub(crate) struct KeyQuery {
+    pub(crate) def: &'static TaskDef,
+    pub(crate) key: String,
+    pub(crate) queue: String,
+    pub(crate) client: Option<Client>,
 }
 
 impl<T: Task> KeyLookup<T> {
     /// Creates a lookup in the task's own queue.
     pub fn new(key: impl Into<String>) -> Self {
-        let query = Query { key: key.into(), queue: T::DEF.queue.to_owned(), client: None };
+        let query = KeyQuery { def: const { &T::DEF }, key: key.into(), queue: T::DEF.queue.to_owned(), client: None };
         Self { query, lookup: None, task: PhantomData }
     }
 
@@ -58,18 +60,20 @@ impl<T: Task> KeyLookup<T> {
         self.query.client = Some(client.clone());
         self
     }
-}
 
-impl<T: Task> KeyLookup<T> {
-    /// Names the task and the key, for error messages.
-    pub(crate) fn describe(&self) -> String {
-        format!("`{}` with the key {:?}", T::DEF.name, self.query.key)
+    pub(crate) fn query(&self) -> &KeyQuery {
+        &self.query
     }
 }
 
-impl Query {
-    fn start(self, def: &TaskDef) -> Lookup {
-        let mut names = def.names();
+impl KeyQuery {
+    /// Names the task and the key, for error messages.
+    pub(crate) fn describe(&self) -> String {
+        format!("`{}` with the key {:?}", self.def.name, self.key)
+    }
+
+    pub(crate) fn start(self) -> Lookup {
+        let mut names = self.def.names();
         Box::pin(async move {
             let client = self.client.map_or_else(|| current::get(false), Ok)?;
             let mut found = client.store().find_by_key(client.queue(self.queue).name()?, &self.key).await?;
@@ -82,7 +86,7 @@ impl<T: Task> Future for KeyLookup<T> {
     type Output = Result<Option<Handle<T::Output>>, StoreError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start(&T::DEF));
+        let mut lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start());
         let polled = lookup.as_mut().poll(cx);
         if polled.is_pending() {
             self.lookup = Some(lookup);

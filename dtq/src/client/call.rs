@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::payloads::Payloads;
 use super::request::{Request, enqueue, handles, only_handle, poll};
 use super::validation::check_order_overrides;
-use super::{Client, EnqueueError, Handle, current};
+use super::{Client, Encoder, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::task::arguments::Fields;
 use crate::task::definition::Task;
@@ -117,6 +117,15 @@ impl Options {
             return Err(EnqueueError::DeadlineExceeded { task: T::DEF.name.to_owned() });
         }
         Ok(Some(self.policy.ttl.map_or(left, |ttl| ttl.min(left))))
+    }
+
+    /// Returns the complete and checked tasks of calls. Opens no store.
+    fn prepared<T: Task>(&self, calls: &[T]) -> Result<Vec<NewTask>, EnqueueError> {
+        let encoder = Encoder::of(self.client.as_ref());
+        let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: T::DEF.name.to_owned(), detail })?;
+        let mut tasks = encoder.with_secrets(|| self.new_tasks(calls, encoder.limits.max_payload))?;
+        encoder.prepare(&mut tasks)?;
+        Ok(tasks)
     }
 
     fn client(&self) -> Result<Client, EnqueueError> {
@@ -255,6 +264,11 @@ impl<T: Task> Call<T> {
         self.options.new_task(&self.args, limit)
     }
 
+    /// Returns the complete and checked task, as a list of one. Opens no store.
+    pub(crate) fn prepared(&self) -> Result<Vec<NewTask>, EnqueueError> {
+        self.options.prepared(std::slice::from_ref(&self.args))
+    }
+
     /// Returns the arguments.
     pub fn args(&self) -> &T {
         &self.args
@@ -321,6 +335,11 @@ impl<T: Task> CallMany<T> {
 
     pub(super) fn new_tasks(&self, max_payload: usize) -> Result<Vec<NewTask>, EnqueueError> {
         self.options.new_tasks(&self.calls, max_payload)
+    }
+
+    /// Returns the complete and checked tasks. Opens no store.
+    pub(crate) fn prepared(&self) -> Result<Vec<NewTask>, EnqueueError> {
+        self.options.prepared(&self.calls)
     }
 
     pub(crate) fn len(&self) -> usize {

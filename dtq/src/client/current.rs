@@ -29,10 +29,7 @@ pub type ClientScope<F> = TaskLocalFuture<Client, TaskLocalFuture<KeyRing, F>>;
 
 /// `enqueues`: the caller enqueues a task. If this creates a store, the program may not be in the folder of its workers.
 pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
-    if let Ok(client) = SCOPED.try_with(Client::clone) {
-        return Ok(client);
-    }
-    if let Ok(Some(client)) = THREAD_CLIENT.try_with(|client| client.borrow().clone()) {
+    if let Some(client) = local() {
         return Ok(client);
     }
 
@@ -58,6 +55,16 @@ pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
     Ok(process.insert(client).clone())
 }
 
+/// Returns the current client, unless it would have to be created.
+pub(super) fn existing() -> Option<Client> {
+    local().or_else(|| lock(&PROCESS).clone())
+}
+
+/// Returns the client of the surrounding scope or of this thread.
+fn local() -> Option<Client> {
+    SCOPED.try_with(Client::clone).ok().or_else(|| THREAD_CLIENT.try_with(|client| client.borrow().clone()).ok()?)
+}
+
 pub(super) fn set(client: Client) -> bool {
     let mut process = lock(&PROCESS);
     let free = process.is_none();
@@ -77,13 +84,13 @@ pub(super) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() 
 }
 
 pub(super) fn scope<F: Future>(client: Client, future: F) -> ClientScope<F> {
-    let future = KEY_RING.scope(client.key_ring.clone(), future);
+    let future = KEY_RING.scope(client.key_ring().clone(), future);
     SCOPED.scope(client, future)
 }
 
 /// Returns the metadata that tasks inherit from the surrounding scope, whichever client enqueues them.
 pub(super) fn scoped_metadata() -> Metadata {
-    SCOPED.try_with(|client| client.metadata.clone()).unwrap_or_default()
+    SCOPED.try_with(|client| client.encoder.metadata.clone()).unwrap_or_default()
 }
 
 /// Sets the client of this thread and returns the previous one.

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::store::StoreError;
-use crate::types::{ErrorKind, Failure, NameError, QueueName, Status, TaskId};
+use crate::types::{DatabaseError, ErrorKind, Failure, NameError, QueueName, Status, TaskId};
 
 /// An error of an enqueue call. [`EnqueueError::Store`], [`EnqueueError::InProgress`], [`EnqueueError::Unique`] and
-/// [`EnqueueError::QueueFull`] come from the store. For all others nothing was sent.
+/// [`EnqueueError::QueueFull`] come from the store, and [`EnqueueError::Database`] from the application's database.
+/// For all others nothing was sent.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnqueueError {
@@ -132,6 +133,9 @@ pub enum EnqueueError {
         /// The store's error. It is part of this error's text, so it is not its `source` as well.
         cause: StoreError,
     },
+    /// The application's database did not accept the rows of [`Call::in_transaction`](super::Call::in_transaction).
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
 }
 
 impl EnqueueError {

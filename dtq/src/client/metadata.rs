@@ -1,13 +1,9 @@
-//! Completes the metadata of new tasks.
+//! The metadata that a client gives to its tasks.
 
 use std::sync::Arc;
 
-use super::{Client, current};
-use crate::internal::traces;
+use super::Client;
 use crate::types::{Metadata, NewTask};
-
-/// Changes the metadata of a task with this name.
-pub(super) type EnqueueHook = Arc<dyn Fn(&str, &mut Metadata) + Send + Sync>;
 
 impl Client {
     /// Returns the same client with a pair of [`Metadata`] for all tasks that it enqueues.
@@ -25,7 +21,7 @@ impl Client {
     #[must_use]
     pub fn with_meta(&self, key: impl Into<String>, value: impl Into<String>) -> Self {
         let mut client = self.clone();
-        client.metadata.insert(key, value);
+        client.encoder.metadata.insert(key, value);
         client
     }
 
@@ -50,35 +46,25 @@ impl Client {
     /// ```
     #[must_use]
     pub fn with_enqueue_hook(&self, hook: impl Fn(&str, &mut Metadata) + Send + Sync + 'static) -> Self {
-        let earlier = self.enqueue_hook.clone();
+        let earlier = self.encoder.enqueue_hook.clone();
         let both = move |task: &str, metadata: &mut Metadata| {
             earlier.iter().for_each(|earlier| earlier(task, metadata));
             hook(task, metadata);
         };
-        Self { enqueue_hook: Some(Arc::new(both)), ..self.clone() }
+        let mut client = self.clone();
+        client.encoder.enqueue_hook = Some(Arc::new(both));
+        client
     }
 
     /// Returns the client for an attempt of a task with this metadata.
     pub(crate) fn inheriting(&self, metadata: &Metadata) -> Self {
         let mut client = self.clone();
-        client.metadata.merge(metadata);
+        client.encoder.metadata.merge(metadata);
         client
     }
 
-    /// Gives tasks the metadata of the surrounding scope, this client, the current span and the hook. Each of these takes precedence
-    /// over those before it, and the task's own pairs over all of them.
+    /// Adds the inherited pairs and those of the hook to the metadata of tasks.
     pub(crate) fn complete_metadata(&self, tasks: &mut [NewTask]) {
-        let mut inherited = current::scoped_metadata();
-        inherited.merge(&self.metadata);
-        traces::add_current_span(&mut inherited);
-
-        for task in tasks {
-            let mut metadata = inherited.clone();
-            if let Some(hook) = &self.enqueue_hook {
-                hook(&task.task, &mut metadata);
-            }
-            metadata.merge(&task.metadata);
-            task.metadata = metadata;
-        }
+        self.encoder.complete_metadata(tasks);
     }
 }

@@ -7,6 +7,7 @@ mod by_key;
 mod call;
 mod completion;
 mod current;
+mod encoder;
 mod enqueue_all;
 #[cfg(feature = "web")]
 pub(crate) mod enqueue_counts;
@@ -27,9 +28,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub use by_key::KeyLookup;
+pub(crate) use by_key::KeyQuery;
 pub(crate) use call::new_task;
 pub use call::{Call, CallMany};
 pub use current::ClientScope;
+pub(crate) use encoder::Encoder;
 pub use enqueue_all::Calls;
 pub use errors::{EnqueueError, ResultError};
 pub use handle::Handle;
@@ -39,7 +42,7 @@ pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
 pub use validation::ClientLimits;
 
 use crate::internal::failpoint;
-use crate::secret::{KEY_RING, KeyRing};
+use crate::secret::KeyRing;
 #[cfg(feature = "redis")]
 use crate::store::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
@@ -47,7 +50,7 @@ use crate::store::connect::SqliteOptions;
 use crate::store::{
     CancelOutcome, CancelRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning, connect,
 };
-use crate::types::{Actor, EventPage, Metadata, NewTask, ProgramVersion, QueueName, Record, TaskId, WorkerInfo};
+use crate::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record, RelayInfo, TaskId, WorkerInfo};
 
 use batching::Batcher;
 use completion::CompletionWatcher;
@@ -58,16 +61,12 @@ pub struct Client {
     inner: Arc<Inner>,
     /// The name of the client's user in the audit log.
     actor: Arc<str>,
-    key_ring: KeyRing,
-    /// The pairs that its tasks inherit.
-    metadata: Metadata,
-    enqueue_hook: Option<metadata::EnqueueHook>,
+    encoder: Encoder,
 }
 
 struct Inner {
     store: Arc<dyn Store>,
     batcher: Arc<Batcher>,
-    limits: ClientLimits,
     watch: CompletionWatcher,
     /// Callback for the store's reply to each enqueued task.
     recorder: Option<Recorder>,
@@ -114,54 +113,55 @@ impl Client {
 
     #[doc(hidden)]
     pub fn with_store(store: Arc<dyn Store>) -> Self {
-        Self::new(store, ClientLimits::default(), None)
+        Self::new(store, None)
     }
 
     /// Returns the same client with other limits than the default ones.
     #[must_use]
     pub fn with_limits(&self, limits: ClientLimits) -> Self {
-        let Inner { store, recorder, .. } = &*self.inner;
-        Self { inner: Self::new(store.clone(), limits, recorder.clone()).inner, ..self.clone() }
+        let mut client = self.clone();
+        client.encoder.limits = limits;
+        client
     }
 
     /// Returns the same client with another connection to its store.
     #[cfg(all(feature = "cli", feature = "web"))]
     pub(crate) async fn dedicated(&self) -> Result<Self, StoreError> {
-        let Inner { store, limits, recorder, .. } = &*self.inner;
-        Ok(Self { inner: Self::new(store.dedicated().await?, limits.clone(), recorder.clone()).inner, ..self.clone() })
+        let Inner { store, recorder, .. } = &*self.inner;
+        Ok(Self { inner: Self::new(store.dedicated().await?, recorder.clone()).inner, ..self.clone() })
     }
 
     /// Returns the same client with these keys for [secrets](crate::Secret), instead of those in `DTQ_ENCRYPTION_KEYS`. A worker
     /// uses the keys of its client. Without the `encryption` feature, a client with keys cannot store secrets.
     #[must_use]
     pub fn with_key_ring(&self, key_ring: KeyRing) -> Self {
-        Self { key_ring, ..self.clone() }
+        let mut client = self.clone();
+        client.encoder.key_ring = key_ring;
+        client
     }
 
     pub(crate) fn key_ring(&self) -> &KeyRing {
-        &self.key_ring
+        &self.encoder.key_ring
     }
 
     /// Runs a function that encodes or decodes values, whose secrets use the keys of this client.
     pub(crate) fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R {
-        KEY_RING.sync_scope(self.key_ring.clone(), function)
+        self.encoder.with_secrets(function)
     }
 
     /// Creates a client that invokes a callback for each enqueued task.
     #[cfg(feature = "sqlite")]
     pub(crate) fn recorded(store: Arc<dyn Store>, recorder: Recorder) -> Self {
-        Self::new(store, ClientLimits::default(), Some(recorder))
+        Self::new(store, Some(recorder))
     }
 
-    fn new(store: Arc<dyn Store>, limits: ClientLimits, recorder: Option<Recorder>) -> Self {
+    fn new(store: Arc<dyn Store>, recorder: Option<Recorder>) -> Self {
         let batcher = Batcher::new(store.clone());
         let watch = CompletionWatcher::new(store.clone());
         Self {
-            inner: Arc::new(Inner { store, batcher, limits, watch, recorder }),
+            inner: Arc::new(Inner { store, batcher, watch, recorder }),
             actor: actor::default(),
-            key_ring: KeyRing::empty(),
-            metadata: Metadata::new(),
-            enqueue_hook: None,
+            encoder: Encoder::new(KeyRing::empty()),
         }
     }
 
@@ -217,7 +217,7 @@ impl Client {
     }
 
     pub(crate) fn limits(&self) -> &ClientLimits {
-        &self.inner.limits
+        &self.encoder.limits
     }
 
     /// Connects to the store and returns a warning for each setting that can lose tasks.
@@ -237,10 +237,7 @@ impl Client {
         &self,
         mut tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
-        self.complete_metadata(&mut tasks);
-        for (index, task) in tasks.iter().enumerate() {
-            self.inner.limits.check(task).map_err(|error| error.of_many(index, tasks.len()))?;
-        }
+        self.encoder.prepare(&mut tasks)?;
         self.enqueue_checked(tasks).await
     }
 
@@ -257,7 +254,7 @@ impl Client {
         let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));
 
         let store = &self.inner.store;
-        let after = self.inner.limits.time_for(count);
+        let after = self.limits().time_for(count);
         let too_late = || Err(StoreError::Timeout { operation: "enqueue", store: store.address().to_owned(), after });
         let replies = within(after, self.inner.batcher.enqueue(tasks)).await.unwrap_or_else(too_late);
         let replies = replies.map_err(|cause| EnqueueError::Store { tasks: count, cause })?;
@@ -305,6 +302,11 @@ impl Client {
         self.inner.store.workers().await
     }
 
+    /// Returns the live relays of [outboxes](crate::outbox), with the backlog that each has last reported.
+    pub async fn relays(&self) -> Result<Vec<RelayInfo>, StoreError> {
+        self.inner.store.relays().await
+    }
+
     /// Returns when each version of the workers began to run, oldest first. A version appears again after a rollback. The
     /// store keeps [`ProgramVersion::MAX_KEPT`] entries.
     pub async fn versions(&self) -> Result<Vec<ProgramVersion>, StoreError> {
@@ -335,6 +337,6 @@ async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("limits", &self.inner.limits).finish_non_exhaustive()
+        f.debug_struct("Client").field("limits", self.limits()).finish_non_exhaustive()
     }
 }

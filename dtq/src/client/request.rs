@@ -34,7 +34,7 @@ impl CallGuard {
     }
 
     /// Reports a call to the guard of this thread. Returns false if there is none.
-    fn intercept() -> bool {
+    pub(crate) fn intercept() -> bool {
         ON_CALL.with_borrow(|on_call| on_call.as_ref().map(|on_call| on_call()).is_some())
     }
 }

@@ -18,6 +18,7 @@ pub(crate) struct ConfigFile {
     pub(crate) drain_timeout: Option<String>,
     pub(crate) cancel_grace: Option<String>,
     pub(crate) subscribe_url: Option<String>,
+    pub(crate) outbox_poll: Option<String>,
     pub(crate) ready_threshold: Option<String>,
     pub(crate) stall_timeout: Option<String>,
     pub(crate) retention_size: Option<String>,

@@ -13,6 +13,8 @@
 //! | `reclaim.applied` | after a claim that may reclaim tasks, before the worker receives the reply | both |
 //! | `run_schedule.before` | before a worker enqueues the tasks of a schedule | both |
 //! | `settle.before` | after the handler, before the attempt is settled | both |
+//! | `outbox.delivered` | after the store accepted rows of an outbox, before the relay records that | both |
+//! | `outbox.deleted` | after a relay deleted rows, before it releases their receipts | both |
 //! | `message.before` | after a subscriber's handler, before its message is settled | Redis |
 //! | `message.between` | after a message's copy or dead letter is written, before the message is acknowledged | Redis |
 //! | `enqueue.uncommitted`, `claim.uncommitted`, `settle.uncommitted` | after all writes, before `COMMIT` | SQLite |

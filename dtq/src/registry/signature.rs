@@ -25,7 +25,6 @@ impl Signature {
     }
 
     /// Finds a task by its name or an alias, among the functions of the program and then among its declarations.
-    #[cfg(any(feature = "cli", feature = "web"))]
     pub(crate) fn find(functions: Option<&super::Registry>, name: &str) -> Option<Self> {
         let function = functions.and_then(|registry| registry.get(name));
         function.map(super::Registration::signature).or_else(|| Self::declared(name))

@@ -21,6 +21,7 @@ mod errors;
 mod listing;
 #[cfg(feature = "subscribers")]
 pub mod messages;
+mod outbox;
 mod schedules;
 mod tasks;
 mod telemetry;
@@ -53,6 +54,9 @@ pub use admin::{
 };
 pub use errors::{Result, StoreError};
 pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
+pub use outbox::{
+    OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, WorkflowRef,
+};
 pub use schedules::{
     DECLARATION_TTL, DeclareOutcome, DeclareReply, DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT,
     ScheduleAction, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
@@ -78,7 +82,7 @@ pub const BATCH: usize = 128;
 /// The place where tasks live.
 #[async_trait]
 pub trait Store:
-    TaskStore + WorkflowStore + ScheduleStore + WorkerStore + AdminStore + TelemetryStore + 'static
+    TaskStore + WorkflowStore + ScheduleStore + OutboxStore + WorkerStore + AdminStore + TelemetryStore + 'static
 {
     /// Returns the store's address as errors show it, without the password.
     fn address(&self) -> &str;

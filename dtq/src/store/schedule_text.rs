@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::types::{
-    FailureHandler, Metadata, MissedRunPolicy, OverlapPolicy, Policy, Priority, ScheduleId, ScheduleSpec, Timing,
-    check_task_name,
+    FailureHandler, Metadata, MissedRunPolicy, OverlapPolicy, Priority, ScheduleId, ScheduleSpec, StoredPolicy, Timing,
+    check_task_name, millis,
 };
 
 /// The stored fields. Missing fields have their default values; unknown fields are ignored, because a newer version may
@@ -28,13 +28,8 @@ struct Text {
     priority: u8,
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    max_attempts: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timeout_ms: Option<u64>,
-    retention_ms: u64,
-    dead_letter: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ttl_ms: Option<u64>,
+    #[serde(flatten)]
+    policy: StoredPolicy,
     #[serde(skip_serializing_if = "Option::is_none")]
     on_failure: Option<FailureHandler>,
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
@@ -47,7 +42,6 @@ pub(super) fn write(spec: &ScheduleSpec) -> String {
         Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
         Timing::Every(interval) => (None, None, Some(millis(*interval))),
     };
-    let policy = &spec.policy;
     let text = Text {
         task: spec.task.clone(),
         cron,
@@ -57,11 +51,7 @@ pub(super) fn write(spec: &ScheduleSpec) -> String {
         overlap: spec.overlap.as_str().into(),
         priority: spec.priority.level(),
         group: spec.group.clone(),
-        max_attempts: policy.max_attempts,
-        timeout_ms: policy.timeout.map(millis),
-        retention_ms: millis(policy.retention),
-        dead_letter: policy.dead_letter,
-        ttl_ms: policy.ttl.map(millis),
+        policy: (&spec.policy).into(),
         on_failure: spec.on_failure.as_deref().cloned(),
         meta: spec.metadata.clone(),
     };
@@ -92,24 +82,14 @@ pub(super) fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<Schedul
         group: text.group,
         on_failure: text.on_failure.map(Arc::new),
         metadata: text.meta,
-        policy: Policy {
-            max_attempts: text.max_attempts,
-            timeout: text.timeout_ms.map(Duration::from_millis),
-            retention: Duration::from_millis(text.retention_ms),
-            dead_letter: text.dead_letter,
-            ttl: text.ttl_ms.map(Duration::from_millis),
-        },
+        policy: text.policy.into(),
     })
-}
-
-/// Converts to milliseconds, rounded up, so that a short duration does not become zero.
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::Policy;
 
     fn spec(timing: Timing) -> ScheduleSpec {
         ScheduleSpec {

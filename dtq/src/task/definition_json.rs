@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::definition::TaskDef;
-use crate::types::{Backoff, FailureHandler, OnDeadLetter};
+use crate::types::{Backoff, FailureHandler, OnDeadLetter, millis};
 
 /// The options and arguments of a task function.
 // A worker of another version may have stored it, so a new field must be optional.
@@ -52,7 +51,6 @@ pub(crate) struct DefinitionView {
 
 impl DefinitionView {
     pub(crate) fn new(def: &TaskDef) -> Self {
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         Self {
             name: def.name.to_owned(),

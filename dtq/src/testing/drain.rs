@@ -5,6 +5,7 @@ use std::future::Future;
 use std::panic::Location;
 use std::time::{Duration, Instant};
 
+use super::outbox::assert_no_row_fails;
 use super::report::{AttemptReport, DrainReport};
 use super::{TestApp, format_duration};
 use crate::context::shared_state::States;
@@ -22,13 +23,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_CLOCK_STEPS: usize = 1_000;
 
 /// The line of the test that called, for the message of a panic: a future does not know its caller.
-type Caller = &'static Location<'static>;
+pub(super) type Caller = &'static Location<'static>;
 
 #[allow(clippy::panic, reason = "a test fails by it")]
 impl TestApp {
     /// Runs every ready task, and the tasks that these enqueue, until no task is ready. Up to 64 handlers run at once,
     /// as in a worker, within the groups, the order and the limits of their tasks. Delayed tasks, retries and tasks that wait for a rate
-    /// are left: see [`TestApp::advance`] and [`TestApp::run_to_end`].
+    /// are left: see [`TestApp::advance`] and [`TestApp::run_to_end`]. The rows of an outbox are [relayed](TestApp::relay) before
+    /// each round.
     ///
     /// # Panics
     /// Panics when a task takes shared state that the test did not provide, when two tasks have the same name, or when
@@ -105,6 +107,7 @@ impl TestApp {
         let mut report = DrainReport::default();
 
         loop {
+            let failing_rows = self.relay_outboxes(caller).await;
             let step = self.step.lock().await;
             let claimed = self.claimed(&worker, caller).await;
             let some = claimed.more || !claimed.deliveries.is_empty();
@@ -115,6 +118,8 @@ impl TestApp {
                 worker.start(delivery);
             }
             if running.is_empty() && !some {
+                // Until now, a row may have waited for a running task.
+                assert_no_row_fails(&failing_rows, caller);
                 report.next_due = claimed.next_due;
                 break;
             }
@@ -137,13 +142,17 @@ impl TestApp {
         report
     }
 
-    fn worker(&self, caller: Caller) -> ManualWorker {
-        let registry = match self.app().registry() {
+    pub(super) fn registry(&self, caller: Caller) -> Registry {
+        match self.app().registry() {
             Ok(registry) => registry,
             // Then no task can run. Stored tasks end as unknown tasks, and their error explains what to do.
             Err(RegistryError::Empty) => Registry::empty(),
             Err(error) => panic!("{caller}: {error}"),
-        };
+        }
+    }
+
+    fn worker(&self, caller: Caller) -> ManualWorker {
+        let registry = self.registry(caller);
         // No other program can run the tasks of a test. Functions may wait for each other on any machine.
         let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO).threads(usize::MAX);
         // Each resumption replays its workflow, so that a test finds code that is not deterministic.

@@ -5,6 +5,7 @@ mod drain;
 mod duration;
 mod enqueued;
 mod harness;
+mod outbox;
 mod replay;
 mod report;
 mod schedules;

@@ -22,6 +22,7 @@ pub mod metrics;
 mod name;
 mod on_failure;
 mod options;
+pub mod outbox;
 mod progress;
 mod rate;
 mod record;
@@ -50,14 +51,15 @@ pub use summary::TaskSummary;
 pub use timestamp::Timestamp;
 
 // Inside the crate, all types have one path.
-pub(crate) use {event::*, limits::*, metrics::*, schedule::*, worker::*};
+pub(crate) use {event::*, limits::*, metrics::*, outbox::*, schedule::*, worker::*};
 
 #[cfg(feature = "subscribers")]
 pub(crate) use subscriber::*;
 
 pub(crate) use name::check_task_name;
-pub(crate) use options::attempt_limit;
+pub(crate) use options::{StoredPolicy, attempt_limit};
 pub(crate) use record::cut;
+pub(crate) use timestamp::millis;
 
 // Parts of the store contract.
 #[doc(hidden)]

@@ -1,12 +1,10 @@
 //! The task that the store enqueues when another one fails permanently.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use super::id::TaskId;
 use super::name::Priority;
-use super::options::{NewTask, Policy};
+use super::options::{NewTask, Policy, StoredPolicy};
 use super::record::Failure;
 
 /// The task of an `on_failure` option. It runs in the queue of the failed task, and inherits its metadata.
@@ -48,45 +46,24 @@ impl FailureHandler {
     }
 }
 
-/// The JSON form. Durations are in milliseconds.
+/// The JSON form.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     task: String,
     argument: String,
     priority: u8,
-    max_attempts: u32,
-    timeout_ms: Option<u64>,
-    retention_ms: u64,
-    dead_letter: bool,
-    ttl_ms: Option<u64>,
+    #[serde(flatten)]
+    policy: StoredPolicy,
 }
 
 impl From<FailureHandler> for Stored {
     fn from(FailureHandler { task, argument, priority, policy }: FailureHandler) -> Self {
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        Self {
-            task,
-            argument,
-            priority: priority.level(),
-            max_attempts: policy.max_attempts,
-            timeout_ms: policy.timeout.map(millis),
-            retention_ms: millis(policy.retention),
-            dead_letter: policy.dead_letter,
-            ttl_ms: policy.ttl.map(millis),
-        }
+        Self { task, argument, priority: priority.level(), policy: (&policy).into() }
     }
 }
 
 impl From<Stored> for FailureHandler {
-    fn from(stored: Stored) -> Self {
-        let policy = Policy {
-            max_attempts: stored.max_attempts,
-            timeout: stored.timeout_ms.map(Duration::from_millis),
-            retention: Duration::from_millis(stored.retention_ms),
-            dead_letter: stored.dead_letter,
-            ttl: stored.ttl_ms.map(Duration::from_millis),
-        };
-        let priority = Priority::new(stored.priority).unwrap_or_default();
-        Self { task: stored.task, argument: stored.argument, priority, policy }
+    fn from(Stored { task, argument, priority, policy }: Stored) -> Self {
+        Self { task, argument, priority: Priority::new(priority).unwrap_or_default(), policy: policy.into() }
     }
 }

@@ -10,7 +10,7 @@ use super::keys::{Idempotency, OnConflict, Unique};
 use super::metadata::Metadata;
 use super::name::{Priority, QueueName};
 use super::on_failure::FailureHandler;
-use super::timestamp::Timestamp;
+use super::timestamp::{Timestamp, millis};
 use super::workflow::WorkflowStep;
 
 /// The options that are stored with each task. The store and the worker enforce them. Start with
@@ -47,6 +47,42 @@ pub(crate) fn attempt_limit(max_attempts: u32) -> Option<u32> {
 impl Default for Policy {
     fn default() -> Self {
         Self::DEFAULT
+    }
+}
+
+/// The JSON form of a [`Policy`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredPolicy {
+    max_attempts: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout_ms: Option<u64>,
+    retention_ms: u64,
+    dead_letter: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+}
+
+impl From<&Policy> for StoredPolicy {
+    fn from(policy: &Policy) -> Self {
+        Self {
+            max_attempts: policy.max_attempts,
+            timeout_ms: policy.timeout.map(millis),
+            retention_ms: millis(policy.retention),
+            dead_letter: policy.dead_letter,
+            ttl_ms: policy.ttl.map(millis),
+        }
+    }
+}
+
+impl From<StoredPolicy> for Policy {
+    fn from(stored: StoredPolicy) -> Self {
+        Self {
+            max_attempts: stored.max_attempts,
+            timeout: stored.timeout_ms.map(Duration::from_millis),
+            retention: Duration::from_millis(stored.retention_ms),
+            dead_letter: stored.dead_letter,
+            ttl: stored.ttl_ms.map(Duration::from_millis),
+        }
     }
 }
 

@@ -310,6 +310,7 @@ impl From<SendError> for HttpError {
             }),
             SignalError::Invalid { .. } => Self::invalid(detail),
             SignalError::Store(error) => error.into(),
+            SignalError::Database(_) => Self::unavailable(detail),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::future::Future;
 use super::subscriptions::Subscribers;
 use crate::context::Context;
 use crate::context::shared_state::States;
+use crate::outbox::{Database, Outbox};
 use crate::registry::Registration;
 use crate::registry::linked;
 use crate::registry::middleware::{Middleware, Next};
@@ -28,6 +29,7 @@ pub struct App {
     /// Tasks that are registered only if no other has their name.
     fallbacks: Vec<Registration>,
     subscribers: Subscribers,
+    outboxes: Vec<Outbox>,
     only_explicit: bool,
 }
 
@@ -97,6 +99,15 @@ impl App {
         self
     }
 
+    /// Runs a [relay](crate::outbox::Relay) in the worker, which enqueues the rows that transactions commit to the
+    /// [outbox](crate::outbox) of this database. `database` is the connection pool of a driver that [`driver!`](crate::driver) names.
+    ///
+    /// The relay uses up to two connections at a time, and enqueues to all queues. Call this once for each database that has an outbox.
+    pub fn outbox<M: 'static>(&mut self, database: impl Database<M>) -> &mut Self {
+        self.outboxes.push(Outbox::new(database));
+        self
+    }
+
     /// Registers a task explicitly, for platforms without link-time registration. A task that is also linked
     /// in is registered once. For a declared task, name the function that implements it.
     pub fn register<T: Implementation>(&mut self) -> &mut Self {
@@ -151,7 +162,9 @@ impl App {
         }
 
         let registry = match Registry::of(tasks) {
-            Err(RegistryError::Empty) if !self.subscribers().is_empty() => Registry::empty(),
+            Err(RegistryError::Empty) if !self.subscribers().is_empty() || !self.outboxes.is_empty() => {
+                Registry::empty()
+            }
             registry => registry?,
         };
         Ok(registry.with_hooks(&self.middleware, &self.redaction))
@@ -161,6 +174,10 @@ impl App {
     #[cfg(feature = "sqlite")]
     pub(crate) fn states(&self) -> States {
         self.states.clone()
+    }
+
+    pub(crate) fn outboxes(&self) -> Vec<Outbox> {
+        self.outboxes.clone()
     }
 
     pub(crate) fn subscribers(&self) -> Subscribers {

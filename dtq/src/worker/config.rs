@@ -4,6 +4,7 @@ use std::fmt;
 use std::num::NonZero;
 use std::time::Duration;
 
+use crate::outbox::Relay;
 use crate::types::QueueName;
 
 /// The number of missed heartbeats after which other workers reclaim a worker's tasks.
@@ -46,6 +47,8 @@ pub struct WorkerConfig {
     ///
     /// New tasks and due tasks wake a worker without polling. Polling finds the tasks of workers that died.
     pub poll: Duration,
+    /// The time between two reads of an [outbox](crate::App::outbox) without due rows; 100 ms by default.
+    pub outbox_poll: Duration,
     /// How long store calls may fail before the worker is not ready; 10 s by default. See
     /// [`Readiness`](crate::Readiness).
     pub ready_threshold: Duration,
@@ -106,6 +109,7 @@ impl Default for WorkerConfig {
             max_result: 16 * 1024 * 1024,
             workflow_cache: 16 * 1024 * 1024,
             poll: Duration::from_secs(3),
+            outbox_poll: Relay::DEFAULT_POLL_INTERVAL,
             ready_threshold: Duration::from_secs(10),
             stall_timeout: Duration::from_secs(120),
             retention_size: None,
@@ -175,6 +179,12 @@ impl WorkerConfig {
     /// Sets [`WorkerConfig::cancel_grace`].
     pub fn cancel_grace(mut self, grace: Duration) -> Self {
         self.cancel_grace = grace;
+        self
+    }
+
+    /// Sets [`WorkerConfig::outbox_poll`].
+    pub fn outbox_poll(mut self, interval: Duration) -> Self {
+        self.outbox_poll = interval;
         self
     }
 
@@ -262,6 +272,7 @@ impl WorkerConfig {
             ("lease", self.lease, MIN_LEASE),
             ("heartbeat", self.heartbeat, MIN_LEASE),
             ("poll", self.poll, MIN_POLL),
+            ("outbox_poll", self.outbox_poll, MIN_POLL),
             ("ready_threshold", self.ready_threshold, MIN_LEASE),
             ("stall_timeout", self.stall_timeout, MIN_LEASE),
         ] {

@@ -26,6 +26,7 @@ use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::handler::panics;
 use crate::internal::lock;
+use crate::outbox::{Outbox, Relay};
 use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::types::WorkerId;
@@ -39,6 +40,7 @@ pub struct Worker {
     client: Client,
     registry: Registry,
     subscriptions: Subscriptions,
+    outboxes: Vec<Outbox>,
     states: States,
     config: WorkerConfig,
 }
@@ -50,13 +52,14 @@ impl Worker {
     /// Returns an error if no task is registered, two tasks have the same name, state is missing, or a
     /// setting is not valid.
     pub fn new(client: Client, app: App, mut config: WorkerConfig) -> Result<Self, WorkerError> {
+        let outboxes = app.outboxes();
         let (registry, subscribers, states) = app.checked()?;
         if config.queues.is_empty() {
             config.queues = registry.queues().into_iter().map(|queue| (queue, 1)).collect();
         }
         config.check().map_err(WorkerError::Config)?;
         let subscriptions = Subscriptions::new(subscribers, &states, &client, &config)?;
-        Ok(Self { client, registry, subscriptions, states, config })
+        Ok(Self { client, registry, subscriptions, outboxes, states, config })
     }
 
     /// Returns the tasks that this worker runs.
@@ -86,7 +89,7 @@ impl Worker {
         tracing::info!(worker = %worker.id, store = worker.store().address(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, "worker starts");
-        Ok(RunningWorker::launch(worker, &self.subscriptions)?)
+        Ok(RunningWorker::launch(worker, &self.subscriptions, self.outboxes)?)
     }
 
     async fn probe(&self) -> Result<(), StoreError> {
@@ -121,6 +124,7 @@ pub struct RunningWorker {
     worker: Arc<WorkerState>,
     claim: JoinHandle<()>,
     settle: JoinHandle<()>,
+    relays: Vec<JoinHandle<()>>,
     /// Resolves when the renewal thread has ended.
     renewal_ended: oneshot::Receiver<()>,
     readiness: Readiness,
@@ -143,8 +147,15 @@ pub(crate) struct Observed {
 /// exit.
 const FINAL_SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Relays an outbox until the worker stops.
+async fn relay(worker: Arc<WorkerState>, outbox: Outbox) {
+    let relay = Relay::with_registry(outbox, worker.client.clone(), worker.registry.clone());
+    let relay = relay.poll_interval(worker.config.outbox_poll);
+    supervise("relay", || relay.clone().run_until(worker.stopping.cancelled())).await;
+}
+
 impl RunningWorker {
-    fn launch(worker: Arc<WorkerState>, subscriptions: &Subscriptions) -> std::io::Result<Self> {
+    fn launch(worker: Arc<WorkerState>, subscriptions: &Subscriptions, outboxes: Vec<Outbox>) -> std::io::Result<Self> {
         let monitor = LoopMonitor::new(worker.config.ready_threshold);
         let readiness = monitor.readiness();
         let renewal_ended = renewal::start(worker.clone(), readiness.clone())?;
@@ -182,7 +193,8 @@ impl RunningWorker {
             settling.tracker.wait().await;
         });
 
-        Ok(Self { worker, claim, settle, renewal_ended, readiness, running_subscriptions })
+        let relays = outboxes.into_iter().map(|outbox| tokio::spawn(relay(worker.clone(), outbox))).collect();
+        Ok(Self { worker, claim, settle, relays, renewal_ended, readiness, running_subscriptions })
     }
 
     /// Returns the worker's id, which is random for each start.
@@ -257,6 +269,7 @@ impl RunningWorker {
         let left = async {
             (&mut self.renewal_ended).await.ok();
             self.running_subscriptions.left().await;
+            join_all(self.relays).await;
         };
         let _ = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, left).await;
 

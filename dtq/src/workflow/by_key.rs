@@ -5,8 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::errors::SignalError;
-use super::signals::Signal;
+use super::signals::{Recipient, Signal, SignalCall};
 use crate::client::{KeyLookup, ResultError};
 use crate::store::{CancelOutcome, StoreError};
 use crate::task::definition::Task;
@@ -16,10 +15,9 @@ impl<T: Task> KeyLookup<T> {
     /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal).
     ///
     /// # Errors
-    /// Also returns [`SignalError::NotFound`] if no task has the key.
-    pub async fn signal<V: Serialize>(self, signal: Signal<V>, value: V) -> Result<(), SignalError> {
-        let workflow = self.describe();
-        self.await?.ok_or(SignalError::NotFound { workflow })?.signal(signal, value).await
+    /// Also returns [`SignalError::NotFound`](crate::SignalError::NotFound) if no task has the key.
+    pub fn signal<V: Serialize>(self, signal: Signal<V>, value: V) -> SignalCall<V> {
+        SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
     }
 
     /// Cancels the task with this key. Returns [`CancelOutcome::NotFound`] if there is none.
@@ -46,7 +44,7 @@ impl<T: Task> KeyLookup<T> {
     where
         T::Output: DeserializeOwned,
     {
-        let task = self.describe();
+        let task = self.query().describe();
         self.await?.ok_or(ResultError::KeyNotFound { task })?.result(timeout).await
     }
 }

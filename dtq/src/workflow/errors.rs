@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::store::{MAX_UNREAD_SIGNALS, StoreError};
-use crate::types::{Status, TaskId};
+use crate::types::{DatabaseError, Status, TaskId};
 
 /// Why a step of a workflow has no result: it failed permanently, expired, or was cancelled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
@@ -70,6 +70,9 @@ pub enum SignalError {
     /// The store failed. The signal may have been sent if [`StoreError::may_be_applied`] is true.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The application's database did not accept the row of [`SignalCall::in_transaction`](crate::SignalCall::in_transaction).
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
 }
 
 /// Why a program cannot replay the history of a workflow. A worker of that program would block the workflow.

@@ -29,7 +29,7 @@ mod journal;
 mod mailbox;
 mod requeue;
 pub(crate) mod runtime;
-mod signals;
+pub(crate) mod signals;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -49,7 +49,7 @@ pub use export::HistoryExport;
 pub use futures::FlowFuture;
 use futures::{Issued, Read, Shared};
 pub use history::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
-pub use signals::Signal;
+pub use signals::{Signal, SignalCall};
 
 /// The handle with which a workflow calls tasks and waits for them.
 ///

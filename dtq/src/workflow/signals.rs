@@ -3,13 +3,16 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use super::errors::SignalError;
-use crate::client::{Client, Handle};
+use crate::client::{Client, Encoder, Handle, KeyQuery};
 use crate::internal::codec;
 use crate::store::{ActionRequest, CancelOutcome, SignalOutcome, SignalRequest, StoreError, TaskAction};
 use crate::types::TaskId;
@@ -72,7 +75,8 @@ impl<T> fmt::Debug for Signal<T> {
     }
 }
 
-fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue>, String> {
+/// Checks the name of a signal, and encodes its value.
+pub(crate) fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue>, String> {
     if name.is_empty() || name.len() > MAX_NAME {
         return Err(format!("its name must have 1 to {MAX_NAME} bytes"));
     }
@@ -86,6 +90,95 @@ fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue>, String> 
     codec::decode(&json)
 }
 
+/// The workflow that receives a signal.
+#[derive(Debug, Clone)]
+pub(crate) enum Recipient {
+    Id(Client, TaskId),
+    Key(KeyQuery),
+}
+
+/// A signal that is not sent yet. Awaiting it sends the signal, and [`SignalCall::in_transaction`] sends it when a database
+/// transaction commits.
+#[must_use = "a signal is not sent until it is awaited"]
+pub struct SignalCall<T> {
+    recipient: Recipient,
+    name: String,
+    value: T,
+    /// The request in flight.
+    request: Option<BoxFuture<'static, Result<(), SignalError>>>,
+}
+
+/// A signal with its value in the stored form.
+pub(crate) struct EncodedSignal {
+    pub(crate) recipient: Recipient,
+    pub(crate) name: String,
+    pub(crate) value: Box<RawValue>,
+}
+
+impl<T: Serialize> SignalCall<T> {
+    pub(super) fn new(recipient: Recipient, signal: Signal<T>, value: T) -> Self {
+        Self { recipient, name: signal.name.into_owned(), value, request: None }
+    }
+
+    /// Checks and encodes the signal. Opens no store.
+    pub(crate) fn encoded(&self) -> Result<EncodedSignal, SignalError> {
+        let client = match &self.recipient {
+            Recipient::Id(client, _) => Some(client),
+            Recipient::Key(query) => query.client.as_ref(),
+        };
+        let value = Encoder::of(client).and_then(|encoder| encoder.with_secrets(|| encode(&self.name, &self.value)));
+        let value = value.map_err(|detail| SignalError::Invalid { name: self.name.clone(), detail })?;
+        Ok(EncodedSignal { recipient: self.recipient.clone(), name: self.name.clone(), value })
+    }
+}
+
+// The value is never pinned.
+impl<T> Unpin for SignalCall<T> {}
+
+impl<T: Serialize> Future for SignalCall<T> {
+    type Output = Result<(), SignalError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut request = match self.request.take() {
+            Some(request) => request,
+            None => Box::pin(self.encoded()?.send()),
+        };
+        let polled = request.as_mut().poll(cx);
+        if polled.is_pending() {
+            self.request = Some(request);
+        }
+        polled
+    }
+}
+
+impl<T> fmt::Debug for SignalCall<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SignalCall").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl EncodedSignal {
+    async fn send(self) -> Result<(), SignalError> {
+        let Self { recipient, name, value } = self;
+        let (client, id) = match recipient {
+            Recipient::Id(client, id) => (client, id),
+            Recipient::Key(query) => {
+                let workflow = query.describe();
+                let handle = query.start().await?.ok_or(SignalError::NotFound { workflow })?;
+                (handle.client().clone(), handle.id().clone())
+            }
+        };
+
+        let request = SignalRequest { workflow: id.clone(), id: Uuid::new_v4().simple().to_string(), name, value };
+        match client.store().signal(request).await? {
+            SignalOutcome::Stored => Ok(()),
+            SignalOutcome::Finished(status) => Err(SignalError::Finished { id, status }),
+            SignalOutcome::TooMany => Err(SignalError::TooManyUnread { id }),
+            SignalOutcome::NotFound => Err(SignalError::NotFound { workflow: id.to_string() }),
+        }
+    }
+}
+
 impl Client {
     /// Sends a signal to a [workflow](crate::Flow), which receives it with [`Flow::signal`](crate::Flow::signal).
     ///
@@ -94,23 +187,8 @@ impl Client {
     /// # Errors
     /// Returns an error if the workflow has ended, is unknown or has 1,000 unread signals, if the value is not JSON of at most
     /// 64 KiB, or if the store fails.
-    pub async fn signal<T: Serialize>(
-        &self,
-        workflow: &TaskId,
-        signal: Signal<T>,
-        value: T,
-    ) -> Result<(), SignalError> {
-        let name = signal.name.into_owned();
-        let encoded = self.with_secrets(|| encode(&name, &value));
-        let value = encoded.map_err(|detail| SignalError::Invalid { name: name.clone(), detail })?;
-        let request =
-            SignalRequest { workflow: workflow.clone(), id: Uuid::new_v4().simple().to_string(), name, value };
-        match self.store().signal(request).await? {
-            SignalOutcome::Stored => Ok(()),
-            SignalOutcome::Finished(status) => Err(SignalError::Finished { id: workflow.clone(), status }),
-            SignalOutcome::TooMany => Err(SignalError::TooManyUnread { id: workflow.clone() }),
-            SignalOutcome::NotFound => Err(SignalError::NotFound { workflow: workflow.to_string() }),
-        }
+    pub fn signal<T: Serialize>(&self, workflow: &TaskId, signal: Signal<T>, value: T) -> SignalCall<T> {
+        SignalCall::new(Recipient::Id(self.clone(), workflow.clone()), signal, value)
     }
 
     /// Cancels a task like [`Client::cancel`]. A [workflow](crate::Flow) ends without compensation and without waiting for its
@@ -129,8 +207,8 @@ impl Client {
 
 impl<R> Handle<R> {
     /// Sends a signal to this workflow. See [`Client::signal`].
-    pub async fn signal<T: Serialize>(&self, signal: Signal<T>, value: T) -> Result<(), SignalError> {
-        self.client().signal(self.id(), signal, value).await
+    pub fn signal<T: Serialize>(&self, signal: Signal<T>, value: T) -> SignalCall<T> {
+        self.client().signal(self.id(), signal, value)
     }
 
     /// Cancels this workflow without compensation. See [`Client::force_cancel`].

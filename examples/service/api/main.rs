@@ -1,4 +1,4 @@
-//! The HTTP API of the service. It only enqueues tasks. `../README.md` says what to try.
+//! The HTTP API of the service. It enqueues tasks in the transactions that store its data. `../README.md` says what to try.
 
 #![allow(clippy::print_stdout, reason = "a program for a terminal")]
 
@@ -6,29 +6,23 @@
 #[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests;
 
-use std::collections::HashMap;
-use std::sync::Arc;
-
 use anyhow::Context as _;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{self, Next};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{post, put};
 use axum::{Json, Router};
 use dtq::prelude::*;
 use serde::Deserialize;
-use service_tasks::{Contact, onboard, send_webhook};
+use service_tasks::{Contact, database, onboard, send_webhook};
+use sqlx::AnyPool;
 use tokio::net::TcpListener;
-use tokio::sync::RwLock;
 use uuid::Uuid;
-
-/// The contact details by customer id. A real service keeps them in its database.
-type Customers = Arc<RwLock<HashMap<u64, Contact>>>;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let router = router(Client::current()?);
+    let router = router(Client::current()?, database::open().await?);
     let address = std::env::var("ADDRESS").unwrap_or_else(|_| "127.0.0.1:3000".into());
     let listener = TcpListener::bind(&address).await;
     let listener = listener.with_context(|| format!("cannot listen on {address}; set ADDRESS to another address"))?;
@@ -37,12 +31,12 @@ async fn main() -> anyhow::Result<()> {
     Ok(axum::serve(listener, router).await?)
 }
 
-fn router(client: Client) -> Router {
+fn router(client: Client, pool: AnyPool) -> Router {
     Router::new()
         .route("/customers/{id}", put(sign_up))
         .route("/customers/{id}/events", post(publish))
         .layer(middleware::from_fn_with_state(client, with_request_id))
-        .with_state(Customers::default())
+        .with_state(pool)
 }
 
 /// Adds a request id to the response, and to the metadata of all tasks that the request enqueues.
@@ -59,34 +53,56 @@ struct SignUp {
     signing_key: String,
 }
 
-/// Stores a customer, and starts the onboarding.
+/// Stores a customer and starts the onboarding, or does neither. This works even while the task store is down.
 async fn sign_up(
-    State(customers): State<Customers>,
-    Path(id): Path<u64>,
+    State(pool): State<AnyPool>,
+    Path(id): Path<i64>,
     Json(form): Json<SignUp>,
-) -> Result<StatusCode, StatusCode> {
-    let contact = Contact {
-        email: Secret::new(form.email),
-        webhook_url: Secret::new(form.webhook_url),
-        signing_key: Secret::new(form.signing_key),
-    };
-    onboard::enqueue(contact.email.clone()).await.map_err(unavailable)?;
-    customers.write().await.insert(id, contact);
+) -> Result<StatusCode, Unavailable> {
+    let mut tx = pool.begin().await?;
+    let sql =
+        "INSERT INTO customers (id, email, webhook_url, signing_key) VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
+    let insert = sqlx::query(sql).bind(id).bind(&form.email).bind(form.webhook_url).bind(form.signing_key);
+    if insert.execute(&mut *tx).await?.rows_affected() == 0 {
+        return Ok(StatusCode::CONFLICT);
+    }
+
+    onboard::enqueue(id, Secret::new(form.email)).in_transaction(&mut tx).await?;
+    tx.commit().await?;
     Ok(StatusCode::CREATED)
 }
 
-/// Sends the body of the request to a customer as a webhook.
-async fn publish(
-    State(customers): State<Customers>,
-    Path(id): Path<u64>,
-    event: String,
-) -> Result<StatusCode, StatusCode> {
-    let contact = customers.read().await.get(&id).cloned().ok_or(StatusCode::NOT_FOUND)?;
-    send_webhook::enqueue(id, contact, event).await.map_err(unavailable)?;
+/// Stores the body of the request as an event, and sends it to the customer as a webhook.
+async fn publish(State(pool): State<AnyPool>, Path(id): Path<i64>, event: String) -> Result<StatusCode, Unavailable> {
+    let select = sqlx::query_as("SELECT email, webhook_url, signing_key FROM customers WHERE id = $1").bind(id);
+    let Some((email, webhook_url, signing_key)) = select.fetch_optional(&pool).await? else {
+        return Ok(StatusCode::NOT_FOUND);
+    };
+    let contact = Contact {
+        email: Secret::new(email),
+        webhook_url: Secret::new(webhook_url),
+        signing_key: Secret::new(signing_key),
+    };
+
+    let mut tx = pool.begin().await?;
+    sqlx::query("INSERT INTO events (customer, body) VALUES ($1, $2)").bind(id).bind(&event).execute(&mut *tx).await?;
+    send_webhook::enqueue(id, contact, event).in_transaction(&mut tx).await?;
+    tx.commit().await?;
     Ok(StatusCode::ACCEPTED)
 }
 
-fn unavailable(error: EnqueueError) -> StatusCode {
-    eprintln!("enqueue failed: {error}");
-    StatusCode::SERVICE_UNAVAILABLE
+/// The error of a request. Its transaction is rolled back.
+struct Unavailable(String);
+
+impl<E: std::error::Error> From<E> for Unavailable {
+    fn from(error: E) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl IntoResponse for Unavailable {
+    fn into_response(self) -> Response {
+        eprintln!("request failed: {}", self.0);
+        StatusCode::SERVICE_UNAVAILABLE.into_response()
+    }
 }

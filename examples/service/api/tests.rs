@@ -5,10 +5,18 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
 use dtq::prelude::*;
-use service_tasks::{onboard, report_failure, send_webhook};
+use service_tasks::{database, onboard, report_failure, send_webhook};
 use tower::ServiceExt;
 
 const ADA: &str = r#"{"email": "ada@example.org", "webhook_url": "https://ada.example/hook", "signing_key": "k3y"}"#;
+
+async fn router(t: &TestApp) -> Router {
+    let pool = database::in_memory().await.unwrap();
+    t.setup(|app| {
+        app.outbox(pool.clone());
+    });
+    crate::router(t.client().clone(), pool)
+}
 
 async fn send(router: &Router, method: &str, path: &str, body: &'static str) -> Response {
     let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
@@ -17,19 +25,30 @@ async fn send(router: &Router, method: &str, path: &str, body: &'static str) -> 
 
 #[dtq::test]
 async fn a_sign_up_starts_the_onboarding_with_the_request_id(t: &TestApp) {
-    let router = crate::router(t.client().clone());
+    let router = router(t).await;
     let response = send(&router, "PUT", "/customers/7", ADA).await;
     assert_eq!(response.status(), StatusCode::CREATED);
 
+    t.relay().await;
     let call = t.assert_enqueued::<onboard>(|a| a.email.expose() == "ada@example.org");
     assert_eq!(call.metadata.get("request").unwrap(), response.headers()["x-request-id"]);
 }
 
 #[dtq::test]
+async fn a_second_sign_up_starts_no_second_onboarding(t: &TestApp) {
+    t.mock::<onboard>(|_| Ok(()));
+    let router = router(t).await;
+    send(&router, "PUT", "/customers/7", ADA).await;
+    assert_eq!(send(&router, "PUT", "/customers/7", ADA).await.status(), StatusCode::CONFLICT);
+    t.drain().await.assert_ran::<onboard>(1);
+}
+
+#[dtq::test]
 async fn an_event_for_an_unknown_customer_is_rejected(t: &TestApp) {
-    let router = crate::router(t.client().clone());
+    let router = router(t).await;
     let response = send(&router, "POST", "/customers/7/events", "invoice.paid").await;
     assert_eq!(response.status(), StatusCode::NOT_FOUND);
+    t.relay().await;
     t.assert_not_enqueued::<send_webhook>(|_| true);
 }
 
@@ -37,7 +56,7 @@ async fn an_event_for_an_unknown_customer_is_rejected(t: &TestApp) {
 async fn an_event_becomes_a_webhook(t: &TestApp) {
     t.mock::<onboard>(|_| Ok(()));
     t.mock::<send_webhook>(|_| Ok(()));
-    let router = crate::router(t.client().clone());
+    let router = router(t).await;
     send(&router, "PUT", "/customers/7", ADA).await;
     send(&router, "POST", "/customers/7/events", "invoice.paid").await;
 

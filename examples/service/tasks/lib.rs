@@ -1,4 +1,6 @@
-//! The task declarations that the API and the worker share. The worker implements them.
+//! The task declarations and the database that the API and the worker share. The worker implements the tasks.
+
+pub mod database;
 
 use dtq::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -14,9 +16,13 @@ pub struct Contact {
     pub signing_key: Secret<String>,
 }
 
-/// Welcomes a new customer, and sends tips three days later.
+/// Gives a new customer trial credits and a welcome email, and sends tips three days later.
 #[dtq::task]
-pub async fn onboard(email: Secret<String>) -> Result<(), TaskError>;
+pub async fn onboard(customer: i64, email: Secret<String>) -> Result<(), TaskError>;
+
+/// Adds the trial credits to the balance of a customer.
+#[dtq::task]
+pub async fn grant_trial(customer: i64) -> Result<(), TaskError>;
 
 /// Sends an email.
 #[dtq::task]
@@ -31,7 +37,7 @@ pub async fn send_email(to: Secret<String>, subject: String);
     timeout = "10s",
     on_failure = report_failure
 )]
-pub async fn send_webhook(customer: u64, contact: Contact, event: String) -> Result<(), TaskError>;
+pub async fn send_webhook(customer: i64, contact: Contact, event: String) -> Result<(), TaskError>;
 
 /// Notifies a customer that an event could not be delivered.
 #[dtq::task(queue = "webhooks")]

@@ -8,19 +8,25 @@ mod tests;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use dtq::outbox;
 use dtq::prelude::*;
 use network::{HttpError, Network};
 use ring::hmac;
-use service_tasks::{Contact, onboard, report_failure, send_email, send_webhook};
+use service_tasks::{Contact, database, grant_trial, onboard, report_failure, send_email, send_webhook};
+use sqlx::AnyPool;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[dtq::main]
-async fn main(app: &mut App) {
-    set_up(app);
+async fn main(app: &mut App) -> sqlx::Result<()> {
+    set_up(app, database::open().await?);
+    Ok(())
 }
 
-fn set_up(app: &mut App) {
+fn set_up(app: &mut App, pool: AnyPool) {
+    // The worker enqueues the tasks that the API commits.
+    app.outbox(pool.clone());
+    app.state(pool);
     app.state(Network::default());
     app.redact_errors(without_query);
 }
@@ -35,11 +41,25 @@ fn without_query(message: &str) -> String {
 
 /// The `Flow` makes this implementation a workflow. The API does not need to know that.
 #[dtq::implement(onboard)]
-async fn run_onboarding(flow: &Flow, email: Secret<String>) -> Result<(), TaskError> {
+async fn run_onboarding(flow: &Flow, customer: i64, email: Secret<String>) -> Result<(), TaskError> {
+    flow.run(grant_trial::enqueue(customer)).await?;
     flow.run(send_email::enqueue(email.clone(), "Welcome".into())).await?;
     flow.sleep(3 * DAY).await;
     flow.run(send_email::enqueue(email, "Five tips for your first week".into())).await?;
     Ok(())
+}
+
+/// A task may run twice. The inbox makes sure that the customer gets the credits only once.
+#[dtq::implement(grant_trial)]
+async fn add_credits(#[state] pool: &AnyPool, customer: i64) -> Result<(), TaskError> {
+    let mut tx = pool.begin().await?;
+    if outbox::first_time(&mut tx, format!("trial-{customer}"), 90 * DAY).await? {
+        sqlx::query("UPDATE customers SET credits = credits + 50 WHERE id = $1")
+            .bind(customer)
+            .execute(&mut *tx)
+            .await?;
+    }
+    Ok(tx.commit().await?)
 }
 
 /// A real implementation passes `to.expose()` to its email provider.
@@ -52,7 +72,7 @@ async fn log_email(to: Secret<String>, subject: String) {
 async fn post_event(
     ctx: &Context,
     #[state] network: &Network,
-    _customer: u64,
+    _customer: i64,
     contact: Contact,
     event: String,
 ) -> Result<(), HttpError> {

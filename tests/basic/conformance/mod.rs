@@ -55,6 +55,7 @@ mod prune;
 mod purge;
 mod queue_limit;
 mod rate;
+mod receipts;
 mod redelivery;
 mod release;
 mod renew;

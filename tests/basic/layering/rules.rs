@@ -34,6 +34,7 @@ const LAYERS: &[&str] = &[
     "registry",
     "subscriber",
     "admin",
+    "outbox",
     "worker",
     "web",
     "testing",

@@ -9,7 +9,7 @@ use super::cargo_in;
 
 /// Creates a program with these dependencies, lets Cargo choose the versions, and returns its folder. `DTQ` is replaced
 /// by the path of dtq.
-fn beside(name: &str, dependencies: &str, main: &str) -> PathBuf {
+pub(super) fn beside(name: &str, dependencies: &str, main: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("beside").join(name);
     // An earlier run may have left a store with another format.
     if folder.exists() {

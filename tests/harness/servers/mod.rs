@@ -1,4 +1,5 @@
-//! Redis servers on loopback, with one launcher for each topology: [`RedisServer`], [`Sentinels`] and [`Cluster`].
+//! Servers on loopback, with one launcher for each topology of Redis: [`RedisServer`], [`Sentinels`] and [`Cluster`].
+//! [`PostgresServer`] is the database of an application.
 //!
 //! The launchers block, return errors, and stop their processes when they are dropped. The tools use them too.
 
@@ -6,6 +7,7 @@ mod clock_shim;
 mod cluster;
 mod config;
 mod monitor;
+mod postgres;
 mod proxy;
 pub mod replication;
 mod sentinels;
@@ -22,6 +24,7 @@ pub use clock_shim::ServerClock;
 pub use cluster::{Cluster, SlotMove};
 pub use config::{Appendonly, ServerConfig};
 pub use monitor::{Monitor, commands_sent};
+pub use postgres::PostgresServer;
 pub use proxy::{Fault, Forgotten, Proxy};
 pub use sentinels::{PRIMARY_NAME, Sentinels};
 pub use server::RedisServer;

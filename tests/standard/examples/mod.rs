@@ -1,6 +1,5 @@
 //! The examples, run as in the README.
 
-mod service;
 mod web_service;
 
 use std::collections::BTreeMap;

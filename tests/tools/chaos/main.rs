@@ -20,6 +20,7 @@ mod ledger;
 mod leftovers;
 mod limits;
 mod order;
+mod outbox;
 mod place;
 mod plan;
 mod producer;

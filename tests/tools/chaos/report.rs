@@ -44,6 +44,8 @@ pub(crate) struct Report {
     /// The outcomes of the scenarios with workflows.
     workflows: BTreeMap<&'static str, u64>,
     hooks: hooks::Counts,
+    /// The transactions that have committed a task to the outbox.
+    commits: usize,
     succeeded: u64,
     dead_lettered: u64,
     failed: u64,
@@ -75,6 +77,7 @@ pub(crate) struct Findings<'a> {
     pub(crate) diary: &'a Diary,
     pub(crate) workflows: &'a BTreeMap<&'static str, u64>,
     pub(crate) hooks: hooks::Counts,
+    pub(crate) commits: usize,
     pub(crate) drained: bool,
     pub(crate) tasks: Times,
     pub(crate) server: Times,
@@ -112,6 +115,7 @@ impl Report {
             repeated_by: balance.reasons.clone(),
             workflows: found.workflows.clone(),
             hooks: found.hooks,
+            commits: found.commits,
             succeeded: ended(Status::Succeeded),
             dead_lettered: ended(Status::DeadLettered),
             failed: ended(Status::Failed),
@@ -174,6 +178,7 @@ impl Report {
             "  hooks       {} starts in order, {} `on_failure` tasks ({} after the loss of a worker)",
             self.hooks.ordered_starts, self.hooks.failures, self.hooks.failures_by_lost_workers
         );
+        eprintln!("  outbox      {} commits", self.commits);
         eprintln!("  starts      {} in turn, {} at a rate", self.starts_in_turn, self.starts_at_a_rate);
         eprintln!("  absorbed    {}; reclaimed {}", self.absorbed, self.reclaimed);
         eprintln!(

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use dtq::Client;
 use dtq::types::{QueueName, Record};
+use dtq_tests::AppDatabase;
 use tempfile::TempDir;
 
 use crate::args::{Options, Persistence};
@@ -25,7 +26,7 @@ use crate::starts::Starts;
 use crate::tail::{Observed, Tail};
 use crate::tasks::step_key;
 use crate::workflows::{self, Checker};
-use crate::{hooks, leftovers, recovery, stalls};
+use crate::{hooks, leftovers, outbox, recovery, stalls};
 
 /// The number of problems that are printed in full. The ledgers have all of them.
 const SHOWN: usize = 20;
@@ -49,13 +50,16 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
     let diary = Arc::new(Mutex::new(Diary::default()));
     stalls::watch(&place, folder, &diary)?;
     let tail = Tail::start(client.clone(), queues.clone());
+    let database = AppDatabase::sqlite_in(folder).await;
     let fleet = Arc::new(Fleet::start(options, &place, folder).await?);
     let injector = Injector { fleet: fleet.clone(), place: place.clone(), diary: diary.clone() };
     let scenarios = workflows::run_during(injector.run(faults(options)), &client, options);
-    let (scenarios, ()) = tokio::try_join!(scenarios, hooks::enqueue_all(&client, options))?;
+    let commits = outbox::commit_all(&database, &client, options);
+    let (scenarios, (), committed) = tokio::try_join!(scenarios, hooks::enqueue_all(&client, options), commits)?;
 
-    let drained =
-        fleet.producer_ends(options.drain()).await? && leftovers::drained(&client, &queues, options.drain()).await;
+    let drained = fleet.producer_ends(options.drain()).await?
+        && outbox::deliver_again(&database, options.drain()).await
+        && leftovers::drained(&client, &queues, options.drain()).await;
     let mut problems: Vec<_> =
         fleet.stop().await?.into_iter().map(|name| format!("{name} did not take its leave in order")).collect();
     let observed = tail.finish().await?;
@@ -74,6 +78,7 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
         Checker { options, client: &client, ledgers: &histories.tasks, observed: &observed, explainer: &explainer };
     let workflows = checker.check(&scenarios, &mut problems).await;
     let hooks = hooks::check(&client, options, &mut problems).await?;
+    problems.extend(outbox::check(&database, &client, &committed).await?);
     problems.iter().take(SHOWN).for_each(|problem| eprintln!("PROBLEM {problem}"));
     let report = Report::of(&Findings {
         options,
@@ -83,6 +88,7 @@ async fn run_in(options: &Options, folder: &Path) -> anyhow::Result<u8> {
         diary: &diary,
         workflows: &workflows,
         hooks,
+        commits: committed.len(),
         drained,
         tasks: recovery::of_tasks(&histories.tasks, &diary.windows),
         server: recovery::of_server(&histories.tasks, &diary.windows),

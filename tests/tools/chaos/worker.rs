@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use dtq::types::QueueName;
 use dtq::{App, Client, KeyRing, RedisOptions, SqliteOptions, Synchronous, Worker, WorkerConfig};
+use dtq_tests::{AppDatabase, connect_pool};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{PlaceArgs, WorkerArgs};
@@ -22,7 +24,8 @@ pub(crate) async fn run(args: &WorkerArgs) -> anyhow::Result<()> {
     let ledger = args.place.open_ledger()?;
     watch_for_pauses(args.place.open_ledger()?)?;
     let mut app = App::new();
-    app.state(ledger);
+    let folder = args.place.ledger.parent().context("the ledger has no folder")?;
+    app.state(ledger).outbox(connect_pool(&AppDatabase::sqlite_url(folder)));
     let running = Worker::new(client, app, config()?)?.start().await?;
     terminate.recv().await;
     running.stop().await;

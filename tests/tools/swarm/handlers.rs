@@ -40,6 +40,7 @@ pub(crate) fn register(app: &mut App, features: &[Feature]) {
             | Feature::Delays
             | Feature::UniqueKeys
             | Feature::IdempotencyKeys
+            | Feature::Outbox
             | Feature::OperatorActions => app,
         };
     }

@@ -58,6 +58,7 @@ pub(crate) enum Feature {
     OperatorActions,
     OrderedGroups,
     OnFailure,
+    Outbox,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use dtq::Client;
-use dtq_tests::{Proxy, RedisServer, ServerClock, ServerConfig};
+use dtq_tests::{AppDatabase, Proxy, RedisServer, ServerClock, ServerConfig};
 use futures_util::future::try_join_all;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -37,6 +37,7 @@ pub(crate) struct Run {
     /// One for each worker of a single server.
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) clock: ServerClock,
+    pub(crate) database: AppDatabase,
     pub(crate) workload: Workload,
     /// The server with messages, unless it is the store.
     _messages_server: Option<RedisServer>,
@@ -82,6 +83,7 @@ impl Run {
             Member::start(number, folder, urls).map(Mutex::new)
         };
         Ok(Self {
+            database: AppDatabase::sqlite_in(folder).await,
             client: worker::connect(&plan, &url)?,
             workers: (0..WORKERS).map(start_worker).collect::<anyhow::Result<_>>()?,
             messages: redis::Client::open(messages_url)?,

@@ -6,11 +6,12 @@ use std::time::Duration;
 use clap::Args;
 use dtq::types::QueueName;
 use dtq::{App, Client, RedisOptions, StoreError, Worker, WorkerConfig};
+use dtq_tests::{AppDatabase, connect_pool};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::handlers;
 use crate::ledger::{Event, Ledger};
-use crate::plan::{Plan, Store};
+use crate::plan::{Feature, Plan, Store};
 
 pub(crate) const CONCURRENCY: usize = 32;
 
@@ -35,6 +36,9 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
     let mut app = App::new();
     handlers::register(app.state(Ledger::open(folder, name)?), &plan.features);
+    if plan.has(Feature::Outbox) {
+        app.outbox(connect_pool(&AppDatabase::sqlite_url(folder)));
+    }
     let config = config(&plan)?.subscribe_url(if messages_url == url { "" } else { messages_url });
     let running = Worker::new(connect(&plan, url)?, app, config)?.start().await?;
     Ledger::open(folder, name)?.write(Event::Started(running.id().to_string()));

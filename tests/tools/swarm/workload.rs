@@ -121,6 +121,13 @@ impl Run {
                 self.workload.expect(owned());
                 Ok(())
             }
+            Feature::Outbox => {
+                let mut tx = self.database.pool.begin().await?;
+                task().on(&self.client).in_transaction(&mut tx).await?;
+                tx.commit().await?;
+                self.workload.expect(owned());
+                Ok(())
+            }
             Feature::Workflows => self.start_workflow(&key, choice, Duration::from_millis(millis)).await,
             Feature::Schedules => Ok(()),
             Feature::Streams | Feature::Claiming => self.publish(feature, key).await,

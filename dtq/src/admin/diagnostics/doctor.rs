@@ -103,6 +103,7 @@ async fn check_all(
         count => CheckResult::ok("workers", format!("{count} alive")),
     });
     results.extend(workers.iter().filter_map(hanging));
+    results.extend(overview.fleet_error.is_none().then(|| relays(&overview)));
     results.extend(findings.iter().map(|finding| problem(finding, program)));
     results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
         let count = queue.stats.dead_letters;
@@ -131,6 +132,7 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::BlockedWorkflow | Kind::StuckWorkflow => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",
+        Kind::OutboxUnusable | Kind::OutboxFailing | Kind::OutboxBehind | Kind::OutboxSlow => "outbox",
     };
     let mut message = format!("{} {}", finding.headline, finding.detail);
     if let Some(cause) = &finding.cause {
@@ -158,6 +160,14 @@ fn clock(store_time: Timestamp, local_time: Timestamp, elapsed: Duration) -> Che
                 if ahead > behind { "ahead of" } else { "behind" }
             ),
         ),
+    }
+}
+
+fn relays(overview: &Overview) -> CheckResult {
+    if overview.relays.is_empty() {
+        CheckResult::note("outbox", "0 relays; a program needs one only if it enqueues inside database transactions")
+    } else {
+        CheckResult::ok("outbox", overview.outbox_summary())
     }
 }
 

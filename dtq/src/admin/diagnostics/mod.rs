@@ -5,6 +5,7 @@ pub(crate) mod doctor;
 pub(crate) mod incident;
 #[cfg(feature = "cli")]
 pub(crate) mod incompatible_tasks;
+mod outbox;
 mod queues;
 mod store;
 mod workers;
@@ -24,6 +25,8 @@ pub(crate) enum Kind {
     /// One queue of a cluster has an outage.
     Unavailable,
     Unreadable,
+    /// The statements of a relay fail.
+    OutboxUnusable,
     NoWorker,
     /// A worker reports a stall in its heartbeat.
     StalledWorker,
@@ -38,6 +41,10 @@ pub(crate) enum Kind {
     HeldGroup,
     /// Tasks wait for a worker that has the key of their secrets.
     MissingKey,
+    /// Rows of an outbox cannot be applied.
+    OutboxFailing,
+    /// Rows of an outbox wait for their first delivery.
+    OutboxBehind,
     Expiring,
     Behind,
     Paused,
@@ -50,6 +57,7 @@ pub(crate) enum Kind {
     BlockedWorker,
     LongRunning,
     LateSchedule,
+    OutboxSlow,
     Memory,
     Settings,
     MixedVersions,
@@ -74,8 +82,8 @@ pub(crate) struct Finding {
     pub(crate) headline: String,
     /// The text that follows the headline.
     pub(crate) detail: String,
-    /// The remedy that the store's error names, for [`Kind::RejectedWrites`].
-    store_remedy: Option<&'static str>,
+    /// The remedy that the error names, for [`Kind::RejectedWrites`] and [`Kind::OutboxUnusable`].
+    reported_remedy: Option<String>,
     /// The start, for [`Kind::Failing`] and [`Kind::Failed`].
     pub(crate) incident: Option<Incident>,
     /// The most frequent error.
@@ -92,7 +100,7 @@ impl Finding {
             task: None,
             headline: headline.into(),
             detail: detail.into(),
-            store_remedy: None,
+            reported_remedy: None,
             incident: None,
             cause: None,
             workflows: None,
@@ -110,7 +118,19 @@ impl Finding {
         let workflows = self.workflows.as_ref().map(|workflows| workflows.requeue_command(program));
         match self.kind {
             Kind::RejectedWrites => {
-                self.store_remedy.unwrap_or("repair the store: no task can be enqueued or executed until then").into()
+                self.reported_remedy.as_deref().unwrap_or("repair the store: no task can be enqueued or executed until then").into()
+            }
+            Kind::OutboxUnusable => format!("{}; no committed row is lost", self.reported_remedy.as_deref().unwrap_or_default()),
+            Kind::OutboxFailing => {
+                "list them with `SELECT * FROM dtq_outbox WHERE error IS NOT NULL`, then remove the cause, or correct or delete \
+                 them; relays retry each row within a minute".into()
+            }
+            Kind::OutboxBehind => {
+                "the relays are catching up, or the store does not accept the rows of a queue: check the log of the workers".into()
+            }
+            Kind::OutboxSlow => {
+                "end long transactions in the application's database, which keep it from removing deleted rows; on Postgres, \
+                 then run `VACUUM ANALYZE dtq_outbox`".into()
             }
             Kind::Unavailable => "check its node with CLUSTER NODES; workers continue when the queue is back".into(),
             Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
@@ -191,6 +211,7 @@ pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
         }
     }
     found.extend(workers::find(overview));
+    found.extend(outbox::find(overview));
     if rejects_all_writes(&found) {
         found.retain(|finding| !finding.kind.blames_workers());
     }
@@ -202,7 +223,7 @@ pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
 /// Returns true if the store rejects the writes of all its users. Workers can then neither send heartbeats nor claim tasks,
 /// although they may be running.
 fn rejects_all_writes(findings: &[Finding]) -> bool {
-    findings.iter().any(|finding| finding.store_remedy.is_some())
+    findings.iter().any(|finding| finding.kind == Kind::RejectedWrites && finding.reported_remedy.is_some())
 }
 
 fn unreadable(queue: &QueueName, error: &StoreError) -> Finding {

@@ -50,7 +50,10 @@ fn writes_finding(error: StoreError) -> Finding {
         StoreError::Refused { detail, remedy, .. } => (detail, remedy.strip_prefix("; ")),
         error => (error.to_string(), None),
     };
-    Finding { store_remedy, ..Finding::new(Kind::RejectedWrites, "The store rejects writes:", detail) }
+    Finding {
+        reported_remedy: store_remedy.map(str::to_owned),
+        ..Finding::new(Kind::RejectedWrites, "The store rejects writes:", detail)
+    }
 }
 
 fn memory(overview: &Overview) -> Option<Finding> {

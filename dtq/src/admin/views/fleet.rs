@@ -6,7 +6,7 @@ use super::{QueueView, millis};
 use crate::admin::diagnostics::doctor::{CheckResult, Level};
 use crate::admin::overview::{Overview, QueueState};
 use crate::admin::unknown_tasks::UnknownTasks;
-use crate::types::{AuditEntry, Event, QueueName, RunningTask, TaskId, Timestamp, WorkerId, WorkerInfo};
+use crate::types::{AuditEntry, Event, QueueName, RelayInfo, RunningTask, TaskId, Timestamp, WorkerId, WorkerInfo};
 
 /// The store with all its queues and workers.
 #[derive(Serialize)]
@@ -19,6 +19,38 @@ pub(crate) struct OverviewView {
     /// The queues that could not be read. `@fleet` means that the list of queues is unavailable, so others may be missing, too.
     unavailable: Vec<String>,
     workers: Vec<WorkerView>,
+    relays: Vec<RelayView>,
+}
+
+/// A live relay of an outbox. The relays of one outbox count the same rows. The numbers are `null` if the relay cannot count them.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Relay))]
+struct RelayView {
+    id: String,
+    /// The rows that wait for a relay or for the store.
+    waiting: Option<u64>,
+    /// The age of the oldest of them.
+    oldest_ms: Option<u64>,
+    /// The rows that could not be applied.
+    failing: Option<u64>,
+    /// The error of the newest of those. Always `null` for the `read` role.
+    row_error: Option<String>,
+    /// Why the relay cannot use its database. Always `null` for the `read` role.
+    database_error: Option<String>,
+}
+
+impl RelayView {
+    fn new(relay: &RelayInfo) -> Self {
+        let backlog = relay.backlog.as_ref();
+        Self {
+            id: relay.id.clone(),
+            waiting: backlog.map(|backlog| backlog.waiting),
+            oldest_ms: backlog.map(|backlog| millis(backlog.oldest)),
+            failing: backlog.map(|backlog| backlog.failing),
+            row_error: backlog.and_then(|backlog| backlog.last_error.clone()),
+            database_error: relay.database_problem.as_ref().map(|problem| problem.message.clone()),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -64,13 +96,18 @@ impl OverviewView {
             queues: overview.queues.iter().map(|queue| QueueOverviewView::new(queue, overview.now())).collect(),
             unavailable: overview.missing().map(|(name, _)| name.to_owned()).collect(),
             workers: overview.workers.iter().map(WorkerView::new).collect(),
+            relays: overview.relays.iter().map(RelayView::new).collect(),
         }
     }
 
-    /// Removes the address of the store.
+    /// Removes the address of the store, and errors that can quote addresses or payloads.
     #[cfg(feature = "web")]
     pub(crate) fn redact(&mut self) {
         self.store.address = None;
+        for relay in &mut self.relays {
+            relay.row_error = None;
+            relay.database_error = None;
+        }
     }
 }
 

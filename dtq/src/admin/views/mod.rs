@@ -22,8 +22,4 @@ pub(crate) use series::*;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) use {actions::*, fleet::*, history::*, queues::*, record::*, schedules::*, tasks::*};
 
-use std::time::Duration;
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
+use crate::types::millis;

@@ -11,6 +11,7 @@ mod enqueue;
 mod events;
 mod get;
 mod list;
+pub(super) mod outbox;
 mod queue;
 mod schedule;
 mod signal;

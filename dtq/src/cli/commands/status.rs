@@ -98,6 +98,15 @@ impl Status {
                 session.out.line(&format!("{queue}: no live worker has {names}"))?;
             }
         }
+        if !overview.relays.is_empty() {
+            let is_unusable = overview.relays.iter().any(|relay| relay.database_problem.is_some());
+            let problem = if is_unusable {
+                format!("; its database fails, and `{} doctor` shows why", session.program)
+            } else {
+                String::new()
+            };
+            session.out.line(&format!("outbox: {}{problem}", overview.outbox_summary()))?;
+        }
         session.out.write("\n")?;
         if workers.is_empty() {
             return if overview.fleet_error.is_some() { Ok(()) } else { session.out.line("no worker is alive") };

@@ -51,6 +51,7 @@ const MODULES: &[(&str, &str)] = modules![
     "on_failure",
     "transfers",
     "workflows",
+    "signals",
     "attempt",
     "successes",
     "cancellation",
@@ -68,10 +69,10 @@ const MODULES: &[(&str, &str)] = modules![
 
 /// Operations that a server without free memory rejects. All others stay available, so that workers can finish tasks
 /// and workflows.
-const NEED_MEMORY: [&str; 4] = ["enqueue", "run_schedule", "declare_schedules", "change_schedule"];
+const NEED_MEMORY: [&str; 5] = ["enqueue", "relay", "run_schedule", "declare_schedules", "change_schedule"];
 
 /// Operations that only read. They stay available on a server that rejects writes, such as a replica.
-const READ_ONLY: [&str; 14] = [
+const READ_ONLY: [&str; 15] = [
     "next_work",
     "may_start",
     "get",
@@ -83,6 +84,7 @@ const READ_ONLY: [&str; 14] = [
     "steps",
     "get_limits",
     "workers",
+    "relays",
     "schedules",
     "oldest_ready",
     "series",
@@ -122,6 +124,7 @@ operations! {
     enqueue claim next_work may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list
     list_finished begin_once end_once advance history steps cancel_steps signal pause set_limits get_limits heartbeat register_worker deregister_worker workers
     declare_schedules change_schedule run_schedule schedules
+    relay release_receipts report_relay relays
     oldest_ready add_to_series series try_lock_sampling exchange list_queue
 }
 

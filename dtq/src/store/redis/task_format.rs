@@ -27,8 +27,7 @@ const RETENTION: u64 = 3_600_000;
 
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.
 pub(crate) fn millis(duration: Duration) -> u64 {
-    let millis = duration.as_nanos().div_ceil(1_000_000);
-    u64::try_from(millis).unwrap_or(MAX_MILLIS).min(MAX_MILLIS)
+    crate::types::millis(duration).min(MAX_MILLIS)
 }
 
 /// Converts to an instant that can be stored.

@@ -205,6 +205,21 @@ CREATE TABLE once (
 CREATE UNIQUE INDEX once_by_key ON once (queue, key);
 CREATE INDEX once_by_expiry ON once (queue, expires_at);
 
+-- The rows of outboxes that were applied.
+CREATE TABLE receipts (
+    token      TEXT    NOT NULL PRIMARY KEY,
+    at         INTEGER NOT NULL,
+    expires_at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE INDEX receipts_by_expiry ON receipts (expires_at);
+
+-- The latest report of each relay.
+CREATE TABLE relays (
+    id   TEXT    NOT NULL PRIMARY KEY,
+    at   INTEGER NOT NULL,
+    info TEXT    NOT NULL -- JSON: `RelayInfo` in types/outbox.rs
+) STRICT;
+
 -- Limits by task name. A row stays as long as tasks of its name are parked.
 CREATE TABLE limits (
     queue         INTEGER NOT NULL, -- queues.id

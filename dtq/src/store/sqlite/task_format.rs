@@ -437,7 +437,7 @@ pub(crate) fn sql_limit(count: usize) -> i64 {
 
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.
 pub(crate) fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
+    i64::try_from(crate::types::millis(duration)).unwrap_or(i64::MAX)
 }
 
 fn duration(millis: i64) -> Duration {

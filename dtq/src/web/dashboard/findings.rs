@@ -16,6 +16,8 @@ pub(super) fn severity(finding: &Finding) -> Severity {
         Kind::RejectedWrites
         | Kind::Unavailable
         | Kind::Unreadable
+        | Kind::OutboxUnusable
+        | Kind::OutboxFailing
         | Kind::NoWorker
         | Kind::Stalled
         | Kind::StalledWorker
@@ -53,9 +55,16 @@ pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup 
 }
 
 fn detail<'a>(visit: &Visit, finding: &'a Finding) -> &'a str {
-    let may_have_address =
-        matches!(finding.kind, Kind::RejectedWrites | Kind::Unavailable | Kind::Unreadable | Kind::Settings);
-    if may_have_address && !visit.is_operator() { "The role operate sees the details." } else { &finding.detail }
+    let may_have_address = matches!(
+        finding.kind,
+        Kind::RejectedWrites | Kind::Unavailable | Kind::Unreadable | Kind::Settings | Kind::OutboxUnusable
+    );
+    let may_have_payload = finding.kind == Kind::OutboxFailing;
+    if (may_have_address || may_have_payload) && !visit.is_operator() {
+        "The role operate sees the details."
+    } else {
+        &finding.detail
+    }
 }
 
 fn start(visit: &Visit, incident: &Incident) -> Markup {

@@ -44,6 +44,7 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
     if overview.fleet_error.is_none() {
         metrics.gauge("dtq_fleet_workers", "Live workers.").value(&[], overview.workers.len());
         metrics.gauge("dtq_fleet_slots", "Slots of all live workers.").value(&[], slots);
+        outbox(&mut metrics, overview);
     }
     metrics
         .gauge("dtq_queues_unreadable", "Queues that cannot be read. Their metrics are missing.")
@@ -57,6 +58,20 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
     queues(&mut metrics, &groups);
     schedules(&mut metrics, overview, labels);
     Ok(metrics)
+}
+
+fn outbox(metrics: &mut Metrics, overview: &Overview) {
+    let relays = &overview.relays;
+    metrics.gauge("dtq_outbox_relays", "Live relays.").value(&[], relays.len());
+    let blocked = relays.iter().filter(|relay| relay.database_problem.is_some()).count();
+    metrics.gauge("dtq_outbox_relays_failing", "Relays that cannot use their database.").value(&[], blocked);
+    // Zeros would look like an empty outbox.
+    let Some(backlog) = overview.backlog() else { return };
+    metrics.gauge("dtq_outbox_waiting", "Rows that wait for a relay or for the store.").value(&[], backlog.waiting);
+    metrics.gauge("dtq_outbox_failing", "Rows that could not be applied.").value(&[], backlog.failing);
+    metrics
+        .gauge("dtq_outbox_oldest_seconds", "The age of the oldest waiting row.")
+        .value(&[], backlog.oldest.as_secs_f64());
 }
 
 /// The queues with the same label: one queue, or all that have the label `other`.

@@ -10,6 +10,7 @@ mod latency;
 mod load;
 mod memory;
 mod notice;
+mod outbox;
 mod retries;
 mod simulation;
 mod standing;
@@ -36,7 +37,7 @@ const QUIET: Duration = Duration::from_secs(2);
 /// The phases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Phase {
-    /// Every phase except `cluster` and `simulation`
+    /// Every phase except `cluster`, `simulation` and `outbox`
     All,
     /// Enqueue one task after the other
     Single,
@@ -84,6 +85,8 @@ pub(crate) enum Phase {
     Cluster,
     /// Simulated workers on one queue: idle, lightly loaded, busy, and after a crash of some; try `--workers 10000`
     Simulation,
+    /// Tasks in Postgres transactions: the commit rate, the time from commit to start, and the memory of a relay with a backlog
+    Outbox,
 }
 
 /// The selected phases, each once.
@@ -91,7 +94,7 @@ pub(crate) fn chosen(asked: &[Phase]) -> Vec<Phase> {
     let all = asked.contains(&Phase::All);
     let wanted = |phase: &Phase| match phase {
         Phase::All => false,
-        Phase::Cluster | Phase::Simulation => asked.contains(phase),
+        Phase::Cluster | Phase::Simulation | Phase::Outbox => asked.contains(phase),
         _ => all || asked.contains(phase),
     };
     Phase::value_variants().iter().copied().filter(wanted).collect()
@@ -122,6 +125,7 @@ pub(crate) async fn run(phase: Phase, args: &Args) -> anyhow::Result<Vec<Line>> 
         Phase::LongWorkflows => workflows::long(args).await,
         Phase::WaitingWorkflows => workflows::waiting(args, &setting).await,
         Phase::Memory => memory::run(args, &setting).await,
+        Phase::Outbox => outbox::run(args, &setting).await,
         Phase::Cluster => cluster::run(args).await,
         Phase::Simulation => simulation::run(args, &setting).await,
     }

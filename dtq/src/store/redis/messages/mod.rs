@@ -16,7 +16,6 @@ mod stream;
 mod unsettled;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -26,6 +25,7 @@ use super::connection::server::Connections;
 use super::reply;
 use crate::store::messages::{Broker, Consumer, OutgoingMessage, PublishReceipt};
 use crate::store::{BATCH, Result};
+use crate::types::millis;
 use crate::types::{SubscriberDef, SubscriptionForm, WorkerId};
 
 const MOVE: &str = "move due messages";
@@ -102,9 +102,4 @@ async fn move_long(connections: &Connections, set: &str, to: &str, member: &Byte
 /// Returns a count in a reply.
 fn count(value: Option<&Value>) -> usize {
     value.and_then(reply::int).and_then(|number| usize::try_from(number).ok()).unwrap_or(0)
-}
-
-/// Converts to whole milliseconds.
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -52,7 +52,7 @@ pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(call: impl Fn(
 }
 
 /// Returns the error of a call that may have been applied in part.
-fn partially_applied(error: StoreError) -> StoreError {
+pub(super) fn partially_applied(error: StoreError) -> StoreError {
     StoreError::PartiallyApplied(Box::new(error))
 }
 
@@ -162,7 +162,8 @@ fn write_runs<'a>(command: &mut Cmd, tasks: impl Iterator<Item = &'a NewTask>) {
     }
 }
 
-fn read(queue: &QueueName, text: &str) -> Option<EnqueueOutcome> {
+/// Parses the line of one task in a reply.
+pub(super) fn read(queue: &QueueName, text: &str) -> Option<EnqueueOutcome> {
     let Some((word, rest)) = text.split_once(' ') else {
         return Some(EnqueueOutcome::New(task_format::task_id(queue, text)?));
     };

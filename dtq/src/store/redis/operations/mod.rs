@@ -12,6 +12,7 @@ mod inspect;
 mod listing;
 mod may_start;
 mod once;
+mod outbox;
 mod probe;
 mod pruning;
 mod queues;
@@ -37,14 +38,15 @@ use crate::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, ClusterStore, DeclareReply, EndOnceRequest, EnqueueOutcome,
     EventQuery, Heartbeat, HeartbeatScope, History, HistoryCursor, LimitsDeclaration, LimitsRequest, ListedTasks,
-    Measurement, OnceState, PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome,
-    ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery,
-    SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery,
-    TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    Measurement, OnceState, OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome,
+    RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest,
+    ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store,
+    StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore,
+    WorkflowStore,
 };
 use crate::types::{
-    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, Status,
-    TaskId, Timestamp, WorkerId, WorkerInfo,
+    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, RelayInfo,
+    Status, TaskId, Timestamp, WorkerId, WorkerInfo,
 };
 
 #[async_trait]
@@ -184,6 +186,25 @@ impl ScheduleStore for RedisStore {
 
     async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
         schedules::list(self, queue).await
+    }
+}
+
+#[async_trait]
+impl OutboxStore for RedisStore {
+    async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>> {
+        outbox::relay(self, queue, &rows).await
+    }
+
+    async fn release_receipts(&self, queue: &QueueName, tokens: Vec<String>) -> Result<()> {
+        outbox::release_receipts(self, queue, &tokens).await
+    }
+
+    async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()> {
+        outbox::report(self, id, info.as_ref()).await
+    }
+
+    async fn relays(&self) -> Result<Vec<RelayInfo>> {
+        outbox::relays(self).await
     }
 }
 

@@ -183,11 +183,15 @@ pub(super) async fn signal(store: &RedisStore, signal: SignalRequest) -> Result<
     call.arg(id).arg(json(&HistoryEntry::Signal { name, value }));
 
     let answer = enqueue::repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.signal, &call)).await?;
-    let outcome = reply::text(answer).and_then(|word| match word.as_str() {
+    let outcome = reply::text(answer).and_then(|word| read_signal_outcome(&word));
+    outcome.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
+}
+
+pub(super) fn read_signal_outcome(word: &str) -> Option<SignalOutcome> {
+    match word {
         "stored" => Some(SignalOutcome::Stored),
         "too_many" => Some(SignalOutcome::TooMany),
         "not_found" => Some(SignalOutcome::NotFound),
         status => task_format::status(status).map(SignalOutcome::Finished),
-    });
-    outcome.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
+    }
 }

@@ -1,11 +1,11 @@
-//! Deletes finished tasks and records of work that is done at most once after their retention, a few at a time, and
+//! Deletes finished tasks, receipts and records of work that is done at most once after their retention, a few at a time, and
 //! returns unused pages to the file system.
 
 use std::time::Duration;
 
 use rusqlite::params;
 
-use super::once;
+use super::{once, outbox};
 use crate::store::BATCH;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
@@ -37,6 +37,7 @@ impl QueueTxn<'_> {
             budget -= self.sweep_status(code, budget)?;
         }
         budget -= once::delete_expired(self, budget)?;
+        budget -= outbox::delete_expired(self, budget)?;
         budget -= self.sweep_keys(budget)?;
         let has_backlog = budget == 0 || self.shrink()?;
         let pause = if has_backlog { BACKLOG_INTERVAL } else { INTERVAL };

@@ -15,6 +15,7 @@ mod listing;
 mod may_start;
 mod once;
 mod order;
+mod outbox;
 mod probe;
 mod pruning;
 mod queues;
@@ -47,14 +48,14 @@ use crate::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery,
     Heartbeat, History, HistoryCursor, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
-    PauseRequest, PruneReport, PruneRequest, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration,
-    ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement,
-    SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
-    WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome, RenewOutcome, Renewal, Report,
+    Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
+    SeriesQuery, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints,
+    TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use crate::types::{
-    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, TaskId,
-    Timestamp, WorkerId, WorkerInfo,
+    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, RelayInfo,
+    TaskId, Timestamp, WorkerId, WorkerInfo,
 };
 
 #[async_trait]
@@ -175,7 +176,7 @@ impl WorkflowStore for SqliteStore {
     }
 
     async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
-        self.write("signal", move |txn| workflows::signal(txn, &signal)).await
+        self.write("signal", move |txn| workflows::signal(txn, &signal.workflow, &signal.name, &signal.value)).await
     }
 }
 
@@ -196,6 +197,27 @@ impl ScheduleStore for SqliteStore {
     async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
         let queue = queue.clone();
         self.read("schedules", move |view| schedules::list(view, &queue)).await
+    }
+}
+
+#[async_trait]
+impl OutboxStore for SqliteStore {
+    async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>> {
+        let queue = queue.clone();
+        self.write("relay", move |txn| outbox::relay(txn, &queue, &rows)).await
+    }
+
+    async fn release_receipts(&self, _: &QueueName, tokens: Vec<String>) -> Result<()> {
+        self.write("release_receipts", move |txn| outbox::release_receipts(txn, &tokens)).await
+    }
+
+    async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()> {
+        let id = id.to_owned();
+        self.write("report_relay", move |txn| outbox::report(txn, &id, info.as_ref())).await
+    }
+
+    async fn relays(&self) -> Result<Vec<RelayInfo>> {
+        self.read("relays", outbox::relays).await
     }
 }
 

@@ -78,8 +78,19 @@ impl QueueTxn<'_> {
         kind: Kind,
         key: &str,
     ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
-        for key in scoped_keys(task, key) {
-            let found = self.holder(kind, &key)?.filter(|(holder, head)| head.is_some() || holder.has_period());
+        self.holder_among(std::iter::once(&task.task).chain(&task.aliases), kind, key)
+    }
+
+    /// Like [`Self::holder_for`], for the first of these task names that has the key.
+    pub(super) fn holder_among<'n>(
+        &self,
+        names: impl IntoIterator<Item = &'n String>,
+        kind: Kind,
+        key: &str,
+    ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+        for name in names {
+            let found =
+                self.holder(kind, &scoped(name, key))?.filter(|(holder, head)| head.is_some() || holder.has_period());
             if found.is_some() {
                 return Ok(found);
             }

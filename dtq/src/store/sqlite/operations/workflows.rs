@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension, Row, params};
+use serde_json::value::RawValue;
 
 use super::resumptions::TIMER_OF_CANCELLED;
 use super::steps;
@@ -13,8 +14,7 @@ use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, queue_name, sql_limit};
 use crate::store::{
-    AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Replacement, SignalOutcome,
-    SignalRequest, Suspension,
+    AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Replacement, SignalOutcome, Suspension,
 };
 use crate::types::Record;
 use crate::types::{EventKind, Status, TaskId, Timestamp};
@@ -123,9 +123,9 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
 }
 
 /// Sends a signal. A call to this store has one reply, so it is never repeated.
-pub(super) fn signal(txn: &mut Txn<'_>, signal: &SignalRequest) -> JobResult<SignalOutcome> {
-    let Some(mut queue_txn) = txn.queue(signal.workflow.queue())? else { return Ok(SignalOutcome::NotFound) };
-    let Some(head) = queue_txn.find_task(&signal.workflow)? else { return Ok(SignalOutcome::NotFound) };
+pub(super) fn signal(txn: &mut Txn<'_>, workflow: &TaskId, name: &str, value: &RawValue) -> JobResult<SignalOutcome> {
+    let Some(mut queue_txn) = txn.queue(workflow.queue())? else { return Ok(SignalOutcome::NotFound) };
+    let Some(head) = queue_txn.find_task(workflow)? else { return Ok(SignalOutcome::NotFound) };
     if head.status.is_terminal() && (head.status != Status::DeadLettered || head.discarded) {
         return Ok(SignalOutcome::Finished(head.status));
     }
@@ -136,7 +136,7 @@ pub(super) fn signal(txn: &mut Txn<'_>, signal: &SignalRequest) -> JobResult<Sig
 
     queue_txn.create_workflow(&head, 0)?;
     queue_txn.prepare("UPDATE workflows SET signals = signals + 1 WHERE task = ?1")?.execute([head.seq])?;
-    queue_txn.append(head.seq, &HistoryEntry::Signal { name: signal.name.clone(), value: signal.value.clone() })?;
+    queue_txn.append(head.seq, &HistoryEntry::Signal { name: name.to_owned(), value: value.to_owned() })?;
     queue_txn.wake(head.seq)?;
     Ok(SignalOutcome::Stored)
 }

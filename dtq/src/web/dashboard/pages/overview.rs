@@ -32,7 +32,7 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         None => ("No tasks", no_tasks(&visit)),
     };
     let queues = or_notice("The queues", queues(&visit, span).await);
-    Ok(Page::new("Overview", title, html! { (head) (workflows(&visit)) @if has_queues { (queues) } }))
+    Ok(Page::new("Overview", title, html! { (head) (workflows(&visit)) (outbox(&visit)) @if has_queues { (queues) } }))
 }
 
 fn problems(visit: &Visit) -> Markup {
@@ -81,6 +81,11 @@ fn workflows(visit: &Visit) -> Markup {
             }
         }
     }
+}
+
+fn outbox(visit: &Visit) -> Markup {
+    let overview = visit.overview();
+    html! { @if !overview.relays.is_empty() { dl.workflows { (fact("Outbox", overview.outbox_summary())) } } }
 }
 
 fn no_tasks(visit: &Visit) -> Markup {

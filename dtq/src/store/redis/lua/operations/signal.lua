@@ -4,9 +4,8 @@
 -- Reply  `stored`, `too_many`, `not_found`, or the status of a finished task
 
 local queue = require('queue')
-local reports = require('reports')
+local signals = require('signals')
 local tasks = require('tasks')
-local workflows = require('workflows')
 
 local DEDUPLICATION_TTL = 600000
 
@@ -16,18 +15,8 @@ return function(KEYS, ARGV)
   -- A repeated call writes, too, so that WAIT covers the first one.
   if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 'stored' end
 
-  local task = tasks.find(q, ARGV[2])
-  if not task then return 'not_found' end
-  if task.ended and not task.record.dead then return task.status end
-  local counters = workflows.keys(q, task.id)
-  local signals, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
-  if (signals or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
-
-  redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL)
-  workflows.mark(q, task, 'f')
-  redis.call('HINCRBY', counters, 'signals', 1)
-  workflows.append(q, task.id, ARGV[4], true)
-  if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
+  local outcome = signals.send(q, tasks.find(q, ARGV[2]), ARGV[4])
+  if outcome == 'stored' then redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL) end
   queue.close(q)
-  return 'stored'
+  return outcome
 end

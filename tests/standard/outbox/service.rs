@@ -1,7 +1,10 @@
-//! The service example: its API and its worker as separate programs, with encryption.
+//! The service example: its API and its worker as separate programs, with encryption and an outbox.
 
-use dtq::types::Status;
-use dtq_tests::{Program, ProgramFixture, World, build_binary, cargo, http, on_both_stores, stdout_of};
+use dtq::types::{QueueStats, Status};
+use dtq_tests::{
+    AppDatabase, Appendonly, Program, ProgramFixture, ServerConfig, World, build_binary, cargo, eventually, http,
+    on_both_stores, stdout_of,
+};
 use serde_json::{Value, json};
 
 const KEYS: &str = "test:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
@@ -9,9 +12,17 @@ const KEYS: &str = "test:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 /// A part of every secret.
 const MARKER: &str = "m4rker";
 
-fn start(name: &str, fixture: &ProgramFixture) -> Program {
+/// Returns a database without tables, because the programs create them.
+async fn empty_database() -> AppDatabase {
+    let db = AppDatabase::new().await;
+    db.execute("DROP TABLE dtq_outbox; DROP TABLE dtq_inbox").await;
+    db
+}
+
+fn start(name: &str, fixture: &ProgramFixture, db: &AppDatabase) -> Program {
     let mut command = Program::command_of(build_binary(name), &[]);
-    Program::start(command.env("DTQ_URL", &fixture.url).env("DTQ_ENCRYPTION_KEYS", KEYS).env("ADDRESS", "127.0.0.1:0"))
+    command.env("DTQ_URL", &fixture.url).env("DATABASE_URL", &db.url);
+    Program::start(command.env("DTQ_ENCRYPTION_KEYS", KEYS).env("ADDRESS", "127.0.0.1:0"))
 }
 
 async fn sign_up(address: &str, customer: u64, host: &str) {
@@ -34,7 +45,8 @@ async fn publish(address: &str, customer: u64, event: &str) -> String {
 
 async fn the_service_delivers_in_order_and_reveals_no_secret(w: &World) {
     let fixture = ProgramFixture::new(w);
-    let api = start("service-api", &fixture);
+    let db = empty_database().await;
+    let api = start("service-api", &fixture, &db);
     let address = api.http_address().await;
     sign_up(&address, 7, "flaky.example").await;
     sign_up(&address, 8, "gone.example").await;
@@ -42,7 +54,7 @@ async fn the_service_delivers_in_order_and_reveals_no_secret(w: &World) {
     let paid = publish(&address, 7, "invoice.paid").await;
     let lost = publish(&address, 8, "invoice.lost").await;
 
-    let worker = start("service-worker", &fixture);
+    let worker = start("service-worker", &fixture, &db);
     worker.logs("webhook received", 2).await;
     worker.logs("email sent", 3).await;
     worker.signal("TERM");
@@ -63,6 +75,35 @@ async fn the_service_delivers_in_order_and_reveals_no_secret(w: &World) {
     for field in ["email", "webhook_url", "signing_key"] {
         assert!(payload["contact"][field]["$secret"].as_str().unwrap().starts_with("test:"), "{payload}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hundred_sign_ups_while_redis_is_down_start_a_hundred_workflows() {
+    let mut server = ServerConfig::default().appendonly(Appendonly::Always).start().unwrap();
+    let fixture = ProgramFixture::at(server.url());
+    let db = empty_database().await;
+    let api = start("service-api", &fixture, &db);
+    let workers = [(); 2].map(|()| start("service-worker", &fixture, &db));
+    let address = api.http_address().await;
+    for worker in &workers {
+        worker.logs("outbox relay starts", 1).await;
+    }
+
+    server.kill().unwrap();
+    for customer in 0..100 {
+        sign_up(&address, customer, "ada.example").await;
+    }
+    server.start_again().unwrap();
+
+    db.relayed().await;
+    db.make_due().await;
+    db.relayed().await;
+
+    // Each workflow runs two steps, and then sleeps.
+    let is_quiet = |stats: &QueueStats| stats.succeeded == 2 * stats.waiting && stats.unfinished() == stats.waiting;
+    let stats = || async { fixture.client.queue("default").stats().await.ok().filter(is_quiet) };
+    assert_eq!(eventually("all workflows sleep", stats).await.waiting, 100);
+    assert_eq!(db.number("SELECT count(*) FROM customers WHERE credits = 50").await, 100);
 }
 
 #[test]

@@ -1,0 +1,132 @@
+//! The SQL of each supported database.
+
+/// The kind of the application's database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// PostgreSQL 13 or later.
+    Postgres,
+    /// SQLite 3.38 or later.
+    Sqlite,
+}
+
+impl Dialect {
+    /// Returns the statements that create the `dtq_outbox` and `dtq_inbox` tables unless they exist. Put them in a migration of
+    /// the application, because dtq never changes the schema of its database.
+    pub const fn schema(self) -> &'static str {
+        match self {
+            Self::Postgres => include_str!("postgres.sql"),
+            Self::Sqlite => include_str!("sqlite.sql"),
+        }
+    }
+
+    pub(super) const fn statements(self) -> &'static Statements {
+        match self {
+            Self::Postgres => &POSTGRES,
+            Self::Sqlite => &SQLITE,
+        }
+    }
+}
+
+/// Each statement has one parameter, a JSON text, and returns at most one text column. So a driver needs to know no other types.
+/// Durations are in seconds.
+pub(super) struct Statements {
+    /// Takes a list of `[queue, task, payload, options]`, and inserts these rows in order.
+    pub(super) insert: &'static str,
+    /// Takes `{omit: [queue], max_size}`. Returns the first 128 due rows of other queues, each as
+    /// `[token, age, error, queue, task, payload, options]`. The last four are left out if they exceed `max_size` bytes.
+    pub(super) read_due: &'static str,
+    /// Takes `{token: [delay, error]}`. Makes these rows due after the delay, sets their error, and returns their tokens.
+    pub(super) postpone: &'static str,
+    /// Takes a list of tokens. Deletes these rows, and returns their tokens.
+    pub(super) delete: &'static str,
+    /// Takes any value. Returns `[waiting, age of the oldest waiting row, failing, error of the newest failing row]`.
+    pub(super) count: &'static str,
+    /// Takes `[key, retention]`, and inserts the key into the inbox unless it is there.
+    pub(super) insert_key: &'static str,
+    /// Takes a number. Deletes at most that many expired keys, and returns a row for each.
+    pub(super) delete_expired_keys: &'static str,
+}
+
+// Relays skip locked rows, so that they neither wait for each other nor deadlock. A subquery around the parameter parses it only
+// once. With `<> ALL` instead of `jsonb_exists`, the planner may choose a full scan.
+const POSTGRES: Statements = Statements {
+    insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
+        SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n) ORDER BY n",
+    read_due: "SELECT CASE
+            WHEN octet_length(queue)::bigint + octet_length(task) + octet_length(payload) + octet_length(options)
+                <= (SELECT ($1::text::jsonb ->> 'max_size')::numeric)
+            THEN json_build_array(token, age, error, queue, task, payload, options)
+            ELSE json_build_array(token, age, error) END::text
+        FROM (SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age
+            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'omit'), queue)
+            ORDER BY due_at, seq LIMIT 128) AS due
+        ORDER BY due_at, seq",
+    postpone: "UPDATE dtq_outbox
+        SET due_at = now() + ((SELECT $1::text::jsonb) -> token::text ->> 0)::float8 * interval '1 second',
+            error = (SELECT $1::text::jsonb) -> token::text ->> 1
+        WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
+            WHERE token = ANY (ARRAY(SELECT jsonb_object_keys($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
+        RETURNING token::text",
+    delete: "DELETE FROM dtq_outbox
+        WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
+            WHERE token = ANY (ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
+        RETURNING token::text",
+    count: "SELECT json_build_array(waiting, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
+            failing, CASE WHEN failing > 0 THEN (SELECT error FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text
+        FROM (SELECT count(*) FILTER (WHERE due_at = '-infinity') AS waiting,
+                min(created_at) FILTER (WHERE due_at = '-infinity') AS oldest,
+                count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
+            FROM dtq_outbox) AS counts
+        WHERE $1::text IS NOT NULL",
+    insert_key: "INSERT INTO dtq_inbox (key, expires_at)
+        VALUES ($1::text::json ->> 0, now() + ($1::text::json ->> 1)::float8 * interval '1 second') ON CONFLICT DO NOTHING",
+    delete_expired_keys: "DELETE FROM dtq_inbox
+        WHERE key = ANY (ARRAY(SELECT key FROM dtq_inbox WHERE expires_at <= now()
+            ORDER BY expires_at LIMIT $1::text::int FOR UPDATE SKIP LOCKED))
+        RETURNING ''::text",
+};
+
+/// Joins the parts of a statement with the current time in seconds between them. `unixepoch('subsec')` would need SQLite 3.42.
+macro_rules! with_now {
+    ($first:literal $(NOW $rest:literal)+) => {
+        concat!($first $(, " ((julianday('now') - 2440587.5) * 86400) ", $rest)+)
+    };
+}
+
+// `read_due` returns hexadecimal digits. SQLite accepts text that is not UTF-8, and a driver would reject the whole batch for it.
+const SQLITE: Statements = Statements {
+    insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
+        SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(?1) ORDER BY key",
+    read_due: with_now!(
+        "SELECT hex(CASE WHEN length(CAST(queue || task || payload || options AS BLOB)) <= ?1 ->> 'max_size'
+            THEN json_array(token, age, error, queue, task, payload, options)
+            ELSE json_array(token, age, error) END)
+        FROM (SELECT *, min(max(" NOW "- created_at, 0), 1e10) AS age
+            FROM dtq_outbox WHERE due_at <=" NOW "AND queue NOT IN (SELECT value FROM json_each(?1, '$.omit'))
+            ORDER BY due_at, seq LIMIT 128)
+        ORDER BY due_at, seq"
+    ),
+    postpone: with_now!(
+        "UPDATE dtq_outbox SET due_at =" NOW "+ (changes.value ->> 0), error = changes.value ->> 1
+        FROM json_each(?1) AS changes WHERE token = changes.key RETURNING token"
+    ),
+    delete: "DELETE FROM dtq_outbox WHERE token IN (SELECT value FROM json_each(?1)) RETURNING token",
+    count: with_now!(
+        "SELECT json_array(waiting, min(max(coalesce(" NOW "- oldest, 0), 0), 1e10),
+            failing, (SELECT error FROM dtq_outbox WHERE seq = newest))
+        FROM (SELECT count(*) FILTER (WHERE due_at = 0) AS waiting, min(created_at) FILTER (WHERE due_at = 0) AS oldest,
+                count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
+            FROM dtq_outbox)
+        WHERE ?1 IS NOT NULL"
+    ),
+    insert_key: with_now!("INSERT INTO dtq_inbox (key, expires_at) VALUES (?1 ->> 0," NOW "+ (?1 ->> 1)) ON CONFLICT DO NOTHING"),
+    delete_expired_keys: with_now!(
+        "DELETE FROM dtq_inbox
+        WHERE key IN (SELECT key FROM dtq_inbox WHERE expires_at <=" NOW "ORDER BY expires_at LIMIT CAST(?1 AS INTEGER))
+        RETURNING ''"
+    ),
+};
+
+// The limit in `read_due`. With a parameter in its place, Postgres would plan for a tenth of the table.
+const _: () = assert!(crate::store::BATCH == 128);

@@ -1,0 +1,50 @@
+//! Enqueues tasks inside a transaction of the application's database, with the transactional outbox pattern.
+//!
+//! [`Call::in_transaction`](crate::Call::in_transaction) inserts a row into the *outbox*, the `dtq_outbox` table in your Postgres or
+//! SQLite database. A [`Relay`] in the workers enqueues the committed rows. So a commit creates exactly one task, and a rollback
+//! creates none. In the other direction, [`first_time`] lets a handler apply its database writes only once.
+//!
+//! 1. Create the tables with your own migration. `dtq outbox schema postgres` and [`Dialect::schema`] have the statements.
+//! 2. Name your database driver once in the program, with [`driver!`](crate::driver).
+//! 3. Give a connection pool to the worker, with [`App::outbox`](crate::App::outbox).
+//!
+//! ```
+//! use dtq::outbox::Transaction;
+//! use dtq::prelude::*;
+//!
+//! #[dtq::task]
+//! async fn welcome(user: u64) {}
+//!
+//! /// With sqlx, the type of `tx` is `&mut sqlx::Transaction<'_, Postgres>`.
+//! async fn after_insert<M>(tx: impl Transaction<M>, user: u64) -> Result<(), EnqueueError> {
+//!     welcome::enqueue(user).in_transaction(tx).await
+//! }
+//! ```
+//!
+//! `docs/guide/transactions.md` in the repository has a complete program, the guarantees, and the rows that other languages write.
+
+// In the application's transaction.
+mod dialect;
+pub(crate) mod drivers;
+mod inbox;
+mod insert;
+mod row_format;
+
+// The relay.
+mod delivery;
+mod relay;
+mod resolve;
+mod status;
+mod table;
+#[cfg(feature = "sqlite")]
+mod test_relay;
+
+pub use dialect::Dialect;
+pub use drivers::{BlockingTransaction, Database, DatabaseFuture, Transaction};
+pub use inbox::{InboxError, first_time, first_time_blocking};
+pub use relay::Relay;
+pub(crate) use table::Outbox;
+#[cfg(feature = "sqlite")]
+pub(crate) use test_relay::relay_for_test;
+
+pub use crate::types::outbox::{Backlog, DatabaseError, DatabaseProblem, RelayInfo};

@@ -1,0 +1,344 @@
+//! Moves committed rows from the outbox to the store.
+//!
+//! A relay needs no leader, no open transaction and no cursor, because rows commit out of order. Each round has four steps:
+//!
+//! 1. Read a batch of due rows.
+//! 2. Send the rows of each queue in order. The store writes a receipt with each, and ignores rows that have one.
+//! 3. Delete the rows whose receipt is a minute old, and make the others due by then. So each row is sent twice, and the second
+//!    delivery restores a write that the store has lost in a failover.
+//! 4. Release the receipts of the deleted rows.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::future::{pending, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::delivery::{self, Answered, RowsByQueue};
+use super::drivers::Database;
+use super::status::{Activity, RETRY_PAUSE, Status};
+use super::table::{Outbox, Postponement};
+use crate::client::Client;
+use crate::internal::failpoint;
+use crate::registry::Registry;
+use crate::store::{BATCH, StoreError};
+use crate::types::{DatabaseError, QueueName};
+
+/// A row is deleted when its receipt has survived this long.
+const CONFIRMATION_AGE: Duration = Duration::from_secs(60);
+
+/// Covers the drift between the clocks of the database and the store, so that a second delivery is enough.
+const CONFIRMATION_MARGIN: Duration = Duration::from_secs(1);
+
+/// Rows are not sent later than this after they were read. Another relay may have deleted them and released their receipts.
+const MAX_BATCH_AGE: Duration = Duration::from_secs(60);
+
+/// The longest time between two deliveries of a row that fails.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// How long a round waits for the store. A slower delivery continues in the background, so that it delays no other queue.
+const DELIVERY_WAIT: Duration = Duration::from_millis(250);
+
+/// The pause after a slow read is ten times its duration, up to this limit.
+const MAX_SLOW_PAUSE: Duration = Duration::from_secs(5);
+
+/// How long a stopping relay waits for its last round, and then for the store.
+const STOP_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// The shortest time between two warnings about the store.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Enqueues the committed rows of an [outbox](crate::outbox).
+///
+/// [`App::outbox`](crate::App::outbox) runs a relay in each worker. Run one yourself only if there are times without a worker, for
+/// example in the web server when workers scale to zero. Any number of relays can share an outbox, but they must use the same store.
+///
+/// ```
+/// use dtq::Client;
+/// use dtq::outbox::{Database, Relay};
+///
+/// fn start_relay<M: 'static>(pool: impl Database<M>, client: Client) {
+///     tokio::spawn(Relay::new(pool, client).run_until(dtq::shutdown_signal()));
+/// }
+/// ```
+#[derive(Debug, Clone)]
+#[must_use = "a relay does nothing until it runs"]
+pub struct Relay {
+    outbox: Outbox,
+    client: Client,
+    registry: Arc<Registry>,
+    poll_interval: Duration,
+}
+
+impl Relay {
+    /// The default time between two reads of an outbox without due rows.
+    pub const DEFAULT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+    /// Creates a relay from the outbox in a database to the store of a client.
+    ///
+    /// It completes rows that were written in SQL with the tasks and declarations that are linked into this program, or else with the
+    /// definitions that workers have stored.
+    pub fn new<M: 'static>(database: impl Database<M>, client: Client) -> Self {
+        let registry = Registry::with_linked([]).unwrap_or_else(|_| Registry::empty());
+        Self::with_registry(Outbox::new(database), client, registry)
+    }
+
+    pub(crate) fn with_registry(outbox: Outbox, client: Client, registry: Registry) -> Self {
+        Self { outbox, client, registry: Arc::new(registry), poll_interval: Self::DEFAULT_POLL_INTERVAL }
+    }
+
+    /// Sets the time between two reads of an outbox without due rows; 100 ms by default. It is kept between 1 ms and a day.
+    pub fn poll_interval(mut self, interval: Duration) -> Self {
+        self.poll_interval = interval.clamp(Duration::from_millis(1), Duration::from_secs(24 * 3600));
+        self
+    }
+
+    /// Relays rows until the future is dropped, which is safe at any time. It logs and retries all errors of the database and the
+    /// store.
+    pub async fn run(self) {
+        self.run_until(pending::<()>()).await;
+    }
+
+    /// Like [`Relay::run`], and returns within two seconds after `stop` has completed.
+    pub async fn run_until(self, stop: impl Future) {
+        let status = Status::new();
+        let stopping = CancellationToken::new();
+        let store = self.client.store();
+        tracing::info!(relay = status.id(), dialect = ?self.outbox.dialect(), "outbox relay starts");
+
+        let stop = async {
+            stop.await;
+            stopping.cancel();
+            sleep(STOP_TIMEOUT).await;
+        };
+        tokio::select! {
+            () = Rounds::new(&self, &status).run(&stopping) => {}
+            () = status.keep_up(&self.outbox) => {}
+            () = status.keep_reporting(&**store) => {}
+            () = stop => {}
+        }
+
+        // Optional: without it, the report expires.
+        let _ = timeout(STOP_TIMEOUT, store.report_relay(status.id(), None)).await;
+    }
+}
+
+/// The result of sending the rows of a queue.
+type Delivered = (QueueName, Result<Vec<Answered>, StoreError>);
+
+/// The state of a running relay.
+struct Rounds<'a> {
+    relay: &'a Relay,
+    status: &'a Status,
+    deliveries: JoinSet<Delivered>,
+    releases: JoinSet<()>,
+    /// The queues with a delivery in progress. Their rows are not read.
+    busy: HashSet<QueueName>,
+    /// The queues whose delivery has failed, and when. Their rows are not read for [`RETRY_PAUSE`].
+    failed: HashMap<QueueName, Instant>,
+    warned_at: Option<Instant>,
+}
+
+impl<'a> Rounds<'a> {
+    fn new(relay: &'a Relay, status: &'a Status) -> Self {
+        Self {
+            relay,
+            status,
+            deliveries: JoinSet::new(),
+            releases: JoinSet::new(),
+            busy: HashSet::new(),
+            failed: HashMap::new(),
+            warned_at: None,
+        }
+    }
+
+    async fn run(mut self, stopping: &CancellationToken) {
+        while !stopping.is_cancelled() {
+            let pause = self.status.observe(Activity::Relay, self.round()).await.unwrap_or(RETRY_PAUSE);
+            // The jitter keeps relays from reading the same rows at the same time.
+            let jitter = 0.75 + fastrand::f64() / 4.0;
+            stopping.run_until_cancelled(sleep(pause.mul_f64(jitter))).await;
+        }
+        self.releases.join_all().await;
+    }
+
+    /// Relays one batch, and returns the pause before the next one.
+    async fn round(&mut self) -> Result<Duration, DatabaseError> {
+        let Relay { outbox, client, poll_interval, .. } = self.relay;
+        self.failed.retain(|_, failed_at| failed_at.elapsed() < RETRY_PAUSE);
+        let omit: Vec<_> = self.busy.iter().chain(self.failed.keys()).collect();
+        let began = Instant::now();
+        let rows = outbox.read_due(&omit, client.limits().max_payload).await?;
+        let read_time = began.elapsed();
+        self.status.record_read(read_time);
+
+        let is_full = rows.len() == BATCH;
+        let (queues, mut answered) = delivery::by_queue(rows);
+        answered.extend(self.deliver(queues, began + MAX_BATCH_AGE).await);
+        let has_progressed = self.record(&answered).await?;
+
+        Ok(if !answered.is_empty() && !has_progressed {
+            // Another relay was first with all rows, and continues with the next ones.
+            RETRY_PAUSE.max(*poll_interval)
+        } else if is_full {
+            Duration::ZERO
+        } else {
+            (read_time * 10).min(MAX_SLOW_PAUSE).max(*poll_interval)
+        })
+    }
+
+    /// Starts a delivery for each queue, and waits for them for a moment. Returns the rows of all deliveries that have ended.
+    async fn deliver(&mut self, queues: RowsByQueue, deadline: Instant) -> Vec<Answered> {
+        let started: Vec<_> = queues.keys().cloned().collect();
+        for (queue, rows) in queues {
+            let Relay { client, registry, .. } = self.relay.clone();
+            self.busy.insert(queue.clone());
+            self.deliveries.spawn(async move {
+                let answered = before(deadline, delivery::deliver(&client, &registry, &queue, rows)).await;
+                (queue, answered.unwrap_or_else(|| Err(too_late(&client))))
+            });
+        }
+
+        let mut answered = Vec::new();
+        let wait = async {
+            while started.iter().any(|queue| self.busy.contains(queue))
+                && let Some(delivered) = self.deliveries.join_next().await
+            {
+                answered.extend(self.end_delivery(delivered));
+            }
+        };
+        let _ = timeout(DELIVERY_WAIT, wait).await;
+        while let Some(delivered) = self.deliveries.try_join_next() {
+            answered.extend(self.end_delivery(delivered));
+        }
+        answered
+    }
+
+    fn end_delivery(&mut self, delivered: Result<Delivered, JoinError>) -> Vec<Answered> {
+        let (queue, answered) = match delivered.map_err(JoinError::try_into_panic) {
+            Ok(delivered) => delivered,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down.
+            Err(Err(_)) => return Vec::new(),
+        };
+        self.busy.remove(&queue);
+        answered.unwrap_or_else(|error| {
+            if self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL) {
+                self.warned_at = Some(Instant::now());
+                tracing::warn!(%queue, %error, "the store does not accept rows of the outbox; they wait in order");
+            }
+            self.failed.insert(queue, Instant::now());
+            Vec::new()
+        })
+    }
+
+    /// Postpones or deletes the answered rows. Returns false if this relay has neither applied, deleted nor rejected any of them.
+    async fn record(&mut self, answered: &[Answered]) -> Result<bool, DatabaseError> {
+        let mut postponed = BTreeMap::new();
+        let mut confirmed = Vec::new();
+        for one in answered {
+            match postponement(one) {
+                Some(postponement) => drop(postponed.insert(one.row.token.as_str(), postponement)),
+                None => confirmed.push(one.row.token.as_str()),
+            }
+        }
+        if !postponed.is_empty() {
+            failpoint::reach("outbox", "delivered");
+        }
+
+        let updated = self.relay.outbox.postpone(&postponed).await?;
+        let deleted = self.relay.outbox.delete(&confirmed).await?;
+        if !deleted.is_empty() {
+            failpoint::reach("outbox", "deleted");
+        }
+        self.release_receipts(answered, &deleted);
+        self.report_changed_errors(answered.iter().filter(|one| updated.contains(&one.row.token)));
+
+        let is_progress = |Answered { row, result }: &Answered| match result {
+            Ok(accepted) => accepted.earlier_receipt().is_none() || deleted.contains(&row.token),
+            Err(_) => updated.contains(&row.token),
+        };
+        Ok(answered.iter().any(is_progress))
+    }
+
+    fn release_receipts(&mut self, answered: &[Answered], deleted: &HashSet<String>) {
+        let mut tokens = BTreeMap::<_, Vec<_>>::new();
+        for Answered { row, result } in answered.iter().filter(|one| deleted.contains(&one.row.token)) {
+            if let Ok(accepted) = result {
+                tokens.entry(accepted.queue.clone()).or_default().push(row.token.clone());
+            }
+        }
+
+        while self.releases.try_join_next().is_some() {}
+        for (queue, tokens) in tokens {
+            let store = self.relay.client.store().clone();
+            self.releases.spawn(async move {
+                if let Err(error) = store.release_receipts(&queue, tokens).await {
+                    tracing::debug!(%queue, %error, "receipts could not be released; they expire later");
+                }
+            });
+        }
+    }
+
+    /// Logs the rows that have a new error, and has the backlog counted if any error has changed.
+    fn report_changed_errors<'r>(&self, updated: impl Iterator<Item = &'r Answered>) {
+        let changed: Vec<_> =
+            updated.map(|one| (error_text(one), &one.row.error)).filter(|(new, old)| new != *old).collect();
+        if !changed.is_empty() {
+            self.status.count_again();
+        }
+        let errors: Vec<_> = changed.into_iter().filter_map(|(new, _)| new).collect();
+        if let Some(error) = errors.first() {
+            tracing::warn!(
+                rows = errors.len(),
+                error,
+                "rows of the outbox cannot be applied; retrying until they are corrected"
+            );
+        }
+    }
+}
+
+/// Returns when a row is sent again, or `None` if it can be deleted.
+fn postponement(answered: &Answered) -> Option<Postponement> {
+    let delay = match &answered.result {
+        Ok(accepted) => {
+            let age = accepted.earlier_receipt().unwrap_or_default();
+            CONFIRMATION_AGE.checked_sub(age).filter(|left| !left.is_zero())? + CONFIRMATION_MARGIN
+        }
+        Err(_) => answered.row.age.clamp(RETRY_PAUSE, MAX_RETRY_DELAY),
+    };
+    Some((delay, error_text(answered)))
+}
+
+fn error_text(Answered { row, result }: &Answered) -> Option<String> {
+    result.as_ref().err().map(|reason| row.error_text(reason))
+}
+
+/// Returns the output of a future, or `None` at the deadline. Unlike a timeout, it never polls the future after the deadline, even
+/// if the process was paused.
+async fn before<T>(deadline: Instant, future: impl Future<Output = T>) -> Option<T> {
+    let mut future = pin!(future);
+    let guarded =
+        poll_fn(|cx| if Instant::now() < deadline { future.as_mut().poll(cx).map(Some) } else { Poll::Ready(None) });
+    timeout(deadline.saturating_duration_since(Instant::now()), guarded).await.ok().flatten()
+}
+
+fn too_late(client: &Client) -> StoreError {
+    StoreError::Timeout { operation: "relay", store: client.store().address().to_owned(), after: MAX_BATCH_AGE }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_old_batch_is_not_sent_even_if_it_could_be_at_once() {
+        assert_eq!(before(Instant::now(), async { "sent" }).await, None);
+        assert_eq!(before(Instant::now() + MAX_BATCH_AGE, async { "sent" }).await, Some("sent"));
+    }
+}

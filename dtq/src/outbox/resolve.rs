@@ -1,0 +1,181 @@
+//! Checks the content of a row, and turns it into a task or a signal.
+
+use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use serde_json::value::RawValue;
+
+use super::row_format::{CallOptions, Options, Resolved, SignalOptions, check_conflict_rule};
+use super::table::Content;
+use crate::admin::enqueue_by_name::{Definition, EXAMPLE, NamedCall};
+use crate::client::{Client, EnqueueError};
+use crate::internal::suggest;
+use crate::internal::times::{duration, rfc3339};
+use crate::registry::{Registry, payload_check};
+use crate::store::{RowAction, StoreError, WorkflowRef};
+use crate::types::{Delay, Idempotency, NewTask, QueueName, Unique, stored_secrets};
+use crate::workflow::signals;
+
+/// Why a row was not resolved.
+#[derive(Debug)]
+pub(super) enum ResolveError {
+    /// The row cannot be applied, for this reason.
+    Invalid(String),
+    /// The store is unavailable. Later rows of the queue must wait, too.
+    Store(StoreError),
+}
+
+impl From<StoreError> for ResolveError {
+    fn from(error: StoreError) -> Self {
+        if error.is_call_specific() { invalid(error) } else { Self::Store(error) }
+    }
+}
+
+impl From<EnqueueError> for ResolveError {
+    fn from(error: EnqueueError) -> Self {
+        invalid(error)
+    }
+}
+
+fn invalid(reason: impl ToString) -> ResolveError {
+    ResolveError::Invalid(reason.to_string())
+}
+
+/// Resolves the rows of one batch. It looks up each definition only once.
+pub(super) struct Resolver<'a> {
+    client: &'a Client,
+    registry: &'a Registry,
+    definitions: HashMap<String, Definition>,
+}
+
+impl<'a> Resolver<'a> {
+    pub(super) fn new(client: &'a Client, registry: &'a Registry) -> Self {
+        Self { client, registry, definitions: HashMap::new() }
+    }
+
+    /// Returns what a row of this age does.
+    pub(super) async fn resolve(&mut self, content: Content, age: Duration) -> Result<RowAction, ResolveError> {
+        let Content { queue, name, payload, options } = content;
+        match Options::read(&options).map_err(invalid)? {
+            Options::Resolved(Resolved::Task(stored)) => {
+                payload_check::object(payload.as_bytes(), EXAMPLE).map_err(invalid)?;
+                self.enqueue(stored.into_task(&queue, &name, payload)?, age)
+            }
+            Options::Resolved(Resolved::SignalById(id)) => signal(&queue, WorkflowRef::Id(id), name, &payload),
+            Options::Resolved(Resolved::SignalByKey { names, key }) => {
+                signal(&queue, WorkflowRef::Key { names, key }, name, &payload)
+            }
+            Options::Call(options) => {
+                let call = NamedCall { task: name, payload, queue: Some(queue.to_string()), ..NamedCall::default() };
+                let task = self.complete_call(call, options).await?;
+                self.enqueue(task, age)
+            }
+            Options::Signal(options) => {
+                stored_secrets::reject(payload.as_bytes()).map_err(invalid)?;
+                signal(&queue, self.workflow(options).await?, name, &payload)
+            }
+        }
+    }
+
+    /// Checks a task, and lets its delay and its time to live count from the insert.
+    fn enqueue(&self, mut task: NewTask, age: Duration) -> Result<RowAction, ResolveError> {
+        self.client.limits().check(&task)?;
+        check_conflict_rule(&task)?;
+        if let Delay::After(delay) = &mut task.delay {
+            *delay = delay.saturating_sub(age);
+        }
+        task.policy.ttl = task.policy.ttl.map(|ttl| ttl.saturating_sub(age));
+        Ok(RowAction::Enqueue(Box::new(task)))
+    }
+
+    /// Gives a call the options and the keys of its task.
+    async fn complete_call(&mut self, call: NamedCall, options: CallOptions) -> Result<NewTask, ResolveError> {
+        let CallOptions { priority, max_attempts, ttl, delay, at, idempotency_key, unique, group, meta } = options;
+        let delay = match (parse("delay", delay, duration)?, parse("at", at, rfc3339)?) {
+            (Some(_), Some(_)) => return Err(invalid("`options` has both `delay` and `at`: remove one of them")),
+            (delay, at) => delay.map(Delay::After).or(at.map(Delay::At)).unwrap_or_default(),
+        };
+        let ttl = parse("ttl", ttl, duration)?;
+        let call = NamedCall { priority, max_attempts, ttl, delay, metadata: meta.unwrap_or_default(), ..call };
+        let keys = (idempotency_key.map(Idempotency::new), unique.map(Unique::new), group);
+
+        let client = self.client;
+        let definition = self.definition(&call.task).await?;
+        let complete = || {
+            let name = call.task.clone();
+            let of_task = |error: &dyn std::fmt::Display| invalid(format!("task {name:?}: {error}"));
+            definition.check_payload(call.payload.as_bytes()).map_err(|error| of_task(&error))?;
+            let task = definition.new_task(client, call)?;
+            let mut task = definition.with_keys(client, task, keys).map_err(|error| of_task(&error))?;
+            client.complete_metadata(std::slice::from_mut(&mut task));
+            Ok(task)
+        };
+        // This runs code of the application, and its panic must not stop other rows.
+        catch_unwind(AssertUnwindSafe(complete))
+            .unwrap_or_else(|_| Err(invalid("the program panicked while it decoded the arguments or built the keys")))
+    }
+
+    async fn workflow(&mut self, options: SignalOptions) -> Result<WorkflowRef, ResolveError> {
+        match options {
+            SignalOptions { workflow: Some(name), workflow_key: Some(key), workflow_id: None } => {
+                let aliases = self.workflow_definition(&name).await?.other_names(&name);
+                Ok(WorkflowRef::Key { names: [vec![name], aliases].concat(), key })
+            }
+            SignalOptions { workflow: None, workflow_key: None, workflow_id: Some(id) } => {
+                // Without a record, the store decides, because the row may have a receipt.
+                if let Some(record) = self.client.get(&id).await? {
+                    self.workflow_definition(&record.task).await?;
+                }
+                Ok(WorkflowRef::Id(id))
+            }
+            _ => Err(invalid(
+                "the `options` of a signal must have either `workflow` and `workflow_key`, or only `workflow_id`",
+            )),
+        }
+    }
+
+    async fn workflow_definition(&mut self, name: &str) -> Result<&Definition, ResolveError> {
+        let definition = self.definition(name).await?;
+        if definition.is_workflow() == Some(false) {
+            return Err(invalid(format!("{name} is not a workflow, so it receives no signals")));
+        }
+        Ok(definition)
+    }
+
+    async fn definition(&mut self, name: &str) -> Result<&Definition, ResolveError> {
+        if !self.definitions.contains_key(name) {
+            let definition = Definition::find(self.client, Some(self.registry), name).await?;
+            self.definitions.insert(name.to_owned(), definition);
+        }
+        self.definitions.get(name).filter(|definition| !matches!(definition, Definition::Unknown)).ok_or_else(|| {
+            let names: Vec<_> = self.registry.all_names().collect();
+            let remedy = suggest::nearest(name, &names)
+                .map_or("correct the name, or deploy a worker that has the task".into(), |name| {
+                    format!("did you mean {name:?}?")
+                });
+            invalid(format!("no worker has a task named {name:?}: {remedy}"))
+        })
+    }
+}
+
+fn signal(queue: &QueueName, workflow: WorkflowRef, name: String, value: &str) -> Result<RowAction, ResolveError> {
+    if let WorkflowRef::Id(id) = &workflow
+        && id.queue() != queue
+    {
+        return Err(invalid(format!("workflow {id} is not in the row's queue: set `queue` to {}", id.queue())));
+    }
+    let value = serde_json::from_str::<&RawValue>(value)
+        .map_err(|error| format!("its value is not JSON ({error}); put text in double quotes, as in \"yes\""))
+        .and_then(|value| signals::encode(&name, &value))
+        .map_err(|detail| invalid(format!("signal {name:?}: {detail}")))?;
+    Ok(RowAction::Signal { workflow, name, value })
+}
+
+fn parse<T>(
+    option: &str,
+    text: Option<String>,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, ResolveError> {
+    text.map(|text| parse(&text)).transpose().map_err(|error| invalid(format!("the `{option}` option: {error}")))
+}

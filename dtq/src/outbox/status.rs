@@ -1,0 +1,174 @@
+//! What a relay knows about its outbox, and the loops that measure and report it.
+
+use std::pin::pin;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::table::Outbox;
+use crate::internal::lock;
+use crate::store::Store;
+use crate::types::{Backlog, DatabaseError, DatabaseProblem, RelayInfo, WorkerId};
+
+/// The time between two counts of the backlog, and between two reports.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The shortest time between two counts, and the pause after an error.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Statements that take longer are reported as a problem. A pool may try to connect for much longer before it returns an error.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+
+/// How long the relay then continues to wait for them.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(55);
+
+/// How long the relay deletes expired inbox keys after each count, at most.
+const EXPIRY_TIME: Duration = Duration::from_secs(2);
+
+/// Reads count as slow if [`SLOW_READS`] in a row take this long.
+const SLOW_READ: Duration = Duration::from_millis(250);
+const SLOW_READS: u32 = 5;
+
+/// The loops that use the database.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Activity {
+    Relay,
+    Upkeep,
+}
+
+pub(super) struct Status {
+    id: String,
+    state: Mutex<State>,
+    changed: Notify,
+    count_again: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    backlog: Option<Backlog>,
+    /// By [`Activity`].
+    problems: [Option<DatabaseProblem>; 2],
+    /// The number of slow reads in a row, and the duration of the last one.
+    slow_reads: (u32, Duration),
+}
+
+impl State {
+    fn problem(&self) -> Option<&DatabaseProblem> {
+        self.problems.iter().flatten().next()
+    }
+}
+
+impl Status {
+    pub(super) fn new() -> Self {
+        Self {
+            id: WorkerId::random().to_string(),
+            state: Mutex::default(),
+            changed: Notify::new(),
+            count_again: Notify::new(),
+        }
+    }
+
+    pub(super) fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Runs statements with a time limit, and records whether they work. Returns `None` if they do not.
+    pub(super) async fn observe<T>(
+        &self,
+        activity: Activity,
+        statements: impl Future<Output = Result<T, DatabaseError>>,
+    ) -> Option<T> {
+        let mut statements = pin!(statements);
+        let result = match timeout(REPORT_AFTER, &mut statements).await {
+            Ok(result) => result,
+            Err(_) => {
+                // An earlier error of the driver says more.
+                if lock(&self.state).problems[activity as usize].is_none() {
+                    let message = format!("the database has not replied for {} s", REPORT_AFTER.as_secs());
+                    self.set_problem(activity, Some(DatabaseProblem::new(message)));
+                }
+                timeout(STATEMENT_TIMEOUT, statements).await.ok()?
+            }
+        };
+        self.set_problem(activity, result.as_ref().err().map(DatabaseError::problem));
+        result.ok()
+    }
+
+    fn set_problem(&self, activity: Activity, problem: Option<DatabaseProblem>) {
+        let mut state = lock(&self.state);
+        let before = state.problem().cloned();
+        state.problems[activity as usize] = problem;
+        let after = state.problem().cloned();
+        drop(state);
+
+        if after == before {
+            return;
+        }
+        self.changed.notify_one();
+        match after {
+            Some(DatabaseProblem { message, remedy }) => {
+                tracing::error!(error = message, remedy, "the relay cannot use its database; retrying until it works");
+            }
+            None => tracing::info!("the relay can use its database again"),
+        }
+    }
+
+    pub(super) fn record_read(&self, duration: Duration) {
+        let mut state = lock(&self.state);
+        let count = if duration < SLOW_READ { 0 } else { state.slow_reads.0.saturating_add(1) };
+        state.slow_reads = (count, duration);
+    }
+
+    /// Requests a count before the next regular one.
+    pub(super) fn count_again(&self) {
+        self.count_again.notify_one();
+    }
+
+    fn info(&self) -> RelayInfo {
+        let state = lock(&self.state);
+        let (slow_reads, last_read) = state.slow_reads;
+        RelayInfo {
+            id: self.id.clone(),
+            backlog: state.backlog.clone(),
+            database_problem: state.problem().cloned(),
+            slow_read: (slow_reads >= SLOW_READS).then_some(last_read),
+        }
+    }
+
+    /// Counts the backlog and deletes expired inbox keys. Never returns.
+    pub(super) async fn keep_up(&self, outbox: &Outbox) {
+        loop {
+            let upkeep = async {
+                let backlog = outbox.count().await;
+                lock(&self.state).backlog = backlog.as_ref().ok().cloned();
+                self.changed.notify_one();
+                backlog?;
+
+                let began = Instant::now();
+                while outbox.delete_expired_keys().await? && began.elapsed() < EXPIRY_TIME {}
+                Ok(())
+            };
+            let has_worked = self.observe(Activity::Upkeep, upkeep).await.is_some();
+
+            sleep(RETRY_PAUSE).await;
+            if has_worked {
+                let _ = timeout(INTERVAL - RETRY_PAUSE, self.count_again.notified()).await;
+            }
+        }
+    }
+
+    /// Sends the status to the store, regularly and after each change. Never returns.
+    pub(super) async fn keep_reporting(&self, store: &dyn Store) {
+        loop {
+            match store.report_relay(&self.id, Some(self.info())).await {
+                Ok(()) => drop(timeout(INTERVAL, self.changed.notified()).await),
+                Err(error) => {
+                    tracing::debug!(%error, "the status of the relay could not be stored; retrying");
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+}

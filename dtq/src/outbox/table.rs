@@ -1,0 +1,189 @@
+//! The statements of a relay, with their parameters and results.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::dialect::{Dialect, Statements};
+use super::drivers::{Database, DatabaseFuture};
+use super::row_format::json;
+use crate::types::{Backlog, DatabaseError, QueueName, cut};
+
+/// The bytes that a row may have in addition to the largest payload.
+const MAX_OVERHEAD: usize = 64 << 10;
+
+/// The maximum length of the `error` column in bytes.
+const MAX_ERROR_LEN: usize = 1000;
+
+/// The number of inbox keys that one statement deletes.
+const EXPIRY_BATCH: usize = 1000;
+
+/// The tables of dtq in one database of the application.
+#[derive(Clone)]
+pub(crate) struct Outbox {
+    database: Arc<dyn Database<()>>,
+}
+
+/// A database without its marker type.
+struct Unmarked<D, M>(D, PhantomData<fn(M)>);
+
+impl<D: Database<M>, M: 'static> Database<()> for Unmarked<D, M> {
+    fn dialect(&self) -> Dialect {
+        self.0.dialect()
+    }
+
+    fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
+        self.0.query(sql, parameter)
+    }
+}
+
+/// The columns of a row that the relay manages.
+#[derive(Debug, Clone)]
+pub(super) struct RowState {
+    pub(super) token: String,
+    /// The time since its insert, by the database's clock.
+    pub(super) age: Duration,
+    /// Why it could not be applied the last time.
+    pub(super) error: Option<String>,
+}
+
+/// The columns of a row that the application writes.
+#[derive(Debug)]
+pub(super) struct Content {
+    pub(super) queue: QueueName,
+    /// The name of the task or the signal.
+    pub(super) name: String,
+    pub(super) payload: String,
+    pub(super) options: String,
+}
+
+/// A due row with its content, or with the reason why that is unusable.
+pub(super) type DueRow = (RowState, Result<Content, String>);
+
+/// A line of [`Statements::read_due`].
+#[derive(Deserialize)]
+struct Line {
+    token: String,
+    age: f64,
+    error: Option<String>,
+    #[serde(default)]
+    queue: Option<String>,
+    #[serde(default)]
+    name: String,
+    #[serde(default)]
+    payload: String,
+    #[serde(default)]
+    options: String,
+}
+
+/// When a row is due again, and its error.
+pub(super) type Postponement = (Duration, Option<String>);
+
+impl Outbox {
+    pub(crate) fn new<M: 'static>(database: impl Database<M>) -> Self {
+        Self { database: Arc::new(Unmarked(database, PhantomData)) }
+    }
+
+    pub(super) fn dialect(&self) -> Dialect {
+        self.database.dialect()
+    }
+
+    async fn query(
+        &self,
+        statement: fn(&Statements) -> &'static str,
+        parameter: String,
+    ) -> Result<Vec<String>, DatabaseError> {
+        let sql = statement(self.dialect().statements());
+        self.database.query(sql, parameter).await.map_err(DatabaseError::new)
+    }
+
+    /// Returns the first due rows, except those of some queues. It does not load rows that far exceed `max_payload` bytes.
+    pub(super) async fn read_due(&self, omit: &[&QueueName], max_payload: usize) -> Result<Vec<DueRow>, DatabaseError> {
+        let parameter = json!({ "omit": omit, "max_size": max_payload.saturating_add(MAX_OVERHEAD) });
+        let lines = self.query(|sql| sql.read_due, parameter.to_string()).await?;
+        let read = |line: String| match self.dialect() {
+            Dialect::Postgres => read_row(line.as_bytes(), max_payload),
+            Dialect::Sqlite => read_row(&hex::decode(line).map_err(unexpected)?, max_payload),
+        };
+        lines.into_iter().map(read).collect()
+    }
+
+    /// Makes rows due later, and returns the tokens of those that were neither locked nor deleted.
+    pub(super) async fn postpone(&self, rows: &BTreeMap<&str, Postponement>) -> Result<HashSet<String>, DatabaseError> {
+        if rows.is_empty() {
+            return Ok(HashSet::new());
+        }
+        let changes: BTreeMap<_, _> =
+            rows.iter().map(|(token, (delay, error))| (token, (delay.as_secs_f64(), error))).collect();
+        self.query(|sql| sql.postpone, json(&changes)).await.map(HashSet::from_iter)
+    }
+
+    /// Deletes rows, and returns the tokens of those that this call has deleted.
+    pub(super) async fn delete(&self, tokens: &[&str]) -> Result<HashSet<String>, DatabaseError> {
+        if tokens.is_empty() {
+            return Ok(HashSet::new());
+        }
+        self.query(|sql| sql.delete, json(&tokens)).await.map(HashSet::from_iter)
+    }
+
+    pub(super) async fn count(&self) -> Result<Backlog, DatabaseError> {
+        let line = self.query(|sql| sql.count, "null".into()).await?.concat();
+        let (waiting, oldest, failing, last_error) = serde_json::from_str(&line).map_err(unexpected)?;
+        Ok(Backlog { waiting, oldest: seconds(oldest), failing, last_error })
+    }
+
+    /// Deletes a batch of expired inbox keys. Returns true if there may be more.
+    pub(super) async fn delete_expired_keys(&self) -> Result<bool, DatabaseError> {
+        Ok(self.query(|sql| sql.delete_expired_keys, EXPIRY_BATCH.to_string()).await?.len() == EXPIRY_BATCH)
+    }
+}
+
+impl fmt::Debug for Outbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outbox").field("dialect", &self.dialect()).finish_non_exhaustive()
+    }
+}
+
+impl RowState {
+    /// Returns the text for the `error` column. It has only printable ASCII characters, because a database may reject others, and
+    /// the statement also updates other rows.
+    pub(super) fn error_text(&self, reason: &str) -> String {
+        let mut text = format!("row {}: ", self.token);
+        for character in reason.chars().take(MAX_ERROR_LEN) {
+            match character {
+                ' '..='~' => text.push(character),
+                _ => text.extend(character.escape_default()),
+            }
+        }
+        cut(text, MAX_ERROR_LEN)
+    }
+}
+
+fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
+    let Line { token, age, error, queue, name, payload, options } =
+        serde_json::from_str(&String::from_utf8_lossy(json)).map_err(unexpected)?;
+    let content = match queue {
+        None => Err(format!(
+            "it is larger than the limit of {max_payload} bytes; store large data elsewhere and pass a reference, or raise \
+             ClientLimits::max_payload in the program that relays it"
+        )),
+        Some(_) if str::from_utf8(json).is_err() => Err("it contains text that is not UTF-8".to_owned()),
+        Some(queue) => QueueName::new(&queue)
+            .map(|queue| Content { queue, name, payload, options })
+            .map_err(|error| error.to_string()),
+    };
+    Ok((RowState { token, age: seconds(age), error }, content))
+}
+
+fn seconds(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds).unwrap_or_default()
+}
+
+fn unexpected(error: impl fmt::Display) -> DatabaseError {
+    DatabaseError::new(format!("unexpected result of a statement: {error}").into())
+}

@@ -1,0 +1,92 @@
+//! Applies the rows of an outbox exactly once, however often relays send them.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use serde_json::value::RawValue;
+
+use super::errors::Result;
+use super::tasks::EnqueueOutcome;
+use super::workflows::SignalOutcome;
+use crate::types::{NewTask, QueueName, RelayInfo, TaskId};
+
+/// How long the store keeps a receipt that no relay has released.
+pub const RECEIPT_RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// How long the store keeps a receipt after its release, because other relays may still be sending its row.
+pub const RELEASED_RECEIPT_RETENTION: Duration = Duration::from_secs(600);
+
+/// The operations of a relay.
+#[async_trait]
+pub trait OutboxStore: Send + Sync {
+    /// Applies up to [`BATCH`](super::BATCH) rows of one queue in order. Replies are in the order of `rows`.
+    ///
+    /// If a row's token has a *receipt*, nothing changes. Otherwise the row is applied as by [`enqueue`](super::TaskStore::enqueue)
+    /// or [`signal`](super::WorkflowStore::signal), but without the depth limit. The same transition writes the receipt, unless the
+    /// outcome is [`Refusal::Unique`](super::Refusal::Unique), [`SignalOutcome::NotFound`] or [`SignalOutcome::TooMany`].
+    ///
+    /// After an error, the first rows may have been applied. No row is applied before an earlier one has had its turn.
+    async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>>;
+
+    /// Lets receipts expire after [`RELEASED_RECEIPT_RETENTION`], because their rows were deleted.
+    async fn release_receipts(&self, queue: &QueueName, tokens: Vec<String>) -> Result<()>;
+
+    /// Stores the report of a relay for [`RelayInfo::TTL`]. `None` removes it.
+    async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()>;
+
+    /// Returns the current reports, sorted by id.
+    async fn relays(&self) -> Result<Vec<RelayInfo>>;
+}
+
+/// A row of an outbox.
+#[derive(Debug, Clone)]
+pub struct OutboxRow {
+    /// A random text that identifies the row.
+    pub token: String,
+    /// What the row does.
+    pub action: RowAction,
+}
+
+/// What a row of an outbox does.
+#[derive(Debug, Clone)]
+pub enum RowAction {
+    /// It enqueues a task.
+    Enqueue(Box<NewTask>),
+    /// It sends a signal.
+    Signal {
+        /// The workflow that receives it.
+        workflow: WorkflowRef,
+        /// The name of the signal.
+        name: String,
+        /// Its value.
+        value: Box<RawValue>,
+    },
+}
+
+/// Identifies a workflow.
+#[derive(Debug, Clone)]
+pub enum WorkflowRef {
+    /// The workflow with this id.
+    Id(TaskId),
+    /// The workflow with an idempotency key.
+    Key {
+        /// The name and the aliases of its task. The first one that has the key counts.
+        names: Vec<String>,
+        /// The key.
+        key: String,
+    },
+}
+
+/// The reply to one row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RelayOutcome {
+    /// The row has a receipt, so nothing changed.
+    Repeated {
+        /// The age of the receipt. It starts again at zero if the clock was set back before it.
+        age: Duration,
+    },
+    /// The outcome of a task without a receipt.
+    Enqueue(EnqueueOutcome),
+    /// The outcome of a signal without a receipt.
+    Signal(SignalOutcome),
+}

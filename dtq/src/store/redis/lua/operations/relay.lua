@@ -1,0 +1,70 @@
+-- relay.lua: applies the rows of an outbox that have no receipt.
+-- KEYS   1 root
+-- ARGV   1 bound of the event stream, 2 retention of a receipt in ms, then the rows. Each is its token, followed by one of:
+--          `task`, priority, name, options, how it is enqueued (see enqueue.lua), payload
+--          `signal`, the workflow, the entry for its history. The workflow is JSON: its `id`, or its `names` and its `key`.
+-- Reply  a text. Its first line is `new` if the queue was empty so far, else empty. Then follows a line for each row:
+--          repeated <age>   the row has a receipt of this age in ms
+--          task <reply>     see enqueue.lua
+--          signal <reply>   see signal.lua
+--
+--   receipt:<token>   string: the time at which the row was applied
+
+local create = require('create')
+local keys = require('keys')
+local queue = require('queue')
+local signals = require('signals')
+local tasks = require('tasks')
+
+-- Each kind of row has a number of arguments, and a function that returns its reply and whether it is accepted.
+local kinds = { task = { arguments = 5 }, signal = { arguments = 2 } }
+
+function kinds.task.apply(q, priority, name, text, how, payload)
+  local reply, is_new, due_time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how)
+  if is_new and not due_time then queue.notify(q) end
+  return reply, not string.find(reply, '^unique ')
+end
+
+local function find_workflow(q, workflow)
+  if workflow.id then return tasks.find(q, workflow.id) end
+  for _, name in ipairs(workflow.names) do
+    local task = keys.find(q, name, workflow.key)
+    if task then return task end
+  end
+end
+
+function kinds.signal.apply(q, workflow, entry)
+  local reply = signals.send(q, find_workflow(q, cjson.decode(workflow)), entry)
+  return reply, reply ~= 'not_found' and reply ~= 'too_many'
+end
+
+-- Applies the row whose token is at this position, and returns its line of the reply. Each row is complete before its receipt is
+-- written, because an error in a later row does not undo it.
+local function relay(call, ARGV, at)
+  local receipt = call.root .. 'receipt:' .. ARGV[at]
+  local applied_at = redis.call('GET', receipt)
+  if applied_at then
+    if tonumber(applied_at) > call.now then applied_at = call.now_text end -- The clock was set back.
+    -- A repeated row writes, too, so that WAIT covers the first call.
+    redis.call('SET', receipt, applied_at, 'KEEPTTL')
+    return string.format('repeated %.0f', call.now - applied_at)
+  end
+
+  local q = queue.open(call.root, ARGV[1])
+  local kind = kinds[ARGV[at + 1]]
+  local reply, is_accepted = kind.apply(q, unpack(ARGV, at + 2, at + 1 + kind.arguments))
+  queue.close(q)
+  if is_accepted then redis.call('SET', receipt, call.now_text, 'PX', ARGV[2]) end
+  return ARGV[at + 1] .. ' ' .. reply
+end
+
+return function(KEYS, ARGV)
+  local call = queue.open(KEYS[1])
+  local lines = { redis.call('EXISTS', call.root .. 'priorities') == 1 and '' or 'new' }
+  local at = 3
+  while ARGV[at] do
+    lines[#lines + 1] = relay(call, ARGV, at)
+    at = at + 2 + kinds[ARGV[at + 1]].arguments
+  end
+  return table.concat(lines, '\n')
+end

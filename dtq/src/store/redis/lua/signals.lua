@@ -1,0 +1,25 @@
+-- signals.lua: adds signals to the histories of workflows.
+
+local reports = require('reports')
+local tasks = require('tasks')
+local workflows = require('workflows')
+
+local signals = {}
+
+-- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns `stored`, `too_many`, `not_found`,
+-- or the status of a finished task.
+function signals.send(q, task, entry)
+  if not task then return 'not_found' end
+  if task.ended and not task.record.dead then return task.status end
+  local counters = workflows.keys(q, task.id)
+  local sent, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
+  if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
+
+  workflows.mark(q, task, 'f')
+  redis.call('HINCRBY', counters, 'signals', 1)
+  workflows.append(q, task.id, entry, true)
+  if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
+  return 'stored'
+end
+
+return signals

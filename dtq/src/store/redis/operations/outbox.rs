@@ -1,0 +1,112 @@
+//! The rows of outboxes with their receipts, and the reports of relays.
+
+use std::time::Duration;
+
+use redis::Cmd;
+
+use super::calls::{self, Call, Item};
+use super::{enqueue, workflows};
+use crate::store::redis::RedisStore;
+use crate::store::redis::library::LIBRARY;
+use crate::store::redis::reply;
+use crate::store::redis::task_format::{self, json, millis};
+use crate::store::{
+    HistoryEntry, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, Result, RowAction,
+    WorkflowRef,
+};
+use crate::types::{QueueName, RelayInfo};
+
+const RELAY: &str = "relay";
+
+pub(super) async fn relay(store: &RedisStore, queue: &QueueName, rows: &[OutboxRow]) -> Result<Vec<RelayOutcome>> {
+    let size = |row: &OutboxRow| match &row.action {
+        RowAction::Enqueue(task) => task.payload.len(),
+        RowAction::Signal { value, .. } => value.get().len(),
+    };
+    let items = rows.iter().enumerate().map(|(index, row)| Item { index, queue, once: None, bytes: size(row) });
+
+    let mut outcomes = Vec::with_capacity(rows.len());
+    for call in calls::split(items) {
+        outcomes.extend(send(store, rows, &call).await?);
+    }
+    Ok(outcomes)
+}
+
+async fn send(store: &RedisStore, rows: &[OutboxRow], call: &Call<'_>) -> Result<Vec<RelayOutcome>> {
+    let rows = call.items.iter().map(|&index| &rows[index]);
+    // A signal creates no queue.
+    let has_tasks = rows.clone().any(|row| matches!(row.action, RowAction::Enqueue(_)));
+    if has_tasks {
+        enqueue::list_queue_once(store, call.queue).await?;
+    }
+
+    let mut command = LIBRARY.relay.call_with(&store.keys.root(call.queue), call.bytes);
+    command.arg(store.router.options().event_log_size).arg(millis(RECEIPT_RETENTION));
+    rows.for_each(|row| write_row(&mut command, row));
+    let answer = store.replicated.call(RELAY, &LIBRARY.relay, &command).await?;
+
+    let unexpected = || store.router.corrupt(RELAY, "an unexpected reply");
+    let text = reply::text(answer).ok_or_else(unexpected)?;
+    let mut lines = text.lines();
+    if lines.next() == Some("new") && has_tasks {
+        // The server's data may have been deleted.
+        enqueue::list_queue(store, call.queue).await.map_err(enqueue::partially_applied)?;
+    }
+    lines.map(|line| read_outcome(call.queue, line)).collect::<Option<_>>().ok_or_else(unexpected)
+}
+
+fn write_row(command: &mut Cmd, row: &OutboxRow) {
+    command.arg(&row.token);
+    match &row.action {
+        RowAction::Enqueue(task) => {
+            let (options, how) = task_format::enqueue_arguments(task);
+            command
+                .arg("task")
+                .arg(task.priority.level())
+                .arg(&task.task)
+                .arg(options)
+                .arg(&*how)
+                .arg(&task.payload[..]);
+        }
+        RowAction::Signal { workflow, name, value } => {
+            let workflow = match workflow {
+                WorkflowRef::Id(id) => serde_json::json!({ "id": task_format::place(id) }),
+                WorkflowRef::Key { names, key } => serde_json::json!({ "names": names, "key": key }),
+            };
+            let entry = HistoryEntry::Signal { name: name.clone(), value: value.clone() };
+            command.arg("signal").arg(workflow.to_string()).arg(json(&entry));
+        }
+    }
+}
+
+fn read_outcome(queue: &QueueName, line: &str) -> Option<RelayOutcome> {
+    match line.split_once(' ')? {
+        ("repeated", age) => Some(RelayOutcome::Repeated { age: Duration::from_millis(age.parse().ok()?) }),
+        ("task", reply) => enqueue::read(queue, reply).map(RelayOutcome::Enqueue),
+        ("signal", reply) => workflows::read_signal_outcome(reply).map(RelayOutcome::Signal),
+        _ => None,
+    }
+}
+
+pub(super) async fn release_receipts(store: &RedisStore, queue: &QueueName, tokens: &[String]) -> Result<()> {
+    let mut call = LIBRARY.release_receipts.call(&store.keys.root(queue));
+    call.arg(millis(RELEASED_RECEIPT_RETENTION)).arg(tokens);
+    enqueue::repeat_once(|| store.router.call("release_receipts", &LIBRARY.release_receipts, &call)).await.map(drop)
+}
+
+pub(super) async fn report(store: &RedisStore, id: &str, info: Option<&RelayInfo>) -> Result<()> {
+    let mut call = LIBRARY.report_relay.call(&store.keys.fleet());
+    call.arg(millis(RelayInfo::TTL)).arg(id).arg(info.map(json).unwrap_or_default());
+    store.router.call("report_relay", &LIBRARY.report_relay, &call).await.map(drop)
+}
+
+pub(super) async fn relays(store: &RedisStore) -> Result<Vec<RelayInfo>> {
+    const OPERATION: &str = "relays";
+    let mut call = LIBRARY.relays.call(&store.keys.fleet());
+    let answer = store.router.call(OPERATION, &LIBRARY.relays, call.arg(millis(RelayInfo::TTL))).await?;
+    let mut relays: Vec<RelayInfo> = reply::texts(answer)
+        .and_then(|texts| texts.iter().map(|text| serde_json::from_str(text).ok()).collect())
+        .ok_or_else(|| store.router.corrupt(OPERATION, "the list of relays cannot be read"))?;
+    relays.sort_by(|one, other| one.id.cmp(&other.id));
+    Ok(relays)
+}

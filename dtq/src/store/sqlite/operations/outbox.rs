@@ -1,0 +1,112 @@
+//! The rows of outboxes with their receipts, and the reports of relays.
+
+use std::time::Duration;
+
+use rusqlite::{OptionalExtension, params};
+
+use super::task_keys::Kind;
+use super::{enqueue, workflows};
+use crate::store::sqlite::engine::reader::View;
+use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
+use crate::store::sqlite::errors::{JobError, JobResult};
+use crate::store::sqlite::task_format::{millis, sql_limit};
+use crate::store::{
+    EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome, RowAction,
+    SignalOutcome, WorkflowRef,
+};
+use crate::types::{NewTask, QueueName, RelayInfo, TaskId, Timestamp};
+
+/// Applies the rows that have no receipt.
+pub(super) fn relay(txn: &mut Txn<'_>, queue: &QueueName, rows: &[OutboxRow]) -> JobResult<Vec<RelayOutcome>> {
+    rows.iter().map(|row| relay_row(txn, queue, row)).collect()
+}
+
+fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, row: &OutboxRow) -> JobResult<RelayOutcome> {
+    if let Some(age) = receipt_age(txn, &row.token)? {
+        return Ok(RelayOutcome::Repeated { age });
+    }
+
+    let outcome = match &row.action {
+        RowAction::Enqueue(task) => RelayOutcome::Enqueue(enqueue_task(&mut txn.queue_or_create(queue)?, task)?),
+        RowAction::Signal { workflow, name, value } => RelayOutcome::Signal(match find(txn, queue, workflow)? {
+            Some(id) => workflows::signal(txn, &id, name, value)?,
+            None => SignalOutcome::NotFound,
+        }),
+    };
+    let is_refused = matches!(
+        outcome,
+        RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(_)))
+            | RelayOutcome::Signal(SignalOutcome::NotFound | SignalOutcome::TooMany)
+    );
+    if !is_refused {
+        let sql = "INSERT OR REPLACE INTO receipts (token, at, expires_at) VALUES (?1, ?2, ?3)";
+        let expires_at = txn.now.plus(RECEIPT_RETENTION);
+        txn.conn.prepare_cached(sql)?.execute(params![row.token, txn.now.as_millis(), expires_at.as_millis()])?;
+    }
+    Ok(outcome)
+}
+
+fn receipt_age(txn: &Txn<'_>, token: &str) -> JobResult<Option<Duration>> {
+    let values = params![token, txn.now.as_millis()];
+    let sql = "SELECT at FROM receipts WHERE token = ?1 AND expires_at > ?2";
+    let at =
+        txn.conn.prepare_cached(sql)?.query_row(values, |row| row.get(0).map(Timestamp::from_millis)).optional()?;
+    if at.is_some_and(|at| at > txn.now) {
+        // The clock was set back.
+        txn.conn.prepare_cached("UPDATE receipts SET at = ?2 WHERE token = ?1")?.execute(values)?;
+    }
+    Ok(at.map(|at| txn.now.since(at)))
+}
+
+fn enqueue_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
+    txn.sweep_expired()?;
+    match enqueue::task_of_key(txn, task)? {
+        Some(outcome) => Ok(outcome),
+        None => enqueue::insert(txn, task).map(EnqueueOutcome::New),
+    }
+}
+
+fn find(txn: &mut Txn<'_>, queue: &QueueName, workflow: &WorkflowRef) -> JobResult<Option<TaskId>> {
+    let (names, key) = match workflow {
+        WorkflowRef::Id(id) => return Ok(Some(id.clone())),
+        WorkflowRef::Key { names, key } => (names, key),
+    };
+    let Some(txn) = txn.queue(queue)? else { return Ok(None) };
+    Ok(txn.holder_among(names, Kind::Idempotency, key)?.map(|(holder, _)| holder.task.in_queue(queue)))
+}
+
+pub(super) fn release_receipts(txn: &mut Txn<'_>, tokens: &[String]) -> JobResult<()> {
+    let expires_at = txn.now.plus(RELEASED_RECEIPT_RETENTION).as_millis();
+    let mut update = txn.conn.prepare_cached("UPDATE receipts SET expires_at = ?2 WHERE token = ?1")?;
+    for token in tokens {
+        update.execute(params![token, expires_at])?;
+    }
+    Ok(())
+}
+
+/// Deletes up to `count` expired receipts of any queue. Returns their number.
+pub(super) fn delete_expired(txn: &QueueTxn<'_>, count: usize) -> JobResult<usize> {
+    let sql = "DELETE FROM receipts WHERE token IN
+               (SELECT token FROM receipts WHERE expires_at <= ?1 ORDER BY expires_at LIMIT ?2)";
+    Ok(txn.prepare(sql)?.execute([txn.now.as_millis(), sql_limit(count)])?)
+}
+
+/// Stores or removes the report of a relay, and deletes the expired ones.
+pub(super) fn report(txn: &mut Txn<'_>, id: &str, info: Option<&RelayInfo>) -> JobResult<()> {
+    let now = txn.now.as_millis();
+    let sql = "DELETE FROM relays WHERE id = ?1 OR abs(at - ?2) >= ?3";
+    txn.conn.prepare_cached(sql)?.execute(params![id, now, millis(RelayInfo::TTL)])?;
+    if let Some(info) = info {
+        let sql = "INSERT INTO relays (id, at, info) VALUES (?1, ?2, ?3)";
+        txn.conn.prepare_cached(sql)?.execute(params![id, now, serde_json::json!(info).to_string()])?;
+    }
+    Ok(())
+}
+
+/// Returns the current reports. After the clock was set back, a report may be in the future.
+pub(super) fn relays(view: &View<'_>) -> JobResult<Vec<RelayInfo>> {
+    let mut select = view.conn.prepare_cached("SELECT info FROM relays WHERE abs(at - ?1) < ?2 ORDER BY id")?;
+    let texts = select.query_map([view.now.as_millis(), millis(RelayInfo::TTL)], |row| row.get::<_, String>(0))?;
+    let unreadable = |error| JobError::Data(format!("the report of a relay cannot be read: {error}"));
+    texts.map(|text| serde_json::from_str(&text?).map_err(unreadable)).collect()
+}

@@ -1,0 +1,254 @@
+//! The rows of an outbox are applied once, and relays report their status.
+
+use std::time::Duration;
+
+use dtq::store::{
+    EnqueueOutcome, HistoryCursor, MAX_UNREAD_SIGNALS, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION,
+    Refusal, RelayOutcome, RowAction, SignalOutcome, WorkflowRef,
+};
+use dtq::types::limits::LimitChanges;
+use dtq::types::outbox::RelayInfo;
+use dtq::types::{Status, TaskId};
+use dtq::{OnConflict, Unique, Until};
+use dtq_tests::{DEFAULT, TaskBuilder, World, on_both_stores, queue, task, unknown_id, with};
+use serde_json::value::RawValue;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+const STORED: RelayOutcome = RelayOutcome::Signal(SignalOutcome::Stored);
+
+fn task_row(token: &str, task: TaskBuilder) -> OutboxRow {
+    OutboxRow { token: token.into(), action: RowAction::Enqueue(Box::new(task.build())) }
+}
+
+fn signal_row(token: &str, workflow: WorkflowRef) -> OutboxRow {
+    let value = RawValue::from_string("7".into()).unwrap();
+    OutboxRow { token: token.into(), action: RowAction::Signal { workflow, name: "approved".into(), value } }
+}
+
+fn by_key(key: &str) -> WorkflowRef {
+    WorkflowRef::Key { names: vec!["renamed".into(), "order".into()], key: key.into() }
+}
+
+async fn relay_all(w: &World, rows: Vec<OutboxRow>) -> Vec<RelayOutcome> {
+    w.store().relay(&queue(DEFAULT), rows).await.unwrap()
+}
+
+async fn relay(w: &World, row: &OutboxRow) -> RelayOutcome {
+    relay_all(w, vec![row.clone()]).await.remove(0)
+}
+
+#[track_caller]
+fn created(outcome: &RelayOutcome) -> TaskId {
+    match outcome {
+        RelayOutcome::Enqueue(EnqueueOutcome::New(id)) => id.clone(),
+        other => panic!("no task was created: {other:?}"),
+    }
+}
+
+#[track_caller]
+fn age(outcome: RelayOutcome) -> Duration {
+    match outcome {
+        RelayOutcome::Repeated { age } => age,
+        other => panic!("the row has no receipt: {other:?}"),
+    }
+}
+
+async fn signals(w: &World, workflow: &TaskId) -> u64 {
+    w.store().history(workflow, &HistoryCursor::default()).await.unwrap().signals
+}
+
+async fn a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone(w: &World) {
+    let plain = || task("a").retention(Duration::ZERO);
+    let unique = |key: &str, until| plain().unique(Unique::new(key).until(until));
+    let tasks = [
+        plain(),
+        plain().key("k"),
+        unique("1", Until::Started),
+        unique("2", Until::Finished),
+        unique("3", Until::Period(MINUTE)),
+    ];
+    let rows: Vec<_> = tasks.into_iter().enumerate().map(|(n, task)| task_row(&n.to_string(), task)).collect();
+    let ids: Vec<_> = relay_all(w, rows.clone()).await.iter().map(created).collect();
+    assert_eq!(w.store().queues().await.unwrap(), [queue(DEFAULT)]);
+
+    let deliveries = w.claim(9).await;
+    assert!(deliveries.iter().map(|delivery| &delivery.lease.task_id).eq(&ids));
+    for delivery in &deliveries {
+        w.succeed(delivery).await;
+    }
+    w.advance(40 * DAY);
+
+    for outcome in relay_all(w, rows).await {
+        w.assert_passed(age(outcome), 40 * DAY);
+    }
+    assert_eq!(w.stats().await.unfinished(), 0);
+}
+
+async fn a_repeated_row_does_not_change_the_holder_of_its_key_again(w: &World) {
+    let debounce = OnConflict::Debounce { wait: MINUTE, max_wait: DAY };
+    for (key, rule) in [("1", OnConflict::Replace), ("2", OnConflict::Reschedule), ("3", debounce)] {
+        let row = |n: u32| {
+            let task = task("a")
+                .payload(format!(r#"{{"n":{n}}}"#))
+                .delay(n * MINUTE)
+                .unique(Unique::new(key).on_conflict(rule));
+            task_row(&format!("{key}-{n}"), task)
+        };
+        let id = created(&relay_all(w, vec![row(1), row(2), row(3)]).await[0]);
+        let before = w.record(&id).await;
+
+        age(relay(w, &row(2)).await);
+        let after = w.record(&id).await;
+        assert_eq!((after.payload, after.due_at), (before.payload, before.due_at), "{rule:?}");
+    }
+}
+
+async fn a_row_that_another_task_absorbed_stays_absorbed(w: &World) {
+    let running = w.running(task("a").key("k").unique("u").retention(Duration::ZERO)).await;
+    let rows = vec![task_row("1", task("a").key("k")), task_row("2", task("a").unique("u"))];
+    let outcomes = relay_all(w, rows.clone()).await;
+    assert!(matches!(
+        outcomes[..],
+        [
+            RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::InProgress { .. })),
+            RelayOutcome::Enqueue(EnqueueOutcome::Existing { .. })
+        ]
+    ));
+
+    w.succeed(&running).await;
+    relay_all(w, rows).await.into_iter().map(age).for_each(drop);
+    assert_eq!(w.stats().await.unfinished(), 0);
+}
+
+async fn a_refused_row_has_no_receipt(w: &World) {
+    let replaces = || task("a").unique(Unique::new("u").on_conflict(OnConflict::Replace));
+    let running = w.running(replaces()).await;
+    let rows = vec![
+        task_row("1", replaces()),
+        signal_row("2", by_key("17")),
+        signal_row("3", WorkflowRef::Id(unknown_id(DEFAULT))),
+    ];
+    let refused = RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(running.lease.task_id.clone())));
+    let not_found = RelayOutcome::Signal(SignalOutcome::NotFound);
+    assert_eq!(relay_all(w, rows.clone()).await, [refused, not_found.clone(), not_found.clone()]);
+
+    w.succeed(&running).await;
+    w.enqueue(task("order").key("17")).await;
+    let outcomes = relay_all(w, rows).await;
+    created(&outcomes[0]);
+    assert_eq!(outcomes[1..], [STORED, not_found]);
+}
+
+async fn a_signal_creates_no_queue(w: &World) {
+    assert_eq!(relay(w, &signal_row("1", by_key("17"))).await, RelayOutcome::Signal(SignalOutcome::NotFound));
+    assert_eq!(w.store().queues().await.unwrap(), []);
+}
+
+async fn one_call_starts_a_workflow_and_signals_it_once(w: &World) {
+    for (key, delay) in [("17", Duration::ZERO), ("18", DAY)] {
+        let rows =
+            vec![task_row(key, task("order").key(key).delay(delay)), signal_row(&format!("signal {key}"), by_key(key))];
+        let outcomes = relay_all(w, rows.clone()).await;
+        let id = created(&outcomes[0]);
+        assert_eq!(outcomes[1], STORED);
+
+        relay_all(w, rows).await.into_iter().map(age).for_each(drop);
+        assert_eq!(signals(w, &id).await, 1);
+        assert_eq!(relay(w, &signal_row(&format!("by id {key}"), WorkflowRef::Id(id.clone()))).await, STORED);
+        assert_eq!(signals(w, &id).await, 2);
+    }
+}
+
+async fn a_signal_to_an_ended_workflow_does_not_reach_it_after_a_requeue(w: &World) {
+    let id = w.enqueue(task("order").key("17")).await;
+    w.cancel(&id).await;
+    let row = signal_row("1", by_key("17"));
+    assert_eq!(relay(w, &row).await, RelayOutcome::Signal(SignalOutcome::Finished(Status::Cancelled)));
+
+    w.requeue(&id).await;
+    age(relay(w, &row).await);
+    assert_eq!(signals(w, &id).await, 0);
+}
+
+async fn a_signal_beyond_the_limit_has_no_receipt(w: &World) {
+    w.enqueue(task("order").key("17")).await;
+    let rows: Vec<_> = (0..MAX_UNREAD_SIGNALS).map(|n| signal_row(&n.to_string(), by_key("17"))).collect();
+    for rows in rows.chunks(100) {
+        relay_all(w, rows.to_vec()).await;
+    }
+    for _ in 0..2 {
+        assert_eq!(relay(w, &signal_row("more", by_key("17"))).await, RelayOutcome::Signal(SignalOutcome::TooMany));
+    }
+}
+
+async fn the_depth_limit_does_not_apply(w: &World) {
+    w.set_limits(LimitChanges::new().depth(1)).await;
+    relay_all(w, vec![task_row("1", task("a")), task_row("2", task("a"))]).await;
+    assert_eq!(w.stats().await.queued, 2);
+}
+
+async fn large_rows_keep_their_order(w: &World) {
+    let payload = format!(r#"{{"text":"{}"}}"#, "x".repeat(300_000));
+    let rows = (0..5).map(|n| task_row(&n.to_string(), task("a").payload(payload.clone()))).collect();
+    let ids: Vec<_> = relay_all(w, rows).await.iter().map(created).collect();
+    let claimed = w.drain(dtq_tests::claim_request(9)).await;
+    assert!(ids.len() == 5 && claimed.iter().map(|delivery| &delivery.lease.task_id).eq(&ids));
+}
+
+async fn a_receipt_expires_soon_after_its_release_and_otherwise_late(w: &World) {
+    let [released, kept] = ["1", "2"].map(|token| task_row(token, task("a")));
+    relay_all(w, vec![released.clone(), kept.clone()]).await;
+    w.store().release_receipts(&queue(DEFAULT), vec!["1".into(), "unknown".into()]).await.unwrap();
+
+    w.advance(RELEASED_RECEIPT_RETENTION - MINUTE);
+    age(relay(w, &released).await);
+    w.advance(2 * MINUTE);
+    created(&relay(w, &released).await);
+
+    w.advance(RECEIPT_RETENTION - DAY);
+    age(relay(w, &kept).await);
+    w.advance(DAY);
+    created(&relay(w, &kept).await);
+}
+
+async fn a_receipt_ages_again_after_the_clock_was_set_back(w: &World) {
+    let row = task_row("1", task("a"));
+    relay(w, &row).await;
+    w.set_back(DAY);
+    assert_eq!(age(relay(w, &row).await), Duration::ZERO);
+    w.advance(MINUTE);
+    w.assert_passed(age(relay(w, &row).await), MINUTE);
+}
+
+async fn a_report_lasts_until_it_expires_or_is_removed(w: &World) {
+    let info = |id: &str| with!(RelayInfo::default(), id = id.into(), slow_read = Some(MINUTE));
+    let store = w.store();
+    for id in ["c", "b", "a", "b"] {
+        store.report_relay(id, Some(info(id))).await.unwrap();
+    }
+    store.report_relay("c", None).await.unwrap();
+    assert_eq!(store.relays().await.unwrap(), [info("a"), info("b")]);
+
+    w.advance(RelayInfo::TTL);
+    assert_eq!(store.relays().await.unwrap(), []);
+    store.report_relay("a", Some(info("a"))).await.unwrap();
+    w.set_back(DAY);
+    assert_eq!(store.relays().await.unwrap(), []);
+}
+
+on_both_stores! {
+    a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone,
+    a_repeated_row_does_not_change_the_holder_of_its_key_again,
+    a_row_that_another_task_absorbed_stays_absorbed,
+    a_refused_row_has_no_receipt,
+    a_signal_creates_no_queue,
+    one_call_starts_a_workflow_and_signals_it_once,
+    a_signal_to_an_ended_workflow_does_not_reach_it_after_a_requeue,
+    a_signal_beyond_the_limit_has_no_receipt,
+    the_depth_limit_does_not_apply,
+    large_rows_keep_their_order,
+    a_receipt_expires_soon_after_its_release_and_otherwise_late,
+    a_receipt_ages_again_after_the_clock_was_set_back,
+    a_report_lasts_until_it_expires_or_is_removed,
+}

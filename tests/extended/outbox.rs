@@ -1,0 +1,103 @@
+//! The outbox on Postgres with many rows and many relays, and on a cluster. `standard/outbox` has the other tests.
+
+use std::time::{Duration, Instant};
+
+use dtq::outbox::Relay;
+use dtq::store::BATCH;
+use dtq::{Client, RedisOptions};
+use dtq_tests::{AppDatabase, Cluster, PostgresServer, RecordingPool, Statement, TIMEOUT, World, eventually};
+use futures_util::future::join_all;
+use sqlx::AssertSqlSafe;
+
+#[dtq::task(queue = "stored")]
+async fn from_outbox(number: u32) {
+    let _ = number;
+}
+
+async fn commit(db: &AppDatabase, queue: &str, count: u32) {
+    let mut tx = db.begin().await;
+    from_outbox::enqueue_many(0..count).queue(queue).in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+}
+
+async fn queued(client: &Client, queue: &str, count: u64) {
+    let has_all = || async { client.queue(queue).stats().await.ok().filter(|stats| stats.queued == count) };
+    eventually(&format!("{queue} has {count} tasks"), has_all).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_outbox_is_read_and_changed_through_its_indexes() {
+    let w = World::sqlite().await;
+    let db = AppDatabase::on(PostgresServer::start().unwrap()).await;
+    commit(&db, "stored", 50_000).await;
+    db.execute("ANALYZE dtq_outbox").await;
+    let pool = RecordingPool::new(&db);
+    let find = |word: &str| pool.statements().into_iter().find(|statement| statement.sql.starts_with(word));
+    let has_updated = eventually("a batch is relayed", || async { find("UPDATE") });
+    Relay::new(pool.clone(), w.client()).run_until(has_updated).await;
+
+    for Statement { sql, parameter, .. } in [pool.reads().remove(0), find("UPDATE").unwrap()] {
+        // After five executions, Postgres may use a plan that does not depend on the parameter.
+        for plan_mode in ["force_custom_plan", "force_generic_plan"] {
+            let explain = format!(
+                "SET plan_cache_mode = {plan_mode}; PREPARE statement AS {sql};
+                 EXPLAIN EXECUTE statement ('{parameter}'); DEALLOCATE statement"
+            );
+            let rows = sqlx::raw_sql(AssertSqlSafe(explain)).fetch_all(&db.pool).await.unwrap();
+            let plan = rows.iter().map(|row| sqlx::Row::get(row, 0)).collect::<Vec<String>>().join("\n");
+            assert!(plan.contains("Index Scan") && !plan.contains("Seq Scan"), "{plan}");
+        }
+    }
+}
+
+/// The benchmark has the share of rows that are sent twice, which depends on the speed of the machine.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_relay_repeats_about_one_batch_of_others_in_a_second() {
+    const ROWS: u32 = 300;
+    const BURSTS: u32 = 30;
+    let w = World::redis().await;
+    let db = AppDatabase::on(PostgresServer::start().unwrap()).await;
+    let pool = RecordingPool::new(&db);
+    let began = Instant::now();
+    let relays: Vec<_> = (0..8).map(|_| tokio::spawn(Relay::new(pool.clone(), w.client()).run())).collect();
+    for burst in 1..=BURSTS {
+        commit(&db, "stored", ROWS).await;
+        queued(&w.client(), "stored", (burst * ROWS).into()).await;
+    }
+    relays.iter().for_each(tokio::task::JoinHandle::abort);
+    join_all(relays).await;
+
+    // The jitter shortens a pause by up to a quarter.
+    let pauses = began.elapsed().as_millis() as usize / 750 + 1;
+    let repeated = pool.rows_read() - (ROWS * BURSTS) as usize;
+    assert!(repeated <= 8 * BATCH * pauses, "{repeated} rows were repeated in {:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_frozen_or_down_stops_only_its_queues() {
+    let mut cluster = Cluster::start(3).unwrap();
+    let db = AppDatabase::sqlite().await;
+    // A call to the frozen node outlasts the wait for the other queue.
+    let options = RedisOptions::default().response_timeout(2 * TIMEOUT).connect_timeout(Duration::from_secs(5));
+    let client = Client::redis(&cluster.url(), options).unwrap();
+    let node_of = |name: &str| cluster.node_of(&format!("{{{name}}}")).unwrap();
+    let mut names = ["a", "b", "c"].into_iter().filter(|name| node_of(name) != node_of("@fleet"));
+    let (stopped, other) = (names.next().unwrap(), names.next().unwrap());
+    let node = node_of(stopped);
+    let relay = tokio::spawn(Relay::new(db.pool.clone(), client.clone()).run());
+
+    cluster.nodes()[node].pause();
+    commit(&db, stopped, 300).await;
+    commit(&db, other, 300).await;
+    queued(&client, other, 300).await;
+    cluster.nodes()[node].resume();
+    queued(&client, stopped, 300).await;
+
+    db.relayed().await;
+    cluster.kill(node).unwrap();
+    commit(&db, stopped, 300).await;
+    commit(&db, other, 300).await;
+    queued(&client, other, 600).await;
+    assert_eq!(db.errors().await, [""; 0]);
+    relay.abort();
+}

@@ -1,0 +1,96 @@
+//! Each driver of `dtq::driver!` in a program outside of the workspace. These tests need access to the crate registry.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use dtq_tests::{AppDatabase, PostgresServer, RedisServer, run, stdout_of, temp_dir};
+
+use super::sqlite_versions::beside;
+use super::{cargo_in, fixtures, target_dir};
+
+/// The programs have the same profile as the fixtures, so that Cargo reuses their dependencies.
+const COMMON: &str = r#"
+    [profile.dev]
+    debug = false
+
+    [dependencies]
+    dtq = { path = "DTQ", default-features = false, features = ["redis"] }
+    tokio = "1"
+"#;
+
+/// Creates a program from these modules of the folder `programs`. Each has a `run` function.
+fn program(name: &str, dependencies: &str, modules: &[(&str, &str)]) -> PathBuf {
+    let calls: String = modules.iter().map(|(module, _)| format!("{module}::run().await.unwrap();")).collect();
+    let declarations: String = modules.iter().map(|(module, _)| format!("mod {module};")).collect();
+    let main = format!("#![deny(warnings)] mod common; {declarations} #[tokio::main] async fn main() {{ {calls} }}");
+    let folder = beside(name, &format!("{COMMON}{dependencies}"), &main);
+    for (module, code) in [("common", include_str!("programs/common.rs"))].iter().chain(modules) {
+        fs::write(folder.join(format!("src/{module}.rs")), code).unwrap();
+    }
+    folder
+}
+
+/// Builds a program, runs it with a new store and new databases, and returns its output.
+async fn output_of(name: &str, folder: &std::path::Path) -> String {
+    {
+        let _one_build_at_a_time = fixtures();
+        stdout_of(cargo_in(folder).arg("build"));
+    }
+    let store = RedisServer::start();
+    let postgres = AppDatabase::on(PostgresServer::start().unwrap()).await;
+    let sqlite = AppDatabase::sqlite().await;
+    let empty = temp_dir();
+    let mut command = Command::new(target_dir().join("debug").join(name));
+    command.env("STORE", store.url()).env("POSTGRES", &postgres.url).env("SQLITE", &sqlite.url);
+    // The calls must not open the default store, which is invalid here.
+    stdout_of(command.env("DTQ_URL", "none:").current_dir(empty.path()))
+}
+
+const SQLX: (&str, &str) = ("with_sqlx", include_str!("programs/with_sqlx.rs"));
+
+fn sqlx(version: &str) -> String {
+    format!(
+        r#"sqlx = {{ version = "{version}", default-features = false, features = ["runtime-tokio", "postgres", "sqlite"] }}"#
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_driver_commits_rolls_back_and_relays_and_its_misuse_is_explained() {
+    let dependencies = sqlx("0.9")
+        + r#"
+        deadpool-postgres = "0.15"
+        diesel = { version = "2", default-features = false, features = ["postgres", "r2d2"] }
+        sea-orm = { version = "2", default-features = false, features = ["runtime-tokio", "sqlx-postgres"] }
+        tokio-postgres = "0.7"
+    "#;
+    let modules = [
+        SQLX,
+        ("with_sea_orm", include_str!("programs/with_sea_orm.rs")),
+        ("with_tokio_postgres", include_str!("programs/with_tokio_postgres.rs")),
+        ("with_diesel", include_str!("programs/with_diesel.rs")),
+    ];
+    let folder = program("drivers", &dependencies, &modules);
+    let ran = "sqlx::Postgres\nsqlx::Sqlite\nsea_orm\ntokio_postgres\ndeadpool_postgres\ndiesel\n";
+    assert_eq!(output_of("drivers", &folder).await, ran);
+
+    fs::write(folder.join("src/main.rs"), include_str!("programs/mistakes.rs")).unwrap();
+    let _one_build_at_a_time = fixtures();
+    let errors = run(cargo_in(&folder).arg("build")).err;
+    for words in [
+        "Postgres>` is not a database transaction that dtq knows",
+        "a pool is not a transaction",
+        "Sqlite>` is not a connection pool that dtq knows",
+        "name the driver once in the program",
+        // docs/reference/compiler-errors.md quotes this.
+        "multiple `impl`s satisfying",
+    ] {
+        assert!(errors.contains(words), "{words:?} is not in {errors}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_previous_version_of_sqlx_works_too() {
+    let folder = program("previous-sqlx", &sqlx("0.8"), &[SQLX]);
+    assert_eq!(output_of("previous-sqlx", &folder).await, "sqlx::Postgres\nsqlx::Sqlite\n");
+}

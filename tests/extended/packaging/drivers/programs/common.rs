@@ -1,0 +1,42 @@
+//! What the programs of all drivers share.
+
+use std::time::Duration;
+
+use dtq::outbox::Database;
+use dtq::prelude::*;
+use dtq::{Worker, WorkerConfig};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+pub type Result<T = ()> = std::result::Result<T, dtq::BoxError>;
+
+pub const KEEP: Duration = Duration::from_secs(60);
+
+#[dtq::task]
+pub async fn note(#[state] notes: &UnboundedSender<String>, text: String) {
+    notes.send(text).unwrap();
+}
+
+pub fn variable(name: &str) -> String {
+    std::env::var(name).unwrap()
+}
+
+/// Runs a worker with a relay, and prints the text of the first task that runs. That shows a row that was not rolled back.
+pub async fn print_first_note<M: 'static>(pool: impl Database<M>) -> Result {
+    let (sender, mut notes) = unbounded_channel::<String>();
+    let mut app = App::new();
+    app.state(sender).outbox(pool);
+    let client = Client::connect(&variable("STORE"))?;
+    let worker = Worker::new(client.clone(), app, WorkerConfig::new().concurrency(1))?.start().await?;
+
+    let works = async {
+        println!("{}", notes.recv().await.unwrap());
+        // The relay also counts its rows through the driver.
+        while !client.relays().await?.iter().any(|relay| relay.backlog.is_some() && relay.database_problem.is_none()) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Result::Ok(())
+    };
+    tokio::time::timeout(KEEP, works).await??;
+    worker.stop().await;
+    Ok(())
+}

@@ -1,0 +1,28 @@
+use diesel::r2d2::{ConnectionManager, Pool};
+use diesel::{Connection, PgConnection};
+use dtq::outbox::first_time_blocking;
+
+use crate::common::{KEEP, Result, note, print_first_note, variable};
+
+dtq::driver!(diesel::Postgres);
+
+fn produce(pool: &Pool<ConnectionManager<PgConnection>>) -> Result {
+    let rolled_back: Result = PgConnection::establish(&variable("POSTGRES"))?.transaction(|conn| {
+        note::enqueue("rolled back".into()).in_transaction_blocking(conn)?;
+        Err("on purpose".into())
+    });
+    assert_eq!(rolled_back.unwrap_err().to_string(), "on purpose");
+
+    pool.get()?.transaction(|conn| {
+        assert!(first_time_blocking(&mut *conn, "diesel", KEEP)? && !first_time_blocking(&mut *conn, "diesel", KEEP)?);
+        Ok(note::enqueue("diesel".into()).in_transaction_blocking(&mut *conn)?)
+    })
+}
+
+pub async fn run() -> Result {
+    let pool = Pool::new(ConnectionManager::new(variable("POSTGRES")))?;
+    let for_relay = pool.clone();
+    // Outside of any runtime.
+    std::thread::spawn(move || produce(&pool)).join().unwrap()?;
+    print_first_note(for_relay).await
+}

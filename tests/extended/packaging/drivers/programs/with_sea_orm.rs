@@ -1,0 +1,23 @@
+use dtq::outbox::first_time;
+use sea_orm::{Database, DatabaseConnection, TransactionTrait};
+
+use crate::common::{KEEP, Result, note, print_first_note, variable};
+
+dtq::driver!(sea_orm::Postgres);
+
+async fn produce(db: DatabaseConnection) -> Result {
+    let tx = db.begin().await?;
+    note::enqueue("rolled back".into()).in_transaction(&tx).await?;
+    tx.rollback().await?;
+
+    let tx = db.begin().await?;
+    assert!(first_time(&tx, "sea_orm", KEEP).await? && !first_time(&tx, "sea_orm", KEEP).await?);
+    note::enqueue("sea_orm".into()).in_transaction(&tx).await?;
+    Ok(tx.commit().await?)
+}
+
+pub async fn run() -> Result {
+    let db = Database::connect(variable("POSTGRES")).await?;
+    tokio::spawn(produce(db.clone())).await??;
+    print_first_note(db).await
+}

@@ -1,0 +1,31 @@
+use dtq::outbox::first_time;
+
+use crate::common::{KEEP, Result, note, print_first_note, variable};
+
+dtq::driver!(sqlx::Postgres);
+dtq::driver!(sqlx::Sqlite);
+
+macro_rules! run {
+    ($pool:ty, $url:literal, $name:literal) => {
+        let pool = <$pool>::connect(&variable($url)).await?;
+        let for_relay = pool.clone();
+        let produce = async move {
+            let mut tx = pool.begin().await?;
+            note::enqueue("rolled back".into()).in_transaction(&mut tx).await?;
+            tx.rollback().await?;
+
+            let mut tx = pool.begin().await?;
+            assert!(first_time(&mut tx, $name, KEEP).await? && !first_time(&mut tx, $name, KEEP).await?);
+            note::enqueue($name.into()).in_transaction(&mut *tx).await?;
+            Result::Ok(tx.commit().await?)
+        };
+        tokio::spawn(produce).await??;
+        print_first_note(for_relay).await?;
+    };
+}
+
+pub async fn run() -> Result {
+    run!(sqlx::PgPool, "POSTGRES", "sqlx::Postgres");
+    run!(sqlx::SqlitePool, "SQLITE", "sqlx::Sqlite");
+    Ok(())
+}

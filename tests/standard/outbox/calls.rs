@@ -1,0 +1,246 @@
+//! Calls and signals from Rust.
+
+use std::error::Error;
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::{Record, Status};
+use dtq::{ClientLimits, Idempotency, OnConflict, SignalError, Unique, Until};
+use dtq_tests::{DEFAULT, TIMEOUT, World, eventually, on_both_stores};
+
+use crate::fixture::Fixture;
+use crate::program::numbered;
+use crate::tasks::{APPROVED, charge, echo, exclusive, hook, index, order, refresh};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn hello() -> Call<echo> {
+    echo::enqueue("hello".into(), 1)
+}
+
+async fn a_commit_creates_one_task_and_a_rollback_none(w: &World) {
+    let f = Fixture::new(w).await;
+    let mut rolled_back = f.db.begin().await;
+    numbered::enqueue(0, 1).in_transaction(&mut rolled_back).await.unwrap();
+    rolled_back.rollback().await.unwrap();
+    f.commit(numbered::enqueue(0, 2)).await;
+
+    let mut open = f.db.begin().await;
+    numbered::enqueue(0, 3).in_transaction(&mut *open).await.unwrap();
+    f.relay_until(f.record::<numbered>()).await;
+    assert_eq!(f.numbers().await, [(0, 2)]);
+
+    open.commit().await.unwrap();
+    f.relay().await;
+    assert_eq!(f.numbers().await, [(0, 2), (0, 3)]);
+}
+
+async fn many_calls_keep_their_order(w: &World) {
+    let f = Fixture::new(w).await;
+    let calls: Vec<_> = (0..300).map(|number| (0, number)).collect();
+    let mut tx = f.db.begin().await;
+    numbered::enqueue_many(calls.clone()).in_transaction(&mut tx).await.unwrap();
+    numbered::enqueue_many(calls[..0].to_vec()).in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+
+    f.relay().await;
+    assert_eq!(f.numbers().await, calls);
+}
+
+async fn a_task_has_the_same_options_as_after_a_plain_enqueue(w: &World) {
+    let f = Fixture::new(w).await;
+    let client = f.client.with_meta("tenant", "7").with_enqueue_hook(|task, metadata| metadata.insert("hook", task));
+    let due = w.now().plus(HOUR);
+    let call = |queue: &str| {
+        let call =
+            charge::enqueue(17).queue(queue).priority(2).timeout(HOUR).retention(99 * HOUR).dead_letter(false).at(due);
+        call.unique(Unique::new("u").until(Until::Period(HOUR))).meta("request", "f3a9").on(&client)
+    };
+    let plain = w.record(call("plain").await.unwrap().id()).await;
+    let mut tx = f.db.begin().await;
+    call("relayed").in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+    f.relay().await;
+
+    let relayed = charge::by_key("order-17").queue("relayed").on(&client).record().await.unwrap().unwrap();
+    let options = |record: Record| {
+        let Record { status, priority, policy, payload, metadata, due_at, idempotency_key, unique_key, .. } = record;
+        (status, priority, policy, payload, metadata, due_at, idempotency_key, unique_key)
+    };
+    assert_eq!(options(relayed), options(plain));
+}
+
+async fn keys_apply_when_the_row_is_relayed(w: &World) {
+    let f = Fixture::new(w).await;
+    let debounced = |number| numbered::enqueue(1, number).unique(Unique::new("d").debounce(HOUR, 2 * HOUR));
+    let replaced = |number| numbered::enqueue(2, number).unique(Unique::new("r").on_conflict(OnConflict::Replace));
+    let idempotent = |number| numbered::enqueue(3, number).idempotency_key(Idempotency::new("i").keep(HOUR));
+    let skipped = |number| numbered::enqueue(4, number).unique("s");
+    for call in [1, 2].into_iter().flat_map(|n| [debounced(n), replaced(n), idempotent(n), skipped(n)]) {
+        f.commit(call).await;
+    }
+
+    f.relay().await;
+    assert_eq!(f.numbers().await, [(1, 2), (2, 2), (3, 1), (4, 1)]);
+    assert_eq!((w.stats_of("stored").await.delayed, f.db.errors().await), (1, vec![]));
+}
+
+async fn a_replacement_waits_for_the_running_holder_of_its_key(w: &World) {
+    let f = Fixture::new(w).await;
+    let worker = f.worker().await;
+    f.commit(refresh::enqueue(1)).await;
+    f.probe.wait_for("version 1", 1).await;
+
+    f.commit(refresh::enqueue(2)).await;
+    let error = eventually("the row has an error", || async { f.db.errors().await.pop() }).await;
+    assert!(error.contains("holds the unique key"), "{error}");
+    f.probe.open(2);
+    f.probe.wait_for("version 2", 1).await;
+    worker.stop().await;
+}
+
+async fn a_payload_arrives_unchanged(w: &World) {
+    let f = Fixture::new(w).await;
+    let text = "\0 \\u0000 \" ' \n é \u{1f980}".to_owned();
+    f.commit(echo::enqueue(text.clone(), u64::MAX)).await;
+    f.db.insert_row(DEFAULT, "echo", r#"{ "number": 18446744073709551615, "text": "\u0000" }"#, "{}").await;
+
+    f.relay().await;
+    let records = f.records::<echo>().await;
+    let plain = w.record(echo::enqueue(text, u64::MAX).on(&f.client).await.unwrap().id()).await;
+    assert_eq!(records[0].payload, plain.payload);
+    assert_eq!(records[1].payload, r#"{ "number": 18446744073709551615, "text": "\u0000" }"#);
+}
+
+async fn the_delay_and_the_time_to_live_count_from_the_insert(w: &World) {
+    let f = Fixture::new(w).await;
+    for call in [hello().delay(3 * HOUR), hello().delay(HOUR), hello().ttl(HOUR), hello().ttl(3 * HOUR)] {
+        f.commit(call).await;
+    }
+    f.db.age_rows(2 * HOUR).await;
+    f.relay().await;
+
+    assert_eq!(w.claim(9).await.len(), 2);
+    let records = f.records::<echo>().await;
+    let statuses: Vec<_> = records.iter().map(|record| record.status).collect();
+    assert_eq!(statuses, [Status::Delayed, Status::Running, Status::Expired, Status::Running]);
+    for left in [records[0].due_at.unwrap().since(records[0].enqueued_at), records[3].policy.ttl.unwrap()] {
+        assert!(left <= HOUR && left > HOUR - 3 * TIMEOUT, "{left:?}");
+    }
+}
+
+async fn ordered_tasks_have_their_secrets_metadata_and_failure_handler(w: &World) {
+    let f = Fixture::new(w).await;
+    for token in ["first", "gone", "third"] {
+        f.commit(hook::enqueue(7, Secret::new(token.into())).meta("request", "f3a9")).await;
+    }
+    for payload in f.db.texts("SELECT payload FROM dtq_outbox").await {
+        assert!(payload.starts_with(r#"{"customer":7,"token":{"$secret":"test:"#), "{payload}");
+    }
+    f.relay().await;
+    assert_eq!(w.stats().await.waiting, 2);
+
+    let worker = f.worker().await;
+    f.probe.wait_for("7 third f3a9", 1).await;
+    f.probe.wait_for("failed 7", 1).await;
+    let hooks: Vec<_> = f.probe.notes().into_iter().filter(|note| note.starts_with('7')).collect();
+    assert_eq!(hooks, ["7 first f3a9", "7 gone f3a9", "7 third f3a9"]);
+    worker.stop().await;
+}
+
+async fn calls_of_a_batch_function_form_a_batch(w: &World) {
+    let f = Fixture::new(w).await;
+    for page in 1..=3 {
+        f.commit(index::enqueue(page)).await;
+    }
+    let worker = f.worker().await;
+    f.probe.wait_for("[1, 2, 3]", 1).await;
+    worker.stop().await;
+}
+
+async fn one_transaction_starts_a_workflow_and_signals_it(w: &World) {
+    let f = Fixture::new(w).await;
+    let worker = f.worker().await;
+    let mut tx = f.db.begin().await;
+    order::enqueue(17).in_transaction(&mut tx).await.unwrap();
+    order::by_key("17").signal(APPROVED, "by key".into()).in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+
+    let handle = f.client.handle::<String>(f.record::<order>().await.id);
+    for (value, commits) in [("rolled back", false), ("by id", true)] {
+        let mut tx = f.db.begin().await;
+        handle.signal(APPROVED, value.into()).in_transaction(&mut tx).await.unwrap();
+        if commits { tx.commit().await } else { tx.rollback().await }.unwrap();
+    }
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "17: by key, by id");
+
+    let mut tx = f.db.begin().await;
+    handle.signal(APPROVED, "too late".into()).in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+    f.db.relayed().await;
+    assert_eq!(f.db.errors().await, [""; 0]);
+    worker.stop().await;
+}
+
+async fn the_secret_in_a_signal_is_encrypted(w: &World) {
+    let f = Fixture::new(w).await;
+    f.commit(order::enqueue(17)).await;
+    let mut tx = f.db.begin().await;
+    let signal = order::by_key("17").on(&f.client).signal(Signal::new("pin"), Secret::new(1234));
+    signal.in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+
+    let value = f.db.texts("SELECT payload FROM dtq_outbox WHERE task = 'pin'").await.remove(0);
+    assert!(value.starts_with(r#"{"$secret":"test:"#), "{value}");
+    f.relay().await;
+    assert_eq!(f.db.errors().await, [""; 0]);
+}
+
+async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &World) {
+    let f = Fixture::new(w).await;
+    let strict = f.client.with_limits(ClientLimits::default().max_payload(10));
+    let mut tx = f.db.begin().await;
+    let errors = [
+        (exclusive::enqueue().in_transaction(&mut tx).await, "no caller could receive a conflict"),
+        (hello().on(&strict).in_transaction(&mut tx).await, "more than 10 bytes"),
+        (hello().meta("a b", "").in_transaction(&mut tx).await, "meta is invalid"),
+        (hook::enqueue(7, Secret::new(String::new())).delay(HOUR).in_transaction(&mut tx).await, "delay is invalid"),
+    ];
+    for (result, words) in errors {
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+    for (key, name) in [("17", ""), ("17", "\0"), ("", "approved")] {
+        let sent = order::by_key(key).signal(Signal::new(name), ()).in_transaction(&mut tx).await;
+        assert!(matches!(sent, Err(SignalError::Invalid { .. })), "{sent:?}");
+    }
+
+    exclusive::enqueue().unique("other").in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+    assert_eq!(f.db.rows().await, 1);
+}
+
+async fn a_missing_table_is_an_error_with_a_remedy_and_the_error_of_the_driver(w: &World) {
+    let f = Fixture::new(w).await;
+    f.db.execute("DROP TABLE dtq_outbox").await;
+    let error = hello().in_transaction(&mut f.db.begin().await).await.unwrap_err();
+    assert!(matches!(error, EnqueueError::Database(_)), "{error:?}");
+    assert!(error.to_string().contains("create the tables that `dtq outbox schema` prints"), "{error}");
+    assert!(error.source().unwrap().is::<sqlx::Error>());
+}
+
+on_both_stores! {
+    a_commit_creates_one_task_and_a_rollback_none,
+    many_calls_keep_their_order,
+    a_task_has_the_same_options_as_after_a_plain_enqueue,
+    keys_apply_when_the_row_is_relayed,
+    a_replacement_waits_for_the_running_holder_of_its_key,
+    a_payload_arrives_unchanged,
+    the_delay_and_the_time_to_live_count_from_the_insert,
+    ordered_tasks_have_their_secrets_metadata_and_failure_handler,
+    calls_of_a_batch_function_form_a_batch,
+    one_transaction_starts_a_workflow_and_signals_it,
+    the_secret_in_a_signal_is_encrypted,
+    an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable,
+    a_missing_table_is_an_error_with_a_remedy_and_the_error_of_the_driver,
+}

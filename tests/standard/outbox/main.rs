@@ -1,0 +1,15 @@
+//! Tasks in database transactions. The application's database is SQLite, unless `DTQ_TEST_DATABASE` is `postgres`.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod calls;
+mod crashes;
+mod fixture;
+mod inbox;
+#[path = "../../programs/e2e_outbox/tasks.rs"]
+mod program;
+mod second_delivery;
+mod service;
+mod sql_rows;
+mod status;
+mod tasks;
+mod test_app;

@@ -1,0 +1,91 @@
+//! A row stays in the outbox until the store has kept its receipt for a minute.
+
+use std::time::Duration;
+
+use dtq_tests::{World, eventually, on_both_stores};
+
+use crate::fixture::Fixture;
+use crate::program::numbered;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+impl Fixture<'_> {
+    /// Moves the store's clock, and relays the rows again.
+    pub(crate) async fn relay_after(&self, time: Duration) {
+        self.w.advance(time);
+        self.db.make_due().await;
+        self.relay().await;
+    }
+
+    /// Copies the rows of the outbox.
+    pub(crate) async fn back_up(&self) {
+        self.db.execute("CREATE TABLE backup AS SELECT token, queue, task, payload, options FROM dtq_outbox").await;
+    }
+
+    /// Inserts the copies, as if the database had lost their deletion.
+    pub(crate) async fn restore(&self) {
+        self.db.execute("INSERT INTO dtq_outbox (token, queue, task, payload, options) SELECT * FROM backup").await;
+    }
+}
+
+async fn a_row_is_deleted_only_after_its_receipt_is_a_minute_old(w: &World) {
+    let f = Fixture::new(w).await;
+    f.commit(numbered::enqueue(0, 1)).await;
+    f.relay().await;
+    f.relay_after(Duration::ZERO).await;
+    assert_eq!(f.db.rows().await, 1);
+
+    f.relay_after(MINUTE).await;
+    assert_eq!((f.db.rows().await, f.numbers().await), (0, vec![(0, 1)]));
+}
+
+async fn the_second_delivery_restores_a_write_that_the_store_has_lost(w: &World) {
+    let f = Fixture::new(w).await;
+    f.commit(numbered::enqueue(0, 1)).await;
+    f.relay().await;
+
+    let after_the_loss = World::sqlite().await;
+    let f = Fixture { w: &after_the_loss, client: after_the_loss.client(), ..f };
+    f.relay_after(MINUTE).await;
+    assert_eq!((f.db.rows().await, f.numbers().await), (1, vec![(0, 1)]));
+}
+
+async fn a_lost_deletion_is_absorbed_for_ten_minutes(w: &World) {
+    let f = Fixture::new(w).await;
+    f.commit(numbered::enqueue(0, 1)).await;
+    f.back_up().await;
+    f.relay().await;
+    f.relay_after(MINUTE).await;
+
+    f.restore().await;
+    f.relay_after(8 * MINUTE).await;
+    assert_eq!((f.db.rows().await, f.numbers().await), (0, vec![(0, 1)]));
+
+    // The relay has released the receipt, so an older backup repeats its rows. One relay runs throughout, because a relay that
+    // stops does not wait long for its releases.
+    let repeats = eventually("the receipt has expired", || async {
+        w.advance(11 * MINUTE);
+        f.restore().await;
+        f.db.relayed().await;
+        (f.numbers().await.len() == 2).then_some(())
+    });
+    f.relay_until(repeats).await;
+}
+
+async fn a_commit_that_the_database_loses_still_has_its_task(w: &World) {
+    let f = Fixture::new(w).await;
+    f.commit(numbered::enqueue(0, 1)).await;
+    f.relay().await;
+    f.db.execute("DELETE FROM dtq_outbox").await;
+
+    f.commit(numbered::enqueue(0, 2)).await;
+    f.relay().await;
+    assert_eq!(f.numbers().await, [(0, 1), (0, 2)]);
+}
+
+on_both_stores! {
+    a_row_is_deleted_only_after_its_receipt_is_a_minute_old,
+    the_second_delivery_restores_a_write_that_the_store_has_lost,
+    a_lost_deletion_is_absorbed_for_ten_minutes,
+    a_commit_that_the_database_loses_still_has_its_task,
+}

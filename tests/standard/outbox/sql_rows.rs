@@ -1,0 +1,188 @@
+//! Rows that triggers and programs in other languages write.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dtq::outbox::Dialect;
+use dtq::types::Status;
+use dtq_tests::{DEFAULT, TIMEOUT, World, on_both_stores, unknown_id};
+use serde_json::{Value, json};
+
+use crate::fixture::Fixture;
+use crate::program::numbered;
+use crate::tasks::{charge, echo, hook, order};
+
+const HELLO: &str = r#"{"text": "hello", "number": 1}"#;
+
+async fn the_row_of_a_trigger_gets_the_options_and_keys_of_its_task(w: &World) {
+    let f = Fixture::new(w).await;
+    let postgres = "CREATE FUNCTION charge() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO dtq_outbox (queue, task, payload) VALUES ('high', 'charge', json_build_object('order', NEW.id));
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER charge AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION charge()";
+    let sqlite = "CREATE TRIGGER charge AFTER INSERT ON orders BEGIN
+            INSERT INTO dtq_outbox (queue, task, payload) VALUES ('high', 'charge', json_object('order', NEW.id));
+        END";
+    f.db.execute("CREATE TABLE orders (id bigint)").await;
+    f.db.execute(f.db.choose(postgres, sqlite)).await;
+    f.db.execute("INSERT INTO orders VALUES (17), (17)").await;
+    f.db.insert_row("high", "bill", r#"{"order": 17}"#, "{}").await;
+    f.relay().await;
+
+    assert_eq!((w.stats_of("high").await.queued, f.db.errors().await), (1, vec![]));
+    let task = f.record::<charge>().await;
+    assert_eq!((task.priority.level(), task.policy.max_attempts), (8, 9));
+    assert_eq!(
+        (task.policy.timeout, task.idempotency_key.as_deref()),
+        (Some(Duration::from_secs(7)), Some("order-17"))
+    );
+}
+
+async fn the_options_are_those_of_the_http_api(w: &World) {
+    let f = Fixture::new(w).await;
+    let options = json!({
+        "priority": 1, "max_attempts": 2, "ttl": "9000d", "at": "2040-01-01T00:00:00Z",
+        "idempotency_key": "i", "unique": "u", "meta": {"request": "f3a9"},
+    });
+    f.db.insert_row("other", "echo", HELLO, &options.to_string()).await;
+    f.relay().await;
+
+    let task = f.record::<echo>().await;
+    assert_eq!((task.id.queue().as_str(), task.priority.level(), task.policy.max_attempts), ("other", 1, 2));
+    assert_eq!(
+        (task.due_at.unwrap().to_string().as_str(), task.policy.ttl.is_some()),
+        ("2040-01-01T00:00:00.000Z", true)
+    );
+    let keys = (task.idempotency_key.as_deref(), task.unique_key.as_deref(), task.metadata.get("request"));
+    assert_eq!(keys, (Some("i"), Some("u"), Some("f3a9")));
+}
+
+async fn the_relay_encrypts_secrets_and_builds_ordered_groups(w: &World) {
+    let f = Fixture::new(w).await;
+    for customer in [7, 7, 8] {
+        f.db.insert_row(DEFAULT, "hook", &json!({"customer": customer, "token": "t0ps3cret"}).to_string(), "{}").await;
+    }
+    f.relay().await;
+
+    let records = f.records::<hook>().await;
+    assert!(records.iter().map(|record| record.status).eq([Status::Queued, Status::Waiting, Status::Queued]));
+    let payload: Value = serde_json::from_slice(&records[0].payload).unwrap();
+    assert!(payload["token"]["$secret"].as_str().unwrap().starts_with("test:"), "{payload}");
+}
+
+async fn a_task_of_another_program_gets_its_stored_definition(w: &World) {
+    let f = Fixture::new(w).await;
+    let worker = f.worker().await;
+    let stored = dtq_tests::eventually("the definitions are stored", || async {
+        w.store().definitions(Some("charge")).await.unwrap().remove("charge")
+    });
+    let keyed = stored.await.replace("charge", "foreign");
+    let plain = keyed.replace(r#""order-{order}""#, "null");
+    worker.stop().await;
+    w.store().store_definitions(BTreeMap::from([("plain".into(), plain), ("keyed".into(), keyed)])).await.unwrap();
+
+    for task in ["plain", "keyed"] {
+        f.db.insert_row("high", task, r#"{"order": 17}"#, "{}").await;
+    }
+    f.relay().await;
+    assert_eq!(w.claim_one_of("high").await.policy.max_attempts, 9);
+    let errors = f.db.errors().await;
+    assert!(errors.len() == 1 && errors[0].contains("only a program with the task function"), "{errors:?}");
+}
+
+async fn a_row_can_be_a_signal(w: &World) {
+    let f = Fixture::new(w).await;
+    let worker = f.worker().await;
+    let handle = order::enqueue(17).on(&f.client).await.unwrap();
+    f.db.insert_row(DEFAULT, "approved", r#""by key""#, r#"{"workflow": "order", "workflow_key": "17"}"#).await;
+    f.db.insert_row(DEFAULT, "approved", r#" "by id" "#, &json!({"workflow_id": handle.id()}).to_string()).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "17: by key, by id");
+    worker.stop().await;
+}
+
+async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
+    let f = Fixture::new(w).await;
+    let large = json!({"text": "x".repeat(2 << 20), "number": 1}).to_string();
+    let by_key = r#"{"workflow": "order", "workflow_key": "17"}"#;
+    let by_id = json!({"workflow_id": unknown_id("high")}).to_string();
+    let no_workflow = json!({"workflow_id": charge::enqueue(1).on(&f.client).await.unwrap().id()}).to_string();
+    let rows = [
+        ("no queue", "echo", HELLO, "{}", "queue name"),
+        (DEFAULT, "ecko", HELLO, "{}", r#"did you mean "echo"?"#),
+        (DEFAULT, "echo", "{", "{}", "not a JSON object"),
+        (DEFAULT, "echo", r#"{"text": "a"}"#, "{}", "the argument `number` is missing"),
+        (DEFAULT, "echo", r#"{"\u0000 é": 1}"#, "{}", r"unknown argument `\u{0} \u{e9}`"),
+        (DEFAULT, "echo", &large, "{}", "larger than the limit of 1048576 bytes"),
+        (DEFAULT, "echo", HELLO, "", "`options` is not a JSON object"),
+        (DEFAULT, "echo", HELLO, r#"{"dely": "1m"}"#, "unknown field `dely`, expected one of"),
+        (DEFAULT, "echo", HELLO, r#"{"delay": "10"}"#, "write 10s for seconds"),
+        (DEFAULT, "echo", HELLO, r#"{"delay": "1s", "at": "2040-01-01T00:00:00Z"}"#, "both `delay` and `at`"),
+        (DEFAULT, "echo", HELLO, r#"{"priority": 10}"#, "priorities go from 0"),
+        (DEFAULT, "echo", HELLO, r#"{"resolved": {"newer_kind": 1}}"#, "unknown variant `newer_kind`"),
+        (DEFAULT, "exclusive", "{}", "{}", "no caller could receive a conflict"),
+        (DEFAULT, "explode", r#"{"charge": null}"#, "{}", "panicked"),
+        ("other", "hook", r#"{"customer": 7, "token": "t"}"#, "{}", "an ordered group exists in only one queue"),
+        (DEFAULT, "hook", r#"{"customer": 7, "token": {"$secret": ":MQ=="}}"#, "{}", "`$secret` is reserved"),
+        (DEFAULT, "approved", r#"{"$secret": ":MQ=="}"#, by_key, "`$secret` is reserved"),
+        (DEFAULT, "approved", "yes", by_key, "its value is not JSON"),
+        (
+            DEFAULT,
+            "approved",
+            "1",
+            by_key,
+            "`order` with the key \"17\" in queue \"default\" has not been enqueued yet",
+        ),
+        (DEFAULT, "approved", "1", r#"{"workflow_key": "17"}"#, "either `workflow` and `workflow_key`"),
+        (DEFAULT, "approved", "1", r#"{"workflow": "echo", "workflow_key": "17"}"#, "echo is not a workflow"),
+        ("high", "approved", "1", &no_workflow, "charge is not a workflow"),
+        (DEFAULT, "approved", "1", &by_id, "set `queue` to high"),
+    ];
+    for (queue, task, payload, options, _) in rows {
+        f.db.insert_row(queue, task, payload, options).await;
+    }
+    let mut reasons: Vec<_> = rows.iter().map(|row| row.4).collect();
+    if f.db.dialect == Dialect::Sqlite {
+        f.db.execute(
+            "INSERT INTO dtq_outbox (queue, task, payload) VALUES ('default', 'echo', CAST(x'22ff22' AS TEXT))",
+        )
+        .await;
+        reasons.push("not UTF-8");
+    }
+    f.db.insert_row(DEFAULT, "echo", HELLO, "{}").await;
+    // Old rows are retried only after a minute.
+    f.db.age_rows(Duration::from_secs(3600)).await;
+    f.relay().await;
+
+    let errors = f.db.errors().await;
+    assert_eq!((errors.len(), w.stats().await.unfinished()), (reasons.len(), 1), "{errors:#?}");
+    for (error, reason) in errors.iter().zip(reasons) {
+        assert!(error.contains(reason), "{reason:?} is not in {error}");
+    }
+}
+
+async fn a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs(w: &World) {
+    let f = Fixture::new(w).await;
+    let row = r#"('stored', 'misspelled', '{"producer": 0, "number": 2}')"#;
+    f.db.execute(&format!("INSERT INTO dtq_outbox (queue, task, payload) VALUES {}", [row; 300].join(", "))).await;
+    f.commit(numbered::enqueue(0, 0)).await;
+    f.db.age_rows(Duration::from_secs(3600)).await;
+    f.relay().await;
+    assert_eq!((f.db.errors().await.len(), f.numbers().await), (300, vec![(0, 0)]));
+
+    f.db.execute("UPDATE dtq_outbox SET task = 'numbered' WHERE seq = 1").await;
+    f.db.make_due().await;
+    f.commit(numbered::enqueue(0, 1)).await;
+    f.relay().await;
+    assert_eq!((f.db.errors().await.len(), f.numbers().await), (299, vec![(0, 0), (0, 1), (0, 2)]));
+}
+
+on_both_stores! {
+    the_row_of_a_trigger_gets_the_options_and_keys_of_its_task,
+    the_options_are_those_of_the_http_api,
+    the_relay_encrypts_secrets_and_builds_ordered_groups,
+    a_task_of_another_program_gets_its_stored_definition,
+    a_row_can_be_a_signal,
+    each_invalid_row_gets_its_reason_and_blocks_no_other,
+    a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs,
+}

@@ -1,0 +1,113 @@
+//! What operators see of an outbox.
+
+use std::time::Duration;
+
+use dtq::outbox::Relay;
+use dtq_tests::{
+    AppDatabase, DEFAULT, ProgramFixture, RecordingPool, World, eventually, http, lasting, on_both_stores,
+};
+
+use crate::fixture::Fixture;
+use crate::program::numbered;
+
+/// Waits until the output of `doctor` contains a text, and returns it.
+async fn doctor_says(w: &World, words: &str) -> String {
+    let cli = ProgramFixture::new(w);
+    // The first call builds the command.
+    cli.dtq(&["--help"]);
+    let report = || async {
+        lasting(Duration::from_millis(100)).await;
+        Some(cli.dtq(&["doctor"]).out).filter(|report| report.contains(words))
+    };
+    eventually(&format!("doctor says {words:?}"), report).await
+}
+
+async fn a_failing_row_is_shown_everywhere(w: &World) {
+    let f = Fixture::new(w).await;
+    doctor_says(w, "0 relays").await;
+    let relay = f.process(&[]);
+    f.db.insert_row(DEFAULT, "credits", "{}", "{}").await;
+
+    let report = doctor_says(w, "1 row in the outbox cannot be applied.").await;
+    assert!(report.contains(r#"did you mean "credit"?"#) && report.contains("correct or delete them"), "{report}");
+    relay.logs("rows of the outbox cannot be applied", 1).await;
+    let cli = ProgramFixture::new(w);
+    let summary = "1 relay, 0 rows waiting, 1 failing";
+    assert!(cli.stdout(&["status"]).contains(summary));
+    assert_eq!(cli.json(&["status"])[0]["relays"][0]["failing"], 1);
+
+    let address = http::serve(cli.client.clone()).await;
+    let metrics = http::get(&address, "/metrics/fleet", &[]).await.text;
+    for line in ["relays 1", "relays_failing 0", "waiting 0", "failing 1", "oldest_seconds 0"] {
+        assert!(metrics.contains(&format!("\ndtq_outbox_{line}\n")), "{metrics}");
+    }
+    let page = http::get(&address, "/overview", &[]).await.text;
+    assert!(page.contains(summary) && page.contains("1 row in the outbox cannot be applied."), "{page}");
+
+    relay.signal("TERM");
+    assert_eq!(relay.exits().await.0, Some(0));
+    assert_eq!(relay.lines("rows of the outbox cannot be applied").len(), 1);
+}
+
+async fn a_missing_table_is_reported_until_it_is_created(w: &World) {
+    let f = Fixture::new(w).await;
+    f.db.execute("DROP TABLE dtq_outbox").await;
+    let relay = f.process(&[]);
+    let report = doctor_says(w, "create the tables that `dtq outbox schema` prints").await;
+    assert!(report.contains("1 of 1 relay cannot use the outbox."), "{report}");
+
+    let cli = ProgramFixture::new(w);
+    f.db.execute(&cli.stdout(&["outbox", "schema", f.db.choose("postgres", "sqlite")])).await;
+    f.commit(numbered::enqueue(0, 1)).await;
+    f.record::<numbered>().await;
+    relay.logs("the relay can use its database again", 1).await;
+}
+
+async fn an_unreachable_database_is_reported_and_loses_nothing(w: &World) {
+    let mut f = Fixture::new(w).await;
+    f.commit(numbered::enqueue(0, 1)).await;
+    // A link to the file that does not exist yet makes it unreachable.
+    let folder = dtq_tests::temp_dir();
+    let url = match &mut f.db.server {
+        Some(server) => server.stop().map(|()| f.db.url.clone()).unwrap(),
+        None => AppDatabase::sqlite_url(&folder.path().join("link")),
+    };
+    let _relay = f.process(&[("DATABASE_URL", &url)]);
+    doctor_says(w, "check that the database is reachable").await;
+
+    match &mut f.db.server {
+        Some(server) => server.start_again().unwrap(),
+        None => {
+            let file = std::path::Path::new(f.db.url.trim_start_matches("sqlite://"));
+            std::os::unix::fs::symlink(file.parent().unwrap(), folder.path().join("link")).unwrap();
+        }
+    }
+    f.record::<numbered>().await;
+}
+
+on_both_stores! {
+    a_failing_row_is_shown_everywhere,
+    a_missing_table_is_reported_until_it_is_created,
+    an_unreachable_database_is_reported_and_loses_nothing,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_reads_and_old_rows_are_reported_by_a_relay_without_a_worker() {
+    let w = World::redis().await;
+    let f = Fixture::new(&w).await;
+    let mut tx = f.db.begin().await;
+    numbered::enqueue_many((0..10_000).map(|number| (0, number))).in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+    f.db.age_rows(Duration::from_secs(600)).await;
+
+    let client = w.client();
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let slow = RecordingPool::new(&f.db).delayed(Duration::from_millis(260));
+    let relay = tokio::spawn(Relay::new(slow, client.clone()).run_until(stopped));
+    let report = doctor_says(&w, "Reading the outbox takes").await;
+    assert!(report.contains("waiting in the outbox. The oldest has waited for 10 min."), "{report}");
+
+    drop(stop);
+    relay.await.unwrap();
+    eventually("the relay is gone", || async { client.relays().await.unwrap().is_empty().then_some(()) }).await;
+}
