@@ -6,7 +6,7 @@ pub use crate::client::{Call, CallMany, KeyLookup};
 pub use crate::context::Context;
 pub use crate::context::shared_state::StateType;
 pub use crate::handler::batch::{each, only};
-pub use crate::outbox::drivers::{dialect_named, unblock};
+pub use crate::outbox::drivers::{dialect_named, require_transaction, unblock};
 pub use crate::register;
 pub use crate::registry::Registration;
 pub use crate::registry::signature::Signature;

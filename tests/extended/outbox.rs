@@ -1,12 +1,10 @@
-//! The outbox on Postgres with many rows and many relays, and on a cluster. `standard/outbox` has the other tests.
+//! The outbox on Postgres with many rows, and on a cluster. `standard/outbox` has the other tests.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dtq::outbox::Relay;
-use dtq::store::BATCH;
 use dtq::{Client, RedisOptions};
 use dtq_tests::{AppDatabase, Cluster, PostgresServer, RecordingPool, Statement, TIMEOUT, World, eventually};
-use futures_util::future::join_all;
 use sqlx::AssertSqlSafe;
 
 #[dtq::task(queue = "stored")]
@@ -48,29 +46,6 @@ async fn a_large_outbox_is_read_and_changed_through_its_indexes() {
             assert!(plan.contains("Index Scan") && !plan.contains("Seq Scan"), "{plan}");
         }
     }
-}
-
-/// The benchmark has the share of rows that are sent twice, which depends on the speed of the machine.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_relay_repeats_about_one_batch_of_others_in_a_second() {
-    const ROWS: u32 = 300;
-    const BURSTS: u32 = 30;
-    let w = World::redis().await;
-    let db = AppDatabase::on(PostgresServer::start().unwrap()).await;
-    let pool = RecordingPool::new(&db);
-    let began = Instant::now();
-    let relays: Vec<_> = (0..8).map(|_| tokio::spawn(Relay::new(pool.clone(), w.client()).run())).collect();
-    for burst in 1..=BURSTS {
-        commit(&db, "stored", ROWS).await;
-        queued(&w.client(), "stored", (burst * ROWS).into()).await;
-    }
-    relays.iter().for_each(tokio::task::JoinHandle::abort);
-    join_all(relays).await;
-
-    // The jitter shortens a pause by up to a quarter.
-    let pauses = began.elapsed().as_millis() as usize / 750 + 1;
-    let repeated = pool.rows_read() - (ROWS * BURSTS) as usize;
-    assert!(repeated <= 8 * BATCH * pauses, "{repeated} rows were repeated in {:?}", began.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

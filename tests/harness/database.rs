@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dtq::outbox::{Database, DatabaseFuture, Dialect};
 use sqlx::any::AnyPoolOptions;
@@ -124,12 +124,12 @@ impl AppDatabase {
         self.number("SELECT count(*) FROM dtq_outbox").await
     }
 
-    /// Returns the number of rows that are due.
+    /// Returns the number of rows that are due and have no error.
     pub async fn due_rows(&self) -> i64 {
-        self.number(&format!("SELECT count(*) FROM dtq_outbox WHERE due_at <= {}", self.now())).await
+        self.number(&format!("SELECT count(*) FROM dtq_outbox WHERE error IS NULL AND due_at <= {}", self.now())).await
     }
 
-    /// Waits until the relays have handled each row that is due.
+    /// Waits until the relays have handled each row that is due, except for the retries of failing rows.
     pub async fn relayed(&self) {
         eventually("no row of the outbox is due", || async { (self.due_rows().await == 0).then_some(()) }).await;
     }
@@ -165,6 +165,8 @@ pub struct Statement {
     pub parameter: String,
     /// The number of rows that it returned.
     pub rows: usize,
+    /// When it ended.
+    pub ended: Instant,
 }
 
 /// A pool for relays that records their statements, and can delay them. Its driver is implemented by hand.
@@ -220,7 +222,7 @@ impl Database<Self> for RecordingPool {
                 tokio::time::sleep(self.delay).await;
             }
             let rows: Vec<String> = sqlx::query_scalar(sql).bind(&parameter).fetch_all(&self.pool).await?;
-            self.statements.lock().unwrap().push(Statement { sql, parameter, rows: rows.len() });
+            self.statements.lock().unwrap().push(Statement { sql, parameter, rows: rows.len(), ended: Instant::now() });
             Ok(rows)
         })
     }

@@ -26,7 +26,8 @@ pub(super) fn merge_secrets(
     let is_kept =
         |(name, value): &(String, &RawValue)| secret.get(name).is_some_and(|stored| is_shown_as(stored, value));
     let (kept, others): (Arguments<'_>, Arguments<'_>) = arguments.into_iter().partition(is_kept);
-    stored_secrets::reject(&encode(&others))?;
+    let changed = encode(&others);
+    stored_secrets::reject(&changed)?;
     for (name, value) in others.iter().filter(|(name, _)| secret.contains_key(*name)) {
         if value.get().contains(REDACTED) {
             return Err(format!(
@@ -42,17 +43,14 @@ pub(super) fn merge_secrets(
     }
 
     secret.retain(|name, _| kept.contains_key(name));
-    let payload =
-        if kept.is_empty() { edited.clone() } else { encode(&others.clone().into_iter().chain(secret).collect()) };
+    let payload = if kept.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(secret).collect()) };
     match known {
         // Arguments that do not decode may have a secret after the error.
         KnownTask { signature: Some(signature), .. } if stored_secrets::any(stored) => {
             client.with_secrets(|| (signature.reencode)(&payload))
         }
         KnownTask { signature: Some(signature), .. } => signature.protect_secrets(client, payload),
-        KnownTask { definition: Some(definition), .. } => {
-            definition.reject_plain_secrets(&encode(&others)).map(|()| payload)
-        }
+        KnownTask { definition: Some(definition), .. } => definition.reject_plain_secrets(&changed).map(|()| payload),
         _ => Ok(payload),
     }
 }

@@ -74,12 +74,7 @@ impl Definition {
         if let Some(task) = Signature::find(own, task) {
             return Ok(Self::Own(Box::new(task)));
         }
-        let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else { return Ok(Self::Unknown) };
-        serde_json::from_str(&text).map(Self::Stored).map_err(|error| StoreError::Corrupt {
-            operation: "definitions",
-            store: client.store().address().to_owned(),
-            detail: format!("the definition of {task:?}: {error}"),
-        })
+        Ok(stored_definition(client, task).await?.map_or(Self::Unknown, |stored| Self::Stored(Box::new(stored))))
     }
 
     /// Checks the arguments: their names if the task is known, and their types if the program has it.
@@ -103,12 +98,22 @@ impl Definition {
         }
     }
 
+    /// Returns the queue of the task.
+    pub(crate) fn queue(&self) -> &str {
+        match self {
+            Self::Own(own) => own.def.queue,
+            Self::Stored(stored) => &stored.queue,
+            Self::Unknown => QueueName::DEFAULT,
+        }
+    }
+
     /// Returns the task of a call, without keys.
     pub(crate) fn new_task(&self, client: &Client, call: NamedCall) -> Result<NewTask, EnqueueError> {
-        let (queue, priority, policy) = match self {
-            Self::Own(own) => (own.def.queue, own.def.priority, own.def.policy()),
-            Self::Stored(stored) => (stored.queue.as_str(), stored.priority, stored.policy()),
-            Self::Unknown => (QueueName::DEFAULT, Priority::default().level(), Policy::DEFAULT),
+        let queue = self.queue();
+        let (priority, policy) = match self {
+            Self::Own(own) => (own.def.priority, own.def.policy()),
+            Self::Stored(stored) => (stored.priority, stored.policy()),
+            Self::Unknown => (Priority::default().level(), Policy::DEFAULT),
         };
         let is_workflow = self.is_workflow() == Some(true);
         let max_attempts = if is_workflow { u32::MAX } else { call.max_attempts.unwrap_or(policy.max_attempts) };
@@ -194,6 +199,16 @@ impl Definition {
         }
         Ok(idempotency.into_iter().fold(NewTask { unique, group, ..task }, NewTask::idempotent))
     }
+}
+
+/// Returns the definition that a worker has stored for a task name.
+pub(super) async fn stored_definition(client: &Client, task: &str) -> Result<Option<DefinitionView>, StoreError> {
+    let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else { return Ok(None) };
+    serde_json::from_str(&text).map(Some).map_err(|error| StoreError::Corrupt {
+        operation: "definitions",
+        store: client.store().address().to_owned(),
+        detail: format!("the definition of {task:?}: {error}"),
+    })
 }
 
 /// Returns the definitions that workers have stored, by name. Those of this program replace them.

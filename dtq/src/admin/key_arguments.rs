@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 
+use super::enqueue_by_name::stored_definition;
 use crate::admin::RequeueError;
 use crate::client::Client;
 use crate::registry::linked;
@@ -48,10 +49,7 @@ impl KnownTask {
         let signature = function.map(|function| function.signature()).or_else(|| Signature::declared(name));
         let definition = match &signature {
             Some(signature) => Some(DefinitionView::new(&signature.def)),
-            None => {
-                let stored = client.store().definitions(Some(name)).await?.remove(name);
-                stored.and_then(|json| serde_json::from_str(&json).ok())
-            }
+            None => stored_definition(client, name).await?,
         };
         Ok(Self { signature, definition })
     }

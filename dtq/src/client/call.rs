@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
 use std::time::{Duration, Instant};
 
@@ -120,11 +121,14 @@ impl Options {
     }
 
     /// Returns the complete and checked tasks of calls. Opens no store.
-    fn prepared<T: Task>(&self, calls: &[T]) -> Result<Vec<NewTask>, EnqueueError> {
+    fn for_outbox<T: Task>(&self, calls: &[T]) -> Result<Vec<NewTask>, EnqueueError> {
         let encoder = Encoder::of(self.client.as_ref());
         let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: T::DEF.name.to_owned(), detail })?;
         let mut tasks = encoder.with_secrets(|| self.new_tasks(calls, encoder.limits.max_payload))?;
         encoder.prepare(&mut tasks)?;
+        if let Some(flag) = &encoder.has_used_outbox {
+            flag.store(true, Ordering::Relaxed);
+        }
         Ok(tasks)
     }
 
@@ -265,8 +269,8 @@ impl<T: Task> Call<T> {
     }
 
     /// Returns the complete and checked task, as a list of one. Opens no store.
-    pub(crate) fn prepared(&self) -> Result<Vec<NewTask>, EnqueueError> {
-        self.options.prepared(std::slice::from_ref(&self.args))
+    pub(crate) fn for_outbox(&self) -> Result<Vec<NewTask>, EnqueueError> {
+        self.options.for_outbox(std::slice::from_ref(&self.args))
     }
 
     /// Returns the arguments.
@@ -338,8 +342,8 @@ impl<T: Task> CallMany<T> {
     }
 
     /// Returns the complete and checked tasks. Opens no store.
-    pub(crate) fn prepared(&self) -> Result<Vec<NewTask>, EnqueueError> {
-        self.options.prepared(&self.calls)
+    pub(crate) fn for_outbox(&self) -> Result<Vec<NewTask>, EnqueueError> {
+        self.options.for_outbox(&self.calls)
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -1,6 +1,7 @@
 //! The part of a client that turns calls into tasks. It needs no store.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use super::{ClientLimits, EnqueueError, current};
 use crate::internal::traces;
@@ -18,11 +19,19 @@ pub(crate) struct Encoder {
     /// The pairs that its tasks inherit.
     pub(super) metadata: Metadata,
     pub(super) enqueue_hook: Option<EnqueueHook>,
+    /// In a test, a flag that each call in a transaction sets.
+    pub(super) has_used_outbox: Option<Arc<AtomicBool>>,
 }
 
 impl Encoder {
     pub(super) fn new(key_ring: KeyRing) -> Self {
-        Self { limits: ClientLimits::default(), key_ring, metadata: Metadata::new(), enqueue_hook: None }
+        Self {
+            limits: ClientLimits::default(),
+            key_ring,
+            metadata: Metadata::new(),
+            enqueue_hook: None,
+            has_used_outbox: None,
+        }
     }
 
     /// Returns the encoder of this client, or of the current one. If the process has no client yet, returns the encoder that its

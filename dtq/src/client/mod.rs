@@ -149,10 +149,16 @@ impl Client {
         self.encoder.with_secrets(function)
     }
 
-    /// Creates a client that invokes a callback for each enqueued task.
+    /// Creates a client that invokes a callback for each enqueued task, and sets a flag for each call in a transaction.
     #[cfg(feature = "sqlite")]
-    pub(crate) fn recorded(store: Arc<dyn Store>, recorder: Recorder) -> Self {
-        Self::new(store, Some(recorder))
+    pub(crate) fn recorded(
+        store: Arc<dyn Store>,
+        recorder: Recorder,
+        has_used_outbox: Arc<std::sync::atomic::AtomicBool>,
+    ) -> Self {
+        let mut client = Self::new(store, Some(recorder));
+        client.encoder.has_used_outbox = Some(has_used_outbox);
+        client
     }
 
     fn new(store: Arc<dyn Store>, recorder: Option<Recorder>) -> Self {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::resolve::{ResolveError, Resolver};
-use super::table::{Content, DueRow, RowState};
+use super::table::{DueRow, RowState};
 use crate::client::Client;
 use crate::registry::Registry;
 use crate::store::{
@@ -39,19 +39,19 @@ impl Accepted {
 }
 
 /// The rows of each queue, in order.
-pub(super) type RowsByQueue = BTreeMap<QueueName, Vec<(RowState, Content)>>;
+pub(super) type RowsByQueue = BTreeMap<QueueName, Vec<DueRow>>;
 
-/// Groups rows by queue. Also returns the rows whose content is unusable.
+/// Groups rows by queue. Also returns the rows whose queue name is invalid.
 pub(super) fn by_queue(rows: Vec<DueRow>) -> (RowsByQueue, Vec<Answered>) {
     let mut queues = RowsByQueue::new();
-    let mut unusable = Vec::new();
-    for (row, content) in rows {
-        match content {
-            Ok(content) => queues.entry(content.queue.clone()).or_default().push((row, content)),
-            Err(reason) => unusable.push(Answered { row, result: Err(reason) }),
+    let mut invalid = Vec::new();
+    for row in rows {
+        match QueueName::new(&row.queue) {
+            Ok(queue) => queues.entry(queue).or_default().push(row),
+            Err(error) => invalid.push(Answered { row: row.state, result: Err(error.to_string()) }),
         }
     }
-    (queues, unusable)
+    (queues, invalid)
 }
 
 /// Sends the rows of a queue in order. Returns an error if the store is unavailable; all rows must then be sent again.
@@ -59,27 +59,30 @@ pub(super) async fn deliver(
     client: &Client,
     registry: &Registry,
     queue: &QueueName,
-    rows: Vec<(RowState, Content)>,
+    rows: Vec<DueRow>,
 ) -> Result<Vec<Answered>, StoreError> {
-    let mut answered = Vec::with_capacity(rows.len());
-    let mut states = Vec::with_capacity(rows.len());
-    let mut valid = Vec::with_capacity(rows.len());
     let mut resolver = Resolver::new(client, registry);
-    for (row, content) in rows {
-        match resolver.resolve(content, row.age).await {
-            Ok(action) => {
-                valid.push(OutboxRow { token: row.token.clone(), action });
-                states.push(row);
-            }
-            Err(ResolveError::Invalid(reason)) => answered.push(Answered { row, result: Err(reason) }),
+    let mut resolved = Vec::with_capacity(rows.len());
+    let mut states = Vec::with_capacity(rows.len());
+    for DueRow { state, content, .. } in rows {
+        let (action, why_invalid) = match resolver.resolve(queue, content, state.age).await {
+            Ok(action) => (action, String::new()),
+            // It may have been valid at its first delivery, or for another relay.
+            Err(ResolveError::Invalid(reason)) => (RowAction::Unknown, reason),
             Err(ResolveError::Store(error)) => return Err(error),
-        }
+        };
+        resolved.push(OutboxRow { token: state.token.clone(), action });
+        states.push((state, why_invalid));
     }
 
-    let outcomes = send(client, queue, &valid).await?;
-    for ((row, OutboxRow { action, .. }), outcome) in states.into_iter().zip(valid).zip(outcomes) {
-        let result = outcome.and_then(|outcome| accept(queue, action, outcome));
-        answered.push(Answered { row, result });
+    let outcomes = send(client, queue, &resolved).await?;
+    let mut answered = Vec::with_capacity(outcomes.len());
+    for (((row, why_invalid), OutboxRow { action, .. }), outcome) in states.into_iter().zip(resolved).zip(outcomes) {
+        let result = match outcome {
+            Ok(RelayOutcome::NotApplied) => Err(why_invalid),
+            outcome => outcome.and_then(|outcome| accept(queue, action, outcome)),
+        };
+        answered.push(Answered { row, result: result.map_err(|reason| registry.redaction().apply_to(reason)) });
     }
     Ok(answered)
 }
@@ -90,9 +93,6 @@ async fn send(
     queue: &QueueName,
     rows: &[OutboxRow],
 ) -> Result<Vec<Result<RelayOutcome, String>>, StoreError> {
-    if rows.is_empty() {
-        return Ok(Vec::new());
-    }
     match client.store().relay(queue, rows.to_vec()).await {
         Err(error) if error.is_call_specific() => {}
         outcomes => return Ok(outcomes?.into_iter().map(Ok).collect()),
@@ -131,7 +131,8 @@ fn accept(queue: &QueueName, action: RowAction, outcome: RelayOutcome) -> Result
                 }
                 SignalOutcome::NotFound => {
                     return Err(format!(
-                        "signal {name:?}: workflow {workflow} has not been enqueued yet, or its retention is over"
+                        "signal {name:?}: workflow {workflow} is unknown; check the key and the queue, or delete the row if the \
+                         workflow's retention is over"
                     ));
                 }
             }

@@ -33,10 +33,12 @@ impl Dialect {
 pub(super) struct Statements {
     /// Takes a list of `[queue, task, payload, options]`, and inserts these rows in order.
     pub(super) insert: &'static str,
-    /// Takes `{omit: [queue], max_size}`. Returns the first 128 due rows of other queues, each as
-    /// `[token, age, error, queue, task, payload, options]`. The last four are left out if they exceed `max_size` bytes.
+    /// Takes `{omit: [queue], row_size, batch_size}`. Returns the first due rows of other queues, until there are 128 or they have
+    /// `batch_size` bytes. Each is `[token, age, error, queue, task, payload, options]`, without the last three if it exceeds
+    /// `row_size` bytes.
     pub(super) read_due: &'static str,
-    /// Takes `{token: [delay, error]}`. Makes these rows due after the delay, sets their error, and returns their tokens.
+    /// Takes `{token: [delay, error]}`. Sets the error of these rows, and returns their tokens. A row without an error is due after
+    /// the delay, and any other at the next multiple of it.
     pub(super) postpone: &'static str,
     /// Takes a list of tokens. Deletes these rows, and returns their tokens.
     pub(super) delete: &'static str,
@@ -53,18 +55,25 @@ pub(super) struct Statements {
 const POSTGRES: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
         SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n) ORDER BY n",
-    read_due: "SELECT CASE
-            WHEN octet_length(queue)::bigint + octet_length(task) + octet_length(payload) + octet_length(options)
-                <= (SELECT ($1::text::jsonb ->> 'max_size')::numeric)
-            THEN json_build_array(token, age, error, queue, task, payload, options)
-            ELSE json_build_array(token, age, error) END::text
-        FROM (SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age
+    read_due: "WITH due AS (
+            SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
+                octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
             FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'omit'), queue)
-            ORDER BY due_at, seq LIMIT 128) AS due
+            ORDER BY due_at, seq LIMIT 128
+        ), sized AS (
+            SELECT *, size <= (SELECT ($1::text::jsonb ->> 'row_size')::numeric) AS fits FROM due
+        )
+        SELECT CASE WHEN fits THEN json_build_array(token, age, error, left(queue, 100), task, payload, options)
+            ELSE json_build_array(token, age, error, left(queue, 100)) END::text
+        FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - size * fits::int AS bytes_before FROM sized) AS batch
+        WHERE bytes_before < (SELECT ($1::text::jsonb ->> 'batch_size')::numeric)
         ORDER BY due_at, seq",
     postpone: "UPDATE dtq_outbox
-        SET due_at = now() + ((SELECT $1::text::jsonb) -> token::text ->> 0)::float8 * interval '1 second',
-            error = (SELECT $1::text::jsonb) -> token::text ->> 1
+        SET (due_at, error) = (
+            SELECT CASE WHEN reason IS NULL THEN now() + delay * interval '1 second'
+                ELSE to_timestamp((floor(extract(epoch FROM now()) / delay) + 1) * delay) END, reason
+            FROM (SELECT ((SELECT $1::text::jsonb) -> token::text ->> 0)::float8 AS delay,
+                (SELECT $1::text::jsonb) -> token::text ->> 1 AS reason) AS change)
         WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
             WHERE token = ANY (ARRAY(SELECT jsonb_object_keys($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
         RETURNING token::text",
@@ -99,17 +108,25 @@ const SQLITE: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
         SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(?1) ORDER BY key",
     read_due: with_now!(
-        "SELECT hex(CASE WHEN length(CAST(queue || task || payload || options AS BLOB)) <= ?1 ->> 'max_size'
-            THEN json_array(token, age, error, queue, task, payload, options)
-            ELSE json_array(token, age, error) END)
-        FROM (SELECT *, min(max(" NOW "- created_at, 0), 1e10) AS age
+        "WITH due AS (
+            SELECT seq, due_at, length(CAST(task || payload || options AS BLOB)) AS size
             FROM dtq_outbox WHERE due_at <=" NOW "AND queue NOT IN (SELECT value FROM json_each(?1, '$.omit'))
-            ORDER BY due_at, seq LIMIT 128)
+            ORDER BY due_at, seq LIMIT 128
+        ), sized AS (
+            SELECT *, size <= ?1 ->> 'row_size' AS fits FROM due
+        ), batch AS (
+            SELECT seq, fits, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
+        )
+        SELECT hex(CASE WHEN fits THEN json_array(token, age, error, substr(queue, 1, 100), task, payload, options)
+            ELSE json_array(token, age, error, substr(queue, 1, 100)) END)
+        FROM batch CROSS JOIN (SELECT *, min(max(" NOW "- created_at, 0), 1e10) AS age FROM dtq_outbox) USING (seq)
+        WHERE bytes_before < ?1 ->> 'batch_size'
         ORDER BY due_at, seq"
     ),
     postpone: with_now!(
-        "UPDATE dtq_outbox SET due_at =" NOW "+ (changes.value ->> 0), error = changes.value ->> 1
-        FROM json_each(?1) AS changes WHERE token = changes.key RETURNING token"
+        "UPDATE dtq_outbox SET error = reason,
+            due_at = CASE WHEN reason IS NULL THEN" NOW "+ delay ELSE (CAST(" NOW "/ delay AS INTEGER) + 1) * delay END
+        FROM (SELECT key, value ->> 0 AS delay, value ->> 1 AS reason FROM json_each(?1)) WHERE token = key RETURNING token"
     ),
     delete: "DELETE FROM dtq_outbox WHERE token IN (SELECT value FROM json_each(?1)) RETURNING token",
     count: with_now!(

@@ -18,13 +18,15 @@ pub type DatabaseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, BoxError>
     label = "expected a reference to an open transaction",
     note = "name the driver once in the program, for example with `dtq::driver!(sqlx::Postgres);`",
     note = "a pool is not a transaction: call `pool.begin()`, and pass `&mut tx` for sqlx, or `&tx` for SeaORM and tokio-postgres",
+    note = "if `tx` is already a reference, as in a helper function, pass `&mut *tx` or `tx`",
     note = "with Diesel, call the function whose name ends in `_blocking`"
 )]
 pub trait Transaction<M> {
     /// Returns the kind of the database.
     fn dialect(&self) -> Dialect;
 
-    /// Runs a statement with one text parameter, and returns the number of rows that it changed.
+    /// Runs a statement with one text parameter, and returns the number of rows that it changed. Should return an error if no
+    /// transaction is open.
     fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
     where
         Self: 'a;
@@ -53,7 +55,7 @@ pub trait BlockingTransaction<M> {
 /// [`driver!`](crate::driver) implements this trait for the common drivers. `M` is as in [`Transaction`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a connection pool that dtq knows",
-    label = "expected a pool by value, such as `pool.clone()`",
+    label = "expected the pool of a driver that `dtq::driver!` names, by value",
     note = "name the driver once in the program, for example with `dtq::driver!(sqlx::Postgres);`"
 )]
 pub trait Database<M>: Send + Sync + 'static {
@@ -63,13 +65,20 @@ pub trait Database<M>: Send + Sync + 'static {
     /// Runs a statement with one text parameter, and returns the only column of its rows, which is text.
     ///
     /// The statement may write, and must commit by itself. It can run on any connection. A relay makes up to two calls at the same
-    /// time, and drops the future of a call that takes too long.
+    /// time, and drops the future of a call after a minute.
     fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>>;
 }
 
 /// Returns the dialect for the name of a database or the scheme of its URL.
 pub fn dialect_named(name: &str) -> Dialect {
     if name.eq_ignore_ascii_case("sqlite") { Dialect::Sqlite } else { Dialect::Postgres }
+}
+
+/// Returns an error unless a connection is in a transaction.
+pub fn require_transaction(is_in_transaction: bool) -> Result<(), BoxError> {
+    let rule = "the connection is not in a transaction, so the statement would commit without your own writes; begin one through the \
+                driver, such as with `pool.begin()`";
+    if is_in_transaction { Ok(()) } else { Err(rule.into()) }
 }
 
 /// Runs the call of a synchronous driver on a thread where it may block.
@@ -86,9 +95,9 @@ pub fn unblock<T: Send + 'static>(
 ///
 /// | `driver!(..)` | the call | [`App::outbox`](crate::App::outbox) takes |
 /// |---|---|---|
-/// | `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any` (0.8 and 0.9) | `.in_transaction(&mut tx).await`, also with a connection | `Pool` |
+/// | `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any` (0.8.6 and 0.9) | `.in_transaction(&mut tx).await`, also with the connection of a transaction | `Pool` |
 /// | `sea_orm::Postgres` (2) | `.in_transaction(&tx).await` | `DatabaseConnection` |
-/// | `tokio_postgres` (0.7.17 or later) | `.in_transaction(&tx).await` | nothing: it has no pool |
+/// | `tokio_postgres` (0.7.19 or later) | `.in_transaction(&tx).await` | nothing: it has no pool |
 /// | `deadpool_postgres` | `.in_transaction(&tx).await` | `Pool` |
 /// | `diesel::Postgres` (2, with the `r2d2` feature) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
 ///
@@ -170,6 +179,7 @@ macro_rules! driver {
     };
     (diesel::Postgres) => {
         $crate::driver!(@scope {
+            use ::diesel::connection::{AnsiTransactionManager, TransactionManager};
             use ::diesel::r2d2::{ConnectionManager, Pool, PooledConnection};
             use ::diesel::sql_types::Text;
             use ::diesel::{PgConnection, RunQueryDsl};
@@ -181,6 +191,8 @@ macro_rules! driver {
                 }
 
                 fn execute(self, sql: &'static str, parameter: String) -> Result<u64, $crate::BoxError> {
+                    let depth = AnsiTransactionManager::transaction_manager_status_mut(self).transaction_depth()?;
+                    $crate::__private::require_transaction(depth.is_some())?;
                     Ok(::diesel::sql_query(sql).bind::<Text, _>(parameter).execute(self)?.try_into()?)
                 }
             }
@@ -234,7 +246,10 @@ macro_rules! driver {
                 where
                     Self: 'a,
                 {
-                    Box::pin(async move { Ok(::sqlx::query(sql).bind(parameter).execute(self).await?.rows_affected()) })
+                    Box::pin(async move {
+                        $crate::__private::require_transaction(::sqlx::Connection::is_in_transaction(self))?;
+                        Ok(::sqlx::query(sql).bind(parameter).execute(self).await?.rows_affected())
+                    })
                 }
             }
 

@@ -47,7 +47,8 @@ pub enum InboxError {
 /// ```
 ///
 /// # Errors
-/// Returns an error unless the key has 1 to 512 bytes and `keep` is longer than zero, or if the statement fails.
+/// Returns an error unless the key has 1 to 512 bytes and `keep` is longer than zero, if the connection is not in a
+/// transaction, or if the statement fails.
 pub fn first_time<'a, M>(
     transaction: impl Transaction<M> + 'a,
     key: impl AsRef<str>,

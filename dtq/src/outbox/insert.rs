@@ -21,13 +21,14 @@ impl<T: Task> Call<T> {
     /// in [`Call::on`].
     ///
     /// # Errors
-    /// Returns [`EnqueueError::Database`] if the statement fails. If the call is invalid, no statement is run. A unique key with
+    /// Returns [`EnqueueError::Database`] if the connection is not in a transaction, or if the statement fails.
+    /// If the call is invalid, no statement is run. A unique key with
     /// [`OnConflict::Error`](crate::OnConflict::Error) is invalid here, because no caller could receive the conflict.
     pub fn in_transaction<'a, M>(
         self,
         transaction: impl Transaction<M> + 'a,
     ) -> BoxFuture<'a, Result<(), EnqueueError>> {
-        insert(transaction, task_rows(self.prepared()))
+        insert(transaction, task_rows(self.for_outbox()))
     }
 
     /// Like [`Call::in_transaction`], for a synchronous driver.
@@ -35,7 +36,7 @@ impl<T: Task> Call<T> {
     /// # Errors
     /// See [`Call::in_transaction`].
     pub fn in_transaction_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), EnqueueError> {
-        insert_blocking(transaction, &task_rows(self.prepared())?)
+        insert_blocking(transaction, &task_rows(self.for_outbox())?)
     }
 }
 
@@ -48,7 +49,7 @@ impl<T: Task> CallMany<T> {
         self,
         transaction: impl Transaction<M> + 'a,
     ) -> BoxFuture<'a, Result<(), EnqueueError>> {
-        insert(transaction, task_rows(self.prepared()))
+        insert(transaction, task_rows(self.for_outbox()))
     }
 
     /// Like [`CallMany::in_transaction`], for a synchronous driver.
@@ -56,7 +57,7 @@ impl<T: Task> CallMany<T> {
     /// # Errors
     /// See [`Call::in_transaction`].
     pub fn in_transaction_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), EnqueueError> {
-        insert_blocking(transaction, &task_rows(self.prepared())?)
+        insert_blocking(transaction, &task_rows(self.for_outbox())?)
     }
 }
 
@@ -109,6 +110,11 @@ fn insert_blocking<M, E: From<DatabaseError>>(
     transaction: impl BlockingTransaction<M>,
     rows: &[Columns],
 ) -> Result<(), E> {
+    if CallGuard::intercept() {
+        return Err(
+            DatabaseError::new("a workflow must not write to a database: move this call into a step".into()).into()
+        );
+    }
     let sql = transaction.dialect().statements().insert;
     transaction.execute(sql, row_format::json(&rows)).map(drop).map_err(|error| DatabaseError::new(error).into())
 }

@@ -22,10 +22,10 @@ use tokio_util::sync::CancellationToken;
 use super::delivery::{self, Answered, RowsByQueue};
 use super::drivers::Database;
 use super::status::{Activity, RETRY_PAUSE, Status};
-use super::table::{Outbox, Postponement};
+use super::table::{Batch, Outbox, Postponement};
 use crate::client::Client;
 use crate::internal::failpoint;
-use crate::registry::Registry;
+use crate::registry::{Registry, RegistryError};
 use crate::store::{BATCH, StoreError};
 use crate::types::{DatabaseError, QueueName};
 
@@ -39,7 +39,7 @@ const CONFIRMATION_MARGIN: Duration = Duration::from_secs(1);
 const MAX_BATCH_AGE: Duration = Duration::from_secs(60);
 
 /// The longest time between two deliveries of a row that fails.
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(32);
 
 /// How long a round waits for the store. A slower delivery continues in the background, so that it delays no other queue.
 const DELIVERY_WAIT: Duration = Duration::from_millis(250);
@@ -84,7 +84,12 @@ impl Relay {
     /// It completes rows that were written in SQL with the tasks and declarations that are linked into this program, or else with the
     /// definitions that workers have stored.
     pub fn new<M: 'static>(database: impl Database<M>, client: Client) -> Self {
-        let registry = Registry::with_linked([]).unwrap_or_else(|_| Registry::empty());
+        let registry = Registry::with_linked([]).unwrap_or_else(|error| {
+            if error != RegistryError::Empty {
+                tracing::warn!(%error, "the relay ignores the tasks of this program");
+            }
+            Registry::empty()
+        });
         Self::with_registry(Outbox::new(database), client, registry)
     }
 
@@ -118,7 +123,7 @@ impl Relay {
         };
         tokio::select! {
             () = Rounds::new(&self, &status).run(&stopping) => {}
-            () = status.keep_up(&self.outbox) => {}
+            () = status.run_upkeep(&self.outbox) => {}
             () = status.keep_reporting(&**store) => {}
             () = stop => {}
         }
@@ -173,11 +178,10 @@ impl<'a> Rounds<'a> {
         self.failed.retain(|_, failed_at| failed_at.elapsed() < RETRY_PAUSE);
         let omit: Vec<_> = self.busy.iter().chain(self.failed.keys()).collect();
         let began = Instant::now();
-        let rows = outbox.read_due(&omit, client.limits().max_payload).await?;
+        let Batch { rows, is_full } = outbox.read_due(&omit, client.limits().max_payload).await?;
         let read_time = began.elapsed();
         self.status.record_read(read_time);
 
-        let is_full = rows.len() == BATCH;
         let (queues, mut answered) = delivery::by_queue(rows);
         answered.extend(self.deliver(queues, began + MAX_BATCH_AGE).await);
         let has_progressed = self.record(&answered).await?;
@@ -241,8 +245,9 @@ impl<'a> Rounds<'a> {
     async fn record(&mut self, answered: &[Answered]) -> Result<bool, DatabaseError> {
         let mut postponed = BTreeMap::new();
         let mut confirmed = Vec::new();
+        let retry_interval = retry_interval(self.status.failing_rows());
         for one in answered {
-            match postponement(one) {
+            match postponement(one, retry_interval) {
                 Some(postponement) => drop(postponed.insert(one.row.token.as_str(), postponement)),
                 None => confirmed.push(one.row.token.as_str()),
             }
@@ -285,7 +290,7 @@ impl<'a> Rounds<'a> {
         }
     }
 
-    /// Logs the rows that have a new error, and has the backlog counted if any error has changed.
+    /// Logs the rows that have a new error, and requests a new count if any error has changed.
     fn report_changed_errors<'r>(&self, updated: impl Iterator<Item = &'r Answered>) {
         let changed: Vec<_> =
             updated.map(|one| (error_text(one), &one.row.error)).filter(|(new, old)| new != *old).collect();
@@ -304,15 +309,20 @@ impl<'a> Rounds<'a> {
 }
 
 /// Returns when a row is sent again, or `None` if it can be deleted.
-fn postponement(answered: &Answered) -> Option<Postponement> {
-    let delay = match &answered.result {
+fn postponement(Answered { row, result }: &Answered, retry_interval: Duration) -> Option<Postponement> {
+    match result {
         Ok(accepted) => {
-            let age = accepted.earlier_receipt().unwrap_or_default();
-            CONFIRMATION_AGE.checked_sub(age).filter(|left| !left.is_zero())? + CONFIRMATION_MARGIN
+            let left = CONFIRMATION_AGE.saturating_sub(accepted.earlier_receipt().unwrap_or_default());
+            (!left.is_zero()).then_some(Postponement::Confirm(left + CONFIRMATION_MARGIN))
         }
-        Err(_) => answered.row.age.clamp(RETRY_PAUSE, MAX_RETRY_DELAY),
-    };
-    Some((delay, error_text(answered)))
+        Err(reason) => Some(Postponement::Retry { interval: retry_interval, error: row.error_text(reason) }),
+    }
+}
+
+/// Returns the time between two deliveries of a failing row, which allows about one batch of them in a second. It is a power of
+/// two, so that relays with different counts still agree on most due times.
+fn retry_interval(failing_rows: u64) -> Duration {
+    Duration::from_secs(failing_rows.div_ceil(BATCH as u64).next_power_of_two()).min(MAX_RETRY_INTERVAL)
 }
 
 fn error_text(Answered { row, result }: &Answered) -> Option<String> {
@@ -335,6 +345,11 @@ fn too_late(client: &Client) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_failing_rows_are_retried_less_often() {
+        assert_eq!([0, 128, 300, 1_000_000].map(|rows| retry_interval(rows).as_secs()), [1, 1, 4, 32]);
+    }
 
     #[tokio::test]
     async fn an_old_batch_is_not_sent_even_if_it_could_be_at_once() {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 
-use super::row_format::{CallOptions, Options, Resolved, SignalOptions, check_conflict_rule};
+use super::row_format::{CallOptions, Options, Resolved, SignalOptions, check_conflict_rule, field_names};
 use super::table::Content;
-use crate::admin::enqueue_by_name::{Definition, EXAMPLE, NamedCall};
+use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::client::{Client, EnqueueError};
 use crate::internal::suggest;
 use crate::internal::times::{duration, rfc3339};
-use crate::registry::{Registry, payload_check};
+use crate::registry::Registry;
 use crate::store::{RowAction, StoreError, WorkflowRef};
 use crate::types::{Delay, Idempotency, NewTask, QueueName, Unique, stored_secrets};
 use crate::workflow::signals;
@@ -55,16 +55,21 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns what a row of this age does.
-    pub(super) async fn resolve(&mut self, content: Content, age: Duration) -> Result<RowAction, ResolveError> {
-        let Content { queue, name, payload, options } = content;
+    pub(super) async fn resolve(
+        &mut self,
+        queue: &QueueName,
+        content: Result<Content, String>,
+        age: Duration,
+    ) -> Result<RowAction, ResolveError> {
+        let Content { name, payload, options } = content.map_err(invalid)?;
         match Options::read(&options).map_err(invalid)? {
             Options::Resolved(Resolved::Task(stored)) => {
-                payload_check::object(payload.as_bytes(), EXAMPLE).map_err(invalid)?;
-                self.enqueue(stored.into_task(&queue, &name, payload)?, age)
+                field_names("payload", &payload).map_err(invalid)?;
+                self.enqueue(stored.into_task(queue, &name, payload)?, age)
             }
-            Options::Resolved(Resolved::SignalById(id)) => signal(&queue, WorkflowRef::Id(id), name, &payload),
+            Options::Resolved(Resolved::SignalById(id)) => signal(queue, WorkflowRef::Id(id), name, &payload),
             Options::Resolved(Resolved::SignalByKey { names, key }) => {
-                signal(&queue, WorkflowRef::Key { names, key }, name, &payload)
+                signal(queue, WorkflowRef::Key { names, key }, name, &payload)
             }
             Options::Call(options) => {
                 let call = NamedCall { task: name, payload, queue: Some(queue.to_string()), ..NamedCall::default() };
@@ -73,7 +78,7 @@ impl<'a> Resolver<'a> {
             }
             Options::Signal(options) => {
                 stored_secrets::reject(payload.as_bytes()).map_err(invalid)?;
-                signal(&queue, self.workflow(options).await?, name, &payload)
+                signal(queue, self.workflow(options).await?, name, &payload)
             }
         }
     }
@@ -86,12 +91,17 @@ impl<'a> Resolver<'a> {
             *delay = delay.saturating_sub(age);
         }
         task.policy.ttl = task.policy.ttl.map(|ttl| ttl.saturating_sub(age));
+        if task.policy.ttl == Some(Duration::ZERO) {
+            // The task will only expire. It must neither absorb later calls, nor pass its end on to the holder of its key.
+            task.unique = None;
+        }
         Ok(RowAction::Enqueue(Box::new(task)))
     }
 
     /// Gives a call the options and the keys of its task.
     async fn complete_call(&mut self, call: NamedCall, options: CallOptions) -> Result<NewTask, ResolveError> {
-        let CallOptions { priority, max_attempts, ttl, delay, at, idempotency_key, unique, group, meta } = options;
+        let CallOptions { queue, priority, max_attempts, ttl, delay, at, idempotency_key, unique, group, meta } =
+            options;
         let delay = match (parse("delay", delay, duration)?, parse("at", at, rfc3339)?) {
             (Some(_), Some(_)) => return Err(invalid("`options` has both `delay` and `at`: remove one of them")),
             (delay, at) => delay.map(Delay::After).or(at.map(Delay::At)).unwrap_or_default(),
@@ -102,6 +112,7 @@ impl<'a> Resolver<'a> {
 
         let client = self.client;
         let definition = self.definition(&call.task).await?;
+        check_queue(&call, queue.as_deref(), definition)?;
         let complete = || {
             let name = call.task.clone();
             let of_task = |error: &dyn std::fmt::Display| invalid(format!("task {name:?}: {error}"));
@@ -157,6 +168,20 @@ impl<'a> Resolver<'a> {
             invalid(format!("no worker has a task named {name:?}: {remedy}"))
         })
     }
+}
+
+/// Rejects a row in another queue than that of its task, unless its options confirm that. A misspelled queue has no worker, and keys
+/// apply only within a queue.
+fn check_queue(call: &NamedCall, confirmed: Option<&str>, definition: &Definition) -> Result<(), ResolveError> {
+    let queue = call.queue.as_deref().unwrap_or_default();
+    let expected = confirmed.unwrap_or(definition.queue());
+    if queue == expected {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "task {:?}: set `queue` to {expected:?}; to use {queue:?} on purpose, also put {{\"queue\": {queue:?}}} in `options`",
+        call.task
+    )))
 }
 
 fn signal(queue: &QueueName, workflow: WorkflowRef, name: String, value: &str) -> Result<RowAction, ResolveError> {

@@ -33,6 +33,8 @@ pub(super) enum Options {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CallOptions {
+    /// Confirms that the row is meant for another queue than that of its task.
+    pub(super) queue: Option<String>,
     pub(super) priority: Option<u8>,
     pub(super) max_attempts: Option<u32>,
     pub(super) ttl: Option<String>,
@@ -60,7 +62,7 @@ struct ResolvedOptions {
     resolved: Resolved,
 }
 
-/// What dtq writes. A relay rejects fields that it does not know, so the row waits for a relay of a newer version.
+/// What dtq writes. A relay rejects options that it does not know, so the row waits for a relay of a newer version.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Resolved {
@@ -95,12 +97,14 @@ pub(super) struct StoredTask {
 }
 
 #[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct StoredIdempotency {
     key: String,
     keep_ms: u64,
 }
 
 #[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct StoredUnique {
     key: String,
     until: StoredUntil,
@@ -242,17 +246,22 @@ pub(super) fn write_signal(EncodedSignal { recipient, name, value }: EncodedSign
 impl Options {
     /// Parses the column. Its field names show which form it has.
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        let fields: BTreeMap<String, IgnoredAny> = serde_json::from_str(text)
-            .map_err(|error| format!("`options` is not a JSON object such as {{}}: {error}"))?;
-        let options = if fields.contains_key("resolved") {
+        let fields = field_names("options", text)?;
+        let options = if fields.iter().any(|field| field == "resolved") {
             serde_json::from_str(text).map(|ResolvedOptions { resolved }| Self::Resolved(resolved))
-        } else if fields.keys().any(|field| field.starts_with("workflow")) {
+        } else if fields.iter().any(|field| field.starts_with("workflow")) {
             serde_json::from_str(text).map(Self::Signal)
         } else {
             serde_json::from_str(text).map(Self::Call)
         };
         options.map_err(|error| format!("`options` is invalid: {}", without_position(&error.to_string())))
     }
+}
+
+/// Returns the names of the fields in a column that must be a JSON object.
+pub(super) fn field_names(column: &str, json: &str) -> Result<Vec<String>, String> {
+    let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(json);
+    Ok(fields.map_err(|error| format!("`{column}` is not a JSON object such as {{}}: {error}"))?.into_keys().collect())
 }
 
 impl StoredTask {

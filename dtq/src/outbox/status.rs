@@ -50,8 +50,9 @@ struct State {
     backlog: Option<Backlog>,
     /// By [`Activity`].
     problems: [Option<DatabaseProblem>; 2],
-    /// The number of slow reads in a row, and the duration of the last one.
-    slow_reads: (u32, Duration),
+    /// The number of slow reads in a row.
+    slow_reads: u32,
+    last_read: Duration,
 }
 
 impl State {
@@ -84,7 +85,7 @@ impl Status {
         let result = match timeout(REPORT_AFTER, &mut statements).await {
             Ok(result) => result,
             Err(_) => {
-                // An earlier error of the driver says more.
+                // Keeps an earlier error of the driver, which is more informative.
                 if lock(&self.state).problems[activity as usize].is_none() {
                     let message = format!("the database has not replied for {} s", REPORT_AFTER.as_secs());
                     self.set_problem(activity, Some(DatabaseProblem::new(message)));
@@ -117,8 +118,13 @@ impl Status {
 
     pub(super) fn record_read(&self, duration: Duration) {
         let mut state = lock(&self.state);
-        let count = if duration < SLOW_READ { 0 } else { state.slow_reads.0.saturating_add(1) };
-        state.slow_reads = (count, duration);
+        state.slow_reads = if duration < SLOW_READ { 0 } else { state.slow_reads.saturating_add(1) };
+        state.last_read = duration;
+    }
+
+    /// Returns the number of failing rows at the latest count.
+    pub(super) fn failing_rows(&self) -> u64 {
+        lock(&self.state).backlog.as_ref().map_or(0, |backlog| backlog.failing)
     }
 
     /// Requests a count before the next regular one.
@@ -128,17 +134,17 @@ impl Status {
 
     fn info(&self) -> RelayInfo {
         let state = lock(&self.state);
-        let (slow_reads, last_read) = state.slow_reads;
         RelayInfo {
             id: self.id.clone(),
             backlog: state.backlog.clone(),
             database_problem: state.problem().cloned(),
-            slow_read: (slow_reads >= SLOW_READS).then_some(last_read),
+            slow_read: (state.slow_reads >= SLOW_READS).then_some(state.last_read),
         }
     }
 
     /// Counts the backlog and deletes expired inbox keys. Never returns.
-    pub(super) async fn keep_up(&self, outbox: &Outbox) {
+    pub(super) async fn run_upkeep(&self, outbox: &Outbox) {
+        let mut inbox_fails = false;
         loop {
             let upkeep = async {
                 let backlog = outbox.count().await;
@@ -146,8 +152,12 @@ impl Status {
                 self.changed.notify_one();
                 backlog?;
 
-                let began = Instant::now();
-                while outbox.delete_expired_keys().await? && began.elapsed() < EXPIRY_TIME {}
+                // This is no problem of the relay, which does not need the inbox.
+                let expired = delete_expired_keys(outbox).await;
+                if let (Err(error), false) = (&expired, inbox_fails) {
+                    tracing::warn!(%error, "expired keys of the inbox cannot be deleted");
+                }
+                inbox_fails = expired.is_err();
                 Ok(())
             };
             let has_worked = self.observe(Activity::Upkeep, upkeep).await.is_some();
@@ -171,4 +181,10 @@ impl Status {
             }
         }
     }
+}
+
+async fn delete_expired_keys(outbox: &Outbox) -> Result<(), DatabaseError> {
+    let began = Instant::now();
+    while outbox.delete_expired_keys().await? && began.elapsed() < EXPIRY_TIME {}
+    Ok(())
 }

@@ -12,10 +12,14 @@ use serde_json::json;
 use super::dialect::{Dialect, Statements};
 use super::drivers::{Database, DatabaseFuture};
 use super::row_format::json;
+use crate::store::BATCH;
 use crate::types::{Backlog, DatabaseError, QueueName, cut};
 
 /// The bytes that a row may have in addition to the largest payload.
 const MAX_OVERHEAD: usize = 64 << 10;
+
+/// A batch ends with the row that reaches this size in bytes.
+const BATCH_SIZE: usize = 4 << 20;
 
 /// The maximum length of the `error` column in bytes.
 const MAX_ERROR_LEN: usize = 1000;
@@ -55,15 +59,27 @@ pub(super) struct RowState {
 /// The columns of a row that the application writes.
 #[derive(Debug)]
 pub(super) struct Content {
-    pub(super) queue: QueueName,
     /// The name of the task or the signal.
     pub(super) name: String,
     pub(super) payload: String,
     pub(super) options: String,
 }
 
-/// A due row with its content, or with the reason why that is unusable.
-pub(super) type DueRow = (RowState, Result<Content, String>);
+/// A row that is due.
+pub(super) struct DueRow {
+    pub(super) state: RowState,
+    /// Not checked yet.
+    pub(super) queue: String,
+    /// The error says why it cannot be read.
+    pub(super) content: Result<Content, String>,
+}
+
+/// The first due rows.
+pub(super) struct Batch {
+    pub(super) rows: Vec<DueRow>,
+    /// True if more rows may be due.
+    pub(super) is_full: bool,
+}
 
 /// A line of [`Statements::read_due`].
 #[derive(Deserialize)]
@@ -71,18 +87,22 @@ struct Line {
     token: String,
     age: f64,
     error: Option<String>,
+    queue: String,
     #[serde(default)]
-    queue: Option<String>,
-    #[serde(default)]
-    name: String,
+    name: Option<String>,
     #[serde(default)]
     payload: String,
     #[serde(default)]
     options: String,
 }
 
-/// When a row is due again, and its error.
-pub(super) type Postponement = (Duration, Option<String>);
+/// When a row is due again.
+pub(super) enum Postponement {
+    /// After this time. The row loses its error.
+    Confirm(Duration),
+    /// At the next multiple of the interval on the database's clock. So failing rows are due together, and keep their order.
+    Retry { interval: Duration, error: String },
+}
 
 impl Outbox {
     pub(crate) fn new<M: 'static>(database: impl Database<M>) -> Self {
@@ -103,14 +123,20 @@ impl Outbox {
     }
 
     /// Returns the first due rows, except those of some queues. It does not load rows that far exceed `max_payload` bytes.
-    pub(super) async fn read_due(&self, omit: &[&QueueName], max_payload: usize) -> Result<Vec<DueRow>, DatabaseError> {
-        let parameter = json!({ "omit": omit, "max_size": max_payload.saturating_add(MAX_OVERHEAD) });
+    pub(super) async fn read_due(&self, omit: &[&QueueName], max_payload: usize) -> Result<Batch, DatabaseError> {
+        let row_size = max_payload.saturating_add(MAX_OVERHEAD);
+        let parameter = json!({ "omit": omit, "row_size": row_size, "batch_size": BATCH_SIZE });
         let lines = self.query(|sql| sql.read_due, parameter.to_string()).await?;
-        let read = |line: String| match self.dialect() {
-            Dialect::Postgres => read_row(line.as_bytes(), max_payload),
-            Dialect::Sqlite => read_row(&hex::decode(line).map_err(unexpected)?, max_payload),
+        let decode = |line: String| match self.dialect() {
+            Dialect::Postgres => Some(line.into_bytes()),
+            Dialect::Sqlite => from_hex(&line),
         };
-        lines.into_iter().map(read).collect()
+        let lines: Option<Vec<_>> = lines.into_iter().map(decode).collect();
+        let lines = lines.ok_or_else(|| unexpected("a row is not hexadecimal"))?;
+
+        let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= BATCH_SIZE;
+        let rows = lines.into_iter().map(|line| read_row(&line, max_payload)).collect::<Result<_, _>>()?;
+        Ok(Batch { rows, is_full })
     }
 
     /// Makes rows due later, and returns the tokens of those that were neither locked nor deleted.
@@ -118,8 +144,11 @@ impl Outbox {
         if rows.is_empty() {
             return Ok(HashSet::new());
         }
-        let changes: BTreeMap<_, _> =
-            rows.iter().map(|(token, (delay, error))| (token, (delay.as_secs_f64(), error))).collect();
+        let columns = |postponement: &Postponement| match postponement {
+            Postponement::Confirm(delay) => json!([delay.as_secs_f64(), null]),
+            Postponement::Retry { interval, error } => json!([interval.as_secs_f64(), error]),
+        };
+        let changes: BTreeMap<_, _> = rows.iter().map(|(token, postponement)| (token, columns(postponement))).collect();
         self.query(|sql| sql.postpone, json(&changes)).await.map(HashSet::from_iter)
     }
 
@@ -167,17 +196,19 @@ impl RowState {
 fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
     let Line { token, age, error, queue, name, payload, options } =
         serde_json::from_str(&String::from_utf8_lossy(json)).map_err(unexpected)?;
-    let content = match queue {
+    let content = match name {
         None => Err(format!(
             "it is larger than the limit of {max_payload} bytes; store large data elsewhere and pass a reference, or raise \
              ClientLimits::max_payload in the program that relays it"
         )),
         Some(_) if str::from_utf8(json).is_err() => Err("it contains text that is not UTF-8".to_owned()),
-        Some(queue) => QueueName::new(&queue)
-            .map(|queue| Content { queue, name, payload, options })
-            .map_err(|error| error.to_string()),
+        Some(name) => Ok(Content { name, payload, options }),
     };
-    Ok((RowState { token, age: seconds(age), error }, content))
+    Ok(DueRow { state: RowState { token, age: seconds(age), error }, queue, content })
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }
 
 fn seconds(seconds: f64) -> Duration {

@@ -19,8 +19,8 @@ pub(crate) async fn relay_for_test(
     mut record: impl FnMut(NewTask, &EnqueueOutcome),
 ) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
     loop {
-        let mut rows = outbox.read_due(&[], client.limits().max_payload).await?;
-        rows.iter_mut().for_each(|(row, _)| row.age = Duration::ZERO);
+        let mut rows = outbox.read_due(&[], client.limits().max_payload).await?.rows;
+        rows.iter_mut().for_each(|row| row.state.age = Duration::ZERO);
         let (queues, mut answered) = delivery::by_queue(rows);
         for (queue, rows) in queues {
             answered.extend(delivery::deliver(client, registry, &queue, rows).await?);

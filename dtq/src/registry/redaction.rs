@@ -21,17 +21,24 @@ impl ErrorRedaction {
     /// Redacts the error messages of an attempt.
     pub(crate) fn apply(&self, outcome: &mut AttemptOutcome) {
         for function in &self.0 {
-            outcome.map_errors(&|message| {
-                let redacted = panics::silent_if(true, || catch_unwind(AssertUnwindSafe(|| function(message))));
-                redacted.unwrap_or_else(|_| "[redacted: the function of `App::redact_errors` panicked]".to_owned())
-            });
+            outcome.map_errors(&|message| redact(&**function, message));
         }
+    }
+
+    /// Redacts another message.
+    pub(crate) fn apply_to(&self, message: String) -> String {
+        self.0.iter().fold(message, |message, function| redact(&**function, &message))
     }
 
     /// Returns true if the program redacts errors.
     pub(crate) fn is_enabled(&self) -> bool {
         !self.0.is_empty()
     }
+}
+
+fn redact(function: &Function, message: &str) -> String {
+    let redacted = panics::silent_if(true, || catch_unwind(AssertUnwindSafe(|| function(message))));
+    redacted.unwrap_or_else(|_| "[redacted: the function of `App::redact_errors` panicked]".to_owned())
 }
 
 impl fmt::Debug for ErrorRedaction {

@@ -23,9 +23,10 @@ pub trait OutboxStore: Send + Sync {
     ///
     /// If a row's token has a *receipt*, nothing changes. Otherwise the row is applied as by [`enqueue`](super::TaskStore::enqueue)
     /// or [`signal`](super::WorkflowStore::signal), but without the depth limit. The same transition writes the receipt, unless the
-    /// outcome is [`Refusal::Unique`](super::Refusal::Unique), [`SignalOutcome::NotFound`] or [`SignalOutcome::TooMany`].
+    /// outcome is [`Refusal::Unique`](super::Refusal::Unique), [`SignalOutcome::NotFound`], [`SignalOutcome::TooMany`] or
+    /// [`RelayOutcome::NotApplied`].
     ///
-    /// After an error, the first rows may have been applied. No row is applied before an earlier one has had its turn.
+    /// After an error, the first rows may have been applied.
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>>;
 
     /// Lets receipts expire after [`RELEASED_RECEIPT_RETENTION`], because their rows were deleted.
@@ -61,6 +62,8 @@ pub enum RowAction {
         /// Its value.
         value: Box<RawValue>,
     },
+    /// Nothing, because the relay cannot read it. Another relay may have applied it, so the store only looks for its receipt.
+    Unknown,
 }
 
 /// Identifies a workflow.
@@ -89,4 +92,6 @@ pub enum RelayOutcome {
     Enqueue(EnqueueOutcome),
     /// The outcome of a signal without a receipt.
     Signal(SignalOutcome),
+    /// The outcome of [`RowAction::Unknown`] without a receipt.
+    NotApplied,
 }

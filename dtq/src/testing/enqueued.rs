@@ -147,6 +147,7 @@ impl TestApp {
     /// Panics when the stored arguments of a call cannot be decoded.
     #[track_caller]
     pub fn enqueued<T: Task>(&self) -> Vec<EnqueuedCall<T>> {
+        self.assert_relayed();
         // A closure would hide the caller's line from the panic.
         let mut calls = Vec::new();
         for call in self.call_log().decoded::<T>() {
@@ -164,6 +165,7 @@ impl TestApp {
     /// Panics when there is no such call. The message lists the enqueued calls.
     #[track_caller]
     pub fn assert_enqueued<T: Task>(&self, matches: impl Fn(&T) -> bool) -> EnqueuedCall<T> {
+        self.assert_relayed();
         let found = self.call_log().decoded::<T>().into_iter().flatten().find(|call| matches(call));
         match found {
             Some(call) => call,
@@ -177,6 +179,7 @@ impl TestApp {
     /// Panics when there is such a call. The message shows it.
     #[track_caller]
     pub fn assert_not_enqueued<T: Task>(&self, matches: impl Fn(&T) -> bool) {
+        self.assert_relayed();
         let unwanted: Vec<String> = {
             let call_log = self.call_log();
             let matches = |recorded: &&RecordedCall| recorded.decoded::<T>().is_ok_and(|call| matches(&call));

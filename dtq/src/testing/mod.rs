@@ -16,6 +16,7 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::panic::Location;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -72,6 +73,8 @@ pub struct TestApp {
     /// The tasks whose functions the test replaces, and how often it has done so.
     mocks: Arc<Mutex<HashMap<&'static str, u32>>>,
     call_log: Arc<Mutex<CallLog>>,
+    /// True if a task was enqueued in a transaction since the last relay.
+    needs_relay: Arc<AtomicBool>,
     schedules: Schedules,
     /// Locked while tasks are claimed and leases are renewed. The clock advances only before or after that, so that
     /// expired leases are detected.
@@ -91,13 +94,16 @@ impl TestApp {
             .unwrap_or_else(|error| panic!("a store in memory could not be opened: {error}"));
         let call_log: Arc<Mutex<CallLog>> = Arc::default();
         let notes = Arc::clone(&call_log);
-        let client = Client::recorded(store, Arc::new(move |task, reply| lock(&notes).record(task, reply)));
+        let needs_relay = Arc::<AtomicBool>::default();
+        let client =
+            Client::recorded(store, Arc::new(move |task, reply| lock(&notes).record(task, reply)), needs_relay.clone());
         Self {
             client,
             clock,
             app: Mutex::default(),
             mocks: Arc::default(),
             call_log,
+            needs_relay,
             schedules: Schedules::default(),
             step: Arc::default(),
         }
@@ -217,7 +223,8 @@ impl TestApp {
     }
 
     /// Advances the clock of the store, which affects delays, backoff, rates, times to live, retention and leases. It does not
-    /// run any task: call [`TestApp::drain`]. The option `timeout` and sleeps in handlers use real time.
+    /// run any task: call [`TestApp::drain`]. The option `timeout` and sleeps in handlers use real time. An outbox is
+    /// [relayed](TestApp::relay) first.
     ///
     /// ```
     /// # use dtq::prelude::*;
@@ -238,8 +245,11 @@ impl TestApp {
         let schedules = self.schedules.clone();
         let store = self.client.store().clone();
         let caller = Location::caller();
+        let relay = self.relay_outboxes(caller);
         // The returned type does not contain `S`, so that the compiler reports a wrong `S` only once.
         Box::pin(async move {
+            // The delays of committed rows begin before the clock moves. A drain reports the rows that fail.
+            relay.await;
             let _step = step.lock().await;
             schedules.advance(&*store, &clock, by, caller).await;
             // Lets futures continue that wait for the time that was reached.

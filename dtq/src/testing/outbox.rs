@@ -1,15 +1,19 @@
 //! Relays the application's outbox, in a test.
 
 use std::panic::Location;
+use std::sync::atomic::Ordering;
 
 use super::TestApp;
 use super::drain::Caller;
+use crate::internal::lock;
 use crate::outbox::relay_for_test;
+
+const NO_OUTBOX: &str = "the test has no outbox: call `t.setup(|app| { app.outbox(pool.clone()); })` first";
 
 #[allow(clippy::panic, reason = "a test fails by it")]
 impl TestApp {
-    /// Enqueues the committed rows of the [outbox](crate::outbox), and runs no task. Call it before [`TestApp::assert_enqueued`].
-    /// [`TestApp::drain`] relays by itself.
+    /// Enqueues the committed rows of the [outbox](crate::outbox), and runs no task. After a call in a transaction,
+    /// [`TestApp::assert_enqueued`] and similar methods fail until then. [`TestApp::drain`] and [`TestApp::advance`] relay by themselves.
     ///
     /// The outbox comes from [`App::outbox`](crate::App::outbox) in [`TestApp::setup`]. Each test needs its own database or schema.
     /// Rows count as just inserted, and are deleted at once.
@@ -20,26 +24,39 @@ impl TestApp {
     pub fn relay(&self) -> impl Future<Output = ()> + '_ {
         let caller = Location::caller();
         async move {
-            if self.app().outboxes().is_empty() {
-                panic!(
-                    "{caller}: the test has no outbox: call `t.setup(|app| {{ app.outbox(pool.clone()); }})` before"
-                );
-            }
+            assert!(!self.app().outboxes().is_empty(), "{caller}: {NO_OUTBOX}");
             assert_no_row_fails(&self.relay_outboxes(caller).await, caller);
         }
     }
 
     /// Relays all outboxes, and returns the errors of the rows that are left.
-    pub(super) async fn relay_outboxes(&self, caller: Caller) -> Vec<String> {
+    pub(super) fn relay_outboxes(&self, caller: Caller) -> impl Future<Output = Vec<String>> + Send + use<> {
         let outboxes = self.app().outboxes();
-        let mut errors = Vec::new();
-        for outbox in outboxes {
-            let registry = self.registry(caller);
-            let relayed =
-                relay_for_test(&outbox, &self.client, &registry, |task, outcome| self.call_log().record(task, outcome));
-            errors.extend(relayed.await.unwrap_or_else(|error| panic!("{caller}: {error}")));
+        let needs_relay = self.needs_relay.swap(false, Ordering::Relaxed);
+        assert!(
+            !(needs_relay && outboxes.is_empty()),
+            "{caller}: a task was enqueued in a transaction, but {NO_OUTBOX}"
+        );
+
+        let outboxes: Vec<_> = outboxes.into_iter().map(|outbox| (outbox, self.registry(caller))).collect();
+        let client = self.client.clone();
+        let call_log = self.call_log.clone();
+        async move {
+            let mut errors = Vec::new();
+            for (outbox, registry) in outboxes {
+                let relayed =
+                    relay_for_test(&outbox, &client, &registry, |task, outcome| lock(&call_log).record(task, outcome));
+                errors.extend(relayed.await.unwrap_or_else(|error| panic!("{caller}: {error}")));
+            }
+            errors
         }
-        errors
+    }
+
+    /// Fails if calls may still be in the outbox, where no assertion sees them.
+    #[track_caller]
+    pub(super) fn assert_relayed(&self) {
+        let remedy = "call `t.relay().await` after its commit or rollback, and before this assertion";
+        assert!(!self.needs_relay.load(Ordering::Relaxed), "a task was enqueued in a transaction: {remedy}");
     }
 }
 

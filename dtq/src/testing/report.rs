@@ -187,7 +187,7 @@ impl DrainReport {
                 }
                 _ => "",
             };
-            panic!("`{}` ran {ran} times, where {times} were expected:\n{self}{hint}", T::DEF.name);
+            panic!("`{}` ran {ran} times, expected {times}:\n{self}{hint}", T::DEF.name);
         }
         self
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::task_error::BoxError;
+use super::task_error::{BoxError, with_causes};
 
 /// The latest report of a [relay](crate::outbox::Relay). See [`Client::relays`](crate::Client::relays).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,20 +55,23 @@ pub struct DatabaseProblem {
 }
 
 impl DatabaseProblem {
-    /// Finds the remedy for the message of a driver. Drivers have no error codes in common, but a database names the table if that
-    /// is missing or forbidden.
     pub(crate) fn new(message: String) -> Self {
-        let remedy = if message.contains("dtq_outbox") || message.contains("dtq_inbox") {
-            "create the tables that `dtq outbox schema` prints, and let the database user read and write them"
-        } else {
-            "check that the database is reachable, that the pool has a free connection, and that the tables are those that \
-             `dtq outbox schema` prints"
-        };
+        let remedy = table_remedy(&message).unwrap_or(
+            "check that the database is reachable, that the pool has a free connection, and that the tables match the output of the \
+             `outbox schema` command",
+        );
         Self { message, remedy: remedy.to_owned() }
     }
 }
 
-/// A statement of dtq failed in the application's database.
+/// Returns the remedy if a table is missing or forbidden. Drivers have no error codes in common, but the message then names the table.
+fn table_remedy(message: &str) -> Option<&'static str> {
+    let remedy =
+        "create the tables that the `outbox schema` command prints, and let the database user read and write them";
+    (message.contains("dtq_outbox") || message.contains("dtq_inbox")).then_some(remedy)
+}
+
+/// The outbox or the inbox in the application's database cannot be used.
 ///
 /// Its [`source`](Error::source) is the error of the driver. Downcast that to recognize a serialization failure, for example. On
 /// Postgres, the transaction is aborted and must be rolled back.
@@ -83,21 +86,15 @@ impl DatabaseError {
     }
 
     pub(crate) fn problem(&self) -> DatabaseProblem {
-        // Some drivers have the server's message only in a source, and others repeat it at each level.
-        let mut message = self.source.to_string();
-        for cause in std::iter::successors(self.source.source(), |&cause| cause.source()).map(ToString::to_string) {
-            if !message.contains(&cause) {
-                message = format!("{message}: {cause}");
-            }
-        }
-        DatabaseProblem::new(message)
+        DatabaseProblem::new(with_causes(&*self.source))
     }
 }
 
 impl fmt::Display for DatabaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let DatabaseProblem { message, remedy } = self.problem();
-        write!(f, "a statement of dtq failed in the application's database: {message}; {remedy}")
+        let message = with_causes(&*self.source);
+        let remedy = table_remedy(&message).map(|remedy| format!(" ({remedy})")).unwrap_or_default();
+        write!(f, "cannot use the outbox or the inbox{remedy}: {message}")
     }
 }
 

@@ -99,14 +99,20 @@ impl TaskError {
 /// Formats the error and its causes, joined by `: `.
 impl fmt::Display for TaskError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)?;
-        let mut cause = self.0.source();
-        while let Some(error) = cause {
-            write!(f, ": {error}")?;
-            cause = error.source();
-        }
-        Ok(())
+        f.write_str(&with_causes(&self.0))
     }
+}
+
+/// Formats an error and its causes. Some errors end with the text of their cause, which is then not repeated.
+pub(super) fn with_causes(error: &dyn StdError) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        let cause = format!(": {cause}");
+        if !text.ends_with(&cause) {
+            text += &cause;
+        }
+    }
+    text
 }
 
 impl fmt::Debug for TaskError {

@@ -81,7 +81,7 @@ impl App {
     }
 
     /// Adds a function that redacts the error message of each attempt before the worker logs, traces or stores it. This covers
-    /// tasks, workflows and subscribers. [Middleware](App::middleware) still sees the original message.
+    /// tasks, workflows, subscribers and the rows of an outbox. [Middleware](App::middleware) still sees the original message.
     ///
     /// The panics of handlers are then no longer printed to standard error. They are logged and stored like other errors. A message
     /// is truncated to 4,096 bytes before the function sees it. If the function panics, the whole message is withheld.

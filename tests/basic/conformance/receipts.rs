@@ -140,6 +140,14 @@ async fn a_refused_row_has_no_receipt(w: &World) {
     assert_eq!(outcomes[1..], [STORED, not_found]);
 }
 
+async fn an_unknown_row_is_only_checked_for_its_receipt(w: &World) {
+    let unknown = OutboxRow { token: "1".into(), action: RowAction::Unknown };
+    let outcomes = relay_all(w, vec![unknown.clone(), task_row("1", task("a")), unknown]).await;
+    assert_eq!(outcomes[0], RelayOutcome::NotApplied);
+    created(&outcomes[1]);
+    age(outcomes[2].clone());
+}
+
 async fn a_signal_creates_no_queue(w: &World) {
     assert_eq!(relay(w, &signal_row("1", by_key("17"))).await, RelayOutcome::Signal(SignalOutcome::NotFound));
     assert_eq!(w.store().queues().await.unwrap(), []);
@@ -242,6 +250,7 @@ on_both_stores! {
     a_repeated_row_does_not_change_the_holder_of_its_key_again,
     a_row_that_another_task_absorbed_stays_absorbed,
     a_refused_row_has_no_receipt,
+    an_unknown_row_is_only_checked_for_its_receipt,
     a_signal_creates_no_queue,
     one_call_starts_a_workflow_and_signals_it_once,
     a_signal_to_an_ended_workflow_does_not_reach_it_after_a_requeue,

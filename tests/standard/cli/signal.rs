@@ -28,4 +28,14 @@ async fn a_signal_needs_an_unfinished_workflow(w: &World) {
     }
 }
 
-on_both_stores!(a_signal_keeps_every_digit, a_signal_needs_an_unfinished_workflow);
+async fn a_signal_cannot_contain_a_stored_secret(w: &World) {
+    let id = w.enqueue(task("approval")).await;
+    let ended = ProgramFixture::new(w).dtq(&["signal", &id.to_string(), "pin", r#"{"$secret": "key:AAAA"}"#]);
+    assert!(ended.code != Some(0) && ended.err.contains("`$secret` is reserved"), "{ended:?}");
+}
+
+on_both_stores!(
+    a_signal_keeps_every_digit,
+    a_signal_cannot_contain_a_stored_secret,
+    a_signal_needs_an_unfinished_workflow
+);

@@ -3,10 +3,11 @@
 use std::error::Error;
 use std::time::Duration;
 
+use dtq::outbox::Relay;
 use dtq::prelude::*;
 use dtq::types::{Record, Status};
 use dtq::{ClientLimits, Idempotency, OnConflict, SignalError, Unique, Until};
-use dtq_tests::{DEFAULT, TIMEOUT, World, eventually, on_both_stores};
+use dtq_tests::{DEFAULT, RecordingPool, TIMEOUT, World, eventually, on_both_stores};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
@@ -129,6 +130,34 @@ async fn the_delay_and_the_time_to_live_count_from_the_insert(w: &World) {
     }
 }
 
+async fn an_expired_row_has_no_effect_on_other_calls_with_its_unique_key(w: &World) {
+    let f = Fixture::new(w).await;
+    let call = |key: &str, number| {
+        echo::enqueue(key.into(), number).ttl(HOUR).unique(Unique::new(key).on_conflict(OnConflict::Replace))
+    };
+    let holder = call("held", 1).on(&f.client).await.unwrap();
+    f.commit(call("held", 2)).await;
+    f.commit(call("free", 3).unique("free")).await;
+    f.db.age_rows(2 * HOUR).await;
+    f.commit(call("free", 4).unique("free")).await;
+    f.relay().await;
+
+    let claimed = w.claim(9).await;
+    let numbers: Vec<_> =
+        claimed.iter().map(|delivery| echo::from_payload(&delivery.payload).unwrap().number).collect();
+    assert_eq!((numbers, &claimed[0].lease.task_id), (vec![1, 4], holder.id()));
+}
+
+async fn large_rows_are_read_in_small_batches(w: &World) {
+    let f = Fixture::new(w).await;
+    for number in 0..7 {
+        f.commit(echo::enqueue("x".repeat(900_000), number)).await;
+    }
+    let pool = RecordingPool::new(&f.db);
+    Relay::new(pool.clone(), f.client.clone()).run_until(f.db.relayed()).await;
+    assert_eq!((pool.reads()[0].rows, w.stats().await.queued), (5, 7));
+}
+
 async fn ordered_tasks_have_their_secrets_metadata_and_failure_handler(w: &World) {
     let f = Fixture::new(w).await;
     for token in ["first", "gone", "third"] {
@@ -225,8 +254,10 @@ async fn a_missing_table_is_an_error_with_a_remedy_and_the_error_of_the_driver(w
     f.db.execute("DROP TABLE dtq_outbox").await;
     let error = hello().in_transaction(&mut f.db.begin().await).await.unwrap_err();
     assert!(matches!(error, EnqueueError::Database(_)), "{error:?}");
-    assert!(error.to_string().contains("create the tables that `dtq outbox schema` prints"), "{error}");
+    assert!(error.to_string().contains("create the tables that the `outbox schema` command prints"), "{error}");
     assert!(error.source().unwrap().is::<sqlx::Error>());
+    let message = TaskError::from(error).to_string();
+    assert_eq!(message.matches("dtq_outbox").count(), 1, "{message}");
 }
 
 on_both_stores! {
@@ -238,6 +269,8 @@ on_both_stores! {
     a_payload_arrives_unchanged,
     the_delay_and_the_time_to_live_count_from_the_insert,
     ordered_tasks_have_their_secrets_metadata_and_failure_handler,
+    an_expired_row_has_no_effect_on_other_calls_with_its_unique_key,
+    large_rows_are_read_in_small_batches,
     calls_of_a_batch_function_form_a_batch,
     one_transaction_starts_a_workflow_and_signals_it,
     the_secret_in_a_signal_is_encrypted,

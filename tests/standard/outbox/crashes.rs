@@ -188,7 +188,6 @@ mod redis_only {
         for call in [call().delay(DAY), call().unique("damaged"), call()] {
             f.commit(call).await;
         }
-        f.db.age_rows(MINUTE).await;
         f.relay().await;
 
         let errors = f.db.errors().await;

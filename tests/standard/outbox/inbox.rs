@@ -67,5 +67,15 @@ async fn an_invalid_key_and_a_missing_table_are_errors() {
     }
     assert!(matches!(first_time(&mut tx, "k", Duration::ZERO).await, Err(InboxError::ZeroRetention)));
     let error = first_time(&mut tx, "k", HOUR).await.unwrap_err().to_string();
-    assert!(error.contains("create the tables that `dtq outbox schema` prints"), "{error}");
+    assert!(error.contains("create the tables that the `outbox schema` command prints"), "{error}");
+}
+
+/// The key would be committed at once, so the retry of a failed attempt would skip its writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_without_a_transaction_is_rejected() {
+    let db = AppDatabase::new().await;
+    let mut connection = db.pool.acquire().await.unwrap();
+    let error = first_time(&mut *connection, "k", HOUR).await.unwrap_err().to_string();
+    assert!(error.contains("the connection is not in a transaction"), "{error}");
+    assert_eq!(db.number("SELECT count(*) FROM dtq_inbox").await, 0);
 }

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use dtq_tests::{World, eventually, on_both_stores};
+use dtq::ClientLimits;
+use dtq::outbox::Relay;
+use dtq_tests::{RecordingPool, World, eventually, on_both_stores};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
+use crate::tasks::echo;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -39,15 +42,46 @@ async fn a_row_is_deleted_only_after_its_receipt_is_a_minute_old(w: &World) {
     assert_eq!((f.db.rows().await, f.numbers().await), (0, vec![(0, 1)]));
 }
 
-async fn the_second_delivery_restores_a_write_that_the_store_has_lost(w: &World) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_second_delivery_restores_a_write_that_the_store_has_lost() {
+    for w in [World::sqlite().await, World::redis().await] {
+        let f = Fixture::new(&w).await;
+        f.commit(numbered::enqueue(0, 1)).await;
+        f.relay().await;
+        let Fixture { db, probe, .. } = f;
+
+        let w = w.emptied().await;
+        let f = Fixture { w: &w, client: w.client(), db, probe };
+        f.relay_after(MINUTE).await;
+        assert_eq!((f.db.rows().await, f.numbers().await), (1, vec![(0, 1)]));
+    }
+}
+
+async fn a_row_that_is_invalid_at_its_second_delivery_is_deleted(w: &World) {
     let f = Fixture::new(w).await;
-    f.commit(numbered::enqueue(0, 1)).await;
+    for length in [100, 100_000] {
+        f.commit(echo::enqueue("x".repeat(length), 0)).await;
+    }
     f.relay().await;
 
-    let after_the_loss = World::sqlite().await;
-    let f = Fixture { w: &after_the_loss, client: after_the_loss.client(), ..f };
+    let f = Fixture { client: f.client.with_limits(ClientLimits::default().max_payload(10)), ..f };
     f.relay_after(MINUTE).await;
-    assert_eq!((f.db.rows().await, f.numbers().await), (1, vec![(0, 1)]));
+    assert_eq!((f.db.rows().await, w.stats().await.queued), (0, 2));
+}
+
+async fn a_relay_pauses_if_another_was_first_with_all_rows(w: &World) {
+    let f = Fixture::new(w).await;
+    let mut tx = f.db.begin().await;
+    numbered::enqueue_many((0..200).map(|number| (0, number))).in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+    f.relay().await;
+    f.db.make_due().await;
+
+    let pool = RecordingPool::new(&f.db);
+    Relay::new(pool.clone(), f.client.clone()).run_until(f.db.relayed()).await;
+    let reads: Vec<_> = pool.reads().into_iter().filter(|read| read.rows > 0).collect();
+    // The pause is a second, less its jitter. After a full batch of its own, a relay continues at once.
+    assert!(reads[1].ended - reads[0].ended >= Duration::from_millis(750), "{reads:?}");
 }
 
 async fn a_lost_deletion_is_absorbed_for_ten_minutes(w: &World) {
@@ -72,7 +106,8 @@ async fn a_lost_deletion_is_absorbed_for_ten_minutes(w: &World) {
     f.relay_until(repeats).await;
 }
 
-async fn a_commit_that_the_database_loses_still_has_its_task(w: &World) {
+/// SQLite then gives the next row the same `seq`.
+async fn a_commit_that_the_database_loses_keeps_its_task_and_hides_no_later_one(w: &World) {
     let f = Fixture::new(w).await;
     f.commit(numbered::enqueue(0, 1)).await;
     f.relay().await;
@@ -85,7 +120,8 @@ async fn a_commit_that_the_database_loses_still_has_its_task(w: &World) {
 
 on_both_stores! {
     a_row_is_deleted_only_after_its_receipt_is_a_minute_old,
-    the_second_delivery_restores_a_write_that_the_store_has_lost,
+    a_row_that_is_invalid_at_its_second_delivery_is_deleted,
+    a_relay_pauses_if_another_was_first_with_all_rows,
     a_lost_deletion_is_absorbed_for_ten_minutes,
-    a_commit_that_the_database_loses_still_has_its_task,
+    a_commit_that_the_database_loses_keeps_its_task_and_hides_no_later_one,
 }

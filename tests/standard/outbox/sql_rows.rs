@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtq::outbox::Dialect;
+use dtq::outbox::{Dialect, Relay};
 use dtq::types::Status;
-use dtq_tests::{DEFAULT, TIMEOUT, World, on_both_stores, unknown_id};
+use dtq::{App, Worker};
+use dtq_tests::{DEFAULT, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, unknown_id};
 use serde_json::{Value, json};
 
 use crate::fixture::Fixture;
@@ -42,7 +43,7 @@ async fn the_row_of_a_trigger_gets_the_options_and_keys_of_its_task(w: &World) {
 async fn the_options_are_those_of_the_http_api(w: &World) {
     let f = Fixture::new(w).await;
     let options = json!({
-        "priority": 1, "max_attempts": 2, "ttl": "9000d", "at": "2040-01-01T00:00:00Z",
+        "queue": "other", "priority": 1, "max_attempts": 2, "ttl": "9000d", "at": "2040-01-01T00:00:00Z",
         "idempotency_key": "i", "unique": "u", "meta": {"request": "f3a9"},
     });
     f.db.insert_row("other", "echo", HELLO, &options.to_string()).await;
@@ -74,7 +75,7 @@ async fn the_relay_encrypts_secrets_and_builds_ordered_groups(w: &World) {
 async fn a_task_of_another_program_gets_its_stored_definition(w: &World) {
     let f = Fixture::new(w).await;
     let worker = f.worker().await;
-    let stored = dtq_tests::eventually("the definitions are stored", || async {
+    let stored = eventually("the definitions are stored", || async {
         w.store().definitions(Some("charge")).await.unwrap().remove("charge")
     });
     let keyed = stored.await.replace("charge", "foreign");
@@ -109,6 +110,7 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
     let no_workflow = json!({"workflow_id": charge::enqueue(1).on(&f.client).await.unwrap().id()}).to_string();
     let rows = [
         ("no queue", "echo", HELLO, "{}", "queue name"),
+        ("defualt", "echo", HELLO, "{}", r#"set `queue` to "default"; to use "defualt" on purpose"#),
         (DEFAULT, "ecko", HELLO, "{}", r#"did you mean "echo"?"#),
         (DEFAULT, "echo", "{", "{}", "not a JSON object"),
         (DEFAULT, "echo", r#"{"text": "a"}"#, "{}", "the argument `number` is missing"),
@@ -122,17 +124,17 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
         (DEFAULT, "echo", HELLO, r#"{"resolved": {"newer_kind": 1}}"#, "unknown variant `newer_kind`"),
         (DEFAULT, "exclusive", "{}", "{}", "no caller could receive a conflict"),
         (DEFAULT, "explode", r#"{"charge": null}"#, "{}", "panicked"),
-        ("other", "hook", r#"{"customer": 7, "token": "t"}"#, "{}", "an ordered group exists in only one queue"),
+        (
+            "other",
+            "hook",
+            r#"{"customer": 7, "token": "t"}"#,
+            r#"{"queue": "other"}"#,
+            "an ordered group exists in only one queue",
+        ),
         (DEFAULT, "hook", r#"{"customer": 7, "token": {"$secret": ":MQ=="}}"#, "{}", "`$secret` is reserved"),
         (DEFAULT, "approved", r#"{"$secret": ":MQ=="}"#, by_key, "`$secret` is reserved"),
         (DEFAULT, "approved", "yes", by_key, "its value is not JSON"),
-        (
-            DEFAULT,
-            "approved",
-            "1",
-            by_key,
-            "`order` with the key \"17\" in queue \"default\" has not been enqueued yet",
-        ),
+        (DEFAULT, "approved", "1", by_key, "`order` with the key \"17\" in queue \"default\" is unknown"),
         (DEFAULT, "approved", "1", r#"{"workflow_key": "17"}"#, "either `workflow` and `workflow_key`"),
         (DEFAULT, "approved", "1", r#"{"workflow": "echo", "workflow_key": "17"}"#, "echo is not a workflow"),
         ("high", "approved", "1", &no_workflow, "charge is not a workflow"),
@@ -150,8 +152,6 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
         reasons.push("not UTF-8");
     }
     f.db.insert_row(DEFAULT, "echo", HELLO, "{}").await;
-    // Old rows are retried only after a minute.
-    f.db.age_rows(Duration::from_secs(3600)).await;
     f.relay().await;
 
     let errors = f.db.errors().await;
@@ -166,15 +166,44 @@ async fn a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs(
     let row = r#"('stored', 'misspelled', '{"producer": 0, "number": 2}')"#;
     f.db.execute(&format!("INSERT INTO dtq_outbox (queue, task, payload) VALUES {}", [row; 300].join(", "))).await;
     f.commit(numbered::enqueue(0, 0)).await;
-    f.db.age_rows(Duration::from_secs(3600)).await;
-    f.relay().await;
-    assert_eq!((f.db.errors().await.len(), f.numbers().await), (300, vec![(0, 0)]));
+    // Only an idle relay waits for this interval.
+    let relay = Relay::new(f.db.pool.clone(), f.client.clone()).poll_interval(Duration::from_secs(3600));
+    let has_all_errors =
+        eventually("each invalid row has an error", || async { (f.db.errors().await.len() == 300).then_some(()) });
+    relay.run_until(async { tokio::join!(has_all_errors, f.db.relayed()) }).await;
+    assert_eq!(f.numbers().await, [(0, 0)]);
 
     f.db.execute("UPDATE dtq_outbox SET task = 'numbered' WHERE seq = 1").await;
     f.db.make_due().await;
     f.commit(numbered::enqueue(0, 1)).await;
+    f.relay_until(eventually("an error is gone", || async { (f.db.errors().await.len() == 299).then_some(()) })).await;
+    assert_eq!(f.numbers().await, [(0, 0), (0, 1), (0, 2)]);
+}
+
+async fn failing_rows_keep_their_order(w: &World) {
+    let f = Fixture::new(w).await;
+    for number in 0..3 {
+        f.db.insert_row("stored", "misspelled", &json!({"producer": 0, "number": number}).to_string(), "{}").await;
+        f.db.age_rows(Duration::from_secs(2)).await;
+    }
     f.relay().await;
-    assert_eq!((f.db.errors().await.len(), f.numbers().await), (299, vec![(0, 0), (0, 1), (0, 2)]));
+
+    f.db.execute("UPDATE dtq_outbox SET task = 'numbered'").await;
+    f.relay_until(eventually("the errors are gone", || async { f.db.errors().await.is_empty().then_some(()) })).await;
+    assert_eq!(f.numbers().await, [(0, 0), (0, 1), (0, 2)]);
+}
+
+async fn the_error_of_a_row_is_redacted(w: &World) {
+    let f = Fixture::new(w).await;
+    f.db.insert_row(DEFAULT, "echo", r#"{"text": "", "number": "t0ps3cret"}"#, "{}").await;
+    let mut app = App::new();
+    app.only_registered().register::<echo>().outbox(f.db.pool.clone());
+    app.redact_errors(|message| message.replace("t0ps3cret", "[hidden]"));
+    let worker = Worker::new(f.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap();
+
+    f.db.relayed().await;
+    assert!(f.db.errors().await[0].contains(r#"invalid type: string "[hidden]""#));
+    worker.stop().await;
 }
 
 on_both_stores! {
@@ -183,6 +212,8 @@ on_both_stores! {
     the_relay_encrypts_secrets_and_builds_ordered_groups,
     a_task_of_another_program_gets_its_stored_definition,
     a_row_can_be_a_signal,
+    failing_rows_keep_their_order,
+    the_error_of_a_row_is_redacted,
     each_invalid_row_gets_its_reason_and_blocks_no_other,
     a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs,
 }

@@ -25,6 +25,8 @@ async fn doctor_says(w: &World, words: &str) -> String {
 async fn a_failing_row_is_shown_everywhere(w: &World) {
     let f = Fixture::new(w).await;
     doctor_says(w, "0 relays").await;
+    // The relay needs no inbox.
+    f.db.execute("DROP TABLE dtq_inbox").await;
     let relay = f.process(&[]);
     f.db.insert_row(DEFAULT, "credits", "{}", "{}").await;
 
@@ -53,7 +55,7 @@ async fn a_missing_table_is_reported_until_it_is_created(w: &World) {
     let f = Fixture::new(w).await;
     f.db.execute("DROP TABLE dtq_outbox").await;
     let relay = f.process(&[]);
-    let report = doctor_says(w, "create the tables that `dtq outbox schema` prints").await;
+    let report = doctor_says(w, "create the tables that the `outbox schema` command prints").await;
     assert!(report.contains("1 of 1 relay cannot use the outbox."), "{report}");
 
     let cli = ProgramFixture::new(w);

@@ -26,11 +26,38 @@ async fn relay_enqueues_the_committed_rows_and_runs_none(t: &TestApp) {
         .await
         .unwrap();
     tx.commit().await.unwrap();
-    t.assert_not_enqueued::<numbered>(|_| true);
 
     t.relay().await;
     let call = t.assert_enqueued::<numbered>(|call| call.number == 199);
     assert_eq!((call.delay, db.rows().await), (Some(Duration::from_secs(60)), 0));
+}
+
+async fn commit(db: &AppDatabase, call: Call<numbered>) {
+    let mut tx = db.begin().await;
+    call.in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+}
+
+#[dtq::test]
+#[should_panic(expected = "call `t.relay().await` after its commit or rollback")]
+async fn an_assertion_does_not_overlook_a_row_in_the_outbox(t: &TestApp) {
+    commit(&database(t).await, numbered::enqueue(0, 0)).await;
+    t.assert_not_enqueued::<numbered>(|_| true);
+}
+
+#[dtq::test]
+#[should_panic(expected = "a task was enqueued in a transaction, but the test has no outbox")]
+async fn a_drain_does_not_overlook_a_missing_outbox(t: &TestApp) {
+    commit(&AppDatabase::new().await, numbered::enqueue(0, 0)).await;
+    t.drain().await.assert_nothing_ran();
+}
+
+#[dtq::test]
+async fn a_delay_begins_before_the_clock_moves(t: &TestApp) {
+    let db = database(t).await;
+    commit(&db, numbered::enqueue(0, 0).delay(Duration::from_secs(60))).await;
+    t.advance("1m").await;
+    t.drain().await.assert_ran::<numbered>(1);
 }
 
 #[dtq::test]

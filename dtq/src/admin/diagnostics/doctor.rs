@@ -103,7 +103,7 @@ async fn check_all(
         count => CheckResult::ok("workers", format!("{count} alive")),
     });
     results.extend(workers.iter().filter_map(hanging));
-    results.extend(overview.fleet_error.is_none().then(|| relays(&overview)));
+    results.extend(relays(&overview, &findings));
     results.extend(findings.iter().map(|finding| problem(finding, program)));
     results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
         let count = queue.stats.dead_letters;
@@ -163,12 +163,21 @@ fn clock(store_time: Timestamp, local_time: Timestamp, elapsed: Duration) -> Che
     }
 }
 
-fn relays(overview: &Overview) -> CheckResult {
-    if overview.relays.is_empty() {
-        CheckResult::note("outbox", "0 relays; a program needs one only if it enqueues inside database transactions")
+fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {
+    if overview.fleet_error.is_some() || diagnostics::rejects_all_writes(findings) {
+        return None;
+    }
+    let has_problem = findings.iter().any(|finding| finding.kind.concerns_outbox());
+    Some(if overview.relays.is_empty() {
+        CheckResult::note(
+            "outbox",
+            "0 relays: tasks from `in_transaction`, if any, start only when a worker calls `app.outbox(pool)`",
+        )
+    } else if has_problem {
+        CheckResult::note("outbox", overview.outbox_summary())
     } else {
         CheckResult::ok("outbox", overview.outbox_summary())
-    }
+    })
 }
 
 fn settings(store: &StoreInfo) -> Option<CheckResult> {

@@ -64,6 +64,10 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    const fn concerns_outbox(self) -> bool {
+        matches!(self, Self::OutboxUnusable | Self::OutboxFailing | Self::OutboxBehind | Self::OutboxSlow)
+    }
+
     /// Returns true for problems whose remedy is to start or restart workers.
     const fn blames_workers(self) -> bool {
         matches!(self, Self::NoWorker | Self::Stalled | Self::Expiring | Self::Behind | Self::LateSchedule)
@@ -123,7 +127,7 @@ impl Finding {
             Kind::OutboxUnusable => format!("{}; no committed row is lost", self.reported_remedy.as_deref().unwrap_or_default()),
             Kind::OutboxFailing => {
                 "list them with `SELECT * FROM dtq_outbox WHERE error IS NOT NULL`, then remove the cause, or correct or delete \
-                 them; relays retry each row within a minute".into()
+                 them; relays keep retrying them".into()
             }
             Kind::OutboxBehind => {
                 "the relays are catching up, or the store does not accept the rows of a queue: check the log of the workers".into()

@@ -29,7 +29,7 @@ fn unusable_database(relays: &[RelayInfo]) -> Option<Finding> {
 fn failing(backlog: &Backlog) -> Option<Finding> {
     (backlog.failing > 0).then(|| {
         let headline = format!("{} in the outbox cannot be applied.", count(backlog.failing, "row"));
-        let detail = backlog.last_error.as_ref().map(|error| format!("The newest is {error}"));
+        let detail = backlog.last_error.as_ref().map(|error| format!("Latest error: {error}"));
         Finding::new(Kind::OutboxFailing, headline, detail.unwrap_or_default())
     })
 }

@@ -101,7 +101,7 @@ impl Status {
         if !overview.relays.is_empty() {
             let is_unusable = overview.relays.iter().any(|relay| relay.database_problem.is_some());
             let problem = if is_unusable {
-                format!("; its database fails, and `{} doctor` shows why", session.program)
+                format!("; a relay cannot use its database: run `{} doctor`", session.program)
             } else {
                 String::new()
             };

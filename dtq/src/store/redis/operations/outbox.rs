@@ -22,6 +22,7 @@ pub(super) async fn relay(store: &RedisStore, queue: &QueueName, rows: &[OutboxR
     let size = |row: &OutboxRow| match &row.action {
         RowAction::Enqueue(task) => task.payload.len(),
         RowAction::Signal { value, .. } => value.get().len(),
+        RowAction::Unknown => 0,
     };
     let items = rows.iter().enumerate().map(|(index, row)| Item { index, queue, once: None, bytes: size(row) });
 
@@ -34,7 +35,7 @@ pub(super) async fn relay(store: &RedisStore, queue: &QueueName, rows: &[OutboxR
 
 async fn send(store: &RedisStore, rows: &[OutboxRow], call: &Call<'_>) -> Result<Vec<RelayOutcome>> {
     let rows = call.items.iter().map(|&index| &rows[index]);
-    // A signal creates no queue.
+    // Only a task creates its queue.
     let has_tasks = rows.clone().any(|row| matches!(row.action, RowAction::Enqueue(_)));
     if has_tasks {
         enqueue::list_queue_once(store, call.queue).await?;
@@ -76,6 +77,9 @@ fn write_row(command: &mut Cmd, row: &OutboxRow) {
             let entry = HistoryEntry::Signal { name: name.clone(), value: value.clone() };
             command.arg("signal").arg(workflow.to_string()).arg(json(&entry));
         }
+        RowAction::Unknown => {
+            command.arg("unknown");
+        }
     }
 }
 
@@ -84,6 +88,7 @@ fn read_outcome(queue: &QueueName, line: &str) -> Option<RelayOutcome> {
         ("repeated", age) => Some(RelayOutcome::Repeated { age: Duration::from_millis(age.parse().ok()?) }),
         ("task", reply) => enqueue::read(queue, reply).map(RelayOutcome::Enqueue),
         ("signal", reply) => workflows::read_signal_outcome(reply).map(RelayOutcome::Signal),
+        ("unknown", _) => Some(RelayOutcome::NotApplied),
         _ => None,
     }
 }

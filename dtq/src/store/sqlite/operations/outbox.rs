@@ -32,6 +32,7 @@ fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, row: &OutboxRow) -> JobResult
             Some(id) => workflows::signal(txn, &id, name, value)?,
             None => SignalOutcome::NotFound,
         }),
+        RowAction::Unknown => return Ok(RelayOutcome::NotApplied),
     };
     let is_refused = matches!(
         outcome,

@@ -13,6 +13,9 @@ fn produce(pool: &Pool<ConnectionManager<PgConnection>>) -> Result {
     });
     assert_eq!(rolled_back.unwrap_err().to_string(), "on purpose");
 
+    let error = first_time_blocking(&mut pool.get()?, "diesel", KEEP).unwrap_err();
+    assert!(error.to_string().contains("not in a transaction"), "{error}");
+
     pool.get()?.transaction(|conn| {
         assert!(first_time_blocking(&mut *conn, "diesel", KEEP)? && !first_time_blocking(&mut *conn, "diesel", KEEP)?);
         Ok(note::enqueue("diesel".into()).in_transaction_blocking(&mut *conn)?)

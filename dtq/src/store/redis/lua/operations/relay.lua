@@ -3,10 +3,12 @@
 -- ARGV   1 bound of the event stream, 2 retention of a receipt in ms, then the rows. Each is its token, followed by one of:
 --          `task`, priority, name, options, how it is enqueued (see enqueue.lua), payload
 --          `signal`, the workflow, the entry for its history. The workflow is JSON: its `id`, or its `names` and its `key`.
+--          `unknown`, for a row that is only checked for its receipt
 -- Reply  a text. Its first line is `new` if the queue was empty so far, else empty. Then follows a line for each row:
 --          repeated <age>   the row has a receipt of this age in ms
 --          task <reply>     see enqueue.lua
 --          signal <reply>   see signal.lua
+--          unknown row      it has no receipt
 --
 --   receipt:<token>   string: the time at which the row was applied
 
@@ -17,7 +19,7 @@ local signals = require('signals')
 local tasks = require('tasks')
 
 -- Each kind of row has a number of arguments, and a function that returns its reply and whether it is accepted.
-local kinds = { task = { arguments = 5 }, signal = { arguments = 2 } }
+local kinds = { task = { arguments = 5 }, signal = { arguments = 2 }, unknown = { arguments = 0 } }
 
 function kinds.task.apply(q, priority, name, text, how, payload)
   local reply, is_new, due_time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how)
@@ -36,6 +38,10 @@ end
 function kinds.signal.apply(q, workflow, entry)
   local reply = signals.send(q, find_workflow(q, cjson.decode(workflow)), entry)
   return reply, reply ~= 'not_found' and reply ~= 'too_many'
+end
+
+function kinds.unknown.apply()
+  return 'row', false
 end
 
 -- Applies the row whose token is at this position, and returns its line of the reply. Each row is complete before its receipt is
