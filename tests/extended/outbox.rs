@@ -1,10 +1,12 @@
-//! The outbox on Postgres with many rows, and on a cluster. `standard/outbox` has the other tests.
+//! The outbox on Postgres with many rows, locks and bad bytes, and on a cluster. `standard/outbox` has the other tests.
 
 use std::time::Duration;
 
 use dtq::outbox::Relay;
 use dtq::{Client, RedisOptions};
-use dtq_tests::{AppDatabase, Cluster, PostgresServer, RecordingPool, Statement, TIMEOUT, World, eventually};
+use dtq_tests::{
+    AppDatabase, Cluster, PostgresServer, RecordingPool, Statement, TIMEOUT, World, connect_pool, eventually, lasting,
+};
 use sqlx::AssertSqlSafe;
 
 #[dtq::task(queue = "stored")]
@@ -46,6 +48,56 @@ async fn a_large_outbox_is_read_and_changed_through_its_indexes() {
             assert!(plan.contains("Index Scan") && !plan.contains("Seq Scan"), "{plan}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn locked_rows_block_no_other() {
+    let w = World::sqlite().await;
+    let db = AppDatabase::on(PostgresServer::start().unwrap()).await;
+    commit(&db, "stored", 300).await;
+    let mut operator = db.begin().await;
+    sqlx::raw_sql("UPDATE dtq_outbox SET error = NULL").execute(&mut *operator).await.unwrap();
+    commit(&db, "stored", 1).await;
+
+    let client = w.client();
+    Relay::new(db.pool.clone(), client.clone()).run_until(queued(&client, "stored", 301)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_relay_reports_a_locked_table_and_waits_for_it() {
+    let w = World::sqlite().await;
+    let db = AppDatabase::on(PostgresServer::start().unwrap()).await;
+    commit(&db, "stored", 1).await;
+    let mut migration = db.begin().await;
+    sqlx::raw_sql("LOCK TABLE dtq_outbox").execute(&mut *migration).await.unwrap();
+
+    let client = w.client();
+    let relay = tokio::spawn(Relay::new(db.pool.clone(), client.clone()).run());
+    let problem = || async { client.relays().await.unwrap().pop()?.database_problem };
+    eventually("the lock is reported", || async { problem().await.filter(|problem| problem.message.contains("lock")) })
+        .await;
+
+    // Longer than the time limit for a connection that does not reply.
+    lasting(Duration::from_secs(70)).await;
+    assert_eq!(db.number("SELECT count(*) FROM pg_locks WHERE NOT granted").await, 2);
+    migration.commit().await.unwrap();
+    queued(&client, "stored", 1).await;
+    relay.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_that_is_not_utf8_blocks_no_other() {
+    let w = World::sqlite().await;
+    let mut db = AppDatabase::on(PostgresServer::start().unwrap()).await;
+    db.execute("CREATE DATABASE unchecked ENCODING 'SQL_ASCII' TEMPLATE template0").await;
+    db.pool = connect_pool(&format!("{}/unchecked", db.url.rsplit_once('/').unwrap().0));
+    db.execute(db.dialect.schema()).await;
+    db.execute(r"INSERT INTO dtq_outbox (queue, task, payload) VALUES ('stored', 'from_outbox', E'\xe9')").await;
+    commit(&db, "stored", 1).await;
+
+    Relay::new(db.pool.clone(), w.client()).run_until(db.relayed()).await;
+    assert!(db.errors().await[0].contains("not UTF-8"));
+    assert_eq!(w.stats_of("stored").await.queued, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -129,9 +129,14 @@ impl AppDatabase {
         self.number(&format!("SELECT count(*) FROM dtq_outbox WHERE error IS NULL AND due_at <= {}", self.now())).await
     }
 
-    /// Waits until the relays have handled each row that is due, except for the retries of failing rows.
+    /// Waits until the relays have handled each row that is due, except for the retries of failing rows. The time limit applies to
+    /// each step of their progress.
     pub async fn relayed(&self) {
-        eventually("no row of the outbox is due", || async { (self.due_rows().await == 0).then_some(()) }).await;
+        let mut due = self.due_rows().await;
+        while due > 0 {
+            let fewer = || async move { Some(self.due_rows().await).filter(|left| *left < due) };
+            due = eventually("fewer rows of the outbox are due", fewer).await;
+        }
     }
 
     /// Returns the errors of the rows in the outbox, in order.
@@ -202,7 +207,7 @@ impl RecordingPool {
 
     /// Returns the statements that have read due rows.
     pub fn reads(&self) -> Vec<Statement> {
-        self.statements().into_iter().filter(|statement| statement.parameter.contains("omit")).collect()
+        self.statements().into_iter().filter(|statement| statement.parameter.contains("row_size")).collect()
     }
 
     /// Returns how many rows the relays have read, and so have sent.

@@ -33,9 +33,10 @@ impl Dialect {
 pub(super) struct Statements {
     /// Takes a list of `[queue, task, payload, options]`, and inserts these rows in order.
     pub(super) insert: &'static str,
-    /// Takes `{omit: [queue], row_size, batch_size}`. Returns the first due rows of other queues, until there are 128 or they have
-    /// `batch_size` bytes. Each is `[token, age, error, queue, task, payload, options]`, without the last three if it exceeds
-    /// `row_size` bytes.
+    /// Takes `{queues: [name], tokens: {token: null}, row_size, batch_size}`. Returns the first due rows, except for these queues
+    /// and tokens, until there are 128 or they have `batch_size` bytes. Each is `[token, age, error, queue, task, payload, options]`,
+    /// without the last three if it exceeds `row_size` bytes. The result is hexadecimal, because some databases accept text that is
+    /// not UTF-8, and a driver would reject the whole batch for it.
     pub(super) read_due: &'static str,
     /// Takes `{token: [delay, error]}`. Sets the error of these rows, and returns their tokens. A row without an error is due after
     /// the delay, and any other at the next multiple of it.
@@ -44,6 +45,8 @@ pub(super) struct Statements {
     pub(super) delete: &'static str,
     /// Takes any value. Returns `[waiting, age of the oldest waiting row, failing, error of the newest failing row]`.
     pub(super) count: &'static str,
+    /// Takes any value. Returns rows if statements are waiting for a lock on the outbox or the inbox. Needs no lock itself.
+    pub(super) find_lock_waits: &'static str,
     /// Takes `[key, retention]`, and inserts the key into the inbox unless it is there.
     pub(super) insert_key: &'static str,
     /// Takes a number. Deletes at most that many expired keys, and returns a row for each.
@@ -58,13 +61,16 @@ const POSTGRES: Statements = Statements {
     read_due: "WITH due AS (
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
-            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'omit'), queue)
+            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'queues'), queue)
+                AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'tokens'), token::text)
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
             SELECT *, size <= (SELECT ($1::text::jsonb ->> 'row_size')::numeric) AS fits FROM due
         )
-        SELECT CASE WHEN fits THEN json_build_array(token, age, error, left(queue, 100), task, payload, options)
-            ELSE json_build_array(token, age, error, left(queue, 100)) END::text
+        SELECT encode(convert_to(
+            CASE WHEN fits THEN json_build_array(token, age, error, left(queue, 100), task, payload, options)
+                ELSE json_build_array(token, age, error, left(queue, 100)) END::text,
+            CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - size * fits::int AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> 'batch_size')::numeric)
         ORDER BY due_at, seq",
@@ -88,6 +94,8 @@ const POSTGRES: Statements = Statements {
                 count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
             FROM dtq_outbox) AS counts
         WHERE $1::text IS NOT NULL",
+    find_lock_waits: "SELECT $1::text FROM pg_locks
+        WHERE NOT granted AND relation IN (to_regclass('dtq_outbox'), to_regclass('dtq_inbox')) LIMIT 1",
     insert_key: "INSERT INTO dtq_inbox (key, expires_at)
         VALUES ($1::text::json ->> 0, now() + ($1::text::json ->> 1)::float8 * interval '1 second') ON CONFLICT DO NOTHING",
     delete_expired_keys: "DELETE FROM dtq_inbox
@@ -103,14 +111,14 @@ macro_rules! with_now {
     };
 }
 
-// `read_due` returns hexadecimal digits. SQLite accepts text that is not UTF-8, and a driver would reject the whole batch for it.
+// SQLite has no row locks, so no token needs to be omitted. A statement waits for a lock only up to the busy timeout.
 const SQLITE: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
         SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(?1) ORDER BY key",
     read_due: with_now!(
         "WITH due AS (
             SELECT seq, due_at, length(CAST(task || payload || options AS BLOB)) AS size
-            FROM dtq_outbox WHERE due_at <=" NOW "AND queue NOT IN (SELECT value FROM json_each(?1, '$.omit'))
+            FROM dtq_outbox WHERE due_at <=" NOW "AND queue NOT IN (SELECT value FROM json_each(?1, '$.queues'))
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
             SELECT *, size <= ?1 ->> 'row_size' AS fits FROM due
@@ -137,6 +145,7 @@ const SQLITE: Statements = Statements {
             FROM dtq_outbox)
         WHERE ?1 IS NOT NULL"
     ),
+    find_lock_waits: "SELECT ?1 WHERE false",
     insert_key: with_now!("INSERT INTO dtq_inbox (key, expires_at) VALUES (?1 ->> 0," NOW "+ (?1 ->> 1)) ON CONFLICT DO NOTHING"),
     delete_expired_keys: with_now!(
         "DELETE FROM dtq_inbox

@@ -64,8 +64,8 @@ pub trait Database<M>: Send + Sync + 'static {
 
     /// Runs a statement with one text parameter, and returns the only column of its rows, which is text.
     ///
-    /// The statement may write, and must commit by itself. It can run on any connection. A relay makes up to two calls at the same
-    /// time, and drops the future of a call after a minute.
+    /// The statement may write, and must commit by itself. It can run on any connection. A relay makes two calls at the same
+    /// time, or up to four while they are slow. It drops the future of a call after a minute.
     fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>>;
 }
 

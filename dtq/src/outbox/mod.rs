@@ -32,6 +32,8 @@ mod row_format;
 
 // The relay.
 mod delivery;
+mod in_flight;
+mod locked_rows;
 mod relay;
 mod resolve;
 mod status;

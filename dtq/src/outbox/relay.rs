@@ -8,26 +8,26 @@
 //!    delivery restores a write that the store has lost in a failover.
 //! 4. Release the receipts of the deleted rows.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::future::{pending, poll_fn};
-use std::pin::pin;
+use std::collections::{BTreeMap, HashSet};
+use std::future::pending;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::delivery::{self, Answered, RowsByQueue};
+use super::delivery::Answered;
 use super::drivers::Database;
+use super::in_flight::InFlight;
+use super::locked_rows::LockedRows;
 use super::status::{Activity, RETRY_PAUSE, Status};
-use super::table::{Batch, Outbox, Postponement};
+use super::table::{Batch, Omit, Outbox, Postponement};
 use crate::client::Client;
 use crate::internal::failpoint;
 use crate::registry::{Registry, RegistryError};
-use crate::store::{BATCH, StoreError};
-use crate::types::{DatabaseError, QueueName};
+use crate::store::BATCH;
+use crate::types::DatabaseError;
 
 /// A row is deleted when its receipt has survived this long.
 const CONFIRMATION_AGE: Duration = Duration::from_secs(60);
@@ -35,23 +35,14 @@ const CONFIRMATION_AGE: Duration = Duration::from_secs(60);
 /// Covers the drift between the clocks of the database and the store, so that a second delivery is enough.
 const CONFIRMATION_MARGIN: Duration = Duration::from_secs(1);
 
-/// Rows are not sent later than this after they were read. Another relay may have deleted them and released their receipts.
-const MAX_BATCH_AGE: Duration = Duration::from_secs(60);
-
 /// The longest time between two deliveries of a row that fails.
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(32);
-
-/// How long a round waits for the store. A slower delivery continues in the background, so that it delays no other queue.
-const DELIVERY_WAIT: Duration = Duration::from_millis(250);
 
 /// The pause after a slow read is ten times its duration, up to this limit.
 const MAX_SLOW_PAUSE: Duration = Duration::from_secs(5);
 
 /// How long a stopping relay waits for its last round, and then for the store.
 const STOP_TIMEOUT: Duration = Duration::from_millis(900);
-
-/// The shortest time between two warnings about the store.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Enqueues the committed rows of an [outbox](crate::outbox).
 ///
@@ -111,7 +102,7 @@ impl Relay {
 
     /// Like [`Relay::run`], and returns within two seconds after `stop` has completed.
     pub async fn run_until(self, stop: impl Future) {
-        let status = Status::new();
+        let status = Status::new(self.outbox.clone());
         let stopping = CancellationToken::new();
         let store = self.client.store();
         tracing::info!(relay = status.id(), dialect = ?self.outbox.dialect(), "outbox relay starts");
@@ -123,7 +114,7 @@ impl Relay {
         };
         tokio::select! {
             () = Rounds::new(&self, &status).run(&stopping) => {}
-            () = status.run_upkeep(&self.outbox) => {}
+            () = status.run_upkeep() => {}
             () = status.keep_reporting(&**store) => {}
             () = stop => {}
         }
@@ -133,33 +124,19 @@ impl Relay {
     }
 }
 
-/// The result of sending the rows of a queue.
-type Delivered = (QueueName, Result<Vec<Answered>, StoreError>);
-
 /// The state of a running relay.
 struct Rounds<'a> {
     relay: &'a Relay,
     status: &'a Status,
-    deliveries: JoinSet<Delivered>,
+    in_flight: InFlight,
+    locked: LockedRows,
     releases: JoinSet<()>,
-    /// The queues with a delivery in progress. Their rows are not read.
-    busy: HashSet<QueueName>,
-    /// The queues whose delivery has failed, and when. Their rows are not read for [`RETRY_PAUSE`].
-    failed: HashMap<QueueName, Instant>,
-    warned_at: Option<Instant>,
 }
 
 impl<'a> Rounds<'a> {
     fn new(relay: &'a Relay, status: &'a Status) -> Self {
-        Self {
-            relay,
-            status,
-            deliveries: JoinSet::new(),
-            releases: JoinSet::new(),
-            busy: HashSet::new(),
-            failed: HashMap::new(),
-            warned_at: None,
-        }
+        let in_flight = InFlight::new(relay.client.clone(), relay.registry.clone());
+        Self { relay, status, in_flight, locked: LockedRows::default(), releases: JoinSet::new() }
     }
 
     async fn run(mut self, stopping: &CancellationToken) {
@@ -167,7 +144,7 @@ impl<'a> Rounds<'a> {
             let pause = self.status.observe(Activity::Relay, self.round()).await.unwrap_or(RETRY_PAUSE);
             // The jitter keeps relays from reading the same rows at the same time.
             let jitter = 0.75 + fastrand::f64() / 4.0;
-            stopping.run_until_cancelled(sleep(pause.mul_f64(jitter))).await;
+            stopping.run_until_cancelled(timeout(pause.mul_f64(jitter), self.in_flight.one_ends())).await;
         }
         self.releases.join_all().await;
     }
@@ -175,19 +152,21 @@ impl<'a> Rounds<'a> {
     /// Relays one batch, and returns the pause before the next one.
     async fn round(&mut self) -> Result<Duration, DatabaseError> {
         let Relay { outbox, client, poll_interval, .. } = self.relay;
-        self.failed.retain(|_, failed_at| failed_at.elapsed() < RETRY_PAUSE);
-        let omit: Vec<_> = self.busy.iter().chain(self.failed.keys()).collect();
-        let began = Instant::now();
+        let late = self.in_flight.take_answered();
+        self.record(&late).await?;
+
+        let omit = Omit { queues: self.in_flight.blocked_queues(), tokens: self.locked.tokens() };
+        let read_at = Instant::now();
         let Batch { rows, is_full } = outbox.read_due(&omit, client.limits().max_payload).await?;
-        let read_time = began.elapsed();
+        let read_time = read_at.elapsed();
         self.status.record_read(read_time);
 
-        let (queues, mut answered) = delivery::by_queue(rows);
-        answered.extend(self.deliver(queues, began + MAX_BATCH_AGE).await);
+        self.in_flight.deliver(rows, read_at).await;
+        let answered = self.in_flight.take_answered();
         let has_progressed = self.record(&answered).await?;
 
         Ok(if !answered.is_empty() && !has_progressed {
-            // Another relay was first with all rows, and continues with the next ones.
+            // Another relay continues with the next rows.
             RETRY_PAUSE.max(*poll_interval)
         } else if is_full {
             Duration::ZERO
@@ -196,52 +175,7 @@ impl<'a> Rounds<'a> {
         })
     }
 
-    /// Starts a delivery for each queue, and waits for them for a moment. Returns the rows of all deliveries that have ended.
-    async fn deliver(&mut self, queues: RowsByQueue, deadline: Instant) -> Vec<Answered> {
-        let started: Vec<_> = queues.keys().cloned().collect();
-        for (queue, rows) in queues {
-            let Relay { client, registry, .. } = self.relay.clone();
-            self.busy.insert(queue.clone());
-            self.deliveries.spawn(async move {
-                let answered = before(deadline, delivery::deliver(&client, &registry, &queue, rows)).await;
-                (queue, answered.unwrap_or_else(|| Err(too_late(&client))))
-            });
-        }
-
-        let mut answered = Vec::new();
-        let wait = async {
-            while started.iter().any(|queue| self.busy.contains(queue))
-                && let Some(delivered) = self.deliveries.join_next().await
-            {
-                answered.extend(self.end_delivery(delivered));
-            }
-        };
-        let _ = timeout(DELIVERY_WAIT, wait).await;
-        while let Some(delivered) = self.deliveries.try_join_next() {
-            answered.extend(self.end_delivery(delivered));
-        }
-        answered
-    }
-
-    fn end_delivery(&mut self, delivered: Result<Delivered, JoinError>) -> Vec<Answered> {
-        let (queue, answered) = match delivered.map_err(JoinError::try_into_panic) {
-            Ok(delivered) => delivered,
-            Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            // The runtime is shutting down.
-            Err(Err(_)) => return Vec::new(),
-        };
-        self.busy.remove(&queue);
-        answered.unwrap_or_else(|error| {
-            if self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL) {
-                self.warned_at = Some(Instant::now());
-                tracing::warn!(%queue, %error, "the store does not accept rows of the outbox; they wait in order");
-            }
-            self.failed.insert(queue, Instant::now());
-            Vec::new()
-        })
-    }
-
-    /// Postpones or deletes the answered rows. Returns false if this relay has neither applied, deleted nor rejected any of them.
+    /// Postpones or deletes the answered rows. Returns false if another relay was first with all of them.
     async fn record(&mut self, answered: &[Answered]) -> Result<bool, DatabaseError> {
         let mut postponed = BTreeMap::new();
         let mut confirmed = Vec::new();
@@ -264,11 +198,14 @@ impl<'a> Rounds<'a> {
         self.release_receipts(answered, &deleted);
         self.report_changed_errors(answered.iter().filter(|one| updated.contains(&one.row.token)));
 
-        let is_progress = |Answered { row, result }: &Answered| match result {
-            Ok(accepted) => accepted.earlier_receipt().is_none() || deleted.contains(&row.token),
-            Err(_) => updated.contains(&row.token),
-        };
-        Ok(answered.iter().any(is_progress))
+        let mut has_progressed = !deleted.is_empty();
+        for Answered { row, result } in answered {
+            let is_changed = updated.contains(&row.token) || deleted.contains(&row.token);
+            let is_locked = !is_changed && self.locked.add(&row.token);
+            has_progressed |=
+                is_locked || result.as_ref().map_or(is_changed, |accepted| accepted.earlier_receipt().is_none());
+        }
+        Ok(has_progressed)
     }
 
     fn release_receipts(&mut self, answered: &[Answered], deleted: &HashSet<String>) {
@@ -329,19 +266,6 @@ fn error_text(Answered { row, result }: &Answered) -> Option<String> {
     result.as_ref().err().map(|reason| row.error_text(reason))
 }
 
-/// Returns the output of a future, or `None` at the deadline. Unlike a timeout, it never polls the future after the deadline, even
-/// if the process was paused.
-async fn before<T>(deadline: Instant, future: impl Future<Output = T>) -> Option<T> {
-    let mut future = pin!(future);
-    let guarded =
-        poll_fn(|cx| if Instant::now() < deadline { future.as_mut().poll(cx).map(Some) } else { Poll::Ready(None) });
-    timeout(deadline.saturating_duration_since(Instant::now()), guarded).await.ok().flatten()
-}
-
-fn too_late(client: &Client) -> StoreError {
-    StoreError::Timeout { operation: "relay", store: client.store().address().to_owned(), after: MAX_BATCH_AGE }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -349,11 +273,5 @@ mod tests {
     #[test]
     fn many_failing_rows_are_retried_less_often() {
         assert_eq!([0, 128, 300, 1_000_000].map(|rows| retry_interval(rows).as_secs()), [1, 1, 4, 32]);
-    }
-
-    #[tokio::test]
-    async fn an_old_batch_is_not_sent_even_if_it_could_be_at_once() {
-        assert_eq!(before(Instant::now(), async { "sent" }).await, None);
-        assert_eq!(before(Instant::now() + MAX_BATCH_AGE, async { "sent" }).await, Some("sent"));
     }
 }

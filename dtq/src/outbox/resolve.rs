@@ -12,7 +12,7 @@ use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::client::{Client, EnqueueError};
 use crate::internal::suggest;
 use crate::internal::times::{duration, rfc3339};
-use crate::registry::Registry;
+use crate::registry::{PayloadError, Registry};
 use crate::store::{RowAction, StoreError, WorkflowRef};
 use crate::types::{Delay, Idempotency, NewTask, QueueName, Unique, stored_secrets};
 use crate::workflow::signals;
@@ -90,8 +90,8 @@ impl<'a> Resolver<'a> {
         if let Delay::After(delay) = &mut task.delay {
             *delay = delay.saturating_sub(age);
         }
-        task.policy.ttl = task.policy.ttl.map(|ttl| ttl.saturating_sub(age));
-        if task.policy.ttl == Some(Duration::ZERO) {
+        task.age = age;
+        if task.policy.ttl.is_some_and(|ttl| ttl <= age) {
             // The task will only expire. It must neither absorb later calls, nor pass its end on to the holder of its key.
             task.unique = None;
         }
@@ -116,7 +116,7 @@ impl<'a> Resolver<'a> {
         let complete = || {
             let name = call.task.clone();
             let of_task = |error: &dyn std::fmt::Display| invalid(format!("task {name:?}: {error}"));
-            definition.check_payload(call.payload.as_bytes()).map_err(|error| of_task(&error))?;
+            definition.check_payload(call.payload.as_bytes()).map_err(|error| of_task(&without_value(error)))?;
             let task = definition.new_task(client, call)?;
             let mut task = definition.with_keys(client, task, keys).map_err(|error| of_task(&error))?;
             client.complete_metadata(std::slice::from_mut(&mut task));
@@ -182,6 +182,18 @@ fn check_queue(call: &NamedCall, confirmed: Option<&str>, definition: &Definitio
         "task {:?}: set `queue` to {expected:?}; to use {queue:?} on purpose, also put {{\"queue\": {queue:?}}} in `options`",
         call.task
     )))
+}
+
+/// Removes the value that a decoder has quoted. It may contain a secret, and the error is logged and reported to the store.
+fn without_value(error: PayloadError) -> PayloadError {
+    match error {
+        PayloadError::Type { name, detail } => {
+            let expected =
+                detail.rsplit_once(", expected ").map(|(_, expected)| format!("invalid value, expected {expected}"));
+            PayloadError::Type { name, detail: expected.unwrap_or(detail) }
+        }
+        other => other,
+    }
 }
 
 fn signal(queue: &QueueName, workflow: WorkflowRef, name: String, value: &str) -> Result<RowAction, ResolveError> {

@@ -185,7 +185,7 @@ pub(super) fn check_conflict_rule(task: &NewTask) -> Result<(), EnqueueError> {
 
 pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
     check_conflict_rule(&new)?;
-    // Names every field, so that a new option needs a decision. Only a workflow creates steps.
+    // Names every field, so that a new option needs a decision. Only a workflow creates steps, and only a relay sets the age.
     let NewTask {
         queue,
         task,
@@ -201,6 +201,7 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         on_failure,
         metadata,
         step: _,
+        age: _,
     } = new;
     let (delay_ms, at_ms) = match delay {
         Delay::None => (None, None),

@@ -1,6 +1,5 @@
 //! What a relay knows about its outbox, and the loops that measure and report it.
 
-use std::pin::pin;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -21,8 +20,8 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Statements that take longer are reported as a problem. A pool may try to connect for much longer before it returns an error.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
-/// How long the relay then continues to wait for them.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(55);
+/// How long the relay waits for them.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the relay deletes expired inbox keys after each count, at most.
 const EXPIRY_TIME: Duration = Duration::from_secs(2);
@@ -40,6 +39,7 @@ pub(super) enum Activity {
 
 pub(super) struct Status {
     id: String,
+    outbox: Outbox,
     state: Mutex<State>,
     changed: Notify,
     count_again: Notify,
@@ -62,9 +62,10 @@ impl State {
 }
 
 impl Status {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(outbox: Outbox) -> Self {
         Self {
             id: WorkerId::random().to_string(),
+            outbox,
             state: Mutex::default(),
             changed: Notify::new(),
             count_again: Notify::new(),
@@ -75,26 +76,41 @@ impl Status {
         &self.id
     }
 
-    /// Runs statements with a time limit, and records whether they work. Returns `None` if they do not.
+    /// Runs statements, and records whether they work. Returns `None` if they do not.
     pub(super) async fn observe<T>(
         &self,
         activity: Activity,
         statements: impl Future<Output = Result<T, DatabaseError>>,
     ) -> Option<T> {
-        let mut statements = pin!(statements);
-        let result = match timeout(REPORT_AFTER, &mut statements).await {
-            Ok(result) => result,
-            Err(_) => {
-                // Keeps an earlier error of the driver, which is more informative.
-                if lock(&self.state).problems[activity as usize].is_none() {
-                    let message = format!("the database has not replied for {} s", REPORT_AFTER.as_secs());
-                    self.set_problem(activity, Some(DatabaseProblem::new(message)));
-                }
-                timeout(STATEMENT_TIMEOUT, statements).await.ok()?
-            }
+        let result = tokio::select! {
+            result = statements => result,
+            () = self.watch_slow_statement(activity) => return None,
         };
         self.set_problem(activity, result.as_ref().err().map(DatabaseError::problem));
         result.ok()
+    }
+
+    /// Reports why a statement takes long, and returns when it should be abandoned because its connection may be dead.
+    ///
+    /// That never happens while the table is locked. An abandoned statement keeps its connection until it gets the lock, so new ones
+    /// would use up the application's pool.
+    async fn watch_slow_statement(&self, activity: Activity) {
+        let began = Instant::now();
+        let mut is_locked = false;
+        while is_locked || began.elapsed() < STATEMENT_TIMEOUT {
+            sleep(REPORT_AFTER).await;
+            // Keeps an earlier error of the driver, which is more informative.
+            if lock(&self.state).problems[activity as usize].is_none() {
+                let message = format!("the database has not replied for {} s", REPORT_AFTER.as_secs());
+                self.set_problem(activity, Some(DatabaseProblem::new(message)));
+            }
+            if let Ok(Ok(has_waits)) = timeout(REPORT_AFTER, self.outbox.is_locked()).await {
+                is_locked = has_waits;
+            }
+            if is_locked {
+                self.set_problem(activity, Some(DatabaseProblem::locked()));
+            }
+        }
     }
 
     fn set_problem(&self, activity: Activity, problem: Option<DatabaseProblem>) {
@@ -143,17 +159,17 @@ impl Status {
     }
 
     /// Counts the backlog and deletes expired inbox keys. Never returns.
-    pub(super) async fn run_upkeep(&self, outbox: &Outbox) {
+    pub(super) async fn run_upkeep(&self) {
         let mut inbox_fails = false;
         loop {
             let upkeep = async {
-                let backlog = outbox.count().await;
+                let backlog = self.outbox.count().await;
                 lock(&self.state).backlog = backlog.as_ref().ok().cloned();
                 self.changed.notify_one();
                 backlog?;
 
                 // This is no problem of the relay, which does not need the inbox.
-                let expired = delete_expired_keys(outbox).await;
+                let expired = delete_expired_keys(&self.outbox).await;
                 if let (Err(error), false) = (&expired, inbox_fails) {
                     tracing::warn!(%error, "expired keys of the inbox cannot be deleted");
                 }

@@ -74,6 +74,13 @@ pub(super) struct DueRow {
     pub(super) content: Result<Content, String>,
 }
 
+/// The rows that a read leaves out.
+#[derive(Default)]
+pub(super) struct Omit<'a> {
+    pub(super) queues: Vec<&'a QueueName>,
+    pub(super) tokens: Vec<&'a str>,
+}
+
 /// The first due rows.
 pub(super) struct Batch {
     pub(super) rows: Vec<DueRow>,
@@ -122,16 +129,14 @@ impl Outbox {
         self.database.query(sql, parameter).await.map_err(DatabaseError::new)
     }
 
-    /// Returns the first due rows, except those of some queues. It does not load rows that far exceed `max_payload` bytes.
-    pub(super) async fn read_due(&self, omit: &[&QueueName], max_payload: usize) -> Result<Batch, DatabaseError> {
+    /// Returns the first due rows, except for the omitted ones. It does not load rows that far exceed `max_payload` bytes.
+    pub(super) async fn read_due(&self, omit: &Omit<'_>, max_payload: usize) -> Result<Batch, DatabaseError> {
+        let tokens: BTreeMap<_, _> = omit.tokens.iter().map(|token| (token, ())).collect();
         let row_size = max_payload.saturating_add(MAX_OVERHEAD);
-        let parameter = json!({ "omit": omit, "row_size": row_size, "batch_size": BATCH_SIZE });
+        let parameter =
+            json!({ "queues": omit.queues, "tokens": tokens, "row_size": row_size, "batch_size": BATCH_SIZE });
         let lines = self.query(|sql| sql.read_due, parameter.to_string()).await?;
-        let decode = |line: String| match self.dialect() {
-            Dialect::Postgres => Some(line.into_bytes()),
-            Dialect::Sqlite => from_hex(&line),
-        };
-        let lines: Option<Vec<_>> = lines.into_iter().map(decode).collect();
+        let lines: Option<Vec<_>> = lines.into_iter().map(|line| from_hex(&line)).collect();
         let lines = lines.ok_or_else(|| unexpected("a row is not hexadecimal"))?;
 
         let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= BATCH_SIZE;
@@ -164,6 +169,11 @@ impl Outbox {
         let line = self.query(|sql| sql.count, "null".into()).await?.concat();
         let (waiting, oldest, failing, last_error) = serde_json::from_str(&line).map_err(unexpected)?;
         Ok(Backlog { waiting, oldest: seconds(oldest), failing, last_error })
+    }
+
+    /// Returns true if statements are waiting for a lock on one of the tables.
+    pub(super) async fn is_locked(&self) -> Result<bool, DatabaseError> {
+        Ok(!self.query(|sql| sql.find_lock_waits, "null".into()).await?.is_empty())
     }
 
     /// Deletes a batch of expired inbox keys. Returns true if there may be more.
@@ -208,7 +218,19 @@ fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
 }
 
 fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
+    let value = |digit: u8| match digit {
+        b'0'..=b'9' => Some(digit - b'0'),
+        b'a'..=b'f' => Some(digit - b'a' + 10),
+        b'A'..=b'F' => Some(digit - b'A' + 10),
+        _ => None,
+    };
+    let mut digits = digits.as_bytes();
+    let mut bytes = Vec::with_capacity(digits.len() / 2);
+    while let [high, low, rest @ ..] = digits {
+        bytes.push((value(*high)? << 4) | value(*low)?);
+        digits = rest;
+    }
+    digits.is_empty().then_some(bytes)
 }
 
 fn seconds(seconds: f64) -> Duration {

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use super::delivery::{self, Accepted, Answered};
-use super::table::Outbox;
+use super::table::{Omit, Outbox};
 use crate::client::Client;
 use crate::registry::Registry;
 use crate::store::{EnqueueOutcome, RelayOutcome, RowAction};
@@ -19,7 +19,7 @@ pub(crate) async fn relay_for_test(
     mut record: impl FnMut(NewTask, &EnqueueOutcome),
 ) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
     loop {
-        let mut rows = outbox.read_due(&[], client.limits().max_payload).await?.rows;
+        let mut rows = outbox.read_due(&Omit::default(), client.limits().max_payload).await?.rows;
         rows.iter_mut().for_each(|row| row.state.age = Duration::ZERO);
         let (queues, mut answered) = delivery::by_queue(rows);
         for (queue, rows) in queues {

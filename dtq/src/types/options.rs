@@ -145,6 +145,9 @@ pub struct NewTask {
     /// The step of a workflow that the task performs.
     #[doc(hidden)]
     pub step: Option<WorkflowStep>,
+    /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
+    #[doc(hidden)]
+    pub age: Duration,
     /// The metadata. The client adds inherited pairs and those of its hook.
     pub metadata: Metadata,
 }
@@ -166,6 +169,7 @@ impl NewTask {
             ordered: None,
             on_failure: None,
             step: None,
+            age: Duration::ZERO,
             metadata: Metadata::new(),
         }
     }

@@ -62,6 +62,13 @@ impl DatabaseProblem {
         );
         Self { message, remedy: remedy.to_owned() }
     }
+
+    pub(crate) fn locked() -> Self {
+        Self {
+            message: "its statements are waiting for a lock on `dtq_outbox` or `dtq_inbox`".into(),
+            remedy: "let the transaction that holds the lock end; `pg_blocking_pids` finds it".into(),
+        }
+    }
 }
 
 /// Returns the remedy if a table is missing or forbidden. Drivers have no error codes in common, but the message then names the table.

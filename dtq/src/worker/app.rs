@@ -102,7 +102,7 @@ impl App {
     /// Runs a [relay](crate::outbox::Relay) in the worker, which enqueues the rows that transactions commit to the
     /// [outbox](crate::outbox) of this database. `database` is the connection pool of a driver that [`driver!`](crate::driver) names.
     ///
-    /// The relay uses up to two connections at a time, and enqueues to all queues. Call this once for each database that has an outbox.
+    /// The relay normally uses two connections, and enqueues to all queues. Call this once for each database that has an outbox.
     pub fn outbox<M: 'static>(&mut self, database: impl Database<M>) -> &mut Self {
         self.outboxes.push(Outbox::new(database));
         self

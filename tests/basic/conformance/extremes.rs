@@ -174,7 +174,17 @@ async fn a_large_batch_of_large_payloads_is_accepted_and_delivered(w: &World) {
     assert!(got.iter().all(|delivery| delivery.payload.len() == 100_000));
 }
 
+async fn keys_can_be_kept_forever(w: &World) {
+    let unique = dtq::Unique::new("u").until(dtq::Until::Period(Duration::MAX));
+    let running = w.running(task("a").key(dtq::Idempotency::new("k").keep(Duration::MAX)).unique(unique)).await;
+    w.fail(&running).await;
+    w.requeue(&running.lease.task_id).await;
+    w.succeed(&w.claim_one().await).await;
+    assert_eq!(w.find_by_key("k").await, Some(running.lease.task_id));
+}
+
 on_both_stores! {
+    keys_can_be_kept_forever,
     a_policy_without_ends_is_kept_and_obeyed,
     an_endless_retry_or_snooze_waits,
     an_endless_lease_is_held_and_renewed,

@@ -190,6 +190,28 @@ async fn a_signal_beyond_the_limit_has_no_receipt(w: &World) {
     }
 }
 
+async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(w: &World) {
+    let aged = |token: &str, task: TaskBuilder, age| {
+        let task = with!(task.ttl(DAY).build(), age = age);
+        OutboxRow { token: token.into(), action: RowAction::Enqueue(Box::new(task)) }
+    };
+    let replaces = || task("a").unique(Unique::new("u").on_conflict(OnConflict::Replace));
+    let merged = w.enqueue(replaces()).await;
+    let nearly = DAY - MINUTE;
+    let rows =
+        vec![aged("1", task("a"), nearly), aged("2", task("a").delay(DAY / 2), nearly), aged("3", replaces(), nearly)];
+    let outcomes = relay_all(w, rows).await;
+
+    w.advance(MINUTE);
+    assert!(w.claim(9).await.is_empty());
+    for id in [created(&outcomes[0]), created(&outcomes[1]), merged] {
+        assert_eq!(w.status(&id).await, Status::Expired);
+        w.requeue(&id).await;
+    }
+    w.advance(DAY - MINUTE);
+    assert_eq!(w.claim(9).await.len(), 3);
+}
+
 async fn the_depth_limit_does_not_apply(w: &World) {
     w.set_limits(LimitChanges::new().depth(1)).await;
     relay_all(w, vec![task_row("1", task("a")), task_row("2", task("a"))]).await;
@@ -255,6 +277,7 @@ on_both_stores! {
     one_call_starts_a_workflow_and_signals_it_once,
     a_signal_to_an_ended_workflow_does_not_reach_it_after_a_requeue,
     a_signal_beyond_the_limit_has_no_receipt,
+    the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue,
     the_depth_limit_does_not_apply,
     large_rows_keep_their_order,
     a_receipt_expires_soon_after_its_release_and_otherwise_late,

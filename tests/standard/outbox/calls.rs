@@ -125,9 +125,9 @@ async fn the_delay_and_the_time_to_live_count_from_the_insert(w: &World) {
     let records = f.records::<echo>().await;
     let statuses: Vec<_> = records.iter().map(|record| record.status).collect();
     assert_eq!(statuses, [Status::Delayed, Status::Running, Status::Expired, Status::Running]);
-    for left in [records[0].due_at.unwrap().since(records[0].enqueued_at), records[3].policy.ttl.unwrap()] {
-        assert!(left <= HOUR && left > HOUR - 3 * TIMEOUT, "{left:?}");
-    }
+    let left = records[0].due_at.unwrap().since(records[0].enqueued_at);
+    assert!(left <= HOUR && left > HOUR - 3 * TIMEOUT, "{left:?}");
+    assert_eq!(records[2].policy.ttl, Some(HOUR));
 }
 
 async fn an_expired_row_has_no_effect_on_other_calls_with_its_unique_key(w: &World) {

@@ -180,6 +180,21 @@ mod redis_only {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_server_that_evicts_keys_with_a_time_to_live_keeps_the_receipts() {
+        let w = World::redis_with(&["--maxmemory-policy", "volatile-lru"]).await;
+        let f = Fixture::new(&w).await;
+        f.commit(numbered::enqueue(0, 1)).await;
+        f.relay().await;
+        for limit in ["1", "0"] {
+            w.server().command::<()>(&["CONFIG", "SET", "maxmemory", limit]);
+            w.server().keys();
+        }
+
+        f.relay_after(MINUTE).await;
+        assert_eq!((f.db.rows().await, f.numbers().await), (0, vec![(0, 1)]));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_row_that_the_store_rejects_neither_blocks_nor_repeats_its_neighbours() {
         let w = World::redis().await;
         let f = Fixture::new(&w).await;

@@ -195,14 +195,17 @@ async fn failing_rows_keep_their_order(w: &World) {
 
 async fn the_error_of_a_row_is_redacted(w: &World) {
     let f = Fixture::new(w).await;
-    f.db.insert_row(DEFAULT, "echo", r#"{"text": "", "number": "t0ps3cret"}"#, "{}").await;
+    f.db.insert_row(DEFAULT, "echo", r#"{"t0ps3cret": 1}"#, "{}").await;
+    f.db.insert_row(DEFAULT, "echo", r#"{"text": "", "number": "another secret"}"#, "{}").await;
     let mut app = App::new();
     app.only_registered().register::<echo>().outbox(f.db.pool.clone());
     app.redact_errors(|message| message.replace("t0ps3cret", "[hidden]"));
     let worker = Worker::new(f.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap();
 
     f.db.relayed().await;
-    assert!(f.db.errors().await[0].contains(r#"invalid type: string "[hidden]""#));
+    let errors = f.db.errors().await;
+    assert!(errors[0].contains("unknown argument `[hidden]`"), "{errors:?}");
+    assert!(errors[1].ends_with("the argument `number`: invalid value, expected u64"), "{errors:?}");
     worker.stop().await;
 }
 

@@ -87,7 +87,7 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    merged_at: Option<i64>,
+    ttl_from: Option<i64>,
     /// The number of requeues, the earlier attempts, and the time of the latest requeue.
     #[serde(skip_serializing_if = "Option::is_none")]
     requeued: Option<(u32, u32, i64)>,
@@ -218,7 +218,7 @@ impl Options {
                 ready: None,
                 enqueued: None,
                 ttl: None,
-                merged_at: None,
+                ttl_from: None,
                 requeued: None,
                 unique_key: None,
                 unique_until: None,
@@ -279,7 +279,7 @@ impl Options {
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
     pub(crate) fn expires_at(&self, enqueued_at: Timestamp) -> Option<Timestamp> {
         let requeued_at = self.requeued().map(|requeued| requeued.at);
-        let began = self.merged_at.map(Timestamp::from_millis).or(requeued_at).unwrap_or(enqueued_at);
+        let began = self.ttl_from.map(Timestamp::from_millis).or(requeued_at).unwrap_or(enqueued_at);
         self.ttl.map(|ttl| began.plus(Duration::from_millis(ttl)))
     }
 
@@ -374,6 +374,8 @@ struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     at: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    age: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     on_conflict: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     max_wait: Option<u64>,
@@ -419,7 +421,8 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
     let step = task.step.as_ref();
     let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), place(id)));
     let first_after_requeue = step.map(|step| step.first_after_requeue).filter(|&number| number > 0);
-    EnqueueOptions { delay, at, on_conflict, max_wait, previous, first_after_requeue, transfer: false }
+    let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
+    EnqueueOptions { delay, at, age, on_conflict, max_wait, previous, first_after_requeue, transfer: false }
 }
 
 /// Serializes to JSON. Cannot fail: the values only contain text and numbers.

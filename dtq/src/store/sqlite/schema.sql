@@ -68,7 +68,7 @@ CREATE TABLE tasks (
     wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a delayed or
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
                                     -- (NULL until it is renewed)
-    merged_at     INTEGER,          -- when the latest call was merged into it; the time to live then counts from there
+    ttl_from      INTEGER,          -- when the time to live began, if at a merged call or at the insert into an outbox
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue

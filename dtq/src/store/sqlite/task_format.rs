@@ -18,7 +18,7 @@ use crate::types::{
 macro_rules! head {
     () => {
         "seq, status, key, token, settled, attempt, priority, started_at, enqueued_at, max_attempts, timeout_ms,
-         retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, flags, requeued_at, merged_at"
+         retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, flags, requeued_at, ttl_from"
     };
 }
 /// The columns of a [`Head`] and a [`Body`].
@@ -254,7 +254,7 @@ pub(crate) struct Head {
     /// When the task was last requeued by hand; the epoch if never.
     pub(crate) requeued_at: Timestamp,
     /// When the latest call was merged into the task, unless it was requeued since.
-    pub(crate) merged_at: Option<Timestamp>,
+    pub(crate) ttl_from: Option<Timestamp>,
 }
 
 /// The name, payload, group and metadata of a task.
@@ -286,7 +286,7 @@ impl Head {
             keyed: Keyed::read(row.get(16)?),
             flags,
             requeued_at: Timestamp::from_millis(row.get(18)?),
-            merged_at: row.get::<_, Option<i64>>(19)?.map(Timestamp::from_millis),
+            ttl_from: row.get::<_, Option<i64>>(19)?.map(Timestamp::from_millis),
         })
     }
 
@@ -317,7 +317,7 @@ impl Head {
 
     /// Returns when the time to live ends. A requeue or a merged call starts it again.
     pub(crate) fn expires_at(&self) -> Option<Timestamp> {
-        let began = self.merged_at.unwrap_or(self.enqueued_at.max(self.requeued_at));
+        let began = self.ttl_from.unwrap_or(self.enqueued_at.max(self.requeued_at));
         self.policy.ttl.filter(|_| !self.flags.is_started_workflow()).map(|ttl| began.plus(ttl))
     }
 

@@ -1,4 +1,4 @@
-PRAGMA user_version = 18;
+PRAGMA user_version = 19;
 PRAGMA application_id = 1685352704;
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
@@ -62,7 +62,7 @@ CREATE TABLE tasks (
     wait_ms       INTEGER,          -- the length of the wait that ends at `key`, for clock_steps.rs: the delay of a delayed or
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
                                     -- (NULL until it is renewed)
-    merged_at     INTEGER,          -- when the latest call was merged into it; the time to live then counts from there
+    ttl_from      INTEGER,          -- when the time to live began, if at a merged call or at the insert into an outbox
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
@@ -174,6 +174,17 @@ CREATE TABLE once (
 ) STRICT;
 CREATE UNIQUE INDEX once_by_key ON once (queue, key);
 CREATE INDEX once_by_expiry ON once (queue, expires_at);
+CREATE TABLE receipts (
+    token      TEXT    NOT NULL PRIMARY KEY,
+    at         INTEGER NOT NULL,
+    expires_at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE INDEX receipts_by_expiry ON receipts (expires_at);
+CREATE TABLE relays (
+    id   TEXT    NOT NULL PRIMARY KEY,
+    at   INTEGER NOT NULL,
+    info TEXT    NOT NULL -- JSON: `RelayInfo` in types/outbox.rs
+) STRICT;
 CREATE TABLE limits (
     queue         INTEGER NOT NULL, -- queues.id
     name          TEXT    NOT NULL,

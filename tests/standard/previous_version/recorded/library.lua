@@ -53,7 +53,7 @@ end
 local CHECKS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
-  enqueued = is_millis, merged_at = is_millis, requeued = is_requeued,
+  enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
   group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_millis,
@@ -547,7 +547,7 @@ modules['tasks'] = (function(...)
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
---                   merged         `ttl`, `merged_at`, `retention` and `meta`, which replace these options of the entry
+--                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
@@ -571,7 +571,7 @@ modules['tasks'] = (function(...)
 --   ready                                  when the task became ready, if that is not the time in the entry's name
 --   enqueued                               when it was enqueued, if that is not the time in its id
 --   max_attempts, timeout, retention, dead_letter, ttl
---   merged_at                              when the latest call was merged into the task; `ttl` counts from then
+--   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   ordered                                see order.lua
@@ -619,7 +619,7 @@ end
 -- Returns the time from which the time to live of a task counts.
 local function ttl_start(task)
   local requeued = task.options.requeued
-  return task.options.merged_at or requeued and requeued[3] or tasks.enqueued_at(task)
+  return task.options.ttl_from or requeued and requeued[3] or tasks.enqueued_at(task)
 end
 
 -- Returns the time after which a task must not start, or nil.
@@ -663,7 +663,7 @@ end
 -- Like `update`, after a merged call has changed options. An entry cannot be changed.
 function tasks.update_merged(q, task)
   local options = task.options
-  task.record.merged = { ttl = options.ttl, merged_at = options.merged_at, retention = options.retention, meta = options.meta }
+  task.record.merged = { ttl = options.ttl, ttl_from = options.ttl_from, retention = options.retention, meta = options.meta }
   tasks.update(q, task)
 end
 
@@ -690,7 +690,7 @@ function tasks.attach(task, text)
   local merged = task.record.merged
   local options = task.options
   if merged and options then
-    options.ttl, options.merged_at, options.retention = merged.ttl, merged.merged_at, merged.retention
+    options.ttl, options.ttl_from, options.retention = merged.ttl, merged.ttl_from, merged.retention
     options.meta = merged.meta
   end
 end
@@ -2784,10 +2784,10 @@ local function due_time(q, how, from)
   return time and time > q.now and time or nil
 end
 
--- Gives a waiting task the time to live of a call, from now on, and the longer of their retentions.
+-- Gives a waiting task the time to live of a call, from the time of that call, and the longer of their retentions.
 local function merge_lifetime(q, holder, options)
   local own = holder.options
-  own.ttl, own.merged_at = options.ttl, options.ttl and q.now
+  own.ttl, own.ttl_from = options.ttl, options.ttl and (options.ttl_from or q.now)
   local retention = math.max(own.retention or tasks.RETENTION, options.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
 end
@@ -2880,6 +2880,10 @@ end
 function create.enqueue(q, priority, name, payload, options, text, how, full)
   local is_simple = how == 'simple' or how == 'keyed'
   how = is_simple and {} or tasks.decode(how)
+  if how.age then
+    options.ttl_from = math.max(0, q.now - how.age)
+    text = cjson.encode(options)
+  end
   local answer = conflict(q, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)
@@ -3244,6 +3248,33 @@ function workflows.task_ended(q, task, status, result)
 end
 
 return workflows
+end)()
+modules['signals'] = (function(...)
+-- signals.lua: adds signals to the histories of workflows.
+
+local reports = require('reports')
+local tasks = require('tasks')
+local workflows = require('workflows')
+
+local signals = {}
+
+-- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns `stored`, `too_many`, `not_found`,
+-- or the status of a finished task.
+function signals.send(q, task, entry)
+  if not task then return 'not_found' end
+  if task.ended and not task.record.dead then return task.status end
+  local counters = workflows.keys(q, task.id)
+  local sent, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
+  if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
+
+  workflows.mark(q, task, 'f')
+  redis.call('HINCRBY', counters, 'signals', 1)
+  workflows.append(q, task.id, entry, true)
+  if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
+  return 'stored'
+end
+
+return signals
 end)()
 modules['attempt'] = (function(...)
 -- attempt.lua: ends attempts, and finishes tasks.
@@ -4321,7 +4352,7 @@ function dead.requeue(q, task, changes)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
-  task.record.cancel, options.merged_at, options.step = nil, nil, changes.step
+  task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
   task.attempt, task.payload = 1, changes.payload or task.payload
   tasks.delete_finished(q, task)
   dead.unlist(q, task)
@@ -4517,6 +4548,7 @@ modules['operations/enqueue'] = (function(...)
 --        How is `simple` for simple tasks (see successes.lua) without a delay, or `keyed` if they have an idempotency key.
 --        Otherwise it is JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
+--          age           ms of its time to live that it has spent in an outbox
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
 --          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most
@@ -5915,9 +5947,8 @@ modules['operations/signal'] = (function(...)
 -- Reply  `stored`, `too_many`, `not_found`, or the status of a finished task
 
 local queue = require('queue')
-local reports = require('reports')
+local signals = require('signals')
 local tasks = require('tasks')
-local workflows = require('workflows')
 
 local DEDUPLICATION_TTL = 600000
 
@@ -5927,20 +5958,10 @@ return function(KEYS, ARGV)
   -- A repeated call writes, too, so that WAIT covers the first one.
   if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 'stored' end
 
-  local task = tasks.find(q, ARGV[2])
-  if not task then return 'not_found' end
-  if task.ended and not task.record.dead then return task.status end
-  local counters = workflows.keys(q, task.id)
-  local signals, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
-  if (signals or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
-
-  redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL)
-  workflows.mark(q, task, 'f')
-  redis.call('HINCRBY', counters, 'signals', 1)
-  workflows.append(q, task.id, ARGV[4], true)
-  if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
+  local outcome = signals.send(q, tasks.find(q, ARGV[2]), ARGV[4])
+  if outcome == 'stored' then redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL) end
   queue.close(q)
-  return 'stored'
+  return outcome
 end
 end)()
 modules['operations/pause'] = (function(...)
@@ -6402,6 +6423,160 @@ return function(KEYS)
   return { q.now, unpack(redis.call('HGETALL', q.root .. 'schedules')) }
 end
 end)()
+modules['operations/relay'] = (function(...)
+-- relay.lua: applies the rows of an outbox that have no receipt.
+-- KEYS   1 root
+-- ARGV   1 bound of the event stream, 2 retention of a receipt in ms, then the rows. Each is its token, followed by one of:
+--          `task`, priority, name, options, how it is enqueued (see enqueue.lua), payload
+--          `signal`, the workflow, the entry for its history. The workflow is JSON: its `id`, or its `names` and its `key`.
+--          `unknown`, for a row that is only checked for its receipt
+-- Reply  a text. Its first line is `new` if the queue was empty so far, else empty. Then follows a line for each row:
+--          repeated <age>   the row has a receipt of this age in ms
+--          task <reply>     see enqueue.lua
+--          signal <reply>   see signal.lua
+--          unknown row      it has no receipt
+--
+--   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live, because a
+--                     server with a `volatile-*` policy would evict it.
+--   released:<token>  string: the same time, after the receipt was released
+--   relayed           string: the time of the latest call
+
+local create = require('create')
+local keys = require('keys')
+local queue = require('queue')
+local signals = require('signals')
+local tasks = require('tasks')
+
+-- Each kind of row has a number of arguments, and a function that returns its reply and whether it is accepted.
+local kinds = { task = { arguments = 5 }, signal = { arguments = 2 }, unknown = { arguments = 0 } }
+
+function kinds.task.apply(q, priority, name, text, how, payload)
+  local reply, is_new, due_time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how)
+  if is_new and not due_time then queue.notify(q) end
+  return reply, not string.find(reply, '^unique ')
+end
+
+local function find_workflow(q, workflow)
+  if workflow.id then return tasks.find(q, workflow.id) end
+  for _, name in ipairs(workflow.names) do
+    local task = keys.find(q, name, workflow.key)
+    if task then return task end
+  end
+end
+
+function kinds.signal.apply(q, workflow, entry)
+  local reply = signals.send(q, find_workflow(q, cjson.decode(workflow)), entry)
+  return reply, reply ~= 'not_found' and reply ~= 'too_many'
+end
+
+function kinds.unknown.apply()
+  return 'row', false
+end
+
+-- Returns the age of a receipt in ms, or nil if there is none.
+local function receipt_age(call, token, retention)
+  local applied_at = redis.call('ZSCORE', call.root .. 'receipts', token) or redis.call('GET', call.root .. 'released:' .. token)
+  local age = applied_at and call.now - applied_at
+  if not age or age >= retention then return nil end
+  if age >= 0 then return age end
+  -- The clock was set back.
+  redis.call('ZADD', call.root .. 'receipts', call.now_text, token)
+  return 0
+end
+
+-- Applies the row whose token is at this position, and returns its line of the reply. Each row is complete before its receipt is
+-- written, because an error in a later row does not undo it.
+local function relay(call, ARGV, at)
+  local age = receipt_age(call, ARGV[at], tonumber(ARGV[2]))
+  if age then return string.format('repeated %.0f', age) end
+
+  local q = queue.open(call.root, ARGV[1])
+  local kind = kinds[ARGV[at + 1]]
+  local reply, is_accepted = kind.apply(q, unpack(ARGV, at + 2, at + 1 + kind.arguments))
+  queue.close(q)
+  if is_accepted then redis.call('ZADD', call.root .. 'receipts', call.now_text, ARGV[at]) end
+  return ARGV[at + 1] .. ' ' .. reply
+end
+
+local function delete_expired_receipts(call, retention)
+  local key = call.root .. 'receipts'
+  local expired = redis.call('ZRANGEBYSCORE', key, '-inf', call.now - retention, 'LIMIT', 0, queue.BATCH)
+  if expired[1] then redis.call('ZREM', key, unpack(expired)) end
+end
+
+return function(KEYS, ARGV)
+  local call = queue.open(KEYS[1])
+  -- A repeated call writes, too, so that WAIT covers the first one.
+  redis.call('SET', call.root .. 'relayed', call.now_text, 'PX', 60000)
+  delete_expired_receipts(call, ARGV[2])
+
+  local lines = { redis.call('EXISTS', call.root .. 'priorities') == 1 and '' or 'new' }
+  local at = 3
+  while ARGV[at] do
+    lines[#lines + 1] = relay(call, ARGV, at)
+    at = at + 2 + kinds[ARGV[at + 1]].arguments
+  end
+  return table.concat(lines, '\n')
+end
+end)()
+modules['operations/release_receipts'] = (function(...)
+-- release_receipts.lua: shortens the retention of receipts (see relay.lua).
+-- KEYS   1 root
+-- ARGV   1 the retention in ms, then the tokens
+
+return function(KEYS, ARGV)
+  local receipts = KEYS[1] .. 'receipts'
+  for i = 2, #ARGV do
+    local applied_at = redis.call('ZSCORE', receipts, ARGV[i])
+    if applied_at then
+      redis.call('SET', KEYS[1] .. 'released:' .. ARGV[i], applied_at, 'PX', ARGV[1])
+      redis.call('ZREM', receipts, ARGV[i])
+    end
+  end
+end
+end)()
+modules['operations/report_relay'] = (function(...)
+-- report_relay.lua: stores or removes the report of a relay, and deletes the expired ones.
+-- KEYS   1 root, `dtq:{@fleet}:`
+-- ARGV   1 time to live of a report in ms, 2 id of the relay, 3 its report as JSON, or empty
+--
+--   relays   hash by id: the time of the report, a space, and the report
+
+local queue = require('queue')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1])
+  local key = q.root .. 'relays'
+  local fields = redis.call('HGETALL', key)
+  for i = 1, #fields, 2 do
+    local has_expired = math.abs(q.now - string.match(fields[i + 1], '^%d+')) >= tonumber(ARGV[1])
+    if has_expired or fields[i] == ARGV[2] then redis.call('HDEL', key, fields[i]) end
+  end
+  if ARGV[3] ~= '' then
+    redis.call('HSET', key, ARGV[2], q.now_text .. ' ' .. ARGV[3])
+    redis.call('PEXPIRE', key, ARGV[1])
+  end
+end
+end)()
+modules['operations/relays'] = (function(...)
+-- relays.lua: returns the current reports of relays (see report_relay.lua).
+-- KEYS   1 root, `dtq:{@fleet}:`
+-- ARGV   1 time to live of a report in ms
+-- Reply  the reports as JSON
+
+local queue = require('queue')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1])
+  local reply = {}
+  for _, text in ipairs(redis.call('HVALS', q.root .. 'relays')) do
+    local time, report = string.match(text, '^(%d+) (.*)$')
+    -- After the clock was set back, a report may be in the future.
+    if math.abs(q.now - time) < tonumber(ARGV[1]) then reply[#reply + 1] = report end
+  end
+  return reply
+end
+end)()
 modules['operations/oldest_ready'] = (function(...)
 -- oldest_ready.lua: returns since when the oldest ready task is ready.
 -- KEYS   1 root
@@ -6691,6 +6866,10 @@ redis.register_function{ function_name = 'dtq_previous_declare_schedules', callb
 redis.register_function{ function_name = 'dtq_previous_change_schedule', callback = modules['operations/change_schedule'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_run_schedule', callback = modules['operations/run_schedule'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_schedules', callback = modules['operations/schedules'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_relay', callback = modules['operations/relay'], flags = {  } }
+redis.register_function{ function_name = 'dtq_previous_release_receipts', callback = modules['operations/release_receipts'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_report_relay', callback = modules['operations/report_relay'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_relays', callback = modules['operations/relays'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_oldest_ready', callback = modules['operations/oldest_ready'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_add_to_series', callback = modules['operations/add_to_series'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_series', callback = modules['operations/series'], flags = { 'no-writes', 'allow-oom' } }

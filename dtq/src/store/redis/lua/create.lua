@@ -17,10 +17,10 @@ local function due_time(q, how, from)
   return time and time > q.now and time or nil
 end
 
--- Gives a waiting task the time to live of a call, from now on, and the longer of their retentions.
+-- Gives a waiting task the time to live of a call, from the time of that call, and the longer of their retentions.
 local function merge_lifetime(q, holder, options)
   local own = holder.options
-  own.ttl, own.merged_at = options.ttl, options.ttl and q.now
+  own.ttl, own.ttl_from = options.ttl, options.ttl and (options.ttl_from or q.now)
   local retention = math.max(own.retention or tasks.RETENTION, options.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
 end
@@ -113,6 +113,10 @@ end
 function create.enqueue(q, priority, name, payload, options, text, how, full)
   local is_simple = how == 'simple' or how == 'keyed'
   how = is_simple and {} or tasks.decode(how)
+  if how.age then
+    options.ttl_from = math.max(0, q.now - how.age)
+    text = cjson.encode(options)
+  end
   local answer = conflict(q, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)

@@ -40,7 +40,7 @@ function dead.requeue(q, task, changes)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
-  task.record.cancel, options.merged_at, options.step = nil, nil, changes.step
+  task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
   task.attempt, task.payload = 1, changes.payload or task.payload
   tasks.delete_finished(q, task)
   dead.unlist(q, task)

@@ -11,7 +11,7 @@
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
---                   merged         `ttl`, `merged_at`, `retention` and `meta`, which replace these options of the entry
+--                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
 --                   cancel         reason of a cancellation request
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
@@ -35,7 +35,7 @@
 --   ready                                  when the task became ready, if that is not the time in the entry's name
 --   enqueued                               when it was enqueued, if that is not the time in its id
 --   max_attempts, timeout, retention, dead_letter, ttl
---   merged_at                              when the latest call was merged into the task; `ttl` counts from then
+--   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
 --   ordered                                see order.lua
@@ -83,7 +83,7 @@ end
 -- Returns the time from which the time to live of a task counts.
 local function ttl_start(task)
   local requeued = task.options.requeued
-  return task.options.merged_at or requeued and requeued[3] or tasks.enqueued_at(task)
+  return task.options.ttl_from or requeued and requeued[3] or tasks.enqueued_at(task)
 end
 
 -- Returns the time after which a task must not start, or nil.
@@ -127,7 +127,7 @@ end
 -- Like `update`, after a merged call has changed options. An entry cannot be changed.
 function tasks.update_merged(q, task)
   local options = task.options
-  task.record.merged = { ttl = options.ttl, merged_at = options.merged_at, retention = options.retention, meta = options.meta }
+  task.record.merged = { ttl = options.ttl, ttl_from = options.ttl_from, retention = options.retention, meta = options.meta }
   tasks.update(q, task)
 end
 
@@ -154,7 +154,7 @@ function tasks.attach(task, text)
   local merged = task.record.merged
   local options = task.options
   if merged and options then
-    options.ttl, options.merged_at, options.retention = merged.ttl, merged.merged_at, merged.retention
+    options.ttl, options.ttl_from, options.retention = merged.ttl, merged.ttl_from, merged.retention
     options.meta = merged.meta
   end
 end

@@ -203,7 +203,7 @@ fn is_too_old(version: &str) -> bool {
 }
 
 fn eviction(server: &Connections, policy: &str, limited: bool) -> Result<Option<StoreWarning>> {
-    // The volatile-* policies only evict keys with an expiry time, and unfinished tasks have none.
+    // The volatile-* policies only evict keys with an expiry time, and unfinished tasks and their receipts have none.
     if !policy.starts_with("allkeys-") {
         return Ok(None);
     }

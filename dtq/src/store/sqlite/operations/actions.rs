@@ -143,7 +143,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = ?5, started_at = ?5, discarded_at = NULL,
                    cancel_reason = NULL, result = NULL,
-                   flags = flags & ~?6, wait_ms = NULL, merged_at = NULL
+                   flags = flags & ~?6, wait_ms = NULL, ttl_from = NULL
                WHERE seq = ?1";
     let now = txn.now.as_millis();
     txn.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, TaskFlags::OF_ATTEMPT])?;

@@ -12,13 +12,13 @@ use crate::store::sqlite::task_format::{
     Head, Keyed, LocalId, OPEN, TaskFlags, metadata_at, millis, place, status_code,
 };
 use crate::store::{EnqueueOutcome, QueueFull, Refusal};
-use crate::types::{Delay, EventKind, Failure, FailureHandler, NewTask, OnConflict, Policy, Status, TaskId, Timestamp};
+use crate::types::{Delay, EventKind, Failure, FailureHandler, NewTask, OnConflict, Status, TaskId, Timestamp};
 
 const INSERT: &str =
     "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
         enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, meta,
-        wait_ms, flags, on_failure)
-    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)";
+        wait_ms, flags, on_failure, ttl_from)
+    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21)";
 
 /// Stores tasks of any number of queues.
 pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> JobResult<Vec<EnqueueOutcome>> {
@@ -95,7 +95,7 @@ fn merge(txn: &mut QueueTxn<'_>, mut head: Head, call: &NewTask, rule: OnConflic
     let due = due(call.delay(), txn.now).map(|due| due.min(latest)).filter(|due| *due > txn.now);
 
     // The group changes last, because a parked task is found by its group.
-    merge_lifetime(txn, &mut head, &call.policy)?;
+    merge_lifetime(txn, &mut head, call)?;
     if reschedules && (due.is_some() || !is_queued) {
         let length = if due.is_some() { delay(call.delay()) } else { Some(Duration::ZERO) };
         txn.reschedule(&head, due.unwrap_or(txn.now), length)?;
@@ -111,13 +111,14 @@ fn merge(txn: &mut QueueTxn<'_>, mut head: Head, call: &NewTask, rule: OnConflic
     txn.assign_merged_key(head.id(), call)
 }
 
-/// Gives a task the time to live of a call, from now on, and the longer of their retentions.
-fn merge_lifetime(txn: &QueueTxn<'_>, head: &mut Head, call: &Policy) -> JobResult<()> {
-    head.policy.ttl = call.ttl;
-    head.merged_at = Some(txn.now);
-    head.policy.retention = head.policy.retention.max(call.retention);
-    let sql = "UPDATE tasks SET ttl_ms = ?2, merged_at = ?3, retention_ms = ?4 WHERE seq = ?1";
-    let values = params![head.seq, call.ttl.map(millis), txn.now.as_millis(), millis(head.policy.retention)];
+/// Gives a task the time to live of a call, from the time of that call, and the longer of their retentions.
+fn merge_lifetime(txn: &QueueTxn<'_>, head: &mut Head, call: &NewTask) -> JobResult<()> {
+    let ttl_from = txn.now.minus(call.age);
+    head.policy.ttl = call.policy.ttl;
+    head.ttl_from = Some(ttl_from);
+    head.policy.retention = head.policy.retention.max(call.policy.retention);
+    let sql = "UPDATE tasks SET ttl_ms = ?2, ttl_from = ?3, retention_ms = ?4 WHERE seq = ?1";
+    let values = params![head.seq, call.policy.ttl.map(millis), ttl_from.as_millis(), millis(head.policy.retention)];
     txn.prepare(sql)?.execute(values)?;
     Ok(())
 }
@@ -136,7 +137,8 @@ fn stored_metadata(task: &NewTask) -> Option<String> {
 pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId> {
     let sequence = txn.queue.next_sequence();
     // A task that expires before it is due is checked at its expiry.
-    let limit = task.policy.ttl.map(|ttl| txn.now.plus(ttl));
+    let ttl_from = txn.now.minus(task.age);
+    let limit = task.policy.ttl.map(|ttl| ttl_from.plus(ttl));
     let due = due(task.delay(), txn.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
     let (status, key) = if task.ordered.is_some() && txn.has_predecessor(task)? {
         (Status::Waiting, limit.map_or(Timestamp::NEVER, |limit| limit.min(Timestamp::NEVER)).as_millis())
@@ -169,6 +171,7 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
         due.and(delay(task.delay())).map(millis),
         TaskFlags::of(task).0,
         task.on_failure.as_deref().map(json),
+        limit.filter(|_| !task.age.is_zero()).map(|_| ttl_from.as_millis()),
     ])?;
 
     let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };

@@ -9,7 +9,7 @@ use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, Keyed, LocalId, millis};
-use crate::types::{Idempotency, NewTask, QueueName, Status, TaskId, Unique, Until};
+use crate::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, Until};
 
 /// The expiry of a key that does not expire.
 const NEVER: i64 = i64::MAX;
@@ -132,6 +132,8 @@ impl QueueTxn<'_> {
         let sql = "INSERT INTO keys (queue, kind, key, held, task, priority, enqueued_at, until, time_ms, expires_at)
                    VALUES (?1, ?2, ?3, 1, ?4, ?5, ?6, ?7, ?8, ?9)";
         let (until, time, expires_at) = times;
+        // SQL adds the current time to it, and must not overflow.
+        let time = time.min(Timestamp::NEVER.as_millis());
         let priority = id.priority.level();
         let enqueued_at = id.enqueued_at.as_millis();
         for key in scoped_keys(task, key) {

@@ -5,6 +5,7 @@
 --        How is `simple` for simple tasks (see successes.lua) without a delay, or `keyed` if they have an idempotency key.
 --        Otherwise it is JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
+--          age           ms of its time to live that it has spent in an outbox
 --          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
 --                        else the holder is returned
 --          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most

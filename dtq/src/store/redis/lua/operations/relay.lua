@@ -10,7 +10,10 @@
 --          signal <reply>   see signal.lua
 --          unknown row      it has no receipt
 --
---   receipt:<token>   string: the time at which the row was applied
+--   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live, because a
+--                     server with a `volatile-*` policy would evict it.
+--   released:<token>  string: the same time, after the receipt was released
+--   relayed           string: the time of the latest call
 
 local create = require('create')
 local keys = require('keys')
@@ -44,28 +47,43 @@ function kinds.unknown.apply()
   return 'row', false
 end
 
+-- Returns the age of a receipt in ms, or nil if there is none.
+local function receipt_age(call, token, retention)
+  local applied_at = redis.call('ZSCORE', call.root .. 'receipts', token) or redis.call('GET', call.root .. 'released:' .. token)
+  local age = applied_at and call.now - applied_at
+  if not age or age >= retention then return nil end
+  if age >= 0 then return age end
+  -- The clock was set back.
+  redis.call('ZADD', call.root .. 'receipts', call.now_text, token)
+  return 0
+end
+
 -- Applies the row whose token is at this position, and returns its line of the reply. Each row is complete before its receipt is
 -- written, because an error in a later row does not undo it.
 local function relay(call, ARGV, at)
-  local receipt = call.root .. 'receipt:' .. ARGV[at]
-  local applied_at = redis.call('GET', receipt)
-  if applied_at then
-    if tonumber(applied_at) > call.now then applied_at = call.now_text end -- The clock was set back.
-    -- A repeated row writes, too, so that WAIT covers the first call.
-    redis.call('SET', receipt, applied_at, 'KEEPTTL')
-    return string.format('repeated %.0f', call.now - applied_at)
-  end
+  local age = receipt_age(call, ARGV[at], tonumber(ARGV[2]))
+  if age then return string.format('repeated %.0f', age) end
 
   local q = queue.open(call.root, ARGV[1])
   local kind = kinds[ARGV[at + 1]]
   local reply, is_accepted = kind.apply(q, unpack(ARGV, at + 2, at + 1 + kind.arguments))
   queue.close(q)
-  if is_accepted then redis.call('SET', receipt, call.now_text, 'PX', ARGV[2]) end
+  if is_accepted then redis.call('ZADD', call.root .. 'receipts', call.now_text, ARGV[at]) end
   return ARGV[at + 1] .. ' ' .. reply
+end
+
+local function delete_expired_receipts(call, retention)
+  local key = call.root .. 'receipts'
+  local expired = redis.call('ZRANGEBYSCORE', key, '-inf', call.now - retention, 'LIMIT', 0, queue.BATCH)
+  if expired[1] then redis.call('ZREM', key, unpack(expired)) end
 end
 
 return function(KEYS, ARGV)
   local call = queue.open(KEYS[1])
+  -- A repeated call writes, too, so that WAIT covers the first one.
+  redis.call('SET', call.root .. 'relayed', call.now_text, 'PX', 60000)
+  delete_expired_receipts(call, ARGV[2])
+
   local lines = { redis.call('EXISTS', call.root .. 'priorities') == 1 and '' or 'new' }
   local at = 3
   while ARGV[at] do

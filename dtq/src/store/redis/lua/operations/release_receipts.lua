@@ -3,5 +3,12 @@
 -- ARGV   1 the retention in ms, then the tokens
 
 return function(KEYS, ARGV)
-  for i = 2, #ARGV do redis.call('PEXPIRE', KEYS[1] .. 'receipt:' .. ARGV[i], ARGV[1]) end
+  local receipts = KEYS[1] .. 'receipts'
+  for i = 2, #ARGV do
+    local applied_at = redis.call('ZSCORE', receipts, ARGV[i])
+    if applied_at then
+      redis.call('SET', KEYS[1] .. 'released:' .. ARGV[i], applied_at, 'PX', ARGV[1])
+      redis.call('ZREM', receipts, ARGV[i])
+    end
+  end
 end
