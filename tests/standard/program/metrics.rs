@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use dtq::store::Measurement;
-use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::metrics::AttemptCounts;
+use dtq::types::{Backlog, RelayInfo, Status};
 use dtq::{Client, NewSchedule, Recurrence};
 use dtq_tests::{
     DEFAULT, Program, ProgramFixture, RedisServer, TIMEOUT, World, eventually, http, on_both_stores, queue, task, with,
@@ -67,6 +67,8 @@ async fn a_sum_over_processes_counts_nothing_twice(w: &World) {
         let metrics = eventually("the worker has started", started).await;
         processes += &metrics;
     }
+    let relay = with!(RelayInfo::default(), backlog = Some(Backlog::default()));
+    w.store().report_relay("r1", Some(relay)).await.unwrap();
     let path = CONFIG.lines().find_map(|line| line.trim().strip_prefix("metrics_path: ")).unwrap();
     let fleet = scrape(&workers[0].http_address().await, path).await;
     assert_eq!((sum(&processes, "dtq_attempts_total"), sum(&fleet, "dtq_queue_finished_total")), (150, 150));

@@ -169,10 +169,8 @@ fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {
     }
     let has_problem = findings.iter().any(|finding| finding.kind.concerns_outbox());
     Some(if overview.relays.is_empty() {
-        CheckResult::note(
-            "outbox",
-            "0 relays: tasks from `in_transaction`, if any, start only when a worker calls `app.outbox(pool)`",
-        )
+        // Most programs have no outbox, and the store cannot tell.
+        CheckResult::ok("outbox", "0 relays; if you use `in_transaction`, a worker must call `app.outbox(pool)`")
     } else if has_problem {
         CheckResult::note("outbox", overview.outbox_summary())
     } else {
