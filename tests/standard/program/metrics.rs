@@ -5,9 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use dtq::store::Measurement;
+use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::metrics::AttemptCounts;
-use dtq::types::{Backlog, RelayInfo, Status};
+use dtq::types::outbox::{Backlog, RelayInfo};
 use dtq::{Client, NewSchedule, Recurrence};
 use dtq_tests::{
     DEFAULT, Program, ProgramFixture, RedisServer, TIMEOUT, World, eventually, http, on_both_stores, queue, task, with,
