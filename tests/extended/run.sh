@@ -48,8 +48,11 @@ features() {
 suite() {
     step "unit tests of the tools"
     cargo test --locked --workspace --features standard,web --bin bench --bin chaos
-    step "failovers, chaos, browser, OpenAPI, packaging and deployment files"
-    failures_last cargo test-extended --locked --no-fail-fast -- --skip instructions::
+    step "failovers, browser, OpenAPI, packaging and deployment files"
+    failures_last cargo test-extended --locked --no-fail-fast -- --skip instructions:: --skip chaos::
+    # A few at a time. On an overloaded machine, workers wait longer for the lock of a SQLite file than their short leases last.
+    step "chaos"
+    failures_last cargo test-extended --locked --no-fail-fast -- chaos:: --test-threads 4
     # Alone, because a server under callgrind is slow enough without other tests beside it.
     step "instructions of the server"
     cargo test-extended --locked --quiet instructions:: -- --nocapture
