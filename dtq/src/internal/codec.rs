@@ -1,4 +1,4 @@
-//! Encodes and decodes results as JSON.
+//! Encodes and decodes results and other stored values as JSON.
 
 use std::cell::Cell;
 
@@ -35,6 +35,11 @@ pub(crate) fn is_decoding_stored() -> bool {
 /// Encodes a value.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
     json_of(value).map(Bytes::from)
+}
+
+/// Serializes one of dtq's own values. Cannot fail: they only contain text and numbers.
+pub(crate) fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
 }
 
 fn json_of<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, String> {

@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::drivers::{BlockingTransaction, Transaction};
 use super::row_format::{self, Columns};
 use crate::client::{Call, CallGuard, CallMany, EnqueueError};
+use crate::internal::codec::json;
 use crate::task::definition::Task;
 use crate::types::{DatabaseError, NewTask};
 use crate::workflow::{SignalCall, SignalError};
@@ -102,7 +103,7 @@ fn insert<'a, M, E: From<DatabaseError> + Send + 'a>(
         return Box::pin(std::future::pending());
     }
     let sql = transaction.dialect().statements().insert;
-    let inserted = rows.map(|rows| transaction.execute(sql, row_format::json(&rows)));
+    let inserted = rows.map(|rows| transaction.execute(sql, json(&rows)));
     Box::pin(async { inserted?.await.map(drop).map_err(|error| DatabaseError::new(error).into()) })
 }
 
@@ -116,5 +117,5 @@ fn insert_blocking<M, E: From<DatabaseError>>(
         );
     }
     let sql = transaction.dialect().statements().insert;
-    transaction.execute(sql, row_format::json(&rows)).map(drop).map_err(|error| DatabaseError::new(error).into())
+    transaction.execute(sql, json(&rows)).map(drop).map_err(|error| DatabaseError::new(error).into())
 }

@@ -11,6 +11,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::client::{EnqueueError, new_task};
+use crate::internal::codec::json;
 use crate::registry::payload_check::without_position;
 use crate::types::{
     Delay, FailureHandler, Idempotency, MAX_KEY_LEN, Metadata, NewTask, OnConflict, OnDeadLetter, QueueName,
@@ -282,9 +283,4 @@ impl StoredTask {
             ..new_task(name, queue.as_str(), self.priority, self.policy.into(), payload)?
         })
     }
-}
-
-/// Serializes to JSON. Cannot fail: the values only contain text and numbers.
-pub(super) fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::dialect::{Dialect, Statements};
 use super::drivers::{Database, DatabaseFuture};
-use super::row_format::json;
+use crate::internal::codec::json;
 use crate::store::BATCH;
 use crate::types::{Backlog, DatabaseError, QueueName, cut};
 

@@ -223,7 +223,7 @@ impl TestApp {
     }
 
     /// Advances the clock of the store, which affects delays, backoff, rates, times to live, retention and leases. It does not
-    /// run any task: call [`TestApp::drain`]. The option `timeout` and sleeps in handlers use real time. An outbox is
+    /// run any task: call [`TestApp::drain`]. The `timeout` option and sleeps in handlers use real time. An outbox is
     /// [relayed](TestApp::relay) first.
     ///
     /// ```

@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 
 use super::lease_token::Token;
 use super::reply;
+pub(crate) use crate::internal::codec::json;
 use crate::types::{
     Attempt, Delay, Delivery, ErrorKind, Failure, FailureHandler, Idempotency, Metadata, NewTask, OnConflict,
     OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, TaskId, TaskSummary, Timestamp, Unique,
@@ -423,11 +424,6 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
     let first_after_requeue = step.map(|step| step.first_after_requeue).filter(|&number| number > 0);
     let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
     EnqueueOptions { delay, at, age, on_conflict, max_wait, previous, first_after_requeue, transfer: false }
-}
-
-/// Serializes to JSON. Cannot fail: the values only contain text and numbers.
-pub(crate) fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
 }
 
 /// `[attempt, start, end, kind, message, worker]`

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use rusqlite::{Row, params};
-use serde::Serialize;
 
 use super::task_keys::Kind;
+use crate::internal::codec::json;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{
@@ -27,6 +27,15 @@ pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> JobResult<Vec<Enqueue
 
 /// Stores a task, unless another task has one of its keys or the queue is full.
 fn enqueue(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
+    within_depth(txn, task, txn.queue.max_depth)
+}
+
+/// Like [`enqueue`], with this depth limit instead of that of the queue.
+pub(super) fn within_depth(
+    txn: &mut QueueTxn<'_>,
+    task: &NewTask,
+    max_depth: Option<u32>,
+) -> JobResult<EnqueueOutcome> {
     txn.sweep_expired()?;
     if task.has_keys()
         && let Some(reply) = task_of_key(txn, task)?
@@ -34,7 +43,7 @@ fn enqueue(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> 
         return Ok(reply);
     }
     let depth = txn.queue.depth();
-    match txn.queue.max_depth {
+    match max_depth {
         Some(limit) if depth >= limit.into() => {
             let full = QueueFull { queue: task.queue.clone(), depth, limit };
             Ok(EnqueueOutcome::Refused(Refusal::Full(full)))
@@ -199,11 +208,6 @@ pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, fail
 
     let task = handler.task_for(&failed.id().in_queue(&txn.queue.name), &payload, failure);
     insert(txn, &NewTask { metadata, ..task }).map(drop)
-}
-
-/// Serializes to JSON. Cannot fail: the values only contain text and numbers.
-fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
 }
 
 /// Returns the length of the delay, or `None` if the task waits for an instant.

@@ -6,6 +6,7 @@ use rusqlite::{OptionalExtension, params};
 
 use super::task_keys::Kind;
 use super::{enqueue, workflows};
+use crate::internal::codec::json;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
@@ -14,7 +15,7 @@ use crate::store::{
     EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome, RowAction,
     SignalOutcome, WorkflowRef,
 };
-use crate::types::{NewTask, QueueName, RelayInfo, TaskId, Timestamp};
+use crate::types::{QueueName, RelayInfo, TaskId, Timestamp};
 
 /// Applies the rows that have no receipt.
 pub(super) fn relay(txn: &mut Txn<'_>, queue: &QueueName, rows: &[OutboxRow]) -> JobResult<Vec<RelayOutcome>> {
@@ -27,7 +28,9 @@ fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, row: &OutboxRow) -> JobResult
     }
 
     let outcome = match &row.action {
-        RowAction::Enqueue(task) => RelayOutcome::Enqueue(enqueue_task(&mut txn.queue_or_create(queue)?, task)?),
+        RowAction::Enqueue(task) => {
+            RelayOutcome::Enqueue(enqueue::within_depth(&mut txn.queue_or_create(queue)?, task, None)?)
+        }
         RowAction::Signal { workflow, name, value } => RelayOutcome::Signal(match find(txn, queue, workflow)? {
             Some(id) => workflows::signal(txn, &id, name, value)?,
             None => SignalOutcome::NotFound,
@@ -57,14 +60,6 @@ fn receipt_age(txn: &Txn<'_>, token: &str) -> JobResult<Option<Duration>> {
         txn.conn.prepare_cached("UPDATE receipts SET at = ?2 WHERE token = ?1")?.execute(values)?;
     }
     Ok(at.map(|at| txn.now.since(at)))
-}
-
-fn enqueue_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
-    txn.sweep_expired()?;
-    match enqueue::task_of_key(txn, task)? {
-        Some(outcome) => Ok(outcome),
-        None => enqueue::insert(txn, task).map(EnqueueOutcome::New),
-    }
 }
 
 fn find(txn: &mut Txn<'_>, queue: &QueueName, workflow: &WorkflowRef) -> JobResult<Option<TaskId>> {
@@ -99,7 +94,7 @@ pub(super) fn report(txn: &mut Txn<'_>, id: &str, info: Option<&RelayInfo>) -> J
     txn.conn.prepare_cached(sql)?.execute(params![id, now, millis(RelayInfo::TTL)])?;
     if let Some(info) = info {
         let sql = "INSERT INTO relays (id, at, info) VALUES (?1, ?2, ?3)";
-        txn.conn.prepare_cached(sql)?.execute(params![id, now, serde_json::json!(info).to_string()])?;
+        txn.conn.prepare_cached(sql)?.execute(params![id, now, json(info)])?;
     }
     Ok(())
 }
