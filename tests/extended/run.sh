@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
 
-PARTS=(lints docs features suite swarm topologies postgres servers oldest-rust)
+PARTS=(smoke lints docs features suite swarm topologies postgres servers oldest-rust)
 tools="$PWD/target/test-tools"
 valkey="$tools/valkey-9.1/bin/valkey-server"
 
@@ -16,6 +16,19 @@ rerun() { # rerun TIER FILTER...
         grep -qF -- "${filter#--skip=}" <<<"$names" || fail "no test of the $1 tier matches $filter: update $0"
     done
     cargo test-standard --locked --quiet --test "$1" -- "${@:2}"
+}
+
+# A few minutes of this tier, for every change. It needs nothing that the standard tier has not installed.
+smoke() {
+    step "no default features"
+    cargo clippy --locked --quiet -p dtq --no-default-features -- -D warnings
+    step "a failover on each topology"
+    failures_last cargo test-extended --locked -- \
+        a_running_task_is_settled_on_the_new_primary a_client_finds_the_successor a_failover_loses_only_tasks
+    step "a swarm run on each store"
+    cargo build-for-tests --bin swarm
+    target/debug/swarm --store sqlite
+    target/debug/swarm --store redis
 }
 
 lints() {
@@ -123,7 +136,7 @@ for part in "$@"; do
 done
 
 step "requirements"
-tests/extended/install.sh
+if [ "$*" = smoke ]; then need_redis; else tests/extended/install.sh; fi
 for part in "$@"; do
     "$part"
 done
