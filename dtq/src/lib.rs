@@ -37,9 +37,12 @@ pub mod web;
 mod worker;
 mod workflow;
 
-// The project's own tests use this and the hidden modules. They are not public API and may change in any release.
+// The project's own tests use these and the hidden modules. They are not public API and may change in any release.
 #[doc(hidden)]
 pub use internal::clock;
+#[doc(hidden)]
+#[cfg(feature = "simulation")]
+pub use internal::simulation;
 
 pub use internal::signals::shutdown_signal;
 

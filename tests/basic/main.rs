@@ -7,6 +7,7 @@ mod conformance;
 mod layering;
 mod pages;
 mod recurrence;
+mod simulation;
 mod sqlite_file;
 mod worker;
 mod workflows;

@@ -1,6 +1,6 @@
 //! Short runs of the `chaos` tool, which injects faults and checks every accepted task.
 
-use dtq_tests::{ProcessOutput, Program, build_binary, run};
+use dtq_tests::{ProcessOutput, Program, binary, run};
 use serde_json::Value;
 
 const TASKS: u64 = 400;
@@ -9,7 +9,7 @@ fn chaos(arguments: &str) -> ProcessOutput {
     let arguments: Vec<_> = arguments.split(' ').collect();
     // It starts redis-server, and sends signals.
     let inherited = std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "DTQ_TEST_SERVER");
-    run(Program::command_of(build_binary("chaos"), &arguments).envs(inherited))
+    run(Program::command_of(binary("chaos"), &arguments).envs(inherited))
 }
 
 /// The JSON line and the exit code.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use dtq_tests::{Program, ProgramFixture, World, build_example, eventually, on_both_stores};
+use dtq_tests::{Program, ProgramFixture, World, eventually, example, on_both_stores};
 
 const FILES: u64 = 10_000;
 
@@ -10,7 +10,7 @@ async fn each_of_10_000_steps_is_created_once_although_the_worker_is_killed(w: &
     let fixture = ProgramFixture::new(w);
     let texts = fixture.folder.path().join("texts");
     let start = || {
-        let mut command = Program::command_of(build_example("fan-out"), &["--lease", "1500ms"]);
+        let mut command = Program::command_of(example("fan-out"), &["--lease", "1500ms"]);
         Program::start(command.env("DTQ_URL", &fixture.url).env("TEXTS", &texts))
     };
     let queue = fixture.client.queue("default");

@@ -4,6 +4,7 @@
 mod browser;
 mod chaos;
 mod deploy;
+mod exhaustive;
 mod fan_out;
 mod full_disk;
 mod installed;

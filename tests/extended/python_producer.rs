@@ -1,13 +1,13 @@
 //! The `subscribers` example: a Python producer that uses only redis-py, and a dtq worker.
 
-use dtq_tests::{Program, RedisServer, build_example, eventually, stdout_of, workspace_dir};
+use dtq_tests::{Program, RedisServer, eventually, example, stdout_of, workspace_dir};
 
 use crate::installed::python;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_and_list_of_a_python_program_are_acked_and_what_is_wrong_is_a_dead_letter() {
     let server = RedisServer::start();
-    let mut command = Program::command_of(build_example("subscribers"), &[]);
+    let mut command = Program::command_of(example("subscribers"), &[]);
     let worker = Program::start(command.env("DTQ_SUBSCRIBE_URL", server.url()));
     worker.logs(" ready: ", 1).await;
     let producer = workspace_dir().join("examples/subscribers/producer.py");

@@ -28,7 +28,7 @@ macro_rules! on_both_stores {
 }
 
 /// A function pointer, so that thousands of tests share one runner. That compiles faster than `#[tokio::test]`.
-type Check = fn(&World) -> LocalBoxFuture<'_, ()>;
+pub(crate) type Check = fn(&World) -> LocalBoxFuture<'_, ()>;
 
 /// Runs a check on an empty SQLite store.
 pub fn run_on_sqlite(check: Check) {
@@ -36,19 +36,36 @@ pub fn run_on_sqlite(check: Check) {
 }
 
 /// Runs a check on an empty Redis store. `DTQ_TEST_TOPOLOGY` selects `single` (the default), `sentinel` or `cluster`.
+///
+/// Checks take turns on the servers. A check that calls [`World::server`] is the last one to use its servers.
 #[cfg(feature = "standard")]
 pub fn run_on_redis(check: Check) {
-    match std::env::var("DTQ_TEST_TOPOLOGY").as_deref().unwrap_or("single") {
-        "single" => run(World::redis(), check),
-        "sentinel" => run(World::sentinel(), check),
-        "cluster" => run(World::cluster(), check),
-        other => panic!("DTQ_TEST_TOPOLOGY is {other:?}: use single, sentinel or cluster"),
+    use crate::servers::pool;
+
+    let world = async {
+        if let Some(servers) = pool::take() {
+            return World::on(servers).await;
+        }
+        match std::env::var("DTQ_TEST_TOPOLOGY").as_deref().unwrap_or("single") {
+            "single" => World::redis().await,
+            "sentinel" => World::sentinel().await,
+            "cluster" => World::cluster().await,
+            other => panic!("DTQ_TEST_TOPOLOGY is {other:?}: use single, sentinel or cluster"),
+        }
+    };
+    if let Some(servers) = run(world, check).into_reusable_servers() {
+        pool::put(servers);
     }
 }
 
-fn run(world: impl Future<Output = World>, check: Check) {
+/// Returns the world after all tasks of the check have been dropped.
+fn run(world: impl Future<Output = World>, check: Check) -> World {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime.block_on(async { check(&world.await).await });
+    runtime.block_on(async {
+        let world = world.await;
+        check(&world).await;
+        world
+    })
 }
 
 /// Returns a value with some fields replaced: `with!(info("w1"), running = 3)`. Struct update syntax does not work for

@@ -1,9 +1,11 @@
-//! The only places where the suite waits in real time.
+//! The only places where the suite waits: in real time, or in simulated time if the check runs on it.
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// The time limit for events in real time. It is long because the machine may be busy.
+use tokio::time::Instant;
+
+/// The time limit for events. It is long because the machine may be busy.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Polls until `ready` returns a value.

@@ -22,6 +22,8 @@ mod queues;
 mod replies;
 mod schedules;
 mod servers;
+#[cfg(feature = "simulation")]
+mod simulation;
 mod statuses;
 mod tasks;
 mod transitions;
@@ -40,6 +42,8 @@ pub use queues::{all_pages, applied};
 pub use replies::{Reply, existing, in_progress};
 pub use schedules::{NIGHTLY, due_run, every};
 pub use servers::*;
+#[cfg(feature = "simulation")]
+pub use simulation::{SimulatedDatabase, SimulatedProcess, StoreCall, run_simulated, simulate};
 pub use statuses::{CreatedTask, TTL};
 pub use tasks::{
     DEFAULT, HEARTBEAT_TIMEOUT, LEASE, RETENTION, TaskBuilder, claim_request, failure, info, queue, task, unknown_id,

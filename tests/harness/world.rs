@@ -1,6 +1,7 @@
 //! The environment of a check: an empty store and its clock.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtq::clock::{Clock, ManualClock};
@@ -21,10 +22,20 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct World {
     store: Arc<dyn Store>,
     home: Home,
+    /// True once the check has had direct access to a server, and so may have changed its settings.
+    has_exposed_server: AtomicBool,
 }
 
 enum Home {
-    Sqlite { dir: TempDir, clock: ManualClock },
+    Sqlite {
+        dir: TempDir,
+        clock: ManualClock,
+    },
+    /// An in-memory store, which all handles share.
+    Memory {
+        store: SqliteStore,
+        clock: ManualClock,
+    },
     Redis(Topology),
 }
 
@@ -50,6 +61,14 @@ impl World {
     pub async fn cluster() -> Self {
         Self::on(Topology::cluster().unwrap()).await
     }
+
+    /// Returns the servers if another check can use them after a reset.
+    pub(crate) fn into_reusable_servers(self) -> Option<Topology> {
+        match self.home {
+            Home::Redis(servers) if !self.has_exposed_server.into_inner() => Some(servers),
+            _ => None,
+        }
+    }
 }
 
 impl World {
@@ -63,6 +82,11 @@ impl World {
         Self::at(Home::Sqlite { dir, clock: ManualClock::new() }).await
     }
 
+    /// An embedded store in memory. In a simulation, it runs on simulated time.
+    pub async fn in_memory() -> Self {
+        Self::at(Home::memory(ManualClock::new())).await
+    }
+
     /// A store on these servers.
     pub async fn on(servers: Topology) -> Self {
         Self::at(Home::Redis(servers)).await
@@ -70,7 +94,7 @@ impl World {
 
     async fn at(home: Home) -> Self {
         let store = home.open().await;
-        Self { store, home }
+        Self { store, home, has_exposed_server: false.into() }
     }
 
     /// The store under test.
@@ -90,17 +114,18 @@ impl World {
 
     /// Drops all handles, and opens the same data again.
     pub async fn reopened(self) -> Self {
-        let Self { store, home } = self;
+        let Self { store, home, .. } = self;
         drop(store);
         Self::at(home).await
     }
 
     /// The same store without data. Its clock continues.
     pub async fn emptied(self) -> Self {
-        let Self { store, home } = self;
+        let Self { store, home, .. } = self;
         drop(store);
         let home = match home {
             Home::Sqlite { clock, .. } => Home::Sqlite { dir: temp_dir(), clock },
+            Home::Memory { clock, .. } => Home::memory(clock),
             Home::Redis(servers) => {
                 servers.primaries().iter().for_each(|server| server.command(&["FLUSHALL"]));
                 Home::Redis(servers)
@@ -112,7 +137,7 @@ impl World {
     /// The current time of the store's clock.
     pub fn now(&self) -> Timestamp {
         match &self.home {
-            Home::Sqlite { clock, .. } => clock.now(),
+            Home::Sqlite { clock, .. } | Home::Memory { clock, .. } => clock.now(),
             Home::Redis(servers) => {
                 let (seconds, micros): (i64, i64) = servers.server_of(DEFAULT).command(&["TIME"]);
                 Timestamp::from_millis(seconds * 1000 + micros / 1000)
@@ -123,7 +148,7 @@ impl World {
     /// Moves the store's clock forward.
     pub fn advance(&self, by: Duration) {
         match &self.home {
-            Home::Sqlite { clock, .. } => clock.advance(by),
+            Home::Sqlite { clock, .. } | Home::Memory { clock, .. } => clock.advance(by),
             Home::Redis(servers) => servers.primaries().iter().for_each(|server| server.advance(by)),
         }
     }
@@ -131,7 +156,7 @@ impl World {
     /// Sets the store's clock back.
     pub fn set_back(&self, by: Duration) {
         match &self.home {
-            Home::Sqlite { clock, .. } => {
+            Home::Sqlite { clock, .. } | Home::Memory { clock, .. } => {
                 let by = i64::try_from(by.as_millis()).expect("a duration that fits");
                 clock.set(Timestamp::from_millis(clock.now().as_millis() - by));
             }
@@ -142,7 +167,7 @@ impl World {
     /// The tolerance for instants and durations because real time passes. Zero on SQLite.
     pub fn slack(&self) -> Duration {
         match self.home {
-            Home::Sqlite { .. } => Duration::ZERO,
+            Home::Sqlite { .. } | Home::Memory { .. } => Duration::ZERO,
             Home::Redis(_) => Duration::from_secs(10),
         }
     }
@@ -150,7 +175,7 @@ impl World {
     /// Where another process finds the same data: a URL or a path.
     pub fn place(&self) -> String {
         match &self.home {
-            Home::Sqlite { .. } => self.file().to_string_lossy().into_owned(),
+            Home::Sqlite { .. } | Home::Memory { .. } => self.file().to_string_lossy().into_owned(),
             Home::Redis(servers) => servers.worker_url(),
         }
     }
@@ -168,9 +193,10 @@ impl World {
     /// # Panics
     /// When this is not a Redis world.
     pub fn server_of(&self, queue: &str) -> &RedisServer {
+        self.has_exposed_server.store(true, Ordering::Relaxed);
         match &self.home {
             Home::Redis(servers) => servers.server_of(queue),
-            Home::Sqlite { .. } => panic!("this world has no redis-server"),
+            Home::Sqlite { .. } | Home::Memory { .. } => panic!("this world has no redis-server"),
         }
     }
 
@@ -181,18 +207,24 @@ impl World {
     pub fn file(&self) -> std::path::PathBuf {
         match &self.home {
             Home::Sqlite { dir, .. } => dir.path().join("dtq.db"),
-            Home::Redis(_) => panic!("this world has no file"),
+            Home::Memory { .. } | Home::Redis(_) => panic!("this world has no file"),
         }
     }
 }
 
 impl Home {
+    fn memory(clock: ManualClock) -> Self {
+        let options = SqliteOptions::default().clock(Clock::Manual(clock.clone()));
+        Self::Memory { store: SqliteStore::in_memory(options).expect("open the database"), clock }
+    }
+
     async fn open(&self) -> Arc<dyn Store> {
         match self {
             Self::Sqlite { dir, clock } => {
                 let options = SqliteOptions::default().clock(Clock::Manual(clock.clone()));
                 Arc::new(SqliteStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
             }
+            Self::Memory { store, .. } => Arc::new(store.clone()),
             Self::Redis(servers) => {
                 let options = RedisOptions::default().response_timeout(STORE_TIMEOUT).connect_timeout(STORE_TIMEOUT);
                 Arc::new(RedisStore::connect(&servers.worker_url(), options).expect("connect"))

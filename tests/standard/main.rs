@@ -7,7 +7,6 @@ mod crash_windows;
 mod dashboard;
 mod dependencies;
 mod examples;
-mod exhaustive;
 mod front_ends;
 mod model;
 mod outage;

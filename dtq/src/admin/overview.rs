@@ -1,9 +1,10 @@
 //! The state of all queues and workers at one time.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use crate::admin::unavailable::{FLEET, Unavailable};
 use crate::admin::unknown_tasks::{self, UnknownTasks};

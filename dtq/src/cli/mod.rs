@@ -32,6 +32,7 @@ use commands::StoreCommand;
 use error::{CliError, CliResult};
 use output::{Output, note};
 use session::Session;
+use set_up::SetUpFn;
 use settings::{Setting, Settings, Sources};
 use web::Web;
 
@@ -51,7 +52,7 @@ pub fn main(
     connect: Connect,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
 ) -> ExitCode {
-    finish(program, run_program(program, version, connect, parse_as(program), set_up))
+    finish(program, run_program(program, version, connect, Box::new(set_up)))
 }
 
 /// Runs the command `dtq`.
@@ -73,9 +74,9 @@ fn run_program(
     program: &'static str,
     version: Option<&str>,
     connect: Connect,
-    args: ProgramArgs,
-    set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
+    set_up: SetUpFn<'_>,
 ) -> CliResult<ExitCode> {
+    let args: ProgramArgs = parse_as(program);
     let store = StoreSettings::read(&args.store, connect);
     match args.command.unwrap_or_else(|| Command::Worker(WorkerArgs::default())) {
         Command::Completions(completions) => completions.run::<ProgramArgs>(program)?,
@@ -234,11 +235,7 @@ impl StoreSettings {
 
 /// Returns the program's tasks, for commands other than the worker. The set-up function may enqueue tasks and open
 /// connections. It runs only if `with_set_up` is true, or if the program has no other tasks than those that it registers.
-fn registry(
-    store: &StoreSettings,
-    set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
-    with_set_up: bool,
-) -> CliResult<Registry> {
+fn registry(store: &StoreSettings, set_up: SetUpFn<'_>, with_set_up: bool) -> CliResult<Registry> {
     let mut app = App::new();
     match app.registry() {
         Ok(registry) if !with_set_up => return Ok(registry),

@@ -10,9 +10,14 @@ use tracing::dispatcher;
 use tracing::subscriber::NoSubscriber;
 
 use crate::types::task_error::{BoxError, IntoTaskError};
+use crate::worker::app::App;
 
 /// The future of the set-up function.
 pub type SetUp<'a> = Pin<Box<dyn Future<Output = Result<SetUpValue, BoxError>> + 'a>>;
+
+/// The set-up function. It is boxed, because each program would otherwise compile its own copy of the command line and the
+/// worker.
+pub(super) type SetUpFn<'f> = Box<dyn for<'a> FnOnce(&'a mut App) -> SetUp<'a> + 'f>;
 
 /// The value that a set-up function returned. It is dropped when the program ends.
 pub(crate) type SetUpValue = Box<dyn Any>;

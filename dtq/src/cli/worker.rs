@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::error::{CliError, CliResult, exit};
 use super::ready_file::ReadyFile;
 use super::set_up;
-use super::set_up::SetUp;
+use super::set_up::SetUpFn;
 use super::settings::Settings;
 use super::systemd;
 use super::web::{Web, observe};
@@ -28,7 +28,7 @@ pub(super) fn run(
     program: &'static str,
     settings: Settings,
     client: impl FnOnce() -> CliResult<Client>,
-    set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
+    set_up: SetUpFn<'_>,
 ) -> CliResult<ExitCode> {
     let handlers = Runtime::new().map_err(CliError::failure)?;
     let done = work(&handlers, program, settings, client, set_up);
@@ -41,7 +41,7 @@ fn work(
     program: &'static str,
     settings: Settings,
     client: impl FnOnce() -> CliResult<Client>,
-    set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
+    set_up: SetUpFn<'_>,
 ) -> CliResult<ExitCode> {
     // This comes first: a file that a crashed worker left behind must not report this worker as ready during set-up.
     let ready_file = settings.ready_file.as_ref().map(ReadyFile::claim).transpose()?;

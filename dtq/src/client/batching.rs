@@ -10,6 +10,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 
 use crate::internal::lock;
+use crate::internal::simulation::in_process;
 use crate::store::{BATCH, EnqueueOutcome, Result, Store, StoreError};
 use crate::types::{NewTask, QueueName};
 
@@ -87,7 +88,7 @@ impl Batcher {
         drop(backlogs);
 
         if let Some(first) = first {
-            tokio::spawn(Sender { batcher: self.clone(), key: key.clone(), is_done: false }.run(first));
+            tokio::spawn(in_process(Sender { batcher: self.clone(), key: key.clone(), is_done: false }.run(first)));
         }
         Turn::Later(receiver)
     }

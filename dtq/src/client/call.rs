@@ -5,9 +5,10 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::payloads::Payloads;
 use super::request::{Request, enqueue, handles, only_handle};
@@ -204,7 +205,7 @@ macro_rules! option_methods {
         /// This has no effect if the attempt has no deadline. If the deadline has passed, the call fails with
         /// [`EnqueueError::DeadlineExceeded`] and nothing is sent.
         pub fn within(mut self, ctx: &Context) -> Self {
-            self.options.deadline = self.options.deadline.into_iter().chain(ctx.deadline()).min();
+            self.options.deadline = self.options.deadline.into_iter().chain(ctx.runtime_deadline()).min();
             self
         }
 

@@ -10,6 +10,7 @@ use tokio::time::error::Elapsed;
 
 use crate::internal::backoff;
 use crate::internal::lock;
+use crate::internal::simulation::in_process;
 use crate::store::{EventQuery, Store};
 use crate::types::{Event, EventCursor, EventKind, QueueName, Status, TaskId};
 
@@ -67,7 +68,7 @@ impl CompletionWatcher {
             state.readers_started += 1;
             state.reader = state.readers_started;
             let guard = ReaderGuard { shared: self.shared.clone(), number: state.reader };
-            tokio::spawn(async move { read(&guard.shared).await });
+            tokio::spawn(in_process(async move { read(&guard.shared).await }));
         } else if is_new_queue {
             self.shared.queue_added.notify_one();
         }
@@ -135,6 +136,7 @@ async fn read(shared: &WatcherState) {
         let wait = if begins { Duration::ZERO } else { READ_WAIT };
         let query = EventQuery::new(queues.clone(), after.clone()).wait(wait);
         let page = tokio::select! {
+            biased;
             page = shared.store.events(query) => page,
             () = shared.queue_added.notified() => continue,
         };

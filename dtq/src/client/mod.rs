@@ -25,7 +25,7 @@ use std::fmt;
 #[cfg(feature = "sqlite")]
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use by_key::KeyLookup;
 pub(crate) use by_key::KeyQuery;
@@ -54,6 +54,7 @@ use crate::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record,
 
 use batching::Batcher;
 use completion::CompletionWatcher;
+use tokio::time::Instant;
 
 /// A connection to a store, for enqueuing, inspecting and managing tasks.
 ///

@@ -7,11 +7,12 @@ pub(crate) mod shared_state;
 use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::store::Store;
@@ -179,14 +180,19 @@ impl Context {
     ///
     /// The time to live only limits the start of an attempt, so a running attempt may continue after it.
     /// [`Call::within`](crate::Call::within) passes this limit to the tasks that the handler enqueues.
-    pub fn deadline(&self) -> Option<Instant> {
+    pub fn deadline(&self) -> Option<std::time::Instant> {
+        self.runtime_deadline().map(Instant::into_std)
+    }
+
+    /// Returns the deadline by the clock of the Tokio runtime.
+    pub(crate) fn runtime_deadline(&self) -> Option<Instant> {
         let timeout = self.time_until_timeout().and_then(|left| Instant::now().checked_add(left));
         timeout.into_iter().chain(self.inner.expires).min()
     }
 
     /// Returns the time until the [deadline](Context::deadline): zero if it has passed, or `None` if there is none.
     pub fn remaining(&self) -> Option<Duration> {
-        self.deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()))
+        self.runtime_deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Reports progress as a fraction from 0.0 to 1.0 and a message.

@@ -9,6 +9,7 @@ use tracing::Span;
 
 use super::panics;
 use crate::client::Client;
+use crate::internal::simulation;
 use crate::task::outcome::AttemptOutcome;
 use crate::types::{ErrorKind, Failure};
 
@@ -65,6 +66,8 @@ impl Thread {
     }
 
     /// Runs a function outside of the program's runtime. Timers and sockets panic there, and new tokio tasks never run.
+    ///
+    /// A simulation has only one thread, so it calls the function at once.
     pub(crate) async fn run_outside(
         self,
         function: impl FnOnce() -> AttemptOutcome + Send + 'static,
@@ -78,6 +81,9 @@ impl Thread {
             drop(running);
             ended
         };
+        if simulation::is_active() {
+            return work();
+        }
         AbortOnDropHandle::new(self.pool.spawn_blocking(work)).await.unwrap_or_else(|error| AttemptOutcome::Retry {
             after: None,
             failure: Failure::new(ErrorKind::WorkerLost, format!("the function's thread ended early: {error}")),

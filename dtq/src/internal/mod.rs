@@ -8,11 +8,17 @@ pub(crate) mod config_file;
 pub(crate) mod counts;
 pub(crate) mod failpoint;
 pub(crate) mod finite_numbers;
+pub(crate) mod ids;
 #[cfg(feature = "web")]
 pub(crate) mod labels;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod phrases;
 pub(crate) mod signals;
+#[cfg(feature = "simulation")]
+pub mod simulation;
+#[cfg(not(feature = "simulation"))]
+#[path = "no_simulation.rs"]
+pub(crate) mod simulation;
 pub(crate) mod suggest;
 pub(crate) mod times;
 #[cfg_attr(not(feature = "otel"), path = "no_traces.rs")]

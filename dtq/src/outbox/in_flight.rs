@@ -5,15 +5,16 @@ use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::delivery::{self, Answered};
 use super::status::RETRY_PAUSE;
 use super::table::DueRow;
 use crate::client::Client;
+use crate::internal::simulation::in_process;
 use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::types::QueueName;
@@ -71,11 +72,11 @@ impl InFlight {
             let client = self.client.clone();
             let registry = self.registry.clone();
             self.busy.insert(queue.clone());
-            self.deliveries.spawn(async move {
+            self.deliveries.spawn(in_process(async move {
                 let answered =
                     before(read_at + MAX_BATCH_AGE, delivery::deliver(&client, &registry, &queue, rows)).await;
                 (queue, answered.unwrap_or_else(|| Err(too_late(&client))))
-            });
+            }));
         }
 
         let all_end = async {

@@ -4,7 +4,9 @@
 //! due, and would fill every batch.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// How long reads leave such a row out.
 const OMIT_FOR: Duration = Duration::from_secs(10);

@@ -12,10 +12,10 @@
 use std::collections::{BTreeMap, HashSet};
 use std::future::pending;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::delivery::Answered;
@@ -26,6 +26,7 @@ use super::status::{Activity, RETRY_PAUSE, Status};
 use super::table::{Batch, Omit, Outbox, Postponement, RowState};
 use crate::client::Client;
 use crate::internal::failpoint;
+use crate::internal::simulation::in_process;
 use crate::registry::{Registry, RegistryError};
 use crate::store::BATCH;
 use crate::types::DatabaseError;
@@ -116,10 +117,11 @@ impl Relay {
             sleep(STOP_TIMEOUT).await;
         };
         tokio::select! {
+            biased;
+            () = stop => {}
             () = Rounds::new(&self, &status).run(&stopping) => {}
             () = status.run_upkeep() => {}
             () = status.keep_reporting(&**store) => {}
-            () = stop => {}
         }
 
         // Optional: without it, the report expires.
@@ -223,11 +225,11 @@ impl<'a> Rounds<'a> {
         while self.releases.try_join_next().is_some() {}
         for (queue, tokens) in tokens {
             let store = self.relay.client.store().clone();
-            self.releases.spawn(async move {
+            self.releases.spawn(in_process(async move {
                 if let Err(error) = store.release_receipts(&queue, tokens).await {
                     tracing::debug!(%queue, %error, "outbox receipts could not be released; they expire later");
                 }
-            });
+            }));
         }
     }
 

@@ -1,10 +1,10 @@
 //! What a relay knows about its outbox, and the loops that measure and report it.
 
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::table::Outbox;
 use crate::internal::lock;
@@ -83,6 +83,7 @@ impl Status {
         statements: impl Future<Output = Result<T, DatabaseError>>,
     ) -> Option<T> {
         let result = tokio::select! {
+            biased;
             result = statements => result,
             () = self.watch_slow_statement(activity) => return None,
         };

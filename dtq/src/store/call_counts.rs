@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use super::{Result, StoreError};
 use crate::internal::lock;

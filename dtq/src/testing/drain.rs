@@ -5,6 +5,8 @@ use std::future::Future;
 use std::panic::Location;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
+
 use super::outbox::assert_no_row_fails;
 use super::report::{AttemptReport, DrainReport};
 use super::{TestApp, format_duration};
@@ -101,7 +103,12 @@ impl TestApp {
         }
     }
 
-    async fn drained(&self, limit: Duration, caller: Caller) -> DrainReport {
+    /// Boxes the future, because each test program would otherwise compile its own copy of the worker.
+    fn drained(&self, limit: Duration, caller: Caller) -> BoxFuture<'_, DrainReport> {
+        Box::pin(self.run_ready_tasks(limit, caller))
+    }
+
+    async fn run_ready_tasks(&self, limit: Duration, caller: Caller) -> DrainReport {
         let began = Instant::now();
         let states = self.app().states();
         let mut worker = self.worker(caller);

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use super::id::TaskId;
 use super::name::QueueName;
@@ -15,15 +14,6 @@ use super::timestamp::Timestamp;
 pub struct WorkerId(String);
 
 impl WorkerId {
-    /// Creates the id of a new worker on this host.
-    pub fn random() -> Self {
-        // Linux reports the host name in this file. Elsewhere the id is only the number.
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let (number, _) = Uuid::new_v4().as_u64_pair();
-        let separator = if host.trim().is_empty() { "" } else { "-" };
-        Self(format!("{}{separator}{number:016x}", host.trim()))
-    }
-
     /// Creates an id with the given text, for tools and tests. It must be unique among live workers.
     pub fn named(name: impl Into<String>) -> Self {
         Self(name.into())

@@ -1,6 +1,6 @@
 //! Runs one loop for each queue. On a cluster, a loop that waits for its queue's node then delays no other queue.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -15,7 +15,7 @@ pub(crate) async fn by_queue<T, F: Future<Output = ()>>(
     queue_of: fn(&T) -> &QueueName,
     run: impl Fn(UnboundedReceiver<T>) -> F,
 ) {
-    let mut senders = HashMap::new();
+    let mut senders = BTreeMap::new();
     let mut loops = FuturesUnordered::new();
     let mut received = Vec::new();
 

@@ -26,6 +26,7 @@ use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::handler::panics;
 use crate::internal::lock;
+use crate::internal::simulation::in_process;
 use crate::outbox::{Outbox, Relay};
 use crate::registry::Registry;
 use crate::store::StoreError;
@@ -213,30 +214,31 @@ impl RunningWorker {
         let (finished, when_finished) = mpsc::unbounded_channel();
         let executor = Executor::new(worker.clone(), finished, Duration::MAX);
         let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscriptions.is_empty()));
-        let claim = tokio::spawn(async move {
+        let claim = tokio::spawn(in_process(async move {
             // The settler ends when the last executor is dropped, and a worker that only has subscribers has no claim loop.
             let executor = executor;
             join_all(claim_loops.iter().map(|claim_loop| supervise("claim", || claim_loop.run()))).await;
             executor.worker.stopping.cancelled().await;
-        });
+        }));
 
         let watching = worker.clone();
-        worker.tracker.spawn(async move {
+        worker.tracker.spawn(in_process(async move {
             let watch = join(watching.slots.watch(monitor, &watching.liveness), watching.liveness.watch_runtime());
             watching.stopping.run_until_cancelled(watch).await;
-        });
+        }));
 
         let settling = worker.clone();
-        let settle = tokio::spawn(async move {
+        let settle = tokio::spawn(in_process(async move {
             let _ends_renewal = ends_renewal;
             let when_finished = Mutex::new(when_finished);
             supervise("settle", || async { settle::run(&settling, &mut *when_finished.lock().await).await }).await;
             // Messages are settled by their own tokio tasks, and need heartbeats until then.
             settling.tracker.close();
             settling.tracker.wait().await;
-        });
+        }));
 
-        let relays = outboxes.into_iter().map(|outbox| tokio::spawn(relay(worker.clone(), outbox))).collect();
+        let relays =
+            outboxes.into_iter().map(|outbox| tokio::spawn(in_process(relay(worker.clone(), outbox)))).collect();
         Ok(Self { worker, claim, settle, relays, renewal_ended, readiness, running_subscriptions })
     }
 

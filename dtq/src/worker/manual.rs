@@ -22,6 +22,7 @@ use super::state::capacity::Capacity;
 use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::internal::lock;
+use crate::internal::simulation::in_process;
 use crate::registry::Registry;
 use crate::store::{BATCH, Claim, ClaimKind, ClaimReply, Result, SettleOutcome, Settlement, Store};
 use crate::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
@@ -43,7 +44,7 @@ impl ManualWorker {
         let worker = WorkerState::new(client, registry, states, config)?;
         let (sender, finished) = mpsc::unbounded_channel();
         let reporting = worker.clone();
-        let reporter = tokio::spawn(async move { reports::run(&reporting, reporting.store()).await });
+        let reporter = tokio::spawn(in_process(async move { reports::run(&reporting, reporting.store()).await }));
         // The caller settles explicitly, so a finished task keeps its capacity until then.
         let capacity = Capacity::new(worker.slots.free.clone(), 0);
         // A batch takes the tasks that were claimed together.

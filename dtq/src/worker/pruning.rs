@@ -3,7 +3,7 @@
 //! A worker prunes a queue each time it has added some records to it. So the cost grows with the work, and not with the
 //! number of workers.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ impl Pruner {
     pub(crate) async fn run(&self, store: &dyn Store) {
         loop {
             self.due.notified().await;
-            let due: Vec<_> = lock(&self.added).extract_if(|_, added| *added > self.step).collect();
+            let due: BTreeMap<_, _> = lock(&self.added).extract_if(|_, added| *added > self.step).collect();
             for (queue, added) in due {
                 // The heartbeat reports an outage.
                 let fits = self.prune(store, &queue).await.unwrap_or_else(|error| {

@@ -9,10 +9,10 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use uuid::Uuid;
 
 use super::errors::SignalError;
 use crate::client::{Client, Encoder, Handle, KeyQuery};
+use crate::internal::ids::unique_id;
 use crate::internal::{codec, poll_or_keep};
 use crate::store::{ActionRequest, CancelOutcome, SignalOutcome, SignalRequest, StoreError, TaskAction};
 use crate::types::TaskId;
@@ -174,7 +174,7 @@ impl EncodedSignal {
             }
         };
 
-        let request = SignalRequest { workflow: id.clone(), id: Uuid::new_v4().simple().to_string(), name, value };
+        let request = SignalRequest { workflow: id.clone(), id: unique_id().simple().to_string(), name, value };
         match client.store().signal(request).await? {
             SignalOutcome::Stored => Ok(()),
             SignalOutcome::Finished(status) => Err(SignalError::Finished { id, status }),

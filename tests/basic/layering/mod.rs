@@ -1,11 +1,12 @@
-//! Dependencies of the library point one way. These tests read its sources, and name the file and line of each import that does not.
+//! Dependencies of the library point one way, and its code can run on simulated time. These tests read its sources, and name
+//! the file and line of each exception.
 
 mod rules;
 mod source;
 
 use std::path::{Path, PathBuf};
 
-use rules::{Violation, check_library, check_macros};
+use rules::{Violation, check_library, check_macros, check_simulation};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
@@ -33,6 +34,25 @@ fn assert_clean(dir: &Path, check: fn(&str, &str) -> Vec<Violation>) {
 #[test]
 fn dependencies_point_one_way() {
     assert_clean(&root().join("dtq/src"), check_library);
+}
+
+#[test]
+fn nothing_escapes_a_simulation() {
+    assert_clean(&root().join("dtq/src"), check_simulation);
+}
+
+#[test]
+fn each_way_to_escape_a_simulation_is_found() {
+    for text in [
+        "use std::time::{Duration, Instant};",
+        "let now = std::time::Instant::now();",
+        "tracker.spawn(async {});",
+        "tokio::select! { () = first => {} }",
+        "let id = Uuid::new_v4();",
+    ] {
+        assert!(!check_simulation("worker/lifecycle.rs", text).is_empty(), "not found: {text}");
+        assert!(check_simulation("cli/mod.rs", text).is_empty(), "reported: {text}");
+    }
 }
 
 #[test]
@@ -81,7 +101,7 @@ const RIGHT: &[(&str, &str)] = &[
     ("cli/mod.rs", "use clap::Parser; use tracing_subscriber::EnvFilter;"),
     ("worker/claim/mod.rs", "use super::state::WorkerState; mod tests { use super::*; }"),
     ("internal/clock.rs", "SystemTime::now().into()"),
-    ("worker/lifecycle.rs", "use std::time::Instant; use crate::store::Store; use crate::subscriber::Message;"),
+    ("worker/lifecycle.rs", "use crate::store::Store; use crate::subscriber::Message;"),
 ];
 
 #[test]

@@ -61,6 +61,45 @@ const OWNED: &[(&str, &str)] = &[
     ("Timestamp::now", "internal/clock.rs"),
 ];
 
+/// The parts of the library that never run on simulated time, or that manage real threads.
+const REAL_TIME: &[&str] = &[
+    "cli/",
+    "handler/threads.rs",
+    "internal/signals.rs",
+    "store/redis/",
+    "store/sqlite/engine/",
+    "store/sqlite/tests.rs",
+    "testing/",
+    "web/",
+    "worker/attempt/blocking.rs",
+];
+
+/// The files that connect the rest of the library to a simulation.
+const SIMULATION: &[&str] = &["internal/ids.rs", "internal/simulation/", "worker/health/supervise.rs"];
+
+/// Checks that a file takes its time, its tasks and its randomness from the simulation, if there is one.
+pub(super) fn check_simulation(file: &str, text: &str) -> Vec<Violation> {
+    if REAL_TIME.iter().chain(SIMULATION).any(|part| file.starts_with(part)) {
+        return Vec::new();
+    }
+    let code = code_of(text);
+    let code = code.split("\nmod tests {").next().unwrap_or_default();
+    let is_followed_by = |at: usize, bracket, next| {
+        code[at..].split_once(bracket).is_some_and(|(_, rest)| rest.trim_start().starts_with(next))
+    };
+
+    let imports_instant = |&at: &usize| code[at..].split(';').next().is_some_and(|import| import.contains("Instant"));
+    let clocks = words(code, "use std::time::").filter(imports_instant).chain(words(code, "std::time::Instant::"));
+    let tasks = words(code, "spawn").filter(|&at| !is_followed_by(at, '(', "in_process("));
+    let selects = words(code, "tokio::select").filter(|&at| !is_followed_by(at, '{', "biased;"));
+
+    let found = (clocks.map(|at| (at, "use tokio::time::Instant")))
+        .chain(tasks.map(|at| (at, "wrap the future in simulation::in_process")))
+        .chain(selects.map(|at| (at, "add `biased;`, because no seed controls the random order")))
+        .chain(words(code, "Uuid::").map(|at| (at, "use internal::ids::unique_id")));
+    found.map(|(at, remedy)| violation(file, code, at, remedy.to_owned())).collect()
+}
+
 /// Checks one file of the library.
 pub(super) fn check_library(file: &str, text: &str) -> Vec<Violation> {
     let code = code_of(text);

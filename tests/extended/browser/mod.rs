@@ -4,7 +4,7 @@ mod workflow;
 
 use std::process::Command;
 
-use dtq_tests::{build_example, stdout_of, workspace_dir};
+use dtq_tests::{example, stdout_of, workspace_dir};
 
 use crate::installed::python;
 
@@ -15,7 +15,7 @@ fn script(name: &str) -> Command {
 }
 
 fn run_script(name: &str) {
-    stdout_of(script(name).env("DASHBOARD_EXAMPLE", build_example("dashboard")));
+    stdout_of(script(name).env("DASHBOARD_EXAMPLE", example("dashboard")));
 }
 
 #[test]

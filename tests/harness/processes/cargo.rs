@@ -1,12 +1,10 @@
-//! Programs of other packages. `cargo test` does not always rebuild them, so tests ask Cargo for them.
+//! Cargo, and the programs of other packages that tests run.
 
-use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, OnceLock};
 
-use serde_json::Value;
-
-use super::stdout_of;
+use crate::folders::profile_dir;
 use crate::workspace_dir;
 
 /// Returns a Cargo command that runs in the workspace.
@@ -22,25 +20,30 @@ pub fn cargo() -> Command {
     command
 }
 
-/// Builds an example if it is out of date, and returns its path.
-pub fn build_example(name: &str) -> String {
-    build("--example", name)
+/// Returns the path of an example. Panics if it is missing or out of date.
+pub fn example(name: &str) -> String {
+    up_to_date(profile_dir().join("examples").join(name))
 }
 
-/// Builds `dtq` or one of the tools if it is out of date, and returns its path.
-pub fn build_binary(name: &str) -> String {
-    build("--bin", name)
+/// Returns the path of `dtq` or of a program of the service example. Panics if it is missing or out of date.
+pub fn binary(name: &str) -> String {
+    up_to_date(profile_dir().join(name))
 }
 
-fn build(kind: &str, name: &str) -> String {
-    static BUILT: Mutex<BTreeMap<String, Arc<OnceLock<String>>>> = Mutex::new(BTreeMap::new());
-    let built = BUILT.lock().unwrap().entry(format!("{kind} {name}")).or_default().clone();
-    let path = built.get_or_init(|| {
-        let messages =
-            stdout_of(cargo().args(["build-for-tests", "--message-format=json-render-diagnostics", kind, name]));
-        let messages = messages.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-        let mut artifacts = messages.filter(|message| message["target"]["name"] == name);
-        artifacts.find_map(|artifact| artifact["executable"].as_str().map(str::to_owned)).expect("an executable")
-    });
-    path.clone()
+/// `cargo test` does not build the programs of other packages, so a test could otherwise pass with old code.
+fn up_to_date(program: PathBuf) -> String {
+    assert!(is_newer_than_its_sources(&program), "{program:?} is missing or out of date: run `cargo build-programs`");
+    program.into_os_string().into_string().expect("a path in UTF-8")
+}
+
+/// Reads the sources from the dep-info file that Cargo writes next to each program. It has one rule in Makefile syntax.
+fn is_newer_than_its_sources(program: &Path) -> bool {
+    let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
+    let (Some(built), Ok(rule)) = (modified(program), fs::read_to_string(program.with_extension("d"))) else {
+        return false;
+    };
+    // A backslash escapes a space in a path.
+    let rule = rule.replace("\\ ", "\0");
+    let mut sources = rule.split_whitespace().skip(1).map(|path| PathBuf::from(path.replace('\0', " ")));
+    sources.all(|source| modified(&source).is_some_and(|changed| changed <= built))
 }

@@ -4,11 +4,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::{ProcessOutput, Program, ProgramFixture, build_binary, run};
+use super::{ProcessOutput, Program, ProgramFixture, binary, run};
 
 /// The `dtq` command, without the environment of the test.
 pub fn dtq_command(arguments: &[&str]) -> Command {
-    Program::command_of(build_binary("dtq"), arguments)
+    Program::command_of(binary("dtq"), arguments)
 }
 
 impl ProgramFixture {

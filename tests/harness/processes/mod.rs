@@ -16,7 +16,7 @@ use std::process::{Child, Command};
 pub use store_client::{Role, StoreClient};
 #[cfg(feature = "standard")]
 pub use {
-    cargo::{build_binary, build_example, cargo},
+    cargo::{binary, cargo, example},
     cli::{dtq_command, json_lines},
     fixture::ProgramFixture,
     program::{ProcessOutput, Program, run, stdout_of},

@@ -60,6 +60,11 @@ impl ServerClock {
         self.write(0, offset);
     }
 
+    /// Returns how many milliseconds the clock is ahead.
+    pub fn offset_ms(&self) -> i64 {
+        self.offset_ms.load(Ordering::SeqCst)
+    }
+
     /// Stops the server's clock at a time in milliseconds since 1970.
     pub(crate) fn stop(&self, at: i64) {
         self.write(8, at);

@@ -65,6 +65,11 @@ impl Cluster {
         &self.primaries
     }
 
+    #[cfg(feature = "standard")]
+    pub(super) fn nodes_mut(&mut self) -> &mut [RedisServer] {
+        &mut self.primaries
+    }
+
     /// Returns the replicas in the order of their primaries.
     pub fn replicas(&self) -> &[RedisServer] {
         &self.replicas

@@ -7,6 +7,8 @@ mod clock_shim;
 mod cluster;
 mod config;
 mod monitor;
+#[cfg(feature = "standard")]
+pub(crate) mod pool;
 mod postgres;
 mod proxy;
 pub mod replication;

@@ -76,6 +76,11 @@ impl Sentinels {
         &self.servers[0]
     }
 
+    #[cfg(feature = "standard")]
+    pub(super) fn primary_mut(&mut self) -> &mut RedisServer {
+        &mut self.servers[0]
+    }
+
     /// Returns the other servers, including a former primary.
     pub fn replicas(&self) -> &[RedisServer] {
         &self.servers[1..]

@@ -14,7 +14,7 @@ use redis::{IntoConnectionInfo, RedisConnectionInfo};
 use tempfile::TempDir;
 
 use super::version::{not_installed, server_command};
-use super::{ServerClock, ServerConfig, ServerVersion, TIMEOUT, retry};
+use super::{ServerClock, ServerConfig, ServerVersion, TIMEOUT, retry, users};
 use crate::processes::send_signal;
 use crate::temp_dir;
 
@@ -38,6 +38,8 @@ pub struct RedisServer {
     tls_port: Option<u16>,
     clock: Option<ServerClock>,
     dir: TempDir,
+    /// The password of the users `dtq` and `messages`.
+    password: String,
     /// The length of the log at the latest start.
     log_offset: usize,
 }
@@ -72,7 +74,16 @@ impl RedisServer {
         let clock = config.movable_clock.then(|| ServerClock::new(dir.path()));
         let tls_port = config.tls_authority.is_some().then(free_port).transpose()?;
 
-        let mut server = Self { config, child: None, port, tls_port, clock, dir, log_offset: 0 };
+        let mut server = Self {
+            config,
+            child: None,
+            port,
+            tls_port,
+            clock,
+            dir,
+            password: users::FIRST_PASSWORD.into(),
+            log_offset: 0,
+        };
         server.start_without_waiting()?;
         Ok(server)
     }
@@ -189,9 +200,19 @@ impl RedisServer {
     }
 
     fn url_of(&self, user: &str) -> String {
+        self.preferred_url(&self.credentials(user))
+    }
+
+    /// Returns `user:password`.
+    pub(super) fn credentials(&self, user: &str) -> String {
+        format!("{user}:{}", self.password)
+    }
+
+    /// Returns the URL with these credentials. It uses TLS if the server has it.
+    pub(super) fn preferred_url(&self, credentials: &str) -> String {
         match &self.config.tls_authority {
-            Some(authority) => self.tls_url(&format!("{user}:pw@127.0.0.1"), &format!("ca={authority}")),
-            None => self.url_as(&format!("{user}:pw")),
+            Some(authority) => self.tls_url(&format!("{credentials}@127.0.0.1"), &format!("ca={authority}")),
+            None => self.url_as(credentials),
         }
     }
 
@@ -283,6 +304,34 @@ impl RedisServer {
 
     fn clock(&self) -> &ServerClock {
         self.clock.as_ref().expect("a server with a movable clock")
+    }
+}
+
+/// Reuse by another check.
+#[cfg(feature = "standard")]
+impl RedisServer {
+    /// Deletes all data and resets the clock. The users get a new password, so that a thread which outlives its check cannot
+    /// write to the data of the next one.
+    pub(super) fn reset(&mut self, password: &str) {
+        self.password = password.into();
+        let mut commands = redis::pipe();
+        for user in users::NAMES {
+            commands.cmd("ACL").arg(&["SETUSER", user, "resetpass", &format!(">{password}")]);
+            commands.cmd("CLIENT").arg(&["KILL", "USER", user]);
+        }
+        commands.cmd("FLUSHALL").exec(&mut self.connection().unwrap()).expect("reset the server");
+
+        let offset = self.clock().offset_ms();
+        let by = Duration::from_millis(offset.unsigned_abs());
+        match offset {
+            0 => {}
+            1.. => self.set_back(by),
+            _ => self.advance(by),
+        }
+    }
+
+    pub(super) fn process_id(&self) -> u32 {
+        self.child.as_ref().expect("a running server").id()
     }
 }
 

@@ -32,18 +32,36 @@ impl Topology {
     pub(crate) fn cluster() -> anyhow::Result<Self> {
         Cluster::launch(&super::ServerConfig::for_tests(), 3, 0).map(Self::Cluster)
     }
+
+    /// Prepares the servers for another check.
+    pub(super) fn reset(&mut self) {
+        let password = uuid::Uuid::new_v4().simple().to_string();
+        let primaries = match self {
+            Self::Single(server) => std::slice::from_mut(server),
+            Self::Sentinel(sentinels) => std::slice::from_mut(sentinels.primary_mut()),
+            Self::Cluster(cluster) => cluster.nodes_mut(),
+        };
+        primaries.iter_mut().for_each(|server| server.reset(&password));
+    }
+
+    /// Returns the primaries and the sentinel.
+    pub(super) fn all(&self) -> impl Iterator<Item = &RedisServer> {
+        let sentinel = if let Self::Sentinel(sentinels) = self { Some(sentinels.first_sentinel()) } else { None };
+        self.primaries().iter().chain(sentinel)
+    }
 }
 
 impl Topology {
     /// Returns the URL for the `dtq` user. It names only one node of a cluster, so the store must discover the others.
     pub(crate) fn worker_url(&self) -> String {
+        let credentials = self.primaries()[0].credentials("dtq");
         match self {
             Self::Single(server) => server.worker_url(),
             Self::Sentinel(sentinels) => {
-                let url = sentinels.first_sentinel().worker_url().replace("://", "+sentinel://");
+                let url = sentinels.first_sentinel().preferred_url(&credentials).replace("://", "+sentinel://");
                 url.replace("/?", &format!("/{}?", super::PRIMARY_NAME)) + "&sentinel_password=" + SENTINEL_PASSWORD
             }
-            Self::Cluster(cluster) => cluster.url().replace("://", "://dtq:pw@"),
+            Self::Cluster(cluster) => cluster.url().replace("://", &format!("://{credentials}@")),
         }
     }
 

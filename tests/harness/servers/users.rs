@@ -4,6 +4,13 @@ use super::ServerVersion;
 
 const PAGE: &str = include_str!("../../../docs/operations/redis.md");
 
+/// The names of the users.
+#[cfg(feature = "standard")]
+pub(super) const NAMES: [&str; 2] = ["dtq", "messages"];
+
+/// Their password on a new server.
+pub(super) const FIRST_PASSWORD: &str = "pw";
+
 /// Returns the rights of a worker's user in docs/operations/redis.md, for the server version of this run.
 pub fn worker_rights() -> Vec<String> {
     let mut rights = documented_rights(0);
@@ -22,7 +29,7 @@ pub(super) fn arguments(has_functions: bool) -> Vec<String> {
     let mut arguments = Vec::new();
     arguments.extend(["--user", "dtq"].map(str::to_owned));
     arguments.extend(worker_rights());
-    arguments.extend(["--user", "messages", "on", ">pw", "~*", "&*"].map(str::to_owned));
+    arguments.extend(["--user", "messages", "on", &format!(">{FIRST_PASSWORD}"), "~*", "&*"].map(str::to_owned));
     arguments.extend(worker_rights().into_iter().chain(documented_rights(1)).filter(is_command));
     arguments.retain(|right| has_functions || !needs_functions(right));
     arguments
@@ -33,5 +40,5 @@ fn documented_rights(example: usize) -> Vec<String> {
     let rights = PAGE.split("ACL SETUSER dtq ").nth(example + 1).expect("the examples in docs/operations/redis.md");
     let (rights, _) = rights.split_once("\n```").expect("the end of the example");
     let words = rights.split_whitespace().filter(|word| *word != "\\");
-    words.map(|word| word.trim_matches('\'').replace("PASSWORD", "pw")).collect()
+    words.map(|word| word.trim_matches('\'').replace("PASSWORD", FIRST_PASSWORD)).collect()
 }

@@ -9,9 +9,7 @@ use std::process::Command;
 use dtq::store::EventQuery;
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{QueueName, Status, TaskId};
-use dtq_tests::{
-    Program, ProgramFixture, World, build_example, on_both_stores, run, stdout_of, temp_dir, workspace_dir,
-};
+use dtq_tests::{Program, ProgramFixture, World, example, on_both_stores, run, stdout_of, temp_dir, workspace_dir};
 use tempfile::TempDir;
 
 /// A folder with files of several kinds.
@@ -75,7 +73,7 @@ async fn the_quickstart_digests_a_folder_as_sha256sum_does(w: &World) {
     let fixture = ProgramFixture::new(w);
     let files = files();
     let path = files.path().to_str().unwrap();
-    let ended = run(Program::command_of(build_example("quickstart"), &[path]).env("DTQ_URL", &fixture.url));
+    let ended = run(Program::command_of(example("quickstart"), &[path]).env("DTQ_URL", &fixture.url));
     assert_eq!(ended.code, Some(0), "{ended:?}");
     assert!(ended.out.contains("\nok: 46 succeeded, 1 dead-lettered, 0 lost\n"), "{}", ended.out);
     assert!(ended.out.contains("the flaky task succeeded on attempt 3"), "{}", ended.out);
@@ -89,7 +87,7 @@ async fn the_quickstart_runs_twice_on_one_store(w: &World) {
     let files = files();
     for _ in 0..2 {
         let path = files.path().to_str().unwrap();
-        let ended = run(Program::command_of(build_example("quickstart"), &[path]).env("DTQ_URL", &fixture.url));
+        let ended = run(Program::command_of(example("quickstart"), &[path]).env("DTQ_URL", &fixture.url));
         assert_eq!(ended.code, Some(0), "{ended:?}");
         assert!(ended.out.contains("\nok: 46 succeeded"), "{}", ended.out);
     }
@@ -97,13 +95,12 @@ async fn the_quickstart_runs_twice_on_one_store(w: &World) {
 
 async fn producer_and_worker_work_together(w: &World) {
     let fixture = ProgramFixture::new(w);
-    let mut command = Program::command_of(build_example("worker"), &[]);
+    let mut command = Program::command_of(example("worker"), &[]);
     let worker = Program::start(command.env("DTQ_URL", &fixture.url).env("SALUTATION", "Ahoy"));
     worker.logs("worker started", 1).await;
     let url = fixture.url.clone();
-    let producer = tokio::task::spawn_blocking(move || {
-        run(Program::command_of(build_example("producer"), &["25"]).env("DTQ_URL", url))
-    });
+    let producer =
+        tokio::task::spawn_blocking(move || run(Program::command_of(example("producer"), &["25"]).env("DTQ_URL", url)));
     let ended = producer.await.unwrap();
     assert_eq!(ended.code, Some(0), "{ended:?}");
     assert!(ended.out.starts_with("25 greetings enqueued\n"), "{}", ended.out);
@@ -118,7 +115,7 @@ async fn producer_and_worker_work_together(w: &World) {
 
 async fn hello_runs_its_task_and_one_from_the_command_line(w: &World) {
     let fixture = ProgramFixture::new(w);
-    let hello = build_example("hello");
+    let hello = example("hello");
     let worker = Program::start(Program::command_of(&hello, &[]).env("DTQ_URL", &fixture.url));
     worker.logs("Hello, world!", 1).await;
 

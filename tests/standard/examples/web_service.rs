@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-use dtq_tests::{Program, ProgramFixture, TIMEOUT, World, build_example, eventually, on_both_stores, task};
+use dtq_tests::{Program, ProgramFixture, TIMEOUT, World, eventually, example, on_both_stores, task};
 use serde_json::Value;
 
 /// Sends a request, and returns the head and the body of the response.
@@ -22,7 +22,7 @@ fn http(address: &str, request: &str, body: &[u8]) -> (String, Vec<u8>) {
 
 async fn an_uploaded_photo_gets_thumbnails_and_an_email(w: &World) {
     let fixture = ProgramFixture::new(w);
-    let mut command = Program::command_of(build_example("web-service"), &[]);
+    let mut command = Program::command_of(example("web-service"), &[]);
     let service = Program::start(command.env("DTQ_URL", &fixture.url).env("ADDRESS", "127.0.0.1:0"));
     service.logs("curl ", 1).await;
     let line = service.lines("curl ").remove(0);
@@ -53,8 +53,7 @@ async fn an_uploaded_photo_gets_thumbnails_and_an_email(w: &World) {
 
 async fn a_worker_of_its_own_runs_the_same_tasks(w: &World) {
     let fixture = ProgramFixture::new(w);
-    let worker =
-        Program::start(Program::command_of(build_example("web-service-worker"), &[]).env("DTQ_URL", &fixture.url));
+    let worker = Program::start(Program::command_of(example("web-service-worker"), &[]).env("DTQ_URL", &fixture.url));
     let clean_up = fixture.send::<u32>(task("clean_up").queue("photos").payload("{}").build()).await;
     assert_eq!(clean_up.result(TIMEOUT).await.unwrap(), 0);
     worker.signal("TERM");

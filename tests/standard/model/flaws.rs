@@ -7,7 +7,10 @@ use super::operations::{End, Hold, New, Operation, UniqueKey, sequence, task_seq
 use super::play::play;
 use super::pure::Model;
 use super::subject::Subject;
-use super::{CASES, LENGTH, search};
+use super::{LENGTH, search};
+
+/// How many sequences may be needed to find a flaw.
+const CASES: u32 = 245;
 
 /// A model with a fault in each step.
 struct Bent {

@@ -33,8 +33,10 @@ use self::subject::Store;
 
 /// The maximum length of a sequence; the average is half of that.
 const LENGTH: usize = 100;
-/// The sequences of a run have more than 10,000 operations.
-const CASES: u32 = 245;
+/// The number of sequences in the standard tier. The `models` part of the extended tier runs more.
+const CASES: u32 = 50;
+/// The sequences of a run have at least this many operations on average.
+const MIN_AVERAGE_LENGTH: usize = 40;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name)
@@ -109,7 +111,8 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
             "DTQ_TEST_SEED={seed}: the shortest sequence found that differs from the model, {count} operations:\n{why}"
         );
     }
-    assert!(cases < CASES || played.get() >= 10_000, "only {} operations were played", played.get());
+    let expected = MIN_AVERAGE_LENGTH * cases as usize;
+    assert!(cases < CASES || played.get() >= expected, "only {} operations were played", played.get());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use dtq::types::{QueueStats, Status};
 use dtq_tests::{
-    AppDatabase, Appendonly, Program, ProgramFixture, ServerConfig, World, build_binary, cargo, eventually, http,
+    AppDatabase, Appendonly, Program, ProgramFixture, ServerConfig, World, binary, cargo, eventually, http,
     on_both_stores, stdout_of,
 };
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ async fn empty_database() -> AppDatabase {
 }
 
 fn start(name: &str, fixture: &ProgramFixture, db: &AppDatabase) -> Program {
-    let mut command = Program::command_of(build_binary(name), &[]);
+    let mut command = Program::command_of(binary(name), &[]);
     command.env("DTQ_URL", &fixture.url).env("DATABASE_URL", &db.url);
     Program::start(command.env("DTQ_ENCRYPTION_KEYS", KEYS).env("ADDRESS", "127.0.0.1:0"))
 }

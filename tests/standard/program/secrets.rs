@@ -5,8 +5,8 @@ use std::process::Command;
 use dtq::types::{ErrorKind, Record, Status, TaskId};
 use dtq::{KeyRing, Secret};
 use dtq_tests::{
-    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, build_binary, dtq_command, eventually, http,
-    on_both_stores, run, task,
+    DEFAULT, ProcessOutput, Program, ProgramFixture, TIMEOUT, World, dtq_command, eventually, http, on_both_stores,
+    run, task,
 };
 use serde_json::{Value, json};
 
@@ -42,8 +42,6 @@ struct Service<'a> {
 
 impl<'a> Service<'a> {
     fn new(world: &'a World, keys: Option<&'static str>) -> Self {
-        // A build must not count towards the time limit of `eventually`.
-        build_binary("dtq");
         let service = Self { world, fixture: ProgramFixture::new(world), keys };
         if service.is_on_redis() {
             // The append-only file also has the values that are deleted before the dump.

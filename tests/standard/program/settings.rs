@@ -1,6 +1,6 @@
 //! Settings: their sources, and the errors for wrong ones.
 
-use dtq_tests::{ProcessOutput, Program, build_example, eventually, run, temp_dir};
+use dtq_tests::{ProcessOutput, Program, eventually, example, run, temp_dir};
 use tempfile::TempDir;
 
 /// A folder with this dtq.toml.
@@ -68,7 +68,7 @@ async fn another_settings_file_may_be_named() {
 async fn a_producer_uses_the_store_of_the_named_settings_file() {
     let dir = temp_dir();
     std::fs::write(dir.path().join("other.toml"), "url = \"sqlite:named.db\"").unwrap();
-    let mut producer = Program::command_of(build_example("producer"), &["1"]);
+    let mut producer = Program::command_of(example("producer"), &["1"]);
     let file = dir.path().join("named.db");
     let _producer = Program::start_in(dir, producer.env("DTQ_CONFIG", "other.toml"));
     eventually("the named store is used", || async { file.exists().then_some(()) }).await;

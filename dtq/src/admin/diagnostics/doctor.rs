@@ -1,7 +1,9 @@
 //! The report of `doctor`: all problems with their remedies, and what is in order.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::admin::diagnostics::{self, Finding, Kind};
 use crate::admin::overview::{CheckDepth, Overview};

@@ -15,6 +15,9 @@ pub(crate) enum JobError {
     InvalidCursor(String),
     /// The file is no longer at its path, so other processes would not see new data.
     Moved,
+    /// A fault of the network in a simulation.
+    #[cfg(feature = "simulation")]
+    Simulated(StoreError),
 }
 
 const MOVED: &str = "the file was deleted, moved or replaced while it was open; put it back, or restart this process";
@@ -36,6 +39,8 @@ impl JobError {
             Self::Data(detail) => corrupt(operation, store, detail.clone()),
             Self::InvalidCursor(cursor) => StoreError::InvalidCursor(cursor.clone()),
             Self::Moved => unusable(store, format!("{operation}: {MOVED}")),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(error) => error.clone(),
         }
     }
 
@@ -57,6 +62,8 @@ impl JobError {
             Self::Sql(error) => error.to_string(),
             Self::Data(detail) | Self::InvalidCursor(detail) => detail.clone(),
             Self::Moved => MOVED.into(),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(error) => error.to_string(),
         }
     }
 

@@ -19,9 +19,9 @@ mod tests;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
-use std::time::Instant;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 pub use options::{SqliteOptions, Synchronous};
 
@@ -31,7 +31,7 @@ use engine::other_processes::ChangeDetector;
 use engine::reader::{ReadJob, Reader, View};
 use engine::transaction::Txn;
 use engine::waiters::{Waiters, Watcher};
-use engine::writer::{Call, Message, Writer};
+use engine::writer::{Call, Message, Writer, WriterHandle};
 use errors::{JobError, JobResult, unusable};
 
 use super::call_counts::counted;
@@ -48,7 +48,7 @@ struct Inner {
     name: Arc<str>,
     options: SqliteOptions,
     waiters: Arc<Waiters>,
-    writer: Sender<Message>,
+    writer: WriterHandle,
     /// `None` for an in-memory database, which only the writer's connection can read.
     reader: Option<Sender<ReadJob>>,
 }
@@ -98,14 +98,14 @@ impl SqliteStore {
         let reader = if shared {
             let connection_options = options.clone();
             let open = Box::new(move |limit| connection::reader(&location, &connection_options, limit));
-            let reader = Reader::spawn(Opening::begin(&name, limit, open)?, clock.clone());
+            let reader = Reader::start(Opening::begin(&name, limit, open)?, clock.clone());
             Some(reader.map_err(|error| no_thread(&name, &error))?)
         } else {
             None
         };
 
         let watch = ChangeDetector { waiters: Arc::clone(&waiters), shared, seen: None };
-        let writer = Writer::spawn(writing, move |database| Writer::new(database, clock, watch, event_log_size));
+        let writer = WriterHandle::start(writing, move |database| Writer::new(database, clock, watch, event_log_size));
         let writer = writer.map_err(|error| no_thread(&name, &error))?;
         Ok(Self { inner: Arc::new(Inner { name, options, waiters, writer, reader }) })
     }

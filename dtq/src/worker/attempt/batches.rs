@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
@@ -41,7 +41,8 @@ fn shared_arguments(payload: &[u8], options: &BatchOptions, key_ring: &KeyRing) 
 /// A batch that takes more tasks.
 pub(super) struct OpenBatch {
     key: Key,
-    since: Instant,
+    /// Older batches have lower numbers.
+    number: u64,
     members: Mutex<Vec<Member>>,
     /// Cancelled when the batch does not wait any longer.
     closed: CancellationToken,
@@ -53,6 +54,8 @@ struct OpenBatches {
     batches: HashMap<Key, Arc<OpenBatch>>,
     /// The number of their tasks.
     tasks: usize,
+    /// The number of the newest batch.
+    last_number: u64,
 }
 
 impl OpenBatches {
@@ -101,9 +104,10 @@ impl Batches {
         let joined = open.batches.get(&key).cloned();
         let is_first = joined.is_none();
         let batch = joined.unwrap_or_else(|| {
+            open.last_number += 1;
             let batch = Arc::new(OpenBatch {
                 key: key.clone(),
-                since: Instant::now(),
+                number: open.last_number,
                 members: Mutex::default(),
                 closed: CancellationToken::new(),
             });
@@ -120,7 +124,7 @@ impl Batches {
         if is_full {
             open.close(&batch);
         } else if open.tasks > self.slots.saturating_mul(count(options.size))
-            && let Some(oldest) = open.batches.values().min_by_key(|other| other.since).cloned()
+            && let Some(oldest) = open.batches.values().min_by_key(|other| other.number).cloned()
         {
             // With more tasks than its slots could run, a worker does not wait for full batches.
             open.close(&oldest);

@@ -1,13 +1,13 @@
 //! Detects async functions that block their thread. Their timeout cannot end them, and they delay other tasks.
 //!
 //! The worker's own thread warns while such a function blocks, because it may never return. A second warning follows when
-//! the function yields.
+//! the function yields. Blocking takes real time, so a simulation does not detect it.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use crate::internal::lock;
+use crate::internal::{lock, simulation};
 use crate::types::Metadata;
 use crate::worker::health::outage::format_millis;
 
@@ -47,6 +47,9 @@ pub(crate) struct Handler<'a> {
 impl Handler<'_> {
     /// Calls `poll`, and warns if it blocks. `deadline` is the end of the handler's timeout.
     pub(super) fn watch<T>(self, deadline: Option<Instant>, poll: impl FnOnce() -> T) -> T {
+        if simulation::is_active() {
+            return poll();
+        }
         let began = Instant::now();
         set_current(Some((self.function, began)));
         let polled = poll();
@@ -68,9 +71,9 @@ fn set_current(poll: Option<(&'static str, Instant)>) {
     let _ = CURRENT.try_with(|current| *lock(current) = poll);
 }
 
-/// Warns once about each poll that has lasted longer than the threshold and has not ended. Never returns.
+/// Warns once about each poll that has lasted longer than the threshold and has not ended. Returns only in a simulation.
 pub(crate) async fn watch_threads() {
-    loop {
+    while !simulation::is_active() {
         tokio::time::sleep(THRESHOLD).await;
         for function in take_blocking(THRESHOLD) {
             tracing::warn!(function, "async function is blocking its thread; its timeout cannot interrupt it");

@@ -1,10 +1,11 @@
 //! Runs one attempt of a task and decides the next status of the task.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use tracing::field::Empty;
@@ -16,6 +17,7 @@ use super::{policy, run_handler};
 use crate::context::Context;
 use crate::handler::ExecutionCall;
 use crate::handler::panics;
+use crate::internal::simulation::in_process;
 use crate::internal::{lock, traces};
 use crate::registry::Registration;
 use crate::store::{Settlement, Transition};
@@ -73,7 +75,7 @@ impl Executor {
         let Permits { running, unsettled, functions } = permits;
         let this = self.clone();
         // Boxed, because a spawned future is moved several times.
-        self.worker.tracker.spawn(Box::pin(async move {
+        self.worker.tracker.spawn(in_process(Box::pin(async move {
             let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
             // After a panic outside of the handler, such as in a backoff function or in a destructor, the task's own
             // backoff is not used. Without a transition the worker would renew the lease forever.
@@ -84,7 +86,7 @@ impl Executor {
             // The receiver outlives the executor. If it did not, the lease would expire and the task would
             // run again.
             this.finish(delivery, transition, Some(unsettled));
-        }));
+        })));
     }
 
     /// Cancels the steps of a workflow, whatever ends it. Returns the transition that ends it, or another one if its steps could
@@ -114,11 +116,11 @@ impl Executor {
         drop(permits);
         let Some(opened) = self.batches.add(&batch, delivery, token, self.worker.client.key_ring()) else { return };
         let this = self.clone();
-        self.worker.tracker.spawn(Box::pin(async move {
+        self.worker.tracker.spawn(in_process(Box::pin(async move {
             let leave = |member: Member| this.release(member.delivery);
             let members = this.batches.members(&batch, opened, &this.worker, leave).await;
             this.run_batch(members).await;
-        }));
+        })));
     }
 
     /// Returns a task that did not run to its queue, unless it was cancelled.

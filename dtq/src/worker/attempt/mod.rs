@@ -8,8 +8,9 @@ pub(crate) mod settle;
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::blocking::Handler;
@@ -41,7 +42,7 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
         }
     };
 
-    let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout)).map(Instant::into_std);
     let redaction = worker.registry.redaction();
     let mut running = pin!(worker.client.inheriting(identity.metadata).into_scope(panics::catch_handler(handler)));
     let running = poll_fn(|cx| {

@@ -8,11 +8,12 @@ mod round;
 pub(crate) mod schedule_runs;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
+use tokio::time::Instant;
 
 use super::attempt::execute::Executor;
 use super::config::{QueueOrder, WorkerConfig};

@@ -1,7 +1,9 @@
 //! A queue that a worker claims from, and what the worker must do for it besides claiming.
 
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::internal::lock;
 use crate::registry::Registry;

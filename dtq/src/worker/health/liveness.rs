@@ -7,7 +7,9 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::internal::lock;
 
@@ -61,7 +63,7 @@ impl Liveness {
 
     /// Returns the activity that is stuck, such as `claim tasks`, or `None` if the worker is not stalled.
     pub fn stalled(&self) -> Option<&'static str> {
-        let (operation, due) = *lock(&self.calls).pending.values().min_by_key(|(_, due)| *due)?;
+        let (operation, due) = *lock(&self.calls).pending.values().min_by_key(|(operation, due)| (*due, *operation))?;
         (due.elapsed() > self.timeout).then_some(operation)
     }
 

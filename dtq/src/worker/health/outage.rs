@@ -2,7 +2,9 @@
 //! Repeated short outages are logged at most once a minute.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::internal::{backoff, lock};
 use crate::store::{Result, StoreError};

@@ -1,9 +1,10 @@
 //! The readiness of a worker. It is local to the process and decides nothing about tasks, so it uses the
 //! process's clock.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// Reports whether a worker can claim tasks from its store, for probes and load balancers. Cheap to clone.
 ///
@@ -69,7 +70,7 @@ impl Readiness {
             let latest = Instant::now() + self.threshold;
             let next_check = status.ready_until(self.threshold).filter(|_| ready).unwrap_or(latest);
             // An error means that the sender is gone. It has set `stopped` before.
-            let _ = tokio::time::timeout_at(next_check.into(), self.status.changed()).await;
+            let _ = tokio::time::timeout_at(next_check, self.status.changed()).await;
         }
     }
 

@@ -8,6 +8,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
+use crate::internal::simulation::{self, in_process};
+
 /// Runs a loop until it returns. If it panics, logs an error and starts it again.
 pub(crate) async fn supervise<F: Future<Output = ()>>(name: &'static str, mut start: impl FnMut() -> F) {
     const PAUSE: Duration = Duration::from_millis(500);
@@ -28,17 +30,22 @@ pub(crate) async fn catch_panic<T>(name: &'static str, part: impl Future<Output 
 }
 
 /// Runs a future in a thread with its own runtime. Handlers that block the main runtime do not delay it. The returned
-/// receiver resolves when the thread has ended.
-pub(crate) fn on_own_thread<F: Future<Output = ()>>(
+/// receiver resolves when the thread has ended. In a simulation, the future runs as a Tokio task instead.
+pub(crate) fn on_own_thread(
     name: &str,
-    start: impl FnOnce() -> F + Send + 'static,
+    future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<oneshot::Receiver<()>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (ended, when_ended) = oneshot::channel();
-    std::thread::Builder::new().name(name.into()).spawn(move || {
-        runtime.block_on(start());
+    let future = future.map(|()| {
         // The receiver may be dropped.
         let _ = ended.send(());
-    })?;
+    });
+
+    if simulation::is_active() {
+        tokio::spawn(in_process(future));
+    } else {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        std::thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(future))?;
+    }
     Ok(when_ended)
 }

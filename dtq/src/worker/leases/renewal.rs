@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, join3};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::reports;
+use crate::internal::simulation::in_process;
 use crate::store::{
     BATCH, CancellationQuery, Heartbeat, HeartbeatScope, RenewOutcome, Renewal, Result, Store, sampling,
 };
@@ -24,11 +27,14 @@ const CANCELLATION_WAIT: Duration = Duration::from_secs(10);
 
 /// Starts the renewal thread. The returned receiver resolves when the thread has ended.
 pub(crate) fn start(worker: Arc<WorkerState>, readiness: Readiness) -> std::io::Result<oneshot::Receiver<()>> {
-    on_own_thread("dtq-renew", || async move {
+    on_own_thread("dtq-renew", async move {
         // Logged by this thread, because handlers may block the main runtime.
-        tokio::spawn(readiness.log_changes());
-        tokio::spawn(worker.liveness.clone().log_stalls());
-        tokio::spawn(supervise("watch threads", blocking::watch_threads));
+        let watch = join3(
+            readiness.log_changes(),
+            worker.liveness.clone().log_stalls(),
+            supervise("watch threads", blocking::watch_threads),
+        );
+        let _watching = AbortOnDropHandle::new(tokio::spawn(in_process(watch)));
         supervise("renew", || run(&worker)).await;
         worker.pending_reports.close();
     })

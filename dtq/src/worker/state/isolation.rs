@@ -4,9 +4,10 @@
 //! The worker cannot claim several suspects and run them one after the other, because a crash costs each claimed task
 //! an attempt.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::types::Delivery;
 

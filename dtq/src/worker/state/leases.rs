@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::internal::lock;
@@ -40,11 +41,14 @@ pub(crate) struct HeldLeases {
     cancellations: watch::Sender<()>,
 }
 
+/// A hasher without random keys, so that a simulation visits the leases in a repeatable order.
+type FixedHasher = BuildHasherDefault<DefaultHasher>;
+
 #[derive(Debug, Default)]
 struct State {
     /// The latest lease of each grant. A task can have two grants here: after a snooze, it may be claimed again before this worker
     /// has removed the first lease.
-    leases: HashMap<u64, HeldLease>,
+    leases: HashMap<u64, HeldLease, FixedHasher>,
     /// Tasks whose cancellation was requested, and when. The reply of the claim that delivers one may still be pending.
     cancelled: HashMap<TaskId, Instant>,
 }
@@ -65,7 +69,7 @@ impl State {
 }
 
 fn grant_of(lease: &Lease) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one((lease.task_id.queue(), lease.grant()))
+    FixedHasher::new().hash_one((lease.task_id.queue(), lease.grant()))
 }
 
 /// An upper bound for the time until the reply of a claim arrives.

@@ -8,12 +8,14 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::handler::threads::Threads;
+use crate::internal::simulation::in_process;
 use crate::types::Metadata;
 use crate::worker::health::liveness::Liveness;
 use crate::worker::health::readiness::LoopMonitor;
@@ -153,7 +155,7 @@ impl Slots {
     ) {
         self.hanging.send_modify(|hanging| *hanging += 1);
         let this = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(in_process(async move {
             if tokio::time::timeout(HANG_THRESHOLD, returned.cancelled()).await.is_err() {
                 tracing::warn!(
                     id,
@@ -174,6 +176,6 @@ impl Slots {
             }
             this.hanging.send_modify(|hanging| *hanging -= 1);
             drop(permit);
-        });
+        }));
     }
 }

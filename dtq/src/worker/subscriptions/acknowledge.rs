@@ -8,6 +8,7 @@ use async_trait::async_trait;
 
 use super::subscription::Subscription;
 use crate::internal::lock;
+use crate::internal::simulation::in_process;
 use crate::store::messages::{AckOutcome, Disposition};
 use crate::store::{Result, StoreError};
 use crate::subscriber::Settle;
@@ -58,12 +59,12 @@ pub(super) async fn release_suspect(subscription: &Subscription, message: &Incom
 /// Keeps a copy until its delay is over. If the worker stops first, the copy is sent early rather than lost.
 fn keep_copy(subscription: Arc<Subscription>, message: Incoming, delay: Duration, counted: bool) {
     let tracker = subscription.worker.tracker.clone();
-    tracker.spawn(async move {
+    tracker.spawn(in_process(async move {
         subscription.reader_stopped.run_until_cancelled(tokio::time::sleep(delay)).await;
         if persist(&subscription, &message, Sent::Copy { counted }).await.is_none() {
             subscription.worker.settlement_failed.store(true, Ordering::Release);
         }
-    });
+    }));
 }
 
 /// What to send to the server.

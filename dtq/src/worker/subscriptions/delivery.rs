@@ -13,6 +13,7 @@ use super::ordering::Ticket;
 use super::subscription::Subscription;
 use crate::handler::panics;
 use crate::internal::lock;
+use crate::internal::simulation::in_process;
 use crate::store::messages::Disposition;
 use crate::subscriber::{Message, MessageCall};
 use crate::task::outcome::AttemptOutcome;
@@ -34,10 +35,10 @@ impl Subscription {
             Ok(key) => Ok(key.map(|key| self.key_queues.enter(key))),
             Err(error) => Err(undecodable(error)),
         };
-        self.worker.tracker.spawn(async move {
+        self.worker.tracker.spawn(in_process(async move {
             this.handle(message, ticket).await;
             drop(permit);
-        })
+        }))
     }
 
     async fn handle(self: &Arc<Self>, incoming: Incoming, ticket: Result<Option<Ticket>, Disposition>) {

@@ -1,10 +1,11 @@
 //! Renews messages and cleans up after lost consumers, in a thread of its own.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::subscription::Subscription;
@@ -27,7 +28,7 @@ pub(crate) fn start(
     worker: Arc<WorkerState>,
     subscriptions: Vec<Arc<Subscription>>,
 ) -> std::io::Result<oneshot::Receiver<()>> {
-    on_own_thread("dtq-messages", || async move {
+    on_own_thread("dtq-messages", async move {
         join_all(
             subscriptions.iter().map(|subscription| supervise("renew messages", || run(&worker.leaving, subscription))),
         )

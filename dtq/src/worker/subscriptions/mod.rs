@@ -20,6 +20,7 @@ use self::read::Reader;
 use self::subscription::Subscription;
 use crate::client::Client;
 use crate::context::shared_state::States;
+use crate::internal::simulation::in_process;
 use crate::store::messages::Broker;
 use crate::store::{StoreError, connect};
 use crate::subscriber::SubscriberError;
@@ -85,10 +86,10 @@ impl Subscriptions {
             log_start(&subscription, broker.address());
             let reader = Reader::new(subscription.clone(), monitor.for_another_loop());
             let over = subscription.reader_stopped.clone();
-            worker.tracker.spawn(async move {
+            worker.tracker.spawn(in_process(async move {
                 supervise("read messages", || reader.run()).await;
                 over.cancel();
-            });
+            }));
             subscriptions.push(subscription);
         }
         let heartbeat_ended = heartbeat::start(worker.clone(), subscriptions.clone())?;

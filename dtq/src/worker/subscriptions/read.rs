@@ -1,9 +1,9 @@
 //! The read loop of a subscriber. It reads only while a slot is free.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use super::MAX_BLOCK;
 use super::subscription::Subscription;

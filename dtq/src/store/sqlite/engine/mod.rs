@@ -8,6 +8,8 @@ pub(super) mod opening;
 pub(super) mod other_processes;
 pub(super) mod queue_row;
 pub(super) mod reader;
+#[cfg(feature = "simulation")]
+mod simulated;
 pub(super) mod transaction;
 pub(super) mod waiters;
 pub(super) mod writer;

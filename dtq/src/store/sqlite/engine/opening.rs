@@ -35,6 +35,12 @@ impl Opening {
         Ok(Self { open, database, busy_timeout })
     }
 
+    /// Returns the connection if it is open already.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn into_database(self) -> Option<Database> {
+        self.database
+    }
+
     /// Waits for the first call and returns it with the connection. While the file cannot be opened, each call waits
     /// for the busy timeout and then fails. Returns `None` if all callers are gone.
     pub(crate) fn first_call<C>(mut self, calls: &Receiver<C>, refuse: impl Fn(C, &JobError)) -> Option<(Database, C)> {

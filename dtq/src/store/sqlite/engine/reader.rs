@@ -26,7 +26,7 @@ pub(crate) struct Reader {
 
 impl Reader {
     /// Starts the thread. It ends when the last sender is dropped.
-    pub(crate) fn spawn(opening: Opening, clock: Clock) -> std::io::Result<Sender<ReadJob>> {
+    pub(crate) fn start(opening: Opening, clock: Clock) -> std::io::Result<Sender<ReadJob>> {
         let (sender, jobs) = channel::<ReadJob>();
         let serve = move || {
             let Some((database, first)) = opening.first_call(&jobs, |job, fault| job(Err(fault))) else { return };

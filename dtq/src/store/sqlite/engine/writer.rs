@@ -2,7 +2,7 @@
 //! after the commit.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SendError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use rusqlite::{Connection, Row};
@@ -102,6 +102,43 @@ pub(crate) struct Writer {
     pub(crate) yield_until: Option<Instant>,
 }
 
+/// The way to the writer.
+pub(crate) enum WriterHandle {
+    Thread(Sender<Message>),
+    /// A simulation has no other threads, so its callers run the writer themselves.
+    #[cfg(feature = "simulation")]
+    Simulated(Box<std::sync::Mutex<Writer>>),
+}
+
+impl WriterHandle {
+    /// Starts the writer. It ends when the handle is dropped.
+    pub(crate) fn start(
+        opening: Opening,
+        writer: impl FnOnce(Database) -> Writer + Send + 'static,
+    ) -> std::io::Result<Self> {
+        #[cfg(feature = "simulation")]
+        if crate::internal::simulation::is_active() {
+            let database = opening.into_database().ok_or(std::io::ErrorKind::ResourceBusy)?;
+            return Ok(Self::Simulated(Box::new(writer(database).into())));
+        }
+        Writer::spawn(opening, writer).map(Self::Thread)
+    }
+
+    /// Returns an error if the writer's thread has ended.
+    pub(crate) fn send(&self, message: Message) -> Result<(), SendError<Message>> {
+        match self {
+            Self::Thread(sender) => sender.send(message),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(writer) => {
+                if let Some(job) = message.job() {
+                    super::simulated::send(writer, job);
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
 /// Why a transaction was not committed.
 enum Aborted {
     /// One of its jobs failed.
@@ -116,7 +153,7 @@ impl Writer {
     }
 
     /// Starts the thread. It ends when the last sender is dropped.
-    pub(crate) fn spawn(
+    fn spawn(
         opening: Opening,
         writer: impl FnOnce(Database) -> Self + Send + 'static,
     ) -> std::io::Result<Sender<Message>> {
@@ -173,10 +210,16 @@ impl Writer {
     /// Runs each job in its own transaction, so that a failing job does not affect the others.
     fn run_separately(&mut self, group: Vec<Box<dyn Job>>) {
         for job in group {
-            let mut alone = vec![job];
-            let result = self.transaction(&mut alone, None);
-            self.reply_to_all(alone, result);
+            let (job, failure) = self.run_alone(job);
+            job.answer(failure.as_ref());
         }
+    }
+
+    /// Runs a job in its own transaction. Returns it with the reason if it was not committed.
+    pub(super) fn run_alone(&mut self, job: Box<dyn Job>) -> (Box<dyn Job>, Option<JobError>) {
+        let mut alone = vec![job];
+        let aborted = self.transaction(&mut alone, None).err();
+        (alone.remove(0), aborted.map(|(Aborted::Job(fault) | Aborted::Whole(fault))| fault))
     }
 
     /// Runs the group in one transaction. Jobs from `arrivals` can join it.

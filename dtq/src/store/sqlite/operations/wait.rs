@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use super::claim::RECLAIM_INTERVAL;
 use super::order;
 use super::{resumptions, suspects};
-use crate::internal::clock::Clock;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::waiters::WakeReason;
@@ -20,9 +19,6 @@ use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{PARKED, status_code};
 use crate::store::{ClaimKind, Result, WaitRequest, WorkQuery};
 use crate::types::{QueueName, Status, Timestamp};
-
-/// How often to check a clock that a test sets by hand, because it sends no notification.
-const MANUAL_CLOCK_POLL: Duration = Duration::from_millis(5);
 
 impl SqliteStore {
     /// Returns the queues that have something to claim, as soon as there is one: a ready task, a due task or an expired lease.
@@ -36,6 +32,7 @@ impl SqliteStore {
                 ClaimKind::Tasks => self.inner.waiters.listen(&wait.queues),
                 ClaimKind::Resumptions => self.inner.waiters.listen_for_resumptions(&wait.queues),
             };
+            let clock_step = self.inner.options.clock.next_step();
             let request = wait.clone();
             let times = self.read("wait", move |view| times_until_work(view, &request)).await?;
             let with_work = wait.queues.iter().zip(&times).filter(|(_, time)| **time == Some(Duration::ZERO));
@@ -44,9 +41,15 @@ impl SqliteStore {
                 return Ok(with_work);
             }
 
-            let clock_poll = matches!(self.inner.options.clock, Clock::Manual(_)).then_some(MANUAL_CLOCK_POLL);
-            let sleep = times.into_iter().flatten().chain(clock_poll).min();
-            if let Some(WakeReason::Task(position)) = deadline.wait_for(listener.notified(), sleep).await {
+            let woken = async {
+                tokio::select! {
+                    biased;
+                    reason = listener.notified() => reason,
+                    () = clock_step => WakeReason::Change,
+                }
+            };
+            if let Some(WakeReason::Task(position)) = deadline.wait_for(woken, times.into_iter().flatten().min()).await
+            {
                 return Ok(vec![wait.queues[position].clone()]);
             }
         }

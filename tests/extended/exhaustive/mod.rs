@@ -6,7 +6,7 @@
 //! fault. To print the counterexamples:
 //!
 //! ```text
-//! cargo test-standard exhaustive -- --nocapture
+//! cargo test-extended exhaustive -- --nocapture
 //! ```
 //!
 //! Stateright explores the state machine.

@@ -1,0 +1,72 @@
+//! The database of an application on simulated time.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dtq::clock::Clock;
+use dtq::outbox::{Database, DatabaseFuture, Dialect, Transaction};
+use rusqlite::Connection;
+use rusqlite::functions::{Context, FunctionFlags};
+
+/// The Julian day on which 1970 began.
+const JULIAN_DAY_OF_1970: f64 = 2_440_587.5;
+
+const MILLIS_PER_DAY: f64 = 86_400_000.0;
+
+/// How long a relay waits for each statement.
+const LATENCY: Duration = Duration::from_millis(1);
+
+/// An in-memory SQLite database with the tables of the outbox. It reads the simulated time, and the seed decides its tokens.
+///
+/// A reference to it also serves as a transaction, which commits each statement at once.
+#[derive(Debug, Clone)]
+pub struct SimulatedDatabase(Arc<Mutex<Connection>>);
+
+impl Default for SimulatedDatabase {
+    fn default() -> Self {
+        let conn = Connection::open_in_memory().unwrap();
+        // The outbox calls these only as `julianday('now')` and `randomblob(16)`.
+        let now =
+            |_: &mut Context<'_>| Ok(JULIAN_DAY_OF_1970 + Clock::System.now().as_millis() as f64 / MILLIS_PER_DAY);
+        let token = |_: &mut Context<'_>| Ok(fastrand::u128(..).to_be_bytes());
+        conn.create_scalar_function("julianday", 1, FunctionFlags::SQLITE_UTF8, now).unwrap();
+        conn.create_scalar_function("randomblob", 1, FunctionFlags::SQLITE_UTF8, token).unwrap();
+        conn.execute_batch(Dialect::Sqlite.schema()).unwrap();
+        Self(Arc::new(Mutex::new(conn)))
+    }
+}
+
+impl SimulatedDatabase {
+    /// Returns the number of rows in the outbox.
+    pub fn rows(&self) -> i64 {
+        self.0.lock().unwrap().query_row("SELECT count(*) FROM dtq_outbox", (), |row| row.get(0)).unwrap()
+    }
+}
+
+impl Database<Self> for SimulatedDatabase {
+    fn dialect(&self) -> Dialect {
+        Dialect::Sqlite
+    }
+
+    fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            tokio::time::sleep(LATENCY).await;
+            let conn = self.0.lock().unwrap();
+            let rows = conn.prepare_cached(sql)?.query_map([parameter], |row| row.get(0))?.collect::<Result<_, _>>()?;
+            Ok(rows)
+        })
+    }
+}
+
+impl Transaction<SimulatedDatabase> for &SimulatedDatabase {
+    fn dialect(&self) -> Dialect {
+        Dialect::Sqlite
+    }
+
+    fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
+    where
+        Self: 'a,
+    {
+        Box::pin(async move { Ok(self.0.lock().unwrap().execute(sql, [parameter])?.try_into()?) })
+    }
+}

@@ -1,0 +1,54 @@
+//! Checks on simulated time. docs/internals/simulated-time.md explains what is simulated.
+
+mod database;
+mod process;
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::Duration;
+
+pub use database::SimulatedDatabase;
+pub use process::{SimulatedProcess, StoreCall};
+
+use crate::World;
+use crate::checks::Check;
+
+/// How many seeds each check runs with, unless `DTQ_TEST_CASES` is set.
+const SEEDS: u64 = 3;
+
+/// A scenario that takes longer in simulated time is stuck.
+const LIMIT: Duration = Duration::from_secs(24 * 3600);
+
+/// Turns each `async fn check(w: &World)` into a test that runs on simulated time, with several seeds.
+#[macro_export]
+macro_rules! on_simulated_time {
+    ($($check:ident),+ $(,)?) => {
+        mod simulated {
+            $(#[test]
+            fn $check() {
+                $crate::run_simulated(|w| Box::pin(super::$check(w)));
+            })+
+        }
+    };
+}
+
+/// Runs a check on simulated time. `DTQ_TEST_SEED` is the first seed, and `DTQ_TEST_CASES` the number of seeds.
+pub fn run_simulated(check: Check) {
+    let first = number_in("DTQ_TEST_SEED").unwrap_or(1);
+    for seed in (first..).take(number_in("DTQ_TEST_CASES").unwrap_or(SEEDS).try_into().unwrap()) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| simulate(seed, async |w| check(w).await))) {
+            eprintln!("to repeat this run, set DTQ_TEST_SEED={seed}");
+            resume_unwind(panic);
+        }
+    }
+}
+
+/// Runs a scenario once on simulated time, with an empty store.
+pub fn simulate<T>(seed: u64, scenario: impl AsyncFnOnce(&World) -> T) -> T {
+    let limited = async { tokio::time::timeout(LIMIT, scenario(&World::in_memory().await)).await };
+    dtq::simulation::run(seed, limited).expect("create a runtime").expect("the scenario ends within a simulated day")
+}
+
+fn number_in(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}: use a number")))
+}
