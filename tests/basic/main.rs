@@ -5,6 +5,7 @@
 mod client;
 mod conformance;
 mod layering;
+mod outbox;
 mod pages;
 mod recurrence;
 mod simulation;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dtq::outbox::{Database, DatabaseFuture, Dialect};
 use sqlx::any::AnyPoolOptions;
@@ -170,34 +170,20 @@ pub struct Statement {
     pub parameter: String,
     /// The number of rows that it returned.
     pub rows: usize,
-    /// When it ended.
-    pub ended: Instant,
 }
 
-/// A pool for relays that records their statements, and can delay them. Its driver is implemented by hand.
+/// A pool for relays that records their statements. Its driver is implemented by hand.
 #[derive(Debug, Clone)]
 pub struct RecordingPool {
     pool: AnyPool,
     dialect: Dialect,
-    delay: Duration,
     statements: Arc<Mutex<Vec<Statement>>>,
 }
 
 impl RecordingPool {
     /// Wraps the pool of a database.
     pub fn new(database: &AppDatabase) -> Self {
-        Self {
-            pool: database.pool.clone(),
-            dialect: database.dialect,
-            delay: Duration::ZERO,
-            statements: Arc::default(),
-        }
-    }
-
-    /// Delays each statement.
-    #[must_use]
-    pub fn delayed(self, delay: Duration) -> Self {
-        Self { delay, ..self }
+        Self { pool: database.pool.clone(), dialect: database.dialect, statements: Arc::default() }
     }
 
     /// Returns the statements that have succeeded.
@@ -223,11 +209,8 @@ impl Database<Self> for RecordingPool {
 
     fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
         Box::pin(async move {
-            if !self.delay.is_zero() {
-                tokio::time::sleep(self.delay).await;
-            }
             let rows: Vec<String> = sqlx::query_scalar(sql).bind(&parameter).fetch_all(&self.pool).await?;
-            self.statements.lock().unwrap().push(Statement { sql, parameter, rows: rows.len(), ended: Instant::now() });
+            self.statements.lock().unwrap().push(Statement { sql, parameter, rows: rows.len() });
             Ok(rows)
         })
     }

@@ -24,6 +24,19 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ready:
     }
 }
 
+/// Polls until `remaining` returns zero. The time limit applies to each step of progress, so the work may take any time.
+///
+/// # Panics
+/// When the number has not fallen for 20 seconds.
+pub async fn drains(what: &str, remaining: impl AsyncFn() -> u64) {
+    let mut lowest = remaining().await;
+    while lowest > 0 {
+        let lower = || async { Some(remaining().await).filter(|now| *now < lowest) };
+        lowest = eventually(&format!("{what}: fewer than {lowest}"), lower).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Awaits a future that should complete by itself.
 ///
 /// # Panics

@@ -33,7 +33,7 @@ mod world;
 pub use checks::*;
 #[cfg(feature = "database")]
 pub use database::{AppDatabase, RecordingPool, Statement, connect_pool};
-pub use eventually::{TIMEOUT, eventually, lasting, promptly};
+pub use eventually::{TIMEOUT, drains, eventually, lasting, promptly};
 pub use folders::{temp_dir, workspace_dir};
 pub use logs::logs_of;
 pub use operations::Snapshot;
@@ -43,12 +43,12 @@ pub use replies::{Reply, existing, in_progress};
 pub use schedules::{NIGHTLY, due_run, every};
 pub use servers::*;
 #[cfg(feature = "simulation")]
-pub use simulation::{SimulatedDatabase, SimulatedProcess, StoreCall, run_simulated, simulate};
+pub use simulation::{SimulatedDatabase, SimulatedLog, SimulatedProcess, StoreCall, run_simulated, simulate};
 pub use statuses::{CreatedTask, TTL};
 pub use tasks::{
     DEFAULT, HEARTBEAT_TIMEOUT, LEASE, RETENTION, TaskBuilder, claim_request, failure, info, queue, task, unknown_id,
     worker,
 };
 pub use transitions::TRANSITIONS;
-pub use worker_fixture::{Probe, RealTime, WorkerFixture, failures};
+pub use worker_fixture::{Probe, WorkerFixture, failures};
 pub use world::{World, assert_sound};

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dtq::types::{ErrorKind, Record, Status};
 use dtq::{App, Client, Handle, RunningWorker, Worker, WorkerConfig};
@@ -154,26 +154,4 @@ impl<'w> WorkerFixture<'w> {
 /// The failed attempts of a record: number, kind and message.
 pub fn failures(record: &Record) -> Vec<(u32, ErrorKind, &str)> {
     record.attempts.iter().map(|one| (one.number, one.failure.kind, one.failure.message.as_str())).collect()
-}
-
-/// Moves the clock of a store with the real time. (On Redis this happens anyway.)
-pub struct RealTime<'w> {
-    w: &'w World,
-    seen: Cell<Instant>,
-}
-
-impl<'w> RealTime<'w> {
-    /// Starts counting now.
-    pub fn of(w: &'w World) -> Self {
-        Self { w, seen: Cell::new(Instant::now()) }
-    }
-
-    /// Moves the clock to the current time.
-    pub fn tick(&self) {
-        let millis = Duration::from_millis(u64::try_from(self.seen.get().elapsed().as_millis()).unwrap());
-        if self.w.slack().is_zero() {
-            self.w.advance(millis);
-        }
-        self.seen.set(self.seen.get() + millis);
-    }
 }

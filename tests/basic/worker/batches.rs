@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::Status;
-use dtq_tests::{Probe, RealTime, TIMEOUT, WorkerFixture, World, eventually, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, lasting, on_both_stores, on_simulated_time};
 
 /// Starts only when it is full.
 #[dtq::task(batch(size = 6, wait = "1h"))]
@@ -56,19 +56,13 @@ async fn batch_fragile(#[state] probe: &Probe, #[each] documents: Vec<u32>) -> R
 async fn a_bad_task_soon_fails_alone(w: &World) {
     let fixture = WorkerFixture::new(w);
     let handles = batch_fragile::enqueue_many(0..64).on(&fixture.client).await.unwrap();
-    let worker = fixture.worker().await;
-    let time = RealTime::of(w);
-    eventually("all end", || async {
-        time.tick();
-        (w.stats().await.unfinished() == 0).then_some(())
-    })
-    .await;
+    fixture.process().await;
+    lasting(Duration::from_secs(1)).await;
     for (n, handle) in handles.iter().enumerate() {
         let end = if n == 13 { Status::DeadLettered } else { Status::Succeeded };
         assert_eq!(w.status(handle.id()).await, end, "{n}");
     }
     assert_eq!(["64", "8", "1"].map(|size| fixture.probe.count(size)), [1, 8, 8]);
-    worker.stop().await;
 }
 
 /// A plain function with a result for each document.
@@ -204,7 +198,10 @@ on_both_stores!(
     a_short_time_limit_of_one_call_does_not_end_the_others,
     a_full_batch_runs_once_whatever_the_number_of_slots,
     a_stop_returns_the_tasks_that_wait_for_their_batch,
-    a_bad_task_soon_fails_alone,
     each_task_can_have_its_own_end,
     a_time_limit_applies_to_all,
 );
+
+on_simulated_time! {
+    a_bad_task_soon_fails_alone,
+}

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use dtq::TaskError;
-use dtq::store::Claim;
 use dtq::types::Status;
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
 use dtq_tests::{
-    DEFAULT, Probe, RealTime, WorkerFixture, World, claim_request, eventually, on_both_stores, task, with,
+    DEFAULT, Probe, WorkerFixture, World, eventually, lasting, on_both_stores, on_simulated_time, task, with,
 };
 
 #[dtq::task(max_attempts = 2)]
@@ -34,16 +33,14 @@ async fn attempts_are_in_the_series_when_the_worker_has_stopped(w: &World) {
 
 async fn a_lost_attempt_is_a_failure(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let time = RealTime::of(w);
-    let id = w.enqueue(task("tallied").max_attempts(1)).await;
-    w.claim_with(Claim { lease: Duration::from_millis(100), ..claim_request(1) }).await;
-    let worker = fixture.worker_with(WorkerFixture::config().heartbeat(Duration::from_millis(500))).await;
-    eventually("the task is reclaimed", || async {
-        time.tick();
-        (w.status(&id).await == Status::DeadLettered).then_some(())
-    })
-    .await;
-    worker.stop().await;
+    let handle = tallied::enqueue(false).max_attempts(1).on(&fixture.client).await.unwrap();
+    let doomed = fixture.process().await;
+    fixture.reaches(&handle, Status::Running).await;
+    doomed.kill();
+
+    fixture.process().await;
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    lasting(Duration::from_secs(20)).await;
     assert_eq!(total(&fixture).await, with!(AttemptCounts::default(), failed = 1));
 }
 
@@ -66,8 +63,11 @@ async fn a_heartbeat_has_the_version_and_the_running_tasks(w: &World) {
 
 on_both_stores! {
     attempts_are_in_the_series_when_the_worker_has_stopped,
-    a_lost_attempt_is_a_failure,
     a_heartbeat_has_the_version_and_the_running_tasks,
+}
+
+on_simulated_time! {
+    a_lost_attempt_is_a_failure,
 }
 
 #[cfg(feature = "standard")]

@@ -47,6 +47,24 @@ async fn missed_runs_are_counted(w: &World) {
     }
 }
 
+#[dtq::task]
+async fn is_due_soon() {}
+
+async fn a_worker_that_died_while_it_waited_for_a_due_time_delays_no_task(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let doomed = fixture.process().await;
+    let late = is_due_soon::enqueue().delay(Duration::from_secs(10)).on(&fixture.client).await.unwrap();
+    dtq_tests::lasting(Duration::from_millis(9500)).await;
+    doomed.kill();
+
+    fixture.process().await;
+    late.result(Duration::from_secs(1)).await.unwrap();
+}
+
+dtq_tests::on_simulated_time! {
+    a_worker_that_died_while_it_waited_for_a_due_time_delays_no_task,
+}
+
 on_both_stores! {
     a_time_after_the_year_2286_is_kept,
     missed_runs_are_counted,

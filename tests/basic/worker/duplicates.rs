@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::types::event::EventKind;
 use dtq::{RunningWorker, Worker};
-use dtq_tests::{LEASE, Probe, RealTime, WorkerFixture, World, eventually, on_both_stores};
+use dtq_tests::{LEASE, Probe, SimulatedProcess, WorkerFixture, World, eventually, on_both_stores, on_simulated_time};
 
 const TASKS: u32 = 60;
 const HOUR: Duration = Duration::from_secs(3600);
@@ -29,12 +29,7 @@ async fn three_workers(w: &World, fixture: &WorkerFixture<'_>) -> Vec<RunningWor
 
 /// Waits until every handler has run, and asserts that none ran twice.
 async fn assert_each_ran_once(w: &World, fixture: &WorkerFixture<'_>, workers: Vec<RunningWorker>) {
-    let time = RealTime::of(w);
-    eventually("all are done", || async {
-        time.tick();
-        (w.stats().await.succeeded >= u64::from(TASKS)).then_some(())
-    })
-    .await;
+    eventually("all are done", || async { (w.stats().await.succeeded >= u64::from(TASKS)).then_some(()) }).await;
     for worker in workers {
         worker.stop().await;
     }
@@ -49,7 +44,10 @@ async fn lost_tasks_that_several_workers_look_for_run_once(w: &World) {
     let handles = wanted_by_many::enqueue_many(0..TASKS).on(&fixture.client).await.unwrap();
     assert_eq!(w.claim(128).await.len(), handles.len());
     w.advance(2 * LEASE);
-    let workers = three_workers(w, &fixture).await;
+    let mut workers = Vec::new();
+    for _ in 0..3 {
+        workers.push(SimulatedProcess::new(w).worker(fixture.app(), WorkerFixture::defaults()).await);
+    }
     assert_each_ran_once(w, &fixture, workers).await;
     for handle in &handles {
         let kinds = w.events_of(handle.id()).await;
@@ -71,6 +69,9 @@ async fn due_tasks_that_several_workers_move_run_once(w: &World) {
 }
 
 on_both_stores! {
-    lost_tasks_that_several_workers_look_for_run_once,
     due_tasks_that_several_workers_move_run_once,
+}
+
+on_simulated_time! {
+    lost_tasks_that_several_workers_look_for_run_once,
 }

@@ -7,7 +7,9 @@ use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::{RunningWorker, WorkerConfig};
-use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, failure, on_both_stores, queue, task};
+use dtq_tests::{
+    DEFAULT, Probe, TIMEOUT, WorkerFixture, World, drains, eventually, failure, on_both_stores, queue, task,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -124,14 +126,15 @@ async fn functions_without_a_thread_can_be_purged_and_expire(w: &World) {
 
 async fn a_free_thread_wakes_the_worker(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let mut config = WorkerFixture::config();
+    // Without polls, one missing wake-up stops the worker. The heartbeat interval also limits the poll interval.
+    let mut config = WorkerFixture::config().heartbeat(60 * MINUTE);
     config.poll = 60 * MINUTE;
     let worker = busy_worker(&fixture, config, DEFAULT).await;
     function_without_a_rate::enqueue_many([(); 300]).on(&fixture.client).await.unwrap();
     run_async_task(&fixture, DEFAULT).await;
     assert_eq!(w.stats().await.queued, 300);
     fixture.probe.open(1);
-    fixture.probe.wait_for("started", 300).await;
+    drains("waiting functions", async || 300 - fixture.probe.count("started") as u64).await;
     fixture.probe.open(1);
     worker.stop().await;
 }

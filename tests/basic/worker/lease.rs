@@ -1,175 +1,260 @@
 //! Leases that are renewed while a handler runs, and leases that are lost.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::store::{Claim, Store};
-use dtq::types::Status;
-use dtq::types::event::EventKind;
-use dtq::{Worker, WorkerConfig};
+use dtq::types::event::EventKind::{DuplicateAbsorbed, Queued, Reclaimed, Started, Succeeded};
+use dtq::types::limits::LimitChanges;
+use dtq::types::{ErrorKind, Status};
 use dtq_tests::{
-    Probe, RealTime, TIMEOUT, WorkerFixture, World, claim_request, eventually, on_both_stores, worker as named,
+    DEFAULT, Probe, SimulatedLog, SimulatedProcess, TIMEOUT, WorkerFixture, World, failures, lasting, on_simulated_time,
 };
-use tokio::sync::oneshot;
 
-const SHORT: Duration = Duration::from_millis(1800);
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
 
-/// Works until the test notes "stop", in one of the ways that block the threads of a runtime.
+/// Runs until the gate opens or the attempt is cancelled, and returns its attempt.
 #[dtq::task]
-async fn hogs(ctx: &Context, #[state] probe: &Probe, how: String) -> u32 {
-    const PAUSE: Duration = Duration::from_millis(10);
-    probe.note("runs");
-    while probe.count("stop") == 0 {
-        match how.as_str() {
-            "sleep" => std::thread::sleep(PAUSE),
-            // Yields to other processes, but not to its own runtime.
-            "busy" => std::thread::yield_now(),
-            "in place" => tokio::task::block_in_place(|| std::thread::sleep(PAUSE)),
-            _ => tokio::time::sleep(PAUSE).await,
-        }
+async fn holds_a_lease(ctx: &Context, #[state] probe: &Probe, fails_if_cancelled: bool) -> Result<u32, TaskError> {
+    probe.note(format!("started {}", ctx.attempt()));
+    tokio::select! {
+        () = probe.gate() => {}
+        () = ctx.cancelled() => probe.note(format!("cancelled {}", ctx.attempt())),
     }
-    ctx.attempt()
+    probe.note(format!("ended {}", ctx.attempt()));
+    if fails_if_cancelled && ctx.is_cancelled() { Err("cancelled".into()) } else { Ok(ctx.attempt()) }
 }
 
-#[dtq::task(max_attempts = 2)]
-async fn outlives_its_lease(ctx: &Context, #[state] probe: &Probe) -> String {
-    probe.note("runs");
-    if ctx.attempt() == 1 {
-        ctx.cancelled().await;
-        probe.note("cancelled");
-    }
-    format!("attempt {}", ctx.attempt())
+/// Returns a worker and the task that it runs.
+async fn running(fixture: &WorkerFixture<'_>, fails_if_cancelled: bool) -> (SimulatedProcess, Handle<u32>) {
+    let task = holds_a_lease::enqueue(fails_if_cancelled).on(&fixture.client).await.unwrap();
+    let worker = fixture.process().await;
+    fixture.probe.wait_for("started 1", 1).await;
+    (worker, task)
 }
 
-/// A worker on its own thread, with a runtime that has only one thread.
-struct Apart {
-    stop: oneshot::Sender<()>,
-    thread: std::thread::JoinHandle<()>,
-}
-
-impl Apart {
-    fn start(store: Arc<dyn Store>, app: App, config: WorkerConfig) -> Self {
-        let (stop, stopped) = oneshot::channel();
-        let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-            runtime.block_on(async {
-                let worker = Worker::new(Client::with_store(store), app, config).unwrap().start().await.unwrap();
-                stopped.await.unwrap();
-                worker.stop().await;
-            });
-        });
-        Self { stop, thread }
-    }
-
-    async fn stop(self) {
-        self.stop.send(()).unwrap();
-        tokio::task::spawn_blocking(|| self.thread.join().unwrap()).await.unwrap();
-    }
-}
-
-/// Runs one handler for two leases (and two heartbeat timeouts) on a worker with one thread, while another worker checks for
-/// lost tasks. Returns false if that worker reclaims the task.
-async fn keeps_lease(w: &World, how: &str, lease: Duration) -> bool {
-    let fixture = WorkerFixture::new(w);
-    // Its own store, because its connection uses the runtime that is blocked.
-    let config = WorkerFixture::config().lease(lease).heartbeat(lease / 4);
-    let apart = Apart::start(w.second_store().await, fixture.app(), config);
-    let handle = hogs::enqueue(how.into()).on(&fixture.client).await.unwrap();
-    fixture.probe.wait_for("runs", 1).await;
-
-    let time = RealTime::of(w);
-    let began = Instant::now();
-    let mut reclaimed = None;
-    while reclaimed.is_none() && began.elapsed() < 2 * lease {
-        tokio::time::sleep(lease / 20).await;
-        time.tick();
-        let sweep = Claim { worker: named("other"), sweep: true, ..claim_request(1) };
-        reclaimed = w.claim_with(sweep).await.deliveries.pop();
-    }
-
-    fixture.probe.note("stop");
-    match &reclaimed {
-        Some(delivery) => w.succeed(delivery).await,
-        None => assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1),
-    }
-    apart.stop().await;
-    reclaimed.is_none()
-}
-
-/// A busy machine can delay a renewal beyond a short lease. A worker that does not renew loses a lease of any length.
-async fn hog(w: &World, how: &str) {
-    for lease in [SHORT, 4 * SHORT, 16 * SHORT] {
-        if keeps_lease(w, how, lease).await {
-            return;
-        }
-    }
-    panic!("a healthy worker's task was reclaimed");
+/// Returns the numbers of the failed attempts, which were all lost with their workers.
+async fn lost_attempts(w: &World, task: &Handle<u32>) -> Vec<u32> {
+    let attempts = w.record(task.id()).await.attempts;
+    assert!(attempts.iter().all(|attempt| attempt.failure.kind == ErrorKind::WorkerLost), "{attempts:?}");
+    attempts.into_iter().map(|attempt| attempt.number).collect()
 }
 
 async fn an_async_handler_keeps_its_lease(w: &World) {
-    hog(w, "async").await;
-}
-
-async fn a_handler_that_blocks_every_thread_keeps_its_lease(w: &World) {
-    hog(w, "sleep").await;
-}
-
-async fn a_handler_in_a_busy_loop_keeps_its_lease(w: &World) {
-    hog(w, "busy").await;
-}
-
-async fn a_handler_that_blocks_in_place_keeps_its_lease(w: &World) {
-    hog(w, "in place").await;
-}
-
-async fn the_old_worker_of_a_reclaimed_task_is_cancelled_and_its_result_rejected(w: &World) {
     let fixture = WorkerFixture::new(w);
-    // Without a second slot, this worker does not check for lost tasks itself.
-    let config = WorkerFixture::config().lease(SHORT).cancel_grace(Duration::from_millis(50)).concurrency(1);
-    let worker = fixture.worker_with(config).await;
-    let handle = outlives_its_lease::enqueue().on(&fixture.client).await.unwrap();
-    fixture.probe.wait_for("runs", 1).await;
-    // As if the machine of the worker had been suspended: the lease ends before any renewal.
-    let other = eventually("the task is reclaimed", || async {
-        w.advance(2 * SHORT);
-        let look = Claim { worker: named("other"), sweep: true, ..claim_request(1) };
-        w.claim_with(Claim { lease: SHORT, ..look }).await.deliveries.pop()
-    })
-    .await;
-    assert_eq!((&other.lease.task_id, other.lease.attempt, other.reclaimed), (handle.id(), 2, true));
-    fixture.probe.wait_for("cancelled", 1).await;
-    eventually("the first end is refused", || async {
-        w.events_of(handle.id()).await.contains(&EventKind::DuplicateAbsorbed).then_some(())
-    })
-    .await;
-    let record = w.record(handle.id()).await;
-    assert_eq!((record.attempt, record.result), (2, None), "the new worker's attempt is unchanged");
-    worker.stop().await;
+    let (_, task) = running(&fixture, false).await;
+    fixture.process().await;
+    lasting(2 * MINUTE).await;
+
+    fixture.probe.open(1);
+    assert_eq!(task.result(SECOND).await.unwrap(), 1);
+    assert_eq!(w.events_of(task.id()).await, [Queued, Started, Succeeded]);
 }
 
-async fn a_task_of_a_worker_that_vanished_is_run_by_another(w: &World) {
+/// The owner of the task sends no heartbeats, and its heartbeat timeout is longer than its lease.
+async fn a_task_is_reclaimed_when_its_lease_ends(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let handle = outlives_its_lease::enqueue().on(&fixture.client).await.unwrap();
-    assert_eq!(w.claim_one().await.lease.attempt, 1);
-    w.advance(2 * dtq_tests::LEASE);
-    let worker = fixture.worker().await;
-    let time = RealTime::of(w);
-    let result = eventually("it is reclaimed", || async {
-        time.tick();
+    let task = holds_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
+    w.claim_with(dtq_tests::with!(dtq_tests::claim_request(1), lease = MINUTE)).await;
+    fixture.process().await;
+    lasting(MINUTE - SECOND).await;
+    assert_eq!(fixture.probe.notes().len(), 0);
+
+    fixture.probe.open(1);
+    assert_eq!(task.result(5 * SECOND).await.unwrap(), 2);
+}
+
+async fn the_tasks_of_a_killed_worker_run_elsewhere_within_ten_seconds(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let (doomed, task) = running(&fixture, false).await;
+    fixture.process().await;
+    // The seed decides when the worker dies, relative to its heartbeats and to the start of the other one.
+    lasting(Duration::from_millis(fastrand::u64(..20_000))).await;
+    doomed.kill();
+
+    lasting(5 * SECOND).await;
+    assert_eq!(fixture.probe.notes(), ["started 1"], "the heartbeat timeout has not ended");
+    lasting(5 * SECOND).await;
+    assert_eq!(fixture.probe.notes(), ["started 1", "started 2"]);
+
+    fixture.probe.open(1);
+    assert_eq!(task.result(SECOND).await.unwrap(), 2);
+    let record = w.record(task.id()).await;
+    let [(1, ErrorKind::WorkerLost, message)] = failures(&record)[..] else { panic!("{record:?}") };
+    assert!(message.ends_with("died or was cut off: its heartbeats stopped"), "{message}");
+}
+
+async fn a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_ten_seconds(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    running(&fixture, false).await.0.kill();
+    lasting(Duration::from_millis(fastrand::u64(..60_000))).await;
+    fixture.process().await;
+
+    lasting(7 * SECOND).await;
+    assert_eq!(fixture.probe.notes(), ["started 1"], "the worker needs a heartbeat timeout of contact");
+    lasting(3 * SECOND).await;
+    assert_eq!(fixture.probe.notes(), ["started 1", "started 2"]);
+}
+
+async fn a_killed_workers_task_keeps_its_place_under_a_limit_and_its_end_frees_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let queue = fixture.client.queue(DEFAULT);
+    queue.set_limits(LimitChanges::new().task_concurrency("holds_a_lease", 1), "to test it").await.unwrap();
+    let (doomed, first) = running(&fixture, false).await;
+    let second = holds_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
+    fixture.process().await;
+    doomed.kill();
+
+    lasting(MINUTE).await;
+    let limits = queue.limits().await.unwrap().tasks;
+    assert_eq!(limits.iter().map(|limit| limit.running).sum::<u64>(), 1, "{limits:?}");
+    assert_eq!(fixture.probe.notes(), ["started 1", "started 2"]);
+
+    fixture.probe.open(2);
+    assert_eq!(first.result(SECOND).await.unwrap(), 2);
+    assert_eq!(second.result(SECOND).await.unwrap(), 1);
+}
+
+/// Waits at the gate during its work, and again after it.
+#[dtq::task]
+async fn works_once(ctx: &Context, #[state] probe: &Probe) -> Result<u32, TaskError> {
+    let work = || async {
+        probe.note(format!("inside {}", ctx.attempt()));
+        probe.gate().await;
+        Ok::<_, TaskError>(ctx.attempt())
+    };
+    let done = ctx.once("work", 60 * MINUTE, work).await?;
+    probe.note(format!("after {}", ctx.attempt()));
+    probe.gate().await;
+    Ok(done)
+}
+
+async fn once_repeats_its_work_after_the_death_of_its_worker_but_never_after_it_completed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let task = works_once::enqueue().on(&fixture.client).await.unwrap();
+    let inside = fixture.process().await;
+    fixture.probe.wait_for("inside 1", 1).await;
+    inside.kill();
+
+    let after = fixture.process().await;
+    lasting(MINUTE).await;
+    fixture.probe.open(1);
+    fixture.probe.wait_for("after 2", 1).await;
+    after.kill();
+
+    fixture.process().await;
+    fixture.probe.wait_for("after 3", 1).await;
+    fixture.probe.open(1);
+    assert_eq!(task.result(SECOND).await.unwrap(), 2, "the result of the run that was completed");
+    assert_eq!(fixture.probe.notes(), ["inside 1", "inside 2", "after 2", "after 3"]);
+}
+
+/// Freezes a worker past its lease, and resumes it while a second one runs its task. Returns the second worker and the task.
+async fn fenced_off(fixture: &WorkerFixture<'_>, fails_if_cancelled: bool) -> (SimulatedProcess, Handle<u32>) {
+    let (old, task) = running(fixture, fails_if_cancelled).await;
+    old.freeze();
+    let new = fixture.process().await;
+    lasting(MINUTE).await;
+    assert_eq!(fixture.probe.notes(), ["started 1", "started 2"]);
+
+    let log = SimulatedLog::start();
+    old.resume();
+    lasting(SECOND).await;
+    assert_eq!(fixture.probe.notes(), ["started 1", "started 2", "cancelled 1", "ended 1"]);
+    assert_eq!(
+        log.lines(&format!("rejected (was the worker paused longer than its lease?) id={}", task.id())).len(),
+        1
+    );
+    assert_eq!(fixture.w.events_of(task.id()).await, [Queued, Started, Reclaimed, Started, DuplicateAbsorbed]);
+    let record = fixture.w.record(task.id()).await;
+    assert_eq!((record.status, record.attempt, record.result), (Status::Running, 2, None), "nothing was changed");
+    (new, task)
+}
+
+async fn assert_second_result_stands(w: &World, fails_if_cancelled: bool) {
+    let fixture = WorkerFixture::new(w);
+    let (_, task) = fenced_off(&fixture, fails_if_cancelled).await;
+    fixture.probe.open(1);
+    assert_eq!(task.result(SECOND).await.unwrap(), 2);
+
+    lasting(MINUTE).await;
+    assert_eq!(task.result(SECOND).await.unwrap(), 2);
+    assert_eq!(lost_attempts(w, &task).await, [1]);
+    assert_eq!(fixture.probe.notes(), ["started 1", "started 2", "cancelled 1", "ended 1", "ended 2"]);
+    assert_eq!(w.events_of(task.id()).await, [Queued, Started, Reclaimed, Started, DuplicateAbsorbed, Succeeded]);
+}
+
+async fn a_paused_worker_is_cancelled_and_its_success_rejected(w: &World) {
+    assert_second_result_stands(w, false).await;
+}
+
+async fn a_paused_worker_is_cancelled_and_its_failure_rejected(w: &World) {
+    assert_second_result_stands(w, true).await;
+}
+
+async fn when_the_second_worker_dies_too_there_is_a_third_delivery(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let (new, task) = fenced_off(&fixture, false).await;
+    new.kill();
+    // By the first worker, which was only slow.
+    fixture.probe.wait_for("started 3", 1).await;
+
+    fixture.probe.open(1);
+    assert_eq!(task.result(TIMEOUT).await.unwrap(), 3);
+    assert_eq!(lost_attempts(w, &task).await, [1, 2]);
+    let expected = [Queued, Started, Reclaimed, Started, DuplicateAbsorbed, Reclaimed, Started, Succeeded];
+    assert_eq!(w.events_of(task.id()).await, expected);
+}
+
+#[dtq::task]
+async fn runs_after_a_delay(#[state] probe: &Probe, n: u32) {
+    probe.note(format!("ran {n}"));
+}
+
+#[dtq::task(backoff = fixed("45s"), max_attempts = 2)]
+async fn retries_after_a_lease(ctx: &Context, #[state] probe: &Probe) -> Result<(), TaskError> {
+    probe.note(format!("attempt {}", ctx.attempt()));
+    Err("it fails".into())
+}
+
+/// A waiting task has no lease, so it cannot be lost or run twice.
+async fn waits_longer_than_a_lease_end_once_though_a_worker_is_killed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let workers = [fixture.process().await, fixture.process().await, fixture.process().await];
+    let delayed = runs_after_a_delay::enqueue_many(0..50).delay(MINUTE).on(&fixture.client).await.unwrap();
+    let failing = retries_after_a_lease::enqueue_many([(); 50]).on(&fixture.client).await.unwrap();
+    lasting(SECOND).await;
+    let stats = w.stats().await;
+    assert_eq!((stats.retrying, stats.running), (50, 0));
+
+    workers[fastrand::usize(..3)].kill();
+    fixture.process().await;
+    lasting(MINUTE).await;
+    for (n, handle) in delayed.iter().enumerate() {
         let record = w.record(handle.id()).await;
-        (record.status == Status::Succeeded).then_some(record.result)
-    })
-    .await;
-    assert_eq!(result.unwrap().as_ref(), br#""attempt 2""#);
-    worker.stop().await;
+        assert_eq!(
+            (record.status, record.attempt, fixture.probe.count(&format!("ran {n}"))),
+            (Status::Succeeded, 1, 1)
+        );
+        assert!(record.finished_at.unwrap().since(record.enqueued_at) >= MINUTE, "{record:?}");
+    }
+    for handle in &failing {
+        let record = w.record(handle.id()).await;
+        assert_eq!((record.status, record.attempts.len()), (Status::DeadLettered, 2), "{record:?}");
+        assert!(record.attempts[1].started_at.since(record.attempts[0].ended_at) >= 45 * SECOND, "{record:?}");
+    }
+    assert_eq!((fixture.probe.count("attempt 1"), fixture.probe.count("attempt 2")), (50, 50));
 }
 
-on_both_stores! {
+on_simulated_time! {
     an_async_handler_keeps_its_lease,
-    a_handler_that_blocks_every_thread_keeps_its_lease,
-    a_handler_in_a_busy_loop_keeps_its_lease,
-    a_handler_that_blocks_in_place_keeps_its_lease,
-    the_old_worker_of_a_reclaimed_task_is_cancelled_and_its_result_rejected,
-    a_task_of_a_worker_that_vanished_is_run_by_another,
+    a_task_is_reclaimed_when_its_lease_ends,
+    the_tasks_of_a_killed_worker_run_elsewhere_within_ten_seconds,
+    a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_ten_seconds,
+    a_killed_workers_task_keeps_its_place_under_a_limit_and_its_end_frees_it,
+    once_repeats_its_work_after_the_death_of_its_worker_but_never_after_it_completed,
+    a_paused_worker_is_cancelled_and_its_success_rejected,
+    a_paused_worker_is_cancelled_and_its_failure_rejected,
+    when_the_second_worker_dies_too_there_is_a_third_delivery,
+    waits_longer_than_a_lease_end_once_though_a_worker_is_killed,
 }

@@ -6,7 +6,9 @@ use dtq::prelude::*;
 use dtq::store::Claim;
 use dtq::types::QueueName;
 use dtq::{RunningWorker, Worker, WorkerConfig};
-use dtq_tests::{Probe, RealTime, WorkerFixture, World, claim_request, eventually, on_both_stores, queue, worker};
+use dtq_tests::{
+    Probe, WorkerFixture, World, claim_request, lasting, on_both_stores, on_simulated_time, queue, worker,
+};
 
 /// More than one poll claims from, and more than one connection to Redis waits for.
 const MANY: usize = 70;
@@ -126,22 +128,16 @@ async fn plain_functions_in_several_queues_do_not_hide_an_async_task(w: &World) 
 
 async fn lost_and_delayed_tasks_are_found_in_the_last_queue(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let short = Duration::from_millis(300);
+    let wait = Duration::from_secs(30);
     enqueue(&fixture, "lost", MANY - 1).await;
-    let dying = Claim { queue: queue(&name(MANY - 1)), worker: worker("dying"), lease: short, ..claim_request(1) };
+    let dying = Claim { queue: queue(&name(MANY - 1)), worker: worker("dying"), lease: wait, ..claim_request(1) };
     assert_eq!(w.claim_with(dying).await.deliveries.len(), 1);
-    let delayed = is_noted_in_its_queue::enqueue("delayed".into()).queue(name(MANY - 2)).delay(short);
+    let delayed = is_noted_in_its_queue::enqueue("delayed".into()).queue(name(MANY - 2)).delay(wait);
     delayed.on(&fixture.client).await.unwrap();
 
-    let mut config = WorkerFixture::config().queues(names(MANY));
-    config.heartbeat = Duration::from_millis(500);
-    let worker = start(&fixture, config).await;
-    let time = RealTime::of(w);
-    eventually("both run", || async {
-        time.tick();
-        (fixture.probe.notes().len() == 2).then_some(())
-    })
-    .await;
+    let worker = start(&fixture, WorkerConfig::new().queues(names(MANY))).await;
+    lasting(wait + Duration::from_secs(5)).await;
+    assert_eq!(["lost", "delayed"].map(|text| fixture.probe.count(text)), [1, 1]);
     worker.stop().await;
 }
 
@@ -150,5 +146,8 @@ on_both_stores! {
     a_task_in_an_earlier_queue_overtakes_a_backlog,
     a_backlog_does_not_hide_a_task_among_many_idle_queues,
     plain_functions_in_several_queues_do_not_hide_an_async_task,
+}
+
+on_simulated_time! {
     lost_and_delayed_tasks_are_found_in_the_last_queue,
 }

@@ -3,7 +3,9 @@
 use dtq::Worker;
 use dtq::prelude::*;
 use dtq::types::Status;
-use dtq_tests::{LEASE, Probe, TIMEOUT, WorkerFixture, World, logs_of, on_both_stores, queue};
+use dtq_tests::{
+    LEASE, Probe, SimulatedLog, TIMEOUT, WorkerFixture, World, lasting, on_both_stores, on_simulated_time, queue,
+};
 
 /// Notes and returns its metadata.
 #[dtq::task(queue = "elsewhere")]
@@ -96,21 +98,16 @@ async fn each_log_line_about_an_attempt_has_it(w: &World) {
     let handle = logs_and_fails::enqueue().meta("request", "r1").on(&fixture.client).await.unwrap();
     w.claim_one().await;
     w.advance(2 * LEASE);
-    let logs = logs_of(async {
-        let worker = fixture.worker().await;
-        let time = dtq_tests::RealTime::of(w);
-        dtq_tests::eventually("the task fails", || async {
-            time.tick();
-            (w.status(handle.id()).await == Status::DeadLettered).then_some(())
-        })
-        .await;
-        worker.stop().await;
-    });
+    let log = SimulatedLog::start();
+    fixture.process().await;
+    fixture.reaches(&handle, Status::DeadLettered).await;
+    // The worker logs the failure when it gets the store's reply.
+    lasting(TIMEOUT).await;
 
-    let lines: Vec<_> = logs.lines().filter(|line| line.contains(&handle.id().to_string())).collect();
-    assert!(lines.iter().all(|line| line.contains("meta=request=r1")), "{logs}");
+    let lines = log.lines(&handle.id().to_string());
+    assert!(lines.iter().all(|line| line.contains("meta=request=r1")), "{lines:#?}");
     for event in ["attempt lost", "started", "the handler's own line", "attempt failed", "task failed"] {
-        assert!(lines.iter().any(|line| line.contains(event)), "{event}: {logs}");
+        assert!(lines.iter().any(|line| line.contains(event)), "{event}: {lines:#?}");
     }
 }
 
@@ -119,5 +116,8 @@ on_both_stores! {
     tasks_that_a_handler_enqueues_inherit_it,
     steps_inherit_it_and_a_replay_ignores_it,
     too_much_metadata_is_rejected_also_when_it_is_inherited,
+}
+
+on_simulated_time! {
     each_log_line_about_an_attempt_has_it,
 }

@@ -1,4 +1,4 @@
-//! Workers within the test's process, on each kind of store.
+//! Workers within the test's process, on each kind of store or on simulated time.
 
 mod batches;
 mod blocking;
@@ -19,13 +19,16 @@ mod on_failure;
 mod once;
 mod order;
 mod ordered_groups;
+mod outage;
 mod panics;
 mod permanent;
 mod progress;
 mod queues;
+mod readiness;
 mod redaction;
 mod refuse;
 mod regressions;
+mod renewal_thread;
 mod retention_size;
 mod retry;
 mod run;
@@ -33,6 +36,7 @@ mod schedules;
 #[cfg(feature = "standard")]
 mod secrets;
 mod stop;
+mod suspects;
 mod threads;
 mod timeout;
 mod waiting;

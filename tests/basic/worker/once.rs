@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, failures, on_both_stores};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, failures, on_both_stores, on_simulated_time};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -139,17 +139,11 @@ async fn is_cut_off(ctx: &Context, #[state] probe: &Probe, key: String) -> Resul
 
 async fn what_a_timeout_cut_off_is_done_again(w: &World) {
     let fixture = WorkerFixture::new(w);
-    // The second attempt has the same timeout, and must finish within it on a busy machine.
     let call = is_cut_off::enqueue("timeout".into()).timeout(Duration::from_secs(3));
     let handle = call.on(&fixture.client).await.unwrap();
-    let worker = fixture.worker().await;
-    let result = eventually("it succeeds", || async {
-        w.advance(Duration::from_millis(20));
-        handle.result(Duration::from_millis(20)).await.ok()
-    });
-    assert_eq!(result.await, 2);
+    fixture.process().await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 2);
     assert_eq!(fixture.probe.count("begins"), 2);
-    worker.stop().await;
 }
 
 async fn what_a_shutdown_cut_off_is_done_again_in_the_same_attempt(w: &World) {
@@ -204,9 +198,12 @@ on_both_stores! {
     an_error_inside_keeps_what_it_asks_for,
     tasks_that_share_a_key_wait_for_the_first_and_get_its_result,
     one_attempt_may_ask_twice_and_drop_a_run,
-    what_a_timeout_cut_off_is_done_again,
     what_a_shutdown_cut_off_is_done_again_in_the_same_attempt,
     what_can_never_work_is_permanent_and_says_why,
+}
+
+on_simulated_time! {
+    what_a_timeout_cut_off_is_done_again,
 }
 
 #[tokio::test]

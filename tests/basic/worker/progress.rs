@@ -6,7 +6,8 @@ use dtq::prelude::*;
 use dtq::store::Claim;
 use dtq::types::{ErrorKind, Fraction, Status};
 use dtq_tests::{
-    Probe, TIMEOUT, WorkerFixture, World, claim_request, eventually, failures, on_both_stores, worker as named,
+    Probe, TIMEOUT, WorkerFixture, World, claim_request, eventually, failures, on_both_stores, on_simulated_time,
+    worker as named,
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -103,19 +104,15 @@ async fn saves_and_is_lost(ctx: &Context, #[state] probe: &Probe) -> Result<Stri
 
 async fn a_lost_attempts_checkpoint_passes_to_the_new_worker_and_cannot_be_overwritten(w: &World) {
     const LOST: &str = "this attempt lost its lease, so the store no longer accepts its reports";
-    const SHORT: Duration = Duration::from_millis(1800);
     let fixture = WorkerFixture::new(w);
-    // Without a second slot, this worker does not check for lost tasks itself.
-    let worker = fixture.worker_with(WorkerFixture::config().lease(SHORT).concurrency(1)).await;
+    let worker = fixture.process().await;
     let handle = saves_and_is_lost::enqueue().on(&fixture.client).await.unwrap();
     fixture.probe.wait_for("saved", 1).await;
-    // As if the machine of the worker had been suspended: the lease ends before any renewal.
-    let taken = eventually("the task is reclaimed", || async {
-        w.advance(2 * SHORT);
-        let look = Claim { worker: named("other"), sweep: true, lease: DAY, ..claim_request(1) };
-        w.claim_with(look).await.deliveries.pop()
-    })
-    .await;
+    worker.freeze();
+    dtq_tests::lasting(Duration::from_secs(60)).await;
+    let sweep = Claim { worker: named("other"), sweep: true, lease: DAY, ..claim_request(1) };
+    let taken = w.claim_with(sweep).await.deliveries.remove(0);
+    worker.resume();
     assert!(taken.resumes);
     fixture.probe.wait_for(LOST, 1).await;
     let record = w.record(handle.id()).await;
@@ -124,7 +121,6 @@ async fn a_lost_attempts_checkpoint_passes_to_the_new_worker_and_cannot_be_overw
     w.release(&taken).await;
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), "saved by the first");
     assert_eq!(w.record(handle.id()).await.attempt, 2);
-    worker.stop().await;
 }
 
 /// Its checkpoint has a type that the later version cannot decode.
@@ -177,9 +173,12 @@ on_both_stores! {
     the_last_word_before_the_end_is_never_lost,
     the_next_attempt_begins_at_the_last_checkpoint,
     a_plain_function_does_it_too,
-    a_lost_attempts_checkpoint_passes_to_the_new_worker_and_cannot_be_overwritten,
     a_checkpoint_of_another_type_is_an_error_or_none_as_the_handler_wants,
     what_is_too_large_is_cut_or_refused,
+}
+
+on_simulated_time! {
+    a_lost_attempts_checkpoint_passes_to_the_new_worker_and_cannot_be_overwritten,
 }
 
 #[cfg(feature = "standard")]

@@ -1,6 +1,7 @@
 //! A started workflow waits for no slot and no limit.
 
 use dtq::types::limits::{LimitChanges, Rate};
+use dtq_tests::{drains, on_simulated_time};
 
 use super::*;
 
@@ -92,7 +93,9 @@ async fn a_resumption_reaches_the_only_worker_that_knows_it(w: &World) {
     app.only_registered().register::<flow_twice>();
     let other = Worker::new(fixture.client.clone(), app, WorkerFixture::config()).unwrap().start().await.unwrap();
     let worker = worker_for(&fixture, &["default", "other"]).await;
-    flow_long_chain::enqueue().queue("default").on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    let chain = flow_long_chain::enqueue().queue("default").on(&fixture.client).await.unwrap();
+    drains("steps", async || 20 - fixture.probe.notes().len() as u64).await;
+    chain.result(TIMEOUT).await.unwrap();
     worker.stop().await;
     other.stop().await;
 }
@@ -102,5 +105,9 @@ on_both_stores! {
     a_rate_limit_and_a_time_to_live_apply_only_to_the_start,
     a_pause_holds_resumptions_until_the_queue_is_resumed,
     notifications_drive_a_chain_across_queues_and_workers,
+    a_resumption_reaches_the_only_worker_that_knows_it,
+}
+
+on_simulated_time! {
     a_resumption_reaches_the_only_worker_that_knows_it,
 }

@@ -13,14 +13,17 @@ const JULIAN_DAY_OF_1970: f64 = 2_440_587.5;
 
 const MILLIS_PER_DAY: f64 = 86_400_000.0;
 
-/// How long a relay waits for each statement.
+/// How long a relay waits for each statement, by default.
 const LATENCY: Duration = Duration::from_millis(1);
 
 /// An in-memory SQLite database with the tables of the outbox. It reads the simulated time, and the seed decides its tokens.
 ///
 /// A reference to it also serves as a transaction, which commits each statement at once.
 #[derive(Debug, Clone)]
-pub struct SimulatedDatabase(Arc<Mutex<Connection>>);
+pub struct SimulatedDatabase {
+    conn: Arc<Mutex<Connection>>,
+    latency: Duration,
+}
 
 impl Default for SimulatedDatabase {
     fn default() -> Self {
@@ -32,14 +35,26 @@ impl Default for SimulatedDatabase {
         conn.create_scalar_function("julianday", 1, FunctionFlags::SQLITE_UTF8, now).unwrap();
         conn.create_scalar_function("randomblob", 1, FunctionFlags::SQLITE_UTF8, token).unwrap();
         conn.execute_batch(Dialect::Sqlite.schema()).unwrap();
-        Self(Arc::new(Mutex::new(conn)))
+        Self { conn: Arc::new(Mutex::new(conn)), latency: LATENCY }
     }
 }
 
 impl SimulatedDatabase {
+    /// Returns a handle on the same data, on which each statement of a relay takes this long.
+    #[must_use]
+    pub fn with_latency(&self, latency: Duration) -> Self {
+        Self { latency, ..self.clone() }
+    }
+
+    /// Makes the postponed rows due, as if their time had come.
+    pub fn make_due(&self) {
+        let sql = "UPDATE dtq_outbox SET due_at = min(due_at, ?1 / 1000.0)";
+        self.conn.lock().unwrap().execute(sql, [Clock::System.now().as_millis()]).unwrap();
+    }
+
     /// Returns the number of rows in the outbox.
     pub fn rows(&self) -> i64 {
-        self.0.lock().unwrap().query_row("SELECT count(*) FROM dtq_outbox", (), |row| row.get(0)).unwrap()
+        self.conn.lock().unwrap().query_row("SELECT count(*) FROM dtq_outbox", (), |row| row.get(0)).unwrap()
     }
 }
 
@@ -50,8 +65,8 @@ impl Database<Self> for SimulatedDatabase {
 
     fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
         Box::pin(async move {
-            tokio::time::sleep(LATENCY).await;
-            let conn = self.0.lock().unwrap();
+            tokio::time::sleep(self.latency).await;
+            let conn = self.conn.lock().unwrap();
             let rows = conn.prepare_cached(sql)?.query_map([parameter], |row| row.get(0))?.collect::<Result<_, _>>()?;
             Ok(rows)
         })
@@ -67,6 +82,6 @@ impl Transaction<SimulatedDatabase> for &SimulatedDatabase {
     where
         Self: 'a,
     {
-        Box::pin(async move { Ok(self.0.lock().unwrap().execute(sql, [parameter])?.try_into()?) })
+        Box::pin(async move { Ok(self.conn.lock().unwrap().execute(sql, [parameter])?.try_into()?) })
     }
 }

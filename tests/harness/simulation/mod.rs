@@ -1,12 +1,15 @@
 //! Checks on simulated time. docs/internals/simulated-time.md explains what is simulated.
 
 mod database;
+mod fixture;
+mod logs;
 mod process;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
 pub use database::SimulatedDatabase;
+pub use logs::SimulatedLog;
 pub use process::{SimulatedProcess, StoreCall};
 
 use crate::World;

@@ -7,8 +7,7 @@ use std::time::Duration;
 use dtq::Handle;
 use dtq::store::{RenewOutcome, Renewal};
 use dtq_tests::{
-    Fault, LEASE, Program, ProgramFixture, Proxy, RedisServer, ServerClock, TIMEOUT, World, eventually, lasting, task,
-    worker as named,
+    LEASE, Program, ProgramFixture, RedisServer, ServerClock, TIMEOUT, World, eventually, task, worker as named,
 };
 use rusqlite::Connection;
 
@@ -157,30 +156,6 @@ async fn sqlite_locked() {
     fleet.lives_on().await;
     clock.advance(OUTAGE);
     other.execute_batch("ROLLBACK").unwrap();
-    fleet.recovers().await;
-}
-
-/// The store and the other workers work, but no worker has a free slot. Then the worker itself notices that its leases
-/// have ended.
-#[tokio::test(flavor = "multi_thread")]
-async fn one_worker_cut_off_alone() {
-    let server = RedisServer::start();
-    let proxy = Proxy::to(server.port()).await.unwrap();
-    let short = |url: &str| {
-        let mut command = worker(url);
-        command.env("DTQ_LEASE", "2s");
-        command
-    };
-    let full = ProgramFixture::at(server.url());
-    full.enqueue::<u32>("slow").await;
-    let _full = Program::start(short(&full.url).args(["--concurrency", "1"]));
-    full.reported("started 1").await;
-    let mut fleet = Fleet::start(&server.url(), vec![short(&proxy.url())], short(&server.url())).await;
-    proxy.set(Fault::Refuse);
-    fleet.lives_on().await;
-    // Twice the lease.
-    lasting(Duration::from_secs(4)).await;
-    proxy.set(Fault::None);
     fleet.recovers().await;
 }
 

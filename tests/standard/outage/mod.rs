@@ -3,7 +3,6 @@
 
 mod connection;
 mod credentials;
-mod delays;
 mod diagnosis;
 mod dropped_connection;
 mod longer_than_leases;

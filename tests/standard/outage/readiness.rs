@@ -1,57 +1,13 @@
-//! Readiness: as a handle in the process, and as a file for probes.
+//! Readiness during the outages of real stores, and the file for probes.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dtq_tests::{
-    Fault, Probe, Program, TIMEOUT, WorkerFixture, World, eventually, lasting, on_both_stores, promptly, run, temp_dir,
-};
+use dtq_tests::{Fault, Program, TIMEOUT, WorkerFixture, World, eventually, promptly, run, temp_dir};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
 use super::Site;
-
-#[dtq::task]
-async fn takes_the_only_slot(#[state] probe: &Probe) {
-    probe.note("inside");
-    probe.gate().await;
-}
-
-async fn a_worker_is_ready_from_its_first_fetch_to_its_stop(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let mut readiness = worker.readiness();
-    assert_eq!(promptly("it becomes ready", readiness.changed()).await, Some(true));
-    assert!(readiness.is_ready() && worker.readiness().is_ready());
-    takes_the_only_slot::enqueue().on(&fixture.client).await.unwrap();
-    fixture.probe.wait_for("inside", 1).await;
-    let stop = tokio::spawn(worker.stop());
-    assert_eq!(promptly("it stops", readiness.changed()).await, Some(false));
-    assert!(!readiness.is_ready() && !stop.is_finished(), "not ready while it drains");
-    fixture.probe.open(1);
-    stop.await.unwrap();
-    assert_eq!(readiness.changed().await, None);
-}
-
-/// A worker that does not claim because it has no free slot stays ready.
-async fn a_worker_whose_slots_are_taken_stays_ready(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let threshold = Duration::from_millis(200);
-    let worker = fixture.worker_with(WorkerFixture::config().concurrency(1).ready_threshold(threshold)).await;
-    takes_the_only_slot::enqueue().on(&fixture.client).await.unwrap();
-    fixture.probe.wait_for("inside", 1).await;
-    let mut readiness = worker.readiness();
-    assert_eq!(promptly("it becomes ready", readiness.changed()).await, Some(true));
-    let changed = tokio::time::timeout(threshold * 4, readiness.changed()).await;
-    assert!(changed.is_err(), "{changed:?}");
-    fixture.probe.open(1);
-    worker.stop().await;
-}
-
-on_both_stores! {
-    a_worker_is_ready_from_its_first_fetch_to_its_stop,
-    a_worker_whose_slots_are_taken_stays_ready,
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlite_a_file_that_stays_locked_ends_readiness() {
@@ -118,21 +74,6 @@ async fn the_file_exists_exactly_while_the_worker_is_ready() {
     assert_eq!(program.exits().await.0, Some(0));
     assert!(!file.path.exists());
     assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_short_outage_does_not_end_readiness() {
-    let site = Site::new().await;
-    let file = File::stale();
-    let program = site.worker(&["--ready-file", file.path.to_str().unwrap()]).await;
-    file.exists(true).await;
-    site.proxy.set(Fault::Refuse);
-    program.logs("store call failed", 1).await;
-    lasting(Duration::from_secs(1)).await;
-    assert!(file.path.exists());
-    site.proxy.set(Fault::None);
-    program.logs("store recovered", 1).await;
-    assert!(program.lines("not ready:").is_empty(), "{}", program.log());
 }
 
 #[tokio::test]

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use dtq::ClientLimits;
-use dtq::outbox::Relay;
-use dtq_tests::{RecordingPool, World, eventually, on_both_stores};
+use dtq_tests::{World, eventually, on_both_stores};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
@@ -29,17 +28,6 @@ impl Fixture<'_> {
     pub(crate) async fn restore(&self) {
         self.db.execute("INSERT INTO dtq_outbox (token, queue, task, payload, options) SELECT * FROM backup").await;
     }
-}
-
-async fn a_row_is_deleted_only_after_its_receipt_is_a_minute_old(w: &World) {
-    let f = Fixture::new(w).await;
-    f.commit(numbered::enqueue(0, 1)).await;
-    f.relay().await;
-    f.relay_after(Duration::ZERO).await;
-    assert_eq!(f.db.rows().await, 1);
-
-    f.relay_after(MINUTE).await;
-    assert_eq!((f.db.rows().await, f.numbers().await), (0, vec![(0, 1)]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,27 +57,15 @@ async fn a_row_that_is_invalid_at_its_second_delivery_is_deleted(w: &World) {
     assert_eq!((f.db.rows().await, w.stats().await.queued), (0, 2));
 }
 
-async fn a_relay_pauses_if_another_was_first_with_all_rows(w: &World) {
-    let f = Fixture::new(w).await;
-    let mut tx = f.db.begin().await;
-    numbered::enqueue_many((0..200).map(|number| (0, number))).in_transaction(&mut tx).await.unwrap();
-    tx.commit().await.unwrap();
-    f.relay().await;
-    f.db.make_due().await;
-
-    let pool = RecordingPool::new(&f.db);
-    Relay::new(pool.clone(), f.client.clone()).run_until(f.db.relayed()).await;
-    let reads: Vec<_> = pool.reads().into_iter().filter(|read| read.rows > 0).collect();
-    // The pause is a second, less its jitter. After a full batch of its own, a relay continues at once.
-    assert!(reads[1].ended - reads[0].ended >= Duration::from_millis(750), "{reads:?}");
-}
-
 async fn a_lost_deletion_is_absorbed_for_ten_minutes(w: &World) {
     let f = Fixture::new(w).await;
     f.commit(numbered::enqueue(0, 1)).await;
     f.back_up().await;
     f.relay().await;
+    f.relay_after(Duration::ZERO).await;
+    assert_eq!(f.db.rows().await, 1);
     f.relay_after(MINUTE).await;
+    assert_eq!(f.db.rows().await, 0);
 
     f.restore().await;
     f.relay_after(8 * MINUTE).await;
@@ -119,9 +95,7 @@ async fn a_commit_that_the_database_loses_keeps_its_task_and_hides_no_later_one(
 }
 
 on_both_stores! {
-    a_row_is_deleted_only_after_its_receipt_is_a_minute_old,
     a_row_that_is_invalid_at_its_second_delivery_is_deleted,
-    a_relay_pauses_if_another_was_first_with_all_rows,
     a_lost_deletion_is_absorbed_for_ten_minutes,
     a_commit_that_the_database_loses_keeps_its_task_and_hides_no_later_one,
 }

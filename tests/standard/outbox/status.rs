@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::outbox::Relay;
-use dtq_tests::{
-    AppDatabase, DEFAULT, ProgramFixture, RecordingPool, World, eventually, http, lasting, on_both_stores,
-};
+use dtq::types::outbox::{Backlog, RelayInfo};
+use dtq_tests::{AppDatabase, DEFAULT, ProgramFixture, World, eventually, http, lasting, on_both_stores, with};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
@@ -93,23 +91,17 @@ on_both_stores! {
     an_unreachable_database_is_reported_and_loses_nothing,
 }
 
+/// `tests/basic/outbox.rs` shows that a relay sends such a report.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_reads_and_old_rows_are_reported_by_a_relay_without_a_worker() {
+async fn doctor_shows_slow_reads_and_old_rows() {
     let w = World::redis().await;
-    let f = Fixture::new(&w).await;
-    let mut tx = f.db.begin().await;
-    numbered::enqueue_many((0..10_000).map(|number| (0, number))).in_transaction(&mut tx).await.unwrap();
-    tx.commit().await.unwrap();
-    f.db.age_rows(Duration::from_secs(600)).await;
+    // The report never expires.
+    w.server().stop_clock(w.now());
+    let backlog = with!(Backlog::default(), waiting = 10_000, oldest = Duration::from_secs(600));
+    let info = with!(RelayInfo::default(), backlog = Some(backlog), slow_read = Some(Duration::from_millis(300)));
+    w.store().report_relay("r1", Some(info)).await.unwrap();
 
-    let client = w.client();
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let slow = RecordingPool::new(&f.db).delayed(Duration::from_millis(260));
-    let relay = tokio::spawn(Relay::new(slow, client.clone()).run_until(stopped));
-    let report = doctor_says(&w, "Reading the outbox takes").await;
+    let report = ProgramFixture::new(&w).dtq(&["doctor"]).out;
+    assert!(report.contains("Reading the outbox takes 0.3 s."), "{report}");
     assert!(report.contains("waiting in the outbox. The oldest has waited for 10 min."), "{report}");
-
-    drop(stop);
-    relay.await.unwrap();
-    eventually("the relay is gone", || async { client.relays().await.unwrap().is_empty().then_some(()) }).await;
 }

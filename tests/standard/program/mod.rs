@@ -8,7 +8,6 @@ mod groups;
 mod metrics;
 mod observed;
 mod poison;
-mod reclaim;
 mod rolling_deployment;
 mod schedule_runs;
 mod secrets;

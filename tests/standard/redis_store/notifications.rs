@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtq::store::Claim;
 use dtq::{Client, RunningWorker, Worker, WorkerConfig};
 use dtq_tests::{
-    Probe, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, eventually, on_both_stores, queue, worker,
+    Monitor, Probe, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, drains, eventually, queue, worker,
 };
 use futures_util::future::join_all;
 
@@ -86,6 +86,16 @@ async fn a_task_for_idle_workers_costs_one_claim() {
     }
 }
 
+/// Returns true for calls and waits, except those that a timer repeats for each queue. A slow machine makes more of these.
+fn is_caused_by_tasks(command: &str) -> bool {
+    const PERIODIC: [&str; 4] = ["_add_to_series", "_stats", "_oldest_ready", "_prune"];
+    let mut words = command.split(' ').map(|word| word.trim_matches('"'));
+    match (words.next(), words.next()) {
+        (Some("FCALL"), Some(function)) => !PERIODIC.iter().any(|name| function.ends_with(name)),
+        (name, _) => name == Some("BZPOPMIN"),
+    }
+}
+
 /// The tasks come one after another, and then all at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cost_of_a_task_does_not_grow_with_the_number_of_queues() {
@@ -100,23 +110,17 @@ async fn the_cost_of_a_task_does_not_grow_with_the_number_of_queues() {
     let enqueue = async |text: &str, name: &str| {
         is_noted::enqueue(text.into()).queue(name).on(&fixture.client).await.unwrap();
     };
-    let calls = || commands_sent(&w, "fcall") + commands_sent(&w, "bzpopmin");
-    // The time limit applies to each task, because a busy machine needs long for all of them.
-    let wait_for_all = async |text: &str| {
-        for count in 1..=QUEUES {
-            fixture.probe.wait_for(text, count).await;
-        }
-    };
+    let wait_for_all = async |text: &str| drains(text, async || (QUEUES - fixture.probe.count(text)) as u64).await;
 
-    let before = calls();
+    let mut monitor = Monitor::start(w.server());
     for name in &names {
         enqueue("single", name).await;
     }
     wait_for_all("single").await;
     join_all(names.iter().map(|name| enqueue("burst", name))).await;
     wait_for_all("burst").await;
-    let cost = calls() - before;
-    assert!(cost <= 10 * 2 * QUEUES as u64, "{cost} calls for {} tasks", 2 * QUEUES);
+    let cost = monitor.seen(w.server()).iter().filter(|command| is_caused_by_tasks(command)).count();
+    assert!((2 * QUEUES..=10 * 2 * QUEUES).contains(&cost), "{cost} calls for {} tasks", 2 * QUEUES);
     worker.stop().await;
 }
 
@@ -265,22 +269,14 @@ async fn a_worker_that_was_woken_to_watch_and_has_no_room_wakes_another() {
 }
 
 /// The test does not wait for the minute after which an idle worker claims anyway.
-async fn a_worker_that_died_on_its_watch_costs_little_time(w: &World) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_died_on_its_watch_costs_little_time() {
+    let w = &World::redis().await;
     let fixture = WorkerFixture::new(w);
     let ghost: Arc<_> = w.second_store().await;
     let late = is_noted::enqueue("late".into()).delay(Duration::from_millis(500)).on(&fixture.client).await.unwrap();
     ghost.claim(Claim { worker: worker("ghost"), ..claim_request(1) }).await.unwrap();
     let worker = fixture.worker_with(still()).await;
-    let time = dtq_tests::RealTime::of(w);
-    eventually("it runs", || async {
-        time.tick();
-        (fixture.probe.count("late") == 1).then_some(())
-    })
-    .await;
     late.result(TIMEOUT).await.unwrap();
     worker.stop().await;
-}
-
-on_both_stores! {
-    a_worker_that_died_on_its_watch_costs_little_time,
 }
