@@ -43,24 +43,6 @@ async fn abort(ctx: &Context, folder: PathBuf) -> std::io::Result<()> {
     std::process::abort();
 }
 
-/// Does its work at most once, and reports each start.
-#[dtq::task(backoff = fixed("10ms"))]
-async fn once(ctx: &Context, folder: PathBuf) -> Result<u32, TaskError> {
-    let work = || async {
-        report(&folder, &format!("inside {}", ctx.attempt()))?;
-        while !folder.join("release").exists() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        Ok::<_, std::io::Error>(ctx.attempt())
-    };
-    let done = ctx.once("work", Duration::from_secs(3600), work).await?;
-    report(&folder, &format!("after {}", ctx.attempt()))?;
-    while !folder.join("end").exists() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Ok(done)
-}
-
 /// Aborts the process with a stack overflow.
 #[dtq::task(max_attempts = 3)]
 fn overflow(ctx: &Context, folder: PathBuf) -> std::io::Result<u64> {
@@ -80,7 +62,8 @@ async fn acts(ctx: &Context, folder: PathBuf, how: String) -> Result<u32, TaskEr
     let again = std::fs::read_to_string(folder.join("reports"))?.matches("started").count() > 1;
     let ended = match how.as_str() {
         "retries" if !again => Err(TaskError::new("not yet")),
-        "snoozes" if !again => Err(TaskError::snooze(Duration::from_secs(1))),
+        "waits and retries" if !again => stays(ctx, &folder).await.and(Err(TaskError::new("not yet"))),
+        "waits and snoozes" if !again => stays(ctx, &folder).await.and(Err(TaskError::snooze(Duration::from_secs(1)))),
         "fails" => Err(TaskError::permanent("no way")),
         "waits" => stays(ctx, &folder).await.map(|_| ctx.attempt()),
         "waits and fails when cancelled" => {

@@ -14,18 +14,28 @@ use super::scene::{HELD, NOTHING, READY, SCHEDULED, Scene, View, reached, view};
 /// The reports of one run of the handler.
 const ONCE: [&str; 2] = ["started 1", "ended 1"];
 
-/// The first attempt is settled, and its worker dies before it gets the reply. Another worker continues from there.
-async fn settled_with_a_lost_reply(scene: &Scene<'_>, task: &Handle<u32>, frozen: View, end: View) {
+/// The first attempt has a final result, and its worker dies before it gets the reply. The handler never runs again.
+async fn ended_with_a_lost_reply(scene: &Scene<'_>, task: &Handle<u32>, end: View) {
     let program = scene.worker_frozen_at("settle.applied").await;
-    scene.assert_sees(task.id(), frozen).await;
+    scene.assert_sees(task.id(), end.clone()).await;
     program.kill();
     let _other = scene.worker().await;
     scene.assert_ends(task.id(), end).await;
 }
 
-/// The same for a final result: the handler never runs again.
-async fn ended_with_a_lost_reply(scene: &Scene<'_>, task: &Handle<u32>, end: View) {
-    settled_with_a_lost_reply(scene, task, end.clone(), end).await;
+/// The same for a task that runs again later, on another worker.
+async fn postponed_with_a_lost_reply(scene: &Scene<'_>, task: &Handle<u32>, frozen: View, end: View) {
+    let program = scene.worker_with("DTQ_FAIL_POINT", "settle.applied");
+    scene.fixture.reported("started 1").await;
+    // A fail point stops only one thread. A stopping worker makes no claim, which would promote the task once it is due.
+    program.signal("TERM");
+    program.logs("worker stopping", 1).await;
+    scene.fixture.release();
+    reached(&program, "settle.applied").await;
+    scene.assert_sees(task.id(), frozen).await;
+    program.kill();
+    let _other = scene.worker().await;
+    scene.assert_ends(task.id(), end).await;
 }
 
 pub(super) async fn succeeded_with_a_lost_reply(w: &World) {
@@ -38,20 +48,20 @@ pub(super) async fn succeeded_with_a_lost_reply(w: &World) {
 
 pub(super) async fn retrying_with_a_lost_reply(w: &World) {
     let scene = Scene::on(w);
-    let task = scene.enqueue("retries").await;
+    let task = scene.enqueue("waits and retries").await;
     let frozen = view(Status::Retrying, 1, SCHEDULED, &[Queued, Started, RetryScheduled], &ONCE);
     let events = [Queued, Started, RetryScheduled, Retried, Started, Succeeded];
     let end = view(Status::Succeeded, 2, NOTHING, &events, &["started 1", "ended 1", "started 2", "ended 2"]);
-    settled_with_a_lost_reply(&scene, &task, frozen.failed(&[(1, Error)]), end.failed(&[(1, Error)])).await;
+    postponed_with_a_lost_reply(&scene, &task, frozen.failed(&[(1, Error)]), end.failed(&[(1, Error)])).await;
 }
 
 pub(super) async fn snoozed_with_a_lost_reply(w: &World) {
     let scene = Scene::on(w);
-    let task = scene.enqueue("snoozes").await;
+    let task = scene.enqueue("waits and snoozes").await;
     let frozen = view(Status::Delayed, 1, SCHEDULED, &[Queued, Started, RetryScheduled], &ONCE);
     let events = [Queued, Started, RetryScheduled, Queued, Started, Succeeded];
     let end = view(Status::Succeeded, 1, NOTHING, &events, &["started 1", "ended 1", "started 1", "ended 1"]);
-    settled_with_a_lost_reply(&scene, &task, frozen, end).await;
+    postponed_with_a_lost_reply(&scene, &task, frozen, end).await;
 }
 
 pub(super) async fn dead_lettered_with_a_lost_reply(w: &World) {

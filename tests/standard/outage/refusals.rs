@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dtq::types::TaskId;
-use dtq_tests::{ProgramFixture, RedisServer, TIMEOUT, eventually, http, lasting, task, temp_dir};
+use dtq_tests::{ProgramFixture, RedisServer, TIMEOUT, World, drains, eventually, http, lasting, task, temp_dir};
 
 use super::{LASTING, Site, Use, assert_works, outages};
 
@@ -98,12 +98,13 @@ async fn a_replica_without_the_library_can_be_read_and_a_new_worker_waits_for_it
 
 #[tokio::test(flavor = "multi_thread")]
 async fn draining_a_full_server_makes_room_for_new_tasks() {
-    let site = Site::with(&["--maxmemory", "20mb"]).await;
+    let w = World::redis_with(&["--maxmemory", "20mb"]).await;
+    let client = w.client();
     let large = || task("quick").payload(format!(r#"{{"n":1,"unused":"{}"}}"#, "x".repeat(5000)));
     let pair = |_| [large().build(), large().key(uuid::Uuid::new_v4().to_string()).build()];
-    let enqueue = |count| site.fixture.client.enqueue_raw((0..count / 2).flat_map(pair).collect());
-    let keyed = large().key("k").build();
-    let first = site.fixture.send::<u64>(keyed.clone()).await;
+    let enqueue = |count| client.enqueue_raw((0..count / 2).flat_map(pair).collect());
+    let keyed = async || client.enqueue_raw(vec![large().key("k").build()]).await.unwrap().remove(0).unwrap();
+    let first = keyed().await;
     let refusal = loop {
         if let Err(error) = enqueue(50).await {
             break error.to_string();
@@ -111,14 +112,12 @@ async fn draining_a_full_server_makes_room_for_new_tasks() {
     };
     assert!(refusal.contains("OOM"), "{refusal}");
 
-    let _program = site.fixture.worker(&[]).await;
-    let queue = site.fixture.client.queue("default");
-    eventually("the queue is drained", || async { (queue.stats().await.unwrap().unfinished() == 0).then_some(()) })
-        .await;
-    let used = || site.server.info("used_memory").unwrap().parse::<u64>().unwrap();
-    eventually("over half of the memory is free", || async { (used() < 10 << 20).then_some(()) }).await;
+    let _program = ProgramFixture::new(&w).worker(&[]).await;
+    drains("unfinished tasks", async || w.stats().await.unfinished()).await;
+    let used = || w.server().info("used_memory").unwrap().parse::<u64>().unwrap();
+    drains("bytes above half of the memory", async || used().saturating_sub(10 << 20)).await;
     enqueue(50).await.unwrap();
-    assert_eq!(site.fixture.send::<u64>(keyed).await.id(), first.id());
+    assert_eq!(keyed().await.id(), first.id());
 }
 
 #[tokio::test(flavor = "multi_thread")]

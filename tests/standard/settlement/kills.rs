@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dtq_tests::{Program, RedisServer, eventually};
+use dtq::clock::Clock;
+use dtq_tests::{Program, RedisServer, drains, eventually};
 
 use super::GROUP;
 
@@ -149,8 +150,10 @@ async fn claiming_ack_of_a_worker_that_was_stopped_too_long_is_refused() {
 /// A heartbeat that arrives after the acknowledgement finds no pending entry. The worker must not cancel the handler.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claiming_ack_of_many_is_never_taken_for_a_loss() {
-    const COUNT: usize = 5000;
+    const COUNT: u64 = 5000;
     let server = RedisServer::start();
+    // No entry becomes idle, so no lease is really lost, however slow the worker is.
+    server.stop_clock(Clock::System.now());
     let program = program_with(&server, None, "64").await;
     let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
     let mut pipeline = redis::pipe();
@@ -158,14 +161,11 @@ async fn claiming_ack_of_many_is_never_taken_for_a_loss() {
         pipeline.cmd("XADD").arg("shipments").arg("*").arg("id").arg(n).ignore();
     }
     pipeline.exec(&mut connection).unwrap();
-    let handled = |count| program.file("reports").matches("shipment ").count() >= count;
-    // Each part has the time limit of a busy machine.
-    for part in 1..5 {
-        eventually("another part is handled", || async { handled(part * COUNT / 5).then_some(()) }).await;
-    }
+    let handled = || program.file("reports").matches("shipment ").count() as u64;
+    drains("messages", async || COUNT.saturating_sub(handled())).await;
     let acked = || async {
         let groups: Vec<Vec<redis::Value>> = server.command(&["XINFO", "GROUPS", "shipments"]);
-        (handled(COUNT) && groups[0][5] == redis::Value::Int(0)).then_some(())
+        (groups[0][5] == redis::Value::Int(0)).then_some(())
     };
     eventually("all are acknowledged", acked).await;
     assert_eq!(program.lines("lease lost").len(), 0, "{}", program.log());
