@@ -21,9 +21,11 @@ cargo fmt --all --check
 step "lints"
 cargo clippy --locked --workspace --exclude dtq-tools --features standard,web --all-targets -- -D warnings
 
-step "tests"
+step "build"
 cargo test-standard --locked --no-run
-cargo build-for-tests --bin dtq
+cargo build-programs --locked
+
+step "tests"
 failures_last cargo test-standard --locked --no-fail-fast
 
 step "doc tests"

@@ -4,12 +4,16 @@ on:
   push:
     branches: [main]
   pull_request:
+  # These two also run the extended tier: every night, and on request before a release.
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
@@ -17,33 +21,38 @@ env:
   CARGO_TERM_COLOR: never
 
 jobs:
-  linux:
-    name: Linux, ${{ matrix.tier }} tier
+  gate:
+    name: Linux, standard tier and smoke tests
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 45
     container:
-      # The extended tier needs Debian, and the snapshots of compiler errors need this version of Rust.
+      # The snapshots of compiler errors need this version of Rust.
       image: rust:1.95-bookworm
       # Tests kill processes, and an init process reaps them.
       options: --init --shm-size 2g
-    strategy:
-      fail-fast: false
-      matrix:
-        tier: [standard, extended]
     steps:
       - uses: actions/checkout@v5
       - run: rustup component add clippy rustfmt
       - uses: Swatinem/rust-cache@v2
-        with:
-          key: ${{ matrix.tier }}
-      - if: matrix.tier == 'standard'
-        run: ./test.sh
-      - if: matrix.tier == 'extended'
-        uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run
+
+  extended:
+    name: Linux, extended tier
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      # The extended tier needs Debian.
+      image: rust:1.95-bookworm
+      options: --init --shm-size 2g
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup component add clippy
+      - uses: Swatinem/rust-cache@v2
+      - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - if: matrix.tier == 'extended'
-        run: ./test.sh extended
+      - run: ./test.sh extended
 
   macos:
     name: macOS, basic tier

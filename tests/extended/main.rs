@@ -1,4 +1,4 @@
-//! The extended tier: topologies, chaos, packaging, and checks by external tools. `./test.sh extended` installs the tools.
+//! The extended tier: topologies, exhaustive models, packaging, and checks by external tools. `./test.sh extended` installs the tools.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod browser;

@@ -1,46 +1,58 @@
 #!/usr/bin/env bash
-# The extended tier. Runs all parts, or those that the arguments name.
+# The extended tier. Runs all parts, or those that the arguments name. CONTRIBUTING.md says which part a change needs.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
 
-PARTS=(smoke lints docs features suite swarm topologies postgres servers oldest-rust)
-tools="$PWD/target/test-tools"
-valkey="$tools/valkey-9.1/bin/valkey-server"
+PARTS=(lints docs features packaging tools costs models swarm topologies postgres servers oldest-rust)
+installed="$PWD/target/test-tools"
+valkey="$installed/valkey-9.1/bin/valkey-server"
 
-# Repeats the tests of a lower tier that match the filters. A filter that matches nothing is an error.
-rerun() { # rerun TIER FILTER...
+# Runs the tests of one test program that match the filters. A filter that matches nothing is an error.
+run_tests() { # run_tests PROGRAM [FILTER | --OPTION]...
     local names filter
     names=$(cargo test-standard --locked --quiet --test "$1" -- --list)
     for filter in "${@:2}"; do
-        grep -qF -- "${filter#--skip=}" <<<"$names" || fail "no test of the $1 tier matches $filter: update $0"
+        filter=${filter#--skip=}
+        [[ $filter == --* ]] || grep -qF -- "$filter" <<<"$names" || fail "no test of $1 matches $filter: update $0"
     done
-    cargo test-standard --locked --quiet --test "$1" -- "${@:2}"
+    failures_last cargo test-standard --locked --quiet --test "$1" -- "${@:2}"
 }
 
-# A few minutes of this tier, for every change. It needs nothing that the standard tier has not installed.
+build_swarm() {
+    # With an example, the dependencies have the same features as for the tests, and are not built again.
+    cargo build --locked --workspace --features standard,web --bin swarm --example hello
+}
+
+# Lints dtq with only these features.
+lint_with() { # lint_with FEATURES
+    step "only these features: ${1:-none}"
+    CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features --features "$1" -- -D warnings
+}
+
+# A sample of the other parts, for every change. It needs no more tools than the standard tier.
 smoke() {
-    step "no default features"
-    cargo clippy --locked --quiet -p dtq --no-default-features -- -D warnings
+    lint_with ""
     step "a failover on each topology"
-    failures_last cargo test-extended --locked -- \
-        a_running_task_is_settled_on_the_new_primary a_client_finds_the_successor a_failover_loses_only_tasks
+    run_tests extended \
+        sentinel::a_running_task_is_settled_on_the_new_primary \
+        cluster::a_client_finds_the_successor \
+        replicas::a_failover_loses_only_tasks
     step "a swarm run on each store"
-    cargo build-for-tests --bin swarm
-    target/debug/swarm --store sqlite
-    target/debug/swarm --store redis
+    build_swarm
+    tests/extended/swarm.sh smoke
 }
 
 lints() {
     step "Lua lints"
     luacheck --quiet dtq/src/store/redis
     step "licences, sources and duplicates of dependencies"
-    "$tools/cargo-deny/bin/cargo-deny" --locked check licenses sources bans
+    "$installed/cargo-deny/bin/cargo-deny" --locked check licenses sources bans
     step "lints with all features, this tier and the tools"
     cargo clippy --locked --workspace --all-features --all-targets -- -D warnings
     cargo clippy --locked --workspace --all-features --test allocations --test extended -- -D warnings
     step "GitHub Actions workflow"
-    "$tools/actionlint/bin/actionlint"
+    "$installed/actionlint/bin/actionlint"
 }
 
 docs() {
@@ -49,80 +61,121 @@ docs() {
     # With an example, the dependencies have the same features as for the lints, and are not checked again.
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --all-features --lib --example hello --no-deps
     step "the book"
-    log=$(MDBOOK_LOG=warn "$tools/mdbook/bin/mdbook" build 2>&1) && [ -z "$log" ] || fail "$log"
+    log=$(MDBOOK_LOG=warn "$installed/mdbook/bin/mdbook" build 2>&1) && [ -z "$log" ] || fail "$log"
     step "links in the book"
     # The 404 page has absolute links, which depend on where the book is hosted.
-    "$tools/lychee/bin/lychee" --offline --no-progress --include-fragments --exclude-path 404.html target/book
+    "$installed/lychee/bin/lychee" --offline --no-progress --include-fragments --exclude-path 404.html target/book
 }
+
+# Each feature is in two sets that have no other feature in common, so code that needs another feature without enabling it
+# fails in one of them. For `subscribers`, the second set is the default features, which `cargo test` builds.
+FEATURE_SETS=(
+    cli,otel,linkme
+    cli,sqlite,time-zones
+    web,encryption,failpoints
+    web,tls,anyhow
+    tls,encryption,time-zones
+    simulation,otel,anyhow
+    subscribers,linkme,failpoints
+    simulation,redis
+)
 
 features() {
-    local names feature
-    names=$(sed -n '/^\[features\]/,/^\[/s/^\([a-z0-9_-]*\) = .*/\1/p' dtq/Cargo.toml)
-    [ -n "$names" ] || fail "no features found in dtq/Cargo.toml: update $0"
-    # Without a store or without `cli`, unused code is allowed. The combinations check the other cases.
-    for feature in "" $names web,redis cli,sqlite; do
-        step "only this feature: ${feature:-none}"
-        CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features --features "$feature" -- -D warnings
+    local names name set
+    names=$(sed -n '/^\[features\]/,/^\[/s/^\([a-z0-9_-]*\) = .*/\1/p' dtq/Cargo.toml | grep -vx default) ||
+        fail "no features found in dtq/Cargo.toml: update $0"
+    for name in $names; do
+        [[ " ${FEATURE_SETS[*]} " =~ [\ ,]${name}[\ ,] ]] || fail "add the $name feature to FEATURE_SETS in $0"
     done
-    step "all features except subscribers"
-    CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features \
-        --features "$(grep -vxE 'default|subscribers' <<<"$names" | paste -sd, -)" -- -D warnings
+    for set in "" "${FEATURE_SETS[@]}" "$(grep -vx subscribers <<<"$names" | paste -sd, -)"; do
+        lint_with "$set"
+    done
 }
 
-suite() {
-    step "unit tests of the tools"
-    cargo test --locked --workspace --features standard,web --bin bench --bin chaos --bin swarm
-    step "failovers, browser, OpenAPI, packaging and deployment files"
-    failures_last cargo test-extended --locked --no-fail-fast -- --skip instructions:: --skip chaos::
-    # A few at a time. On an overloaded machine, workers wait longer for the lock of a SQLite file than their short leases last.
-    step "chaos"
-    failures_last cargo test-extended --locked --no-fail-fast -- chaos:: --test-threads 4
-    # Alone, because a server under callgrind is slow enough without other tests beside it.
+packaging() {
+    step "the packaged crates in other programs"
+    run_tests extended packaging::
+}
+
+# Also runs every test of tests/extended that no other part names.
+tools() {
+    step "unit tests of the benchmarks"
+    cargo test --locked --quiet --workspace --features standard,web --bin bench
+    step "browser, OpenAPI, deployment files and programs in other languages"
+    cargo build-programs --locked
+    run_tests extended --skip=packaging:: --skip=instructions:: --skip=exhaustive:: --skip=topologies:: --skip=outbox::
+}
+
+costs() {
+    step "allocations"
+    cargo test-standard --locked --quiet --test allocations
     step "instructions of the server"
-    cargo test-extended --locked --quiet instructions:: -- --nocapture
+    run_tests extended instructions:: --nocapture
+}
+
+models() {
+    step "every state of the protocol"
+    run_tests extended exhaustive::
+    step "more random operations on each store"
+    DTQ_TEST_CASES=250 run_tests standard follows_the_model
+    step "more seeds on simulated time"
+    DTQ_TEST_CASES=20 run_tests basic ::simulated::
 }
 
 swarm() {
-    step "random features and faults, once on each store"
-    cargo build-for-tests --bin swarm
-    target/debug/swarm --runs 4
-    # A new feature changes the plan of every seed, so these faults are named.
-    step "a poison task, a step of the clock and a broken network"
-    target/debug/swarm --runs 1 --store redis --features ordered-groups,on-failure,outbox --faults poison,clock-back,network
-    step "two rounds of the soak test"
-    target/debug/swarm --soak 2 --store sqlite
+    step "unit tests of the swarm test"
+    cargo test --locked --quiet --workspace --features standard,web --bin swarm
+    step "random features and faults"
+    build_swarm
+    tests/extended/swarm.sh
 }
 
 topologies() {
-    step "the basic tier over Sentinel, with TLS and without functions"
-    DTQ_TEST_TOPOLOGY=sentinel rerun basic ::redis::
+    step "failovers, moving slots and outages of single nodes"
+    cargo build-programs --locked
+    run_tests extended topologies::
+    # Sentinel changes only how connections are made. These tests use each kind of connection.
+    step "clients and workers over Sentinel, with TLS and without functions"
+    DTQ_TEST_TOPOLOGY=sentinel run_tests basic \
+        client::calls::redis:: conformance::{cancel_requests,describe,events,listing,wait}::redis:: \
+        worker::{cancel,progress,run,schedules,stop,waiting}::redis:: workflows::{signals,steps}::redis::
+    # Any operation can touch a key in the wrong slot. This run also covers the Lua of Valkey.
     step "the basic tier on a Valkey cluster"
-    DTQ_TEST_TOPOLOGY=cluster DTQ_TEST_SERVER="$valkey" rerun basic ::redis::
+    DTQ_TEST_TOPOLOGY=cluster DTQ_TEST_SERVER="$valkey" run_tests basic ::redis::
 }
 
 postgres() {
     step "the outbox on Postgres"
-    DTQ_TEST_DATABASE=postgres cargo test-standard --locked --quiet --test outbox
+    cargo build-programs --locked
+    DTQ_TEST_DATABASE=postgres run_tests outbox
+    run_tests extended outbox::
 }
 
-on_server() ( # on_server PROGRAM BASIC_FILTER STANDARD_FILTER...
+on_server() ( # on_server PROGRAM TEST_PROGRAM FILTER...
     export DTQ_TEST_SERVER="$1"
-    step "$("$1" --version): ${*:2}"
-    rerun basic "$2"
-    rerun standard "${@:3}"
+    step "$("$1" --version | cut -d' ' -f1,3): ${*:2}"
+    run_tests "${@:2}"
 )
 
+# Servers differ in their commands, their Lua, their settings and their error messages. A worker reaches them only through the
+# store contract, so the tests of workers and programs are not repeated.
 servers() {
-    local version_dependent=(settlement:: redis_store::settings:: cli::)
-    # `::redis::` leaves out the `redis_only` modules, which count function calls. Sharded channels need Redis 7.
-    on_server "$tools/redis-6.2/bin/redis-server" ::redis:: "${version_dependent[@]}" --skip=::sharded_
-    on_server "$valkey" ::redis "${version_dependent[@]}"
-    # Newer systems install Redis 8, so every test that uses a server must pass on it.
-    on_server "$tools/redis-8.6/bin/redis-server" ::redis --skip=sqlite --skip=exhaustive::
+    local oldest="$installed/redis-6.2/bin/redis-server" newest="$installed/redis-8.6/bin/redis-server"
+    local lua=(conformance:: workflows:: --skip=::sqlite:: --skip=::simulated::)
+    local commands=(settlement:: redis_store::settings:: cli::doctor::redis cli::status::redis)
+    cargo build-programs --locked
+
+    # The `redis_only` modules count function calls, and sharded channels need Redis 7.
+    on_server "$oldest" basic "${lua[@]}" --skip=::redis_only::
+    on_server "$oldest" standard "${commands[@]}" --skip=::sharded_
+    on_server "$valkey" basic ::redis_only::
+    on_server "$valkey" standard "${commands[@]}"
+    on_server "$newest" basic "${lua[@]}" ::redis_only::
+    on_server "$newest" standard "${commands[@]}" redis_store:: outage:: previous_version:: --skip=sqlite
 }
 
 oldest-rust() (
-    export PATH="$tools/oldest-rust/bin:$PATH" CARGO_TARGET_DIR="$PWD/target/oldest-rust"
+    export PATH="$installed/oldest-rust/bin:$PATH" CARGO_TARGET_DIR="$PWD/target/oldest-rust"
     export CARGO_INCREMENTAL=0 RUSTFLAGS="-D unused"
     step "plain \`cargo test\` without a server, on $(rustc --version)"
     DTQ_TEST_SERVER=/nonexistent cargo test --locked --quiet
@@ -132,12 +185,16 @@ oldest-rust() (
 
 [ $# -gt 0 ] || set -- "${PARTS[@]}"
 for part in "$@"; do
-    [[ " ${PARTS[*]} " == *" $part "* ]] || fail "unknown part \"$part\": choose from ${PARTS[*]}"
+    [[ " smoke ${PARTS[*]} " == *" $part "* ]] || fail "unknown part \"$part\": choose from smoke ${PARTS[*]}"
 done
 
 step "requirements"
 if [ "$*" = smoke ]; then need_redis; else tests/extended/install.sh; fi
+
+times=()
 for part in "$@"; do
+    began=$SECONDS
     "$part"
+    times+=("$part ($((SECONDS - began)) s)")
 done
-step "passed: $*"
+step "passed: ${times[*]}"

@@ -20,7 +20,7 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ready:
         }
         assert!(started.elapsed() < TIMEOUT, "{what}: still not so after {TIMEOUT:?}");
         // A long wait polls less often, which leaves the processor to other tests.
-        tokio::time::sleep((started.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(10))).await;
+        tokio::time::sleep((started.elapsed() / 10).clamp(Duration::from_millis(2), Duration::from_millis(50))).await;
     }
 }
 

@@ -35,7 +35,7 @@ pub use checks::*;
 pub use database::{AppDatabase, RecordingPool, Statement, connect_pool};
 pub use eventually::{TIMEOUT, drains, eventually, lasting, promptly};
 pub use folders::{temp_dir, workspace_dir};
-pub use logs::logs_of;
+pub use logs::{CapturedLog, logs_of};
 pub use operations::Snapshot;
 pub use processes::*;
 pub use queues::{all_pages, applied};
@@ -43,7 +43,7 @@ pub use replies::{Reply, existing, in_progress};
 pub use schedules::{NIGHTLY, due_run, every};
 pub use servers::*;
 #[cfg(feature = "simulation")]
-pub use simulation::{SimulatedDatabase, SimulatedLog, SimulatedProcess, StoreCall, run_simulated, simulate};
+pub use simulation::{SimulatedDatabase, SimulatedProcess, StoreCall, run_simulated, simulate};
 pub use statuses::{CreatedTask, TTL};
 pub use tasks::{
     DEFAULT, HEARTBEAT_TIMEOUT, LEASE, RETENTION, TaskBuilder, claim_request, failure, info, queue, task, unknown_id,

@@ -7,7 +7,7 @@ use dtq::types::event::EventKind::{DuplicateAbsorbed, Queued, Reclaimed, Started
 use dtq::types::limits::LimitChanges;
 use dtq::types::{ErrorKind, Status};
 use dtq_tests::{
-    DEFAULT, Probe, SimulatedLog, SimulatedProcess, TIMEOUT, WorkerFixture, World, failures, lasting, on_simulated_time,
+    CapturedLog, DEFAULT, Probe, SimulatedProcess, TIMEOUT, WorkerFixture, World, failures, lasting, on_simulated_time,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -18,6 +18,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 async fn holds_a_lease(ctx: &Context, #[state] probe: &Probe, fails_if_cancelled: bool) -> Result<u32, TaskError> {
     probe.note(format!("started {}", ctx.attempt()));
     tokio::select! {
+        biased;
         () = probe.gate() => {}
         () = ctx.cancelled() => probe.note(format!("cancelled {}", ctx.attempt())),
     }
@@ -157,7 +158,7 @@ async fn fenced_off(fixture: &WorkerFixture<'_>, fails_if_cancelled: bool) -> (S
     lasting(MINUTE).await;
     assert_eq!(fixture.probe.notes(), ["started 1", "started 2"]);
 
-    let log = SimulatedLog::start();
+    let log = CapturedLog::start();
     old.resume();
     lasting(SECOND).await;
     assert_eq!(fixture.probe.notes(), ["started 1", "started 2", "cancelled 1", "ended 1"]);

@@ -4,7 +4,7 @@ use dtq::Worker;
 use dtq::prelude::*;
 use dtq::types::Status;
 use dtq_tests::{
-    LEASE, Probe, SimulatedLog, TIMEOUT, WorkerFixture, World, lasting, on_both_stores, on_simulated_time, queue,
+    CapturedLog, LEASE, Probe, TIMEOUT, WorkerFixture, World, lasting, on_both_stores, on_simulated_time, queue,
 };
 
 /// Notes and returns its metadata.
@@ -98,7 +98,7 @@ async fn each_log_line_about_an_attempt_has_it(w: &World) {
     let handle = logs_and_fails::enqueue().meta("request", "r1").on(&fixture.client).await.unwrap();
     w.claim_one().await;
     w.advance(2 * LEASE);
-    let log = SimulatedLog::start();
+    let log = CapturedLog::start();
     fixture.process().await;
     fixture.reaches(&handle, Status::DeadLettered).await;
     // The worker logs the failure when it gets the store's reply.

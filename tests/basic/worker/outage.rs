@@ -110,19 +110,15 @@ async fn a_lost_reply_to_a_settlement_costs_no_attempt(w: &World) {
 }
 
 /// The worker may not reclaim the task until it has had a heartbeat timeout of contact.
-#[test]
-#[ignore = "the SQLite store ends each wait at once while a lease has expired"]
-fn a_worker_does_not_spin_on_a_lease_that_it_may_not_reclaim_yet() {
-    dtq_tests::simulate(1, async |w| {
-        let fixture = WorkerFixture::new(w);
-        full_worker(&fixture, "lost").await.kill();
-        lasting(OUTAGE).await;
+async fn a_worker_does_not_spin_on_a_lease_that_it_may_not_reclaim_yet(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    full_worker(&fixture, "lost").await.kill();
+    lasting(OUTAGE).await;
 
-        let worker = fixture.process().await;
-        lasting(7 * SECOND).await;
-        let claims = worker.calls().iter().filter(|call| call.operation == "claim").count();
-        assert!(claims < 100, "{claims} claims");
-    });
+    let worker = fixture.process().await;
+    lasting(7 * SECOND).await;
+    let claims = worker.calls().iter().filter(|call| call.operation == "claim").count();
+    assert!(claims < 100, "{claims} claims");
 }
 
 on_simulated_time! {
@@ -131,4 +127,5 @@ on_simulated_time! {
     one_worker_that_is_cut_off_for_longer_than_leases_keeps_its_tasks,
     a_lost_reply_to_a_claim_costs_no_attempt,
     a_lost_reply_to_a_settlement_costs_no_attempt,
+    a_worker_does_not_spin_on_a_lease_that_it_may_not_reclaim_yet,
 }

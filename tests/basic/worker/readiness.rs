@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::{Readiness, RunningWorker, WorkerConfig};
-use dtq_tests::{Probe, SimulatedLog, SimulatedProcess, WorkerFixture, World, lasting, on_simulated_time};
+use dtq_tests::{CapturedLog, Probe, SimulatedProcess, WorkerFixture, World, lasting, on_simulated_time};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -55,7 +55,7 @@ async fn a_worker_whose_slots_are_taken_stays_ready(w: &World) {
 }
 
 async fn a_short_outage_does_not_end_readiness(w: &World) {
-    let log = SimulatedLog::start();
+    let log = CapturedLog::start();
     let (process, _worker, mut readiness) = ready_worker(&WorkerFixture::new(w), WorkerFixture::defaults()).await;
     process.refuse_connections();
     assert_eq!(change_within(&mut readiness, 7 * SECOND).await, None);

@@ -2,14 +2,12 @@
 
 mod database;
 mod fixture;
-mod logs;
 mod process;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
 pub use database::SimulatedDatabase;
-pub use logs::SimulatedLog;
 pub use process::{SimulatedProcess, StoreCall};
 
 use crate::World;

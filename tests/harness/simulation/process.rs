@@ -72,9 +72,8 @@ impl SimulatedProcess {
         Self { client: Client::with_store(w.store()), process, network }
     }
 
-    /// Starts a worker in this process. Its handlers can take the process as `#[state]`, for example to kill it.
-    pub async fn worker(&self, mut app: App, config: WorkerConfig) -> RunningWorker {
-        app.state(self.clone());
+    /// Starts a worker in this process. Its handlers can kill it through [`Process::current`].
+    pub async fn worker(&self, app: App, config: WorkerConfig) -> RunningWorker {
         self.run(Worker::new(self.client.clone(), app, config).unwrap().start()).await.unwrap()
     }
 

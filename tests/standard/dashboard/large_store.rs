@@ -31,10 +31,7 @@ const PAGES: [&str; 9] = [
 const READY: usize = 20_000;
 const DEAD: usize = 4_000;
 
-/// How long viewers share what the dashboard has read.
-const CACHE_TTL: Duration = Duration::from_secs(2);
-
-/// Runs a future while Tokio's clock stands still, so that no request or scan reaches its time limit on a busy machine.
+/// Runs a future while Tokio's clock stands still, so that no request, scan or cached value expires on a busy machine.
 async fn without_time_limits<T>(future: impl Future<Output = T>) -> T {
     // A paused clock does not jump to the next timer while a blocking task runs.
     let (_running, ended) = std::sync::mpsc::channel::<()>();
@@ -117,8 +114,7 @@ async fn on_redis(parts: usize) {
         let stats: String = w.server().command(&["INFO", "commandstats"]);
         let commands: u64 = between(&stats, ":calls=", ",").map(|calls| calls.parse::<u64>().unwrap()).sum();
         println!("Redis {path}: {time:.0?}, {:.0?} of the server, {commands} commands", server_time() - before);
-        let reads = 1 + time.as_secs() / CACHE_TTL.as_secs();
-        assert!(commands < reads * 300 * 45 && !stats.contains("cmdstat_scan"), "{path}: {stats}");
+        assert!(commands < 300 * 45 && !stats.contains("cmdstat_scan"), "{path}: {stats}");
     }
     large_payloads_are_downloads(w, &large).await;
     all_dead_letters_are_requeued_once(w, parts).await;

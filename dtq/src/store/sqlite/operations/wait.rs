@@ -21,7 +21,9 @@ use crate::store::{ClaimKind, Result, WaitRequest, WorkQuery};
 use crate::types::{QueueName, Status, Timestamp};
 
 impl SqliteStore {
-    /// Returns the queues that have something to claim, as soon as there is one: a ready task, a due task or an expired lease.
+    /// Returns the queues that have something to claim, as soon as there is one: a ready task or a due task.
+    ///
+    /// An expired lease does not count. The caller may not be allowed to reclaim it yet, and would then never wait.
     pub(super) async fn wait_for_work(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
         let _watcher = self.watch();
         let deadline = Deadline::after(wait.timeout);
@@ -65,7 +67,12 @@ pub(super) fn next_work(view: &View<'_>, query: &WorkQuery) -> JobResult<Vec<Opt
             && !state.paused
             && (state.has_running || suspects::any_waiting(view.conn, state.id)?);
         let until_work = state.time_until_work(view, query.kind, &query.unknown)?;
-        Ok(until_work.into_iter().chain(needs_checks.then_some(RECLAIM_INTERVAL)).min())
+        if !needs_checks {
+            return Ok(until_work);
+        }
+        let lease_end = first_key(view, state.id, Status::Running)?.map(Timestamp::from_millis);
+        let until_lease_end = lease_end.map(|end| end.since(view.now));
+        Ok(until_work.into_iter().chain(until_lease_end).chain([RECLAIM_INTERVAL]).min())
     };
     query.queues.iter().map(of_queue).collect()
 }
@@ -131,13 +138,13 @@ impl QueueState {
         Ok(first.map(|first| Timestamp::from_millis(first).since(view.now)))
     }
 
-    /// Returns when a task may start, a task or schedule is due, or a lease or the hold of a group ends.
+    /// Returns when a task may start, a task or schedule is due, or the hold of a group ends.
     fn next_work(&self, view: &View<'_>, unknown: &[String]) -> JobResult<Option<i64>> {
         if self.paused {
             return Ok(None);
         }
         let mut first = self.schedules_at.into_iter().chain(self.next_start(view, unknown)?).min();
-        for status in [Status::Delayed, Status::Retrying, Status::Waiting, Status::Running] {
+        for status in [Status::Delayed, Status::Retrying, Status::Waiting] {
             first = first.into_iter().chain(first_key(view, self.id, status)?).min();
         }
         if self.has_waiting {

@@ -1,10 +1,11 @@
 //! Activity: who changed something, and what happens now?
 
 use std::cmp::Reverse;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use maud::{Markup, html};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use crate::admin::unavailable::Unavailable;
 use crate::internal::phrases::{count, minute, time_of_day};
