@@ -61,8 +61,8 @@ async fn slow_reads_and_old_rows_are_reported_by_a_relay_without_a_worker(w: &Wo
     lasting(600 * SECOND).await;
     let latency = Duration::from_millis(260);
     let client = w.client();
-    let relay =
-        tokio::spawn(Relay::new(database.with_latency(latency), client.clone()).run_until(lasting(30 * SECOND)));
+    let relay = Relay::new(database.with_latency(latency), client.clone()).run_until(lasting(30 * SECOND));
+    let relay = tokio::spawn(SimulatedProcess::new(w).run(relay));
     let report = async || client.relays().await.unwrap().remove(0);
 
     lasting(SECOND).await;

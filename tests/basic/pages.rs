@@ -41,6 +41,18 @@ fn every_test_in_the_documentation_is_run() {
     assert!(examples >= 10, "only {examples} examples were found");
 }
 
+/// Rustdoc compiles the other examples as one program. If they conflict, it silently compiles each one alone, which takes minutes.
+#[test]
+fn every_example_that_declares_a_driver_is_a_program_of_its_own() {
+    for (path, text) in pages() {
+        for block in text.split("```").skip(1).step_by(2).filter(|block| block.contains("dtq::driver!")) {
+            let attributes = block.lines().next().unwrap();
+            let is_alone = attributes.contains("standalone_crate") || attributes.contains("test_harness");
+            assert!(is_alone, "{}: add `standalone_crate` to this block:\n{block}", path.display());
+        }
+    }
+}
+
 #[test]
 fn every_page_with_rust_code_is_a_doc_test() {
     let compiled = include_str!("../harness/pages.rs");

@@ -78,6 +78,7 @@ FEATURE_SETS=(
     simulation,otel,anyhow
     subscribers,linkme,failpoints
     simulation,redis
+    sqlite
 )
 
 features() {
@@ -161,7 +162,7 @@ on_server() ( # on_server PROGRAM TEST_PROGRAM FILTER...
 # store contract, so the tests of workers and programs are not repeated.
 servers() {
     local oldest="$installed/redis-6.2/bin/redis-server" newest="$installed/redis-8.6/bin/redis-server"
-    local lua=(conformance:: workflows:: --skip=::sqlite:: --skip=::simulated::)
+    local lua=(client:: conformance:: workflows:: --skip=::sqlite:: --skip=::simulated::)
     local commands=(settlement:: redis_store::settings:: cli::doctor::redis cli::status::redis)
     cargo build-programs --locked
 
@@ -171,7 +172,7 @@ servers() {
     on_server "$valkey" basic ::redis_only::
     on_server "$valkey" standard "${commands[@]}"
     on_server "$newest" basic "${lua[@]}" ::redis_only::
-    on_server "$newest" standard "${commands[@]}" redis_store:: outage:: previous_version:: --skip=sqlite
+    on_server "$newest" standard "${commands[@]}" redis_store:: outage:: previous_version:: follows_the_model --skip=sqlite
 }
 
 oldest-rust() (

@@ -37,7 +37,7 @@ pub fn run_on_sqlite(check: Check) {
 
 /// Runs a check on an empty Redis store. `DTQ_TEST_TOPOLOGY` selects `single` (the default), `sentinel` or `cluster`.
 ///
-/// Checks take turns on the servers. A check that calls [`World::server`] is the last one to use its servers.
+/// Checks reuse servers. A check that calls [`World::server`] is the last one to use its servers.
 #[cfg(feature = "standard")]
 pub fn run_on_redis(check: Check) {
     use crate::servers::pool;

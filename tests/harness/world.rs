@@ -114,14 +114,14 @@ impl World {
 
     /// Drops all handles, and opens the same data again.
     pub async fn reopened(self) -> Self {
-        let Self { store, home, .. } = self;
+        let Self { store, home, has_exposed_server } = self;
         drop(store);
-        Self::at(home).await
+        Self { has_exposed_server, ..Self::at(home).await }
     }
 
     /// The same store without data. Its clock continues.
     pub async fn emptied(self) -> Self {
-        let Self { store, home, .. } = self;
+        let Self { store, home, has_exposed_server } = self;
         drop(store);
         let home = match home {
             Home::Sqlite { clock, .. } => Home::Sqlite { dir: temp_dir(), clock },
@@ -131,7 +131,7 @@ impl World {
                 Home::Redis(servers)
             }
         };
-        Self::at(home).await
+        Self { has_exposed_server, ..Self::at(home).await }
     }
 
     /// The current time of the store's clock.

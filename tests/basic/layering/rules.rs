@@ -64,10 +64,12 @@ const OWNED: &[(&str, &str)] = &[
 /// The parts of the library that never run on simulated time, or that manage real threads.
 const REAL_TIME: &[&str] = &[
     "cli/",
-    "handler/threads.rs",
     "internal/signals.rs",
     "store/redis/",
-    "store/sqlite/engine/",
+    "store/sqlite/engine/connection.rs",
+    "store/sqlite/engine/locks.rs",
+    "store/sqlite/engine/reader.rs",
+    "store/sqlite/engine/writer.rs",
     "store/sqlite/tests.rs",
     "testing/",
     "web/",
@@ -75,7 +77,8 @@ const REAL_TIME: &[&str] = &[
 ];
 
 /// The files that connect the rest of the library to a simulation.
-const SIMULATION: &[&str] = &["internal/ids.rs", "internal/simulation/", "worker/health/supervise.rs"];
+const SIMULATION: &[&str] =
+    &["internal/ids.rs", "internal/simulation/", "store/sqlite/engine/simulated.rs", "worker/health/supervise.rs"];
 
 /// Checks that a file takes its time, its tasks and its randomness from the simulation, if there is one.
 pub(super) fn check_simulation(file: &str, text: &str) -> Vec<Violation> {

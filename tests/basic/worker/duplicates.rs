@@ -7,6 +7,7 @@ use dtq::prelude::*;
 use dtq::types::event::EventKind;
 use dtq::{RunningWorker, Worker};
 use dtq_tests::{LEASE, Probe, SimulatedProcess, WorkerFixture, World, eventually, on_both_stores, on_simulated_time};
+use futures_util::future::join_all;
 
 const TASKS: u32 = 60;
 const HOUR: Duration = Duration::from_secs(3600);
@@ -39,21 +40,24 @@ async fn assert_each_ran_once(w: &World, fixture: &WorkerFixture<'_>, workers: V
     assert!(runs.values().all(|&times| times == 1), "{runs:?}");
 }
 
-async fn lost_tasks_that_several_workers_look_for_run_once(w: &World) {
-    let fixture = WorkerFixture::new(w);
+/// Lets the leases of all tasks end before the workers start.
+async fn assert_lost_tasks_run_once(fixture: &WorkerFixture<'_>, workers: impl Future<Output = Vec<RunningWorker>>) {
+    let w = fixture.w;
     let handles = wanted_by_many::enqueue_many(0..TASKS).on(&fixture.client).await.unwrap();
     assert_eq!(w.claim(128).await.len(), handles.len());
     w.advance(2 * LEASE);
-    let mut workers = Vec::new();
-    for _ in 0..3 {
-        workers.push(SimulatedProcess::new(w).worker(fixture.app(), WorkerFixture::defaults()).await);
-    }
-    assert_each_ran_once(w, &fixture, workers).await;
+    assert_each_ran_once(w, fixture, workers.await).await;
     for handle in &handles {
         let kinds = w.events_of(handle.id()).await;
         let expected = [EventKind::Queued, EventKind::Started, EventKind::Reclaimed, EventKind::Started];
         assert_eq!(kinds, [&expected[..], &[EventKind::Succeeded]].concat());
     }
+}
+
+async fn lost_tasks_that_several_workers_look_for_run_once(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let start = async |_| SimulatedProcess::new(w).worker(fixture.app(), WorkerFixture::defaults()).await;
+    assert_lost_tasks_run_once(&fixture, join_all((0..3).map(start))).await;
 }
 
 async fn due_tasks_that_several_workers_move_run_once(w: &World) {
@@ -74,4 +78,16 @@ on_both_stores! {
 
 on_simulated_time! {
     lost_tasks_that_several_workers_look_for_run_once,
+}
+
+#[cfg(feature = "standard")]
+mod redis_only {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn lost_tasks_that_several_workers_look_for_run_once() {
+        let w = World::redis().await;
+        let fixture = WorkerFixture::new(&w);
+        assert_lost_tasks_run_once(&fixture, three_workers(&w, &fixture)).await;
+    }
 }

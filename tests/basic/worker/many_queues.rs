@@ -126,17 +126,20 @@ async fn plain_functions_in_several_queues_do_not_hide_an_async_task(w: &World) 
     worker.stop().await;
 }
 
-async fn lost_and_delayed_tasks_are_found_in_the_last_queue(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let wait = Duration::from_secs(30);
-    enqueue(&fixture, "lost", MANY - 1).await;
+/// Puts a task whose worker is gone and a delayed task into the last two queues. Both can start after `wait`.
+async fn enqueue_lost_and_delayed(fixture: &WorkerFixture<'_>, wait: Duration) {
+    enqueue(fixture, "lost", MANY - 1).await;
     let dying = Claim { queue: queue(&name(MANY - 1)), worker: worker("dying"), lease: wait, ..claim_request(1) };
-    assert_eq!(w.claim_with(dying).await.deliveries.len(), 1);
+    assert_eq!(fixture.w.claim_with(dying).await.deliveries.len(), 1);
     let delayed = is_noted_in_its_queue::enqueue("delayed".into()).queue(name(MANY - 2)).delay(wait);
     delayed.on(&fixture.client).await.unwrap();
+}
 
+async fn lost_and_delayed_tasks_are_found_in_the_last_queue(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    enqueue_lost_and_delayed(&fixture, Duration::from_secs(30)).await;
     let worker = start(&fixture, WorkerConfig::new().queues(names(MANY))).await;
-    lasting(wait + Duration::from_secs(5)).await;
+    lasting(Duration::from_secs(35)).await;
     assert_eq!(["lost", "delayed"].map(|text| fixture.probe.count(text)), [1, 1]);
     worker.stop().await;
 }
@@ -150,4 +153,21 @@ on_both_stores! {
 
 on_simulated_time! {
     lost_and_delayed_tasks_are_found_in_the_last_queue,
+}
+
+#[cfg(feature = "standard")]
+mod redis_only {
+    use super::*;
+
+    /// The last queues are on the second of the connections that wait.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn lost_and_delayed_tasks_are_found_in_the_last_queue() {
+        let w = World::redis().await;
+        let fixture = WorkerFixture::new(&w);
+        enqueue_lost_and_delayed(&fixture, Duration::from_millis(300)).await;
+        let worker = start(&fixture, WorkerFixture::config().queues(names(MANY))).await;
+        fixture.probe.wait_for("delayed", 1).await;
+        fixture.probe.wait_for("lost", 1).await;
+        worker.stop().await;
+    }
 }

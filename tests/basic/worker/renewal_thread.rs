@@ -1,4 +1,4 @@
-//! A thread of its own renews leases and sends heartbeats, even if handlers block the worker's runtime.
+//! A dedicated thread renews leases and sends heartbeats, even if handlers block the worker's runtime.
 
 use std::sync::Arc;
 use std::time::Duration;

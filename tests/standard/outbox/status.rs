@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use dtq::outbox::{Database, DatabaseFuture, Dialect, Relay};
 use dtq::types::outbox::{Backlog, RelayInfo};
-use dtq_tests::{AppDatabase, DEFAULT, ProgramFixture, World, eventually, http, lasting, on_both_stores, with};
+use dtq_tests::{
+    AppDatabase, DEFAULT, ProgramFixture, RecordingPool, World, eventually, http, lasting, on_both_stores, with,
+};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
@@ -11,8 +14,6 @@ use crate::program::numbered;
 /// Waits until the output of `doctor` contains a text, and returns it.
 async fn doctor_says(w: &World, words: &str) -> String {
     let cli = ProgramFixture::new(w);
-    // The first call builds the command.
-    cli.dtq(&["--help"]);
     let report = || async {
         lasting(Duration::from_millis(100)).await;
         Some(cli.dtq(&["doctor"]).out).filter(|report| report.contains(words))
@@ -85,7 +86,34 @@ async fn an_unreachable_database_is_reported_and_loses_nothing(w: &World) {
     f.record::<numbered>().await;
 }
 
+/// A pool on which a relay finds no due rows, so that they keep waiting.
+struct NeverReads(RecordingPool);
+
+impl Database<Self> for NeverReads {
+    fn dialect(&self) -> Dialect {
+        self.0.dialect()
+    }
+
+    fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
+        if parameter.contains("row_size") { Box::pin(async { Ok(Vec::new()) }) } else { self.0.query(sql, parameter) }
+    }
+}
+
+async fn the_age_of_the_oldest_row_is_reported(w: &World) {
+    const AGE: Duration = Duration::from_secs(600);
+    let f = Fixture::new(w).await;
+    f.commit(numbered::enqueue(0, 1)).await;
+    f.db.age_rows(AGE).await;
+
+    let client = w.client();
+    let relay = tokio::spawn(Relay::new(NeverReads(RecordingPool::new(&f.db)), client.clone()).run());
+    let backlog = eventually("a relay reports", || async { client.relays().await.unwrap().pop()?.backlog }).await;
+    assert!(backlog.waiting == 1 && (AGE..2 * AGE).contains(&backlog.oldest), "{backlog:?}");
+    relay.abort();
+}
+
 on_both_stores! {
+    the_age_of_the_oldest_row_is_reported,
     a_failing_row_is_shown_everywhere,
     a_missing_table_is_reported_until_it_is_created,
     an_unreachable_database_is_reported_and_loses_nothing,

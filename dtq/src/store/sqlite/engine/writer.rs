@@ -102,7 +102,7 @@ pub(crate) struct Writer {
     pub(crate) yield_until: Option<Instant>,
 }
 
-/// The way to the writer.
+/// Sends jobs to the writer.
 pub(crate) enum WriterHandle {
     Thread(Sender<Message>),
     /// A simulation has no other threads, so its callers run the writer themselves.

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::claim::RECLAIM_INTERVAL;
 use super::order;
 use super::{resumptions, suspects};
+use crate::internal::simulation;
 use crate::store::sqlite::SqliteStore;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::waiters::WakeReason;
@@ -52,6 +53,10 @@ impl SqliteStore {
             };
             if let Some(WakeReason::Task(position)) = deadline.wait_for(woken, times.into_iter().flatten().min()).await
             {
+                if simulation::is_active() {
+                    // The notification must cross the simulated network, like any other reply.
+                    self.read("wait", |_| Ok(())).await?;
+                }
                 return Ok(vec![wait.queues[position].clone()]);
             }
         }
