@@ -1,105 +1,139 @@
-//! Injects the planned faults.
+//! Injects the planned faults, and records in the ledger when they happened.
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
-use dtq_tests::Fault as NetworkFault;
+use anyhow::{Context, ensure};
+use dtq_tests::{Fault as NetworkFault, Proxy};
 use tokio::time::sleep;
 
-use crate::handlers::{LIST, poison, work};
-use crate::ledger::{self, Event, Ledger};
-use crate::plan::{Fault, Feature, Kind};
+use crate::fleet::Member;
+use crate::handlers::{LIST, poison, simple};
+use crate::ledger::{Event, Ledger, SECOND, now};
+use crate::plan::{Durability, Fault, Feature, Kind, WORKERS};
 use crate::run::{Run, eventually};
-use crate::servers::Servers;
+use crate::servers::{self, Servers};
 
 pub(crate) const STEP_BACK: Duration = Duration::from_secs(3600);
-
-/// The duration of faults that need not outlast a timeout.
-const BRIEF: Duration = Duration::from_secs(3);
 
 /// The number of slow tasks that are enqueued with the poison task.
 const NEIGHBOURS: usize = 20;
 
 impl Run {
     /// Waits for the time of a fault, and returns when it has ended.
-    pub(crate) async fn inject(&self, Fault { at, kind, target }: Fault) -> anyhow::Result<()> {
+    pub(crate) async fn inject(&self, Fault { at, kind, target, lasts }: Fault) -> anyhow::Result<()> {
         sleep(at).await;
-        // Longer than the time limits of a call and of the next connection together, and than a heartbeat timeout.
-        let long = Duration::from_secs(if self.plan.defaults { 20 } else { 8 });
-        let queue = self.plan.queues()[target % self.plan.queues().len()];
+        let member = match kind {
+            Kind::KillProducer | Kind::FrozenProducer | Kind::ProducerNetwork => &self.producer,
+            _ => &self.workers[target % WORKERS],
+        };
+        let tags = [self.plan.queues(), vec!["@fleet"]].concat();
+        let (tag, is_back) = (tags[target % tags.len()], target / tags.len() % 2 == 1);
+        let durability = self.plan.durability;
         match kind {
-            Kind::Kill => self.workers[target].lock().await.restart(),
-            Kind::Deploy => self.deploy(target).await,
+            Kind::Kill | Kind::KillProducer | Kind::Deploy => self.replace(member, kind, lasts).await,
+            Kind::FrozenWorker | Kind::FrozenProducer => self.freeze(member, kind, lasts).await,
             Kind::Poison => self.poison().await,
-            Kind::FrozenWorker => self.freeze_worker(target, long / 2).await,
-            Kind::Network => self.disturb(target, long / 2).await,
-            Kind::FrozenServer => self.on_servers(move |servers| servers.freeze(target, long)).await,
-            Kind::FullServer => self.on_servers(move |servers| servers.restrict(target, "maxmemory", 1, BRIEF)).await,
-            Kind::ReadOnlyServer => {
-                self.on_servers(move |servers| servers.restrict(target, "min-replicas-to-write", 9, BRIEF)).await
+            Kind::Network | Kind::ProducerNetwork | Kind::Refusal | Kind::Latency | Kind::TornReply => {
+                self.disturb(member, kind, lasts).await
             }
-            Kind::Restart => self.on_servers(|servers| servers.restart(BRIEF)).await,
-            Kind::Failover => self.on_servers(move |servers| servers.crash_primary(target)).await,
-            Kind::SlotMove => self.on_servers(move |servers| servers.move_slot(queue)).await,
+            Kind::FrozenServer => self.on_servers(kind, move |store| store.freeze(target, lasts)).await,
+            Kind::FullServer => self.on_servers(kind, move |store| store.restrict(target, "maxmemory", 1, lasts)).await,
+            Kind::ReadOnlyServer => {
+                self.on_servers(kind, move |store| store.restrict(target, "min-replicas-to-write", 9, lasts)).await
+            }
+            Kind::Restart => self.on_servers(kind, move |store| store.restart(lasts)).await,
+            Kind::PowerLoss => self.on_servers(kind, move |store| store.lose_power(durability, lasts)).await,
+            Kind::Failover => self.on_servers(kind, move |store| store.crash_primary(target % WORKERS)).await,
+            Kind::LossyFailover => self.on_servers(kind, move |store| store.fail_over_with_loss(tag, lasts)).await,
+            Kind::SlotMove => self.on_servers(kind, move |store| store.move_slot(tag, is_back, lasts)).await,
             Kind::ClockBack => {
+                let from = now();
                 self.clock.set_back(STEP_BACK);
+                self.ledger.fault(kind, "", from);
                 Ok(())
             }
             Kind::ClockForward => {
-                self.clock.advance(Duration::from_secs(600));
+                self.advance_clock(Duration::from_secs(600));
                 Ok(())
             }
+            Kind::Stall => Ok(()),
         }
-        .with_context(|| format!("the fault {kind:?} could not be injected"))
+        .with_context(|| format!("during the fault {kind:?}"))
+    }
+
+    pub(crate) fn advance_clock(&self, by: Duration) {
+        let from = now();
+        self.clock.advance(by);
+        self.ledger.fault(Kind::ClockForward, "", from);
     }
 
     async fn on_servers(
         &self,
+        kind: Kind,
         fault: impl FnOnce(&mut Servers) -> anyhow::Result<()> + Send + 'static,
     ) -> anyhow::Result<()> {
         let mut servers = self.servers.clone().lock_owned().await;
-        tokio::task::spawn_blocking(move || fault(&mut servers)).await?
+        let from = match (kind, self.plan.durability) {
+            (Kind::PowerLoss, Durability::None) => 0,
+            // The server postpones its writes to the file while a sync is in progress.
+            (Kind::PowerLoss, _) => now() - SECOND,
+            _ => now(),
+        };
+        tokio::task::spawn_blocking(move || fault(&mut servers)).await??;
+        self.ledger.fault(kind, "", from);
+        Ok(())
     }
 
-    async fn deploy(&self, target: usize) -> anyhow::Result<()> {
-        let mut worker = self.workers[target].lock().await;
-        worker.signal("TERM")?;
-        eventually(async || worker.exit_status().context("the worker does not stop")).await?;
-        worker.restart()
+    /// Ends a process, and starts the next one after `down`.
+    async fn replace(&self, member: &Member, kind: Kind, down: Duration) -> anyhow::Result<()> {
+        let mut process = member.process.lock().await;
+        process.supervise(&self.plan)?;
+        let from = now();
+        if kind == Kind::Deploy {
+            process.signal("TERM")?;
+            process.wait(&self.plan).await?;
+        }
+        process.kill()?;
+        self.ledger.fault(kind, &process.name(), from);
+        sleep(down).await;
+        process.start()
     }
 
+    /// The task records the fault itself, whenever it aborts a worker.
     async fn poison(&self) -> anyhow::Result<()> {
-        let max_attempts = self.plan.max_attempts();
-        // The key prevents a second poison task if the call is repeated.
-        let call = || poison::enqueue().idempotency_key("poison").max_attempts(max_attempts);
+        let caller = self.caller();
         // The queue is paused meanwhile, so that one worker claims the tasks together.
         let queue = self.client.queue("main");
         eventually(async || queue.pause("poison").await).await?;
-        self.enqueue(call).await?;
-        self.workload.expect("poison/worker_lost".to_owned());
+        // The key prevents a second poison task if the call is repeated.
+        caller.submit("poison/worker_lost", || poison::enqueue().idempotency_key("poison")).await?;
         for n in 0..NEIGHBOURS {
             let key = format!("neighbour-{n}");
-            self.enqueue(|| work::enqueue(key.clone(), 1000).max_attempts(max_attempts)).await?;
-            self.workload.expect(key);
+            caller.submit(&key, || simple::enqueue(key.clone(), 1000)).await?;
         }
         eventually(async || queue.resume("poison").await.map(drop)).await
     }
 
-    async fn freeze_worker(&self, target: usize, time: Duration) -> anyhow::Result<()> {
-        let worker = self.workers[target].lock().await;
-        worker.signal("STOP")?;
+    async fn freeze(&self, member: &Member, kind: Kind, time: Duration) -> anyhow::Result<()> {
+        let process = member.process.lock().await;
+        let (name, from) = (process.name(), now());
+        process.signal("STOP")?;
         sleep(time).await;
         if self.plan.has(Feature::ReliableLists) {
-            self.await_recovery(&worker.name()).await?;
+            self.await_recovery(&name).await?;
         }
-        worker.signal("CONT")
+        process.signal("CONT")?;
+        self.ledger.fault(kind, if servers::has_one_lock(self.plan.store) { "" } else { &name }, from);
+        Ok(())
     }
 
     /// Records when other workers have recovered the values of a frozen one. Gives up if another fault delays them.
     async fn await_recovery(&self, process: &str) -> anyhow::Result<()> {
-        let id = ledger::read(&self.folder).into_iter().find_map(|entry| match entry.event {
-            Event::Started(id) if entry.process == process => Some(id),
-            _ => None,
+        let id = self.ledger.read(|entries| {
+            entries.iter().find_map(|entry| match &entry.event {
+                Event::Started(id) if entry.process == process => Some(id.clone()),
+                _ => None,
+            })
         });
         let Some(id) = id else { return Ok(()) };
         let mut find_lists = redis::cmd("KEYS");
@@ -116,14 +150,37 @@ impl Run {
         Ok(())
     }
 
-    async fn disturb(&self, target: usize, time: Duration) -> anyhow::Result<()> {
-        let proxy = self.proxies.get(target).context("the worker has no proxy")?;
-        proxy.cut();
-        proxy.lose_reply_to("FCALL");
-        sleep(Duration::from_secs(1)).await;
-        proxy.set(NetworkFault::BlackHole);
+    async fn disturb(&self, member: &Member, kind: Kind, time: Duration) -> anyhow::Result<()> {
+        let proxy = member.proxy.as_ref().context("the process has no proxy")?.lock().await;
+        let from = now();
+        match kind {
+            Kind::Refusal => proxy.set(NetworkFault::Refuse),
+            Kind::Latency => proxy.set(NetworkFault::Delay(Duration::from_millis(150))),
+            Kind::TornReply => {
+                proxy.tear_next_reply();
+                await_reply(&proxy).await?;
+            }
+            _ => {
+                proxy.cut();
+                proxy.lose_reply_to("FCALL");
+                await_reply(&proxy).await?;
+                // The process connects again meanwhile.
+                sleep(Duration::from_millis(500)).await;
+                proxy.set(NetworkFault::BlackHole);
+            }
+        }
         sleep(time).await;
         proxy.set(NetworkFault::None);
+        self.ledger.fault(kind, &member.name, from);
         Ok(())
     }
+}
+
+/// Waits until the proxy has torn or lost a reply.
+async fn await_reply(proxy: &Proxy) -> anyhow::Result<()> {
+    eventually(async || {
+        ensure!(!proxy.is_trap_set(), "the process makes no calls");
+        Ok(())
+    })
+    .await
 }

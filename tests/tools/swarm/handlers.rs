@@ -1,14 +1,15 @@
-//! The tasks and subscribers. Each writes the key of its item to the ledger when it has completed it.
+//! The tasks and subscribers. Those with a [`Job`] record each attempt in the ledger, and the others their completed items.
 
+use std::fs::File;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::types::TaskId;
+use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Event, Ledger};
-use crate::plan::Feature;
-use crate::workflows;
+use crate::ledger::{End, Event, Execution, Ledger, Receipt, now};
+use crate::plan::{Feature, Kind};
+use crate::workload::workflows;
 
 pub(crate) const STREAM: &str = "stream";
 pub(crate) const CLAIMING: &str = "claiming";
@@ -17,32 +18,79 @@ pub(crate) const LIST: &str = "list";
 /// The keys that the schedules write.
 pub(crate) const SCHEDULES: [&str; 2] = ["tick", "tock"];
 
+/// The metadata key whose value is the key of the item.
+pub(crate) const ITEM: &str = "item";
+
 /// Registers the functions of some features, and those that every run uses.
 pub(crate) fn register(app: &mut App, features: &[Feature]) {
-    app.only_registered().register::<work>().register::<poison>().register::<poison_failed>();
+    app.only_registered().register::<work>().register::<simple>().register::<poison>().register::<poison_failed>();
     for feature in features {
         match feature {
-            Feature::Retries => app.register::<flaky>(),
-            Feature::PlainFunctions => app.register::<plain>(),
+            Feature::PlainFunctions => app.register::<plain>().register::<simple_plain>(),
             Feature::Groups => app.register::<grouped>(),
-            Feature::OrderedGroups => app.register::<in_order>(),
-            Feature::OnFailure => app.register::<rejected>().register::<rejected_failed>(),
             Feature::Rates => app.register::<rated>(),
+            Feature::OrderedGroups => app.register::<in_order>().register::<in_order_failed>(),
+            Feature::OnFailure => app.register::<guarded>().register::<guarded_failed>(),
             Feature::Batches => app.register::<batched>(),
             Feature::Debounce => app.register::<debounced>(),
             Feature::Checkpoints => app.register::<resumed>(),
-            Feature::Workflows => workflows::register(app),
+            Feature::Workflows => workflows::register(app).register::<fails_once>(),
             Feature::Schedules => app.register::<tick>().register::<tock>().register::<nightly>(),
             Feature::Streams => app.subscribe::<on_entry>(),
             Feature::Claiming => app.subscribe::<on_claimed_entry>(),
             Feature::ReliableLists => app.subscribe::<on_value>(),
-            Feature::Tasks
-            | Feature::Delays
-            | Feature::UniqueKeys
-            | Feature::IdempotencyKeys
-            | Feature::Outbox
-            | Feature::OperatorActions => app,
+            _ => app,
         };
+    }
+}
+
+/// What a task does in its attempts.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Job {
+    pub(crate) key: String,
+    pub(crate) millis: u64,
+    pub(crate) behavior: Behavior,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Behavior {
+    #[default]
+    Succeeds,
+    /// Fails in this many attempts, and then succeeds.
+    Fails(u32),
+    /// Panics in this many attempts, and then succeeds.
+    Panics(u32),
+    /// Snoozes in every other execution, on average.
+    Snoozes,
+    /// Returns a permanent error.
+    Rejected,
+    /// Fails in all of its attempts.
+    Exhausted,
+}
+
+impl Job {
+    /// Ends an execution as designed. The result of a success is the token of the execution.
+    fn finish(&self, ctx: &Context, mut execution: Execution<'_>) -> Result<String, TaskError> {
+        let failure = || (End::Failed, Err(TaskError::new("fails on purpose")));
+        let outcome;
+        (execution.end, outcome) = match self.behavior {
+            Behavior::Exhausted => failure(),
+            Behavior::Fails(times) | Behavior::Panics(times) if ctx.attempt() <= times => failure(),
+            Behavior::Snoozes if fastrand::bool() => (End::Snoozed, Err(TaskError::snooze(Duration::from_millis(100)))),
+            Behavior::Rejected => (End::Rejected, Err(TaskError::permanent("fails on purpose"))),
+            _ => (End::Succeeded, Ok(execution.token.clone())),
+        };
+        assert!(outcome.is_ok() || !matches!(self.behavior, Behavior::Panics(_)), "panics on purpose");
+        outcome
+    }
+
+    pub(crate) fn secret(&self) -> Secret<String> {
+        Secret::new(format!("password of {}", self.key))
+    }
+
+    /// Returns the key if the metadata and the secret are those that the task was enqueued with.
+    fn verified_key(&self, ctx: &Context, secret: &Secret<String>) -> Option<String> {
+        (ctx.meta(ITEM) == Some(&self.key) && secret.expose() == self.secret().expose()).then(|| self.key.clone())
     }
 }
 
@@ -50,79 +98,112 @@ async fn pause(millis: u64) {
     tokio::time::sleep(Duration::from_millis(millis)).await;
 }
 
-#[dtq::task(queue = "main")]
-pub(crate) async fn work(#[state] ledger: &Ledger, key: String, millis: u64) {
-    pause(millis).await;
-    ledger.done(key);
-}
-
-#[dtq::task(queue = "main", on_failure = poison_failed)]
-pub(crate) async fn poison() {
-    pause(200).await;
-    std::process::abort();
-}
-
-#[dtq::task(queue = "main", max_attempts = 100)]
-async fn poison_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedTask<poison>) {
-    record_failure(ctx, ledger, failed.id, format!("poison/{}", failed.error.kind));
-}
-
-/// Fails permanently. Its `on_failure` task completes the item.
-#[dtq::task(queue = "other", dead_letter = false, on_failure = rejected_failed)]
-pub(crate) async fn rejected(key: Secret<String>, millis: u64) -> Result<(), TaskError> {
-    pause(millis).await;
-    Err(TaskError::permanent(format!("{key:?} fails on purpose")))
-}
-
-#[dtq::task(queue = "other", max_attempts = 100, retention = "5m")]
-async fn rejected_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedTask<rejected>) {
-    record_failure(ctx, ledger, failed.id, failed.args.key.into_inner());
-}
-
-fn record_failure(ctx: &Context, ledger: &Ledger, failed: TaskId, key: String) {
-    ledger.write(Event::HandledFailure { failed, handler: ctx.task_id().clone() });
-    ledger.done(key);
-}
-
-#[dtq::task(queue = "main", backoff = fixed("200ms"))]
-pub(crate) async fn flaky(ctx: &Context, #[state] ledger: &Ledger, key: String) -> Result<(), TaskError> {
-    if ctx.attempt() == 1 {
-        return Err(TaskError::new("fails on purpose"));
-    }
-    ledger.done(key);
-    Ok(())
+#[dtq::task(queue = "main", backoff = exponential(base = "100ms", cap = "1s", jitter = 0.5))]
+pub(crate) async fn work(ctx: &Context, #[state] ledger: &Ledger, job: Job) -> Result<String, TaskError> {
+    let execution = ledger.begin(ctx, &job.key);
+    pause(job.millis).await;
+    job.finish(ctx, execution)
 }
 
 #[dtq::task(queue = "threads")]
-pub(crate) fn plain(#[state] ledger: &Ledger, key: String, millis: u64) {
+pub(crate) fn plain(ctx: &Context, #[state] ledger: &Ledger, job: Job) -> Result<String, TaskError> {
+    let execution = ledger.begin(ctx, &job.key);
+    std::thread::sleep(Duration::from_millis(job.millis));
+    job.finish(ctx, execution)
+}
+
+/// `checks/concurrency.rs` has the same limits.
+#[dtq::task(queue = "limited", group = "{customer}", group_concurrency = 2, concurrency = 5)]
+pub(crate) async fn grouped(
+    ctx: &Context,
+    #[state] ledger: &Ledger,
+    job: Job,
+    customer: u32,
+) -> Result<String, TaskError> {
+    let _ = customer;
+    work(ctx, ledger, job).await
+}
+
+/// `checks/rates.rs` has the same limits.
+#[dtq::task(queue = "limited", group = "{customer}", group_rate = "5/s", rate = "20/s", burst = 2)]
+pub(crate) async fn rated(
+    ctx: &Context,
+    #[state] ledger: &Ledger,
+    job: Job,
+    customer: u32,
+) -> Result<String, TaskError> {
+    grouped(ctx, ledger, job, customer).await
+}
+
+/// The retry delay is long enough for later tasks of the group to arrive.
+#[dtq::task(queue = "main", group = "{customer}", ordered, on_failure = in_order_failed, backoff = fixed("600ms"))]
+pub(crate) async fn in_order(
+    ctx: &Context,
+    #[state] ledger: &Ledger,
+    job: Job,
+    secret: Secret<String>,
+    customer: u32,
+) -> Result<String, TaskError> {
+    let _ = customer;
+    guarded(ctx, ledger, job, secret).await
+}
+
+#[dtq::task(queue = "other", on_failure = guarded_failed, backoff = fixed("100ms"))]
+pub(crate) async fn guarded(
+    ctx: &Context,
+    #[state] ledger: &Ledger,
+    job: Job,
+    secret: Secret<String>,
+) -> Result<String, TaskError> {
+    job.verified_key(ctx, &secret).ok_or_else(|| TaskError::permanent("the secret or the metadata has changed"))?;
+    work(ctx, ledger, job).await
+}
+
+#[dtq::task(queue = "main", on_failure = poison_failed)]
+pub(crate) async fn poison(#[state] ledger: &Ledger) {
+    pause(200).await;
+    ledger.fault(Kind::Poison, &ledger.process, now());
+    std::process::abort();
+}
+
+#[dtq::task(queue = "main", max_attempts = 100, retention = "24h")]
+async fn in_order_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedTask<in_order>) {
+    record_failure(ctx, ledger, &failed, failed.args.job.verified_key(ctx, &failed.args.secret));
+    pause(20).await;
+}
+
+#[dtq::task(queue = "other", max_attempts = 100, retention = "24h")]
+async fn guarded_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedTask<guarded>) {
+    record_failure(ctx, ledger, &failed, failed.args.job.verified_key(ctx, &failed.args.secret));
+}
+
+#[dtq::task(queue = "main", max_attempts = 100, retention = "24h")]
+async fn poison_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedTask<poison>) {
+    record_failure(ctx, ledger, &failed, ctx.meta(ITEM).map(str::to_owned));
+    ledger.done(format!("poison/{}", failed.error.kind));
+}
+
+fn record_failure<T: Task>(ctx: &Context, ledger: &Ledger, failed: &FailedTask<T>, key: Option<String>) {
+    let (handler, error_kind) = (ctx.task_id().clone(), failed.error.kind.to_string());
+    ledger.write(Event::HandledFailure(Receipt { handler, failed: failed.id.clone(), error_kind, key }));
+}
+
+#[dtq::task(queue = "main")]
+pub(crate) async fn simple(#[state] ledger: &Ledger, key: String, millis: u64) {
+    pause(millis).await;
+    ledger.done(key);
+}
+
+#[dtq::task(queue = "threads")]
+pub(crate) fn simple_plain(#[state] ledger: &Ledger, key: String, millis: u64) {
     std::thread::sleep(Duration::from_millis(millis));
     ledger.done(key);
 }
 
-#[dtq::task(queue = "other", group = "{customer}", group_concurrency = 1, concurrency = 3)]
-pub(crate) async fn grouped(#[state] ledger: &Ledger, key: String, customer: u32) {
-    work(ledger, key, 20 + u64::from(customer)).await;
-}
-
-/// The retry delay is long enough for later tasks of the group to arrive.
-#[dtq::task(queue = "main", group = "{customer}", ordered, backoff = fixed("600ms"))]
-pub(crate) async fn in_order(
-    ctx: &Context,
-    #[state] ledger: &Ledger,
-    key: String,
-    customer: usize,
-    fails_once: bool,
-) -> Result<(), TaskError> {
-    if fails_once {
-        return flaky(ctx, ledger, key).await;
-    }
-    work(ledger, key, 20 + customer as u64).await;
-    Ok(())
-}
-
-#[dtq::task(queue = "other", rate = "20/s")]
-pub(crate) async fn rated(#[state] ledger: &Ledger, key: String) {
-    ledger.done(key);
+/// Fails permanently unless an earlier execution has left a file in the folder of the run.
+#[dtq::task(queue = "other")]
+pub(crate) async fn fails_once(file: String) -> Result<(), TaskError> {
+    if File::create_new(file).is_ok() { Err(TaskError::permanent("fails on purpose")) } else { Ok(()) }
 }
 
 #[dtq::task(queue = "main", batch(size = 4, wait = "500ms"))]

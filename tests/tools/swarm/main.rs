@@ -1,5 +1,5 @@
-//! Swarm testing: each seed combines a random subset of the features with a random subset of the faults, and checks that
-//! all work is done and that every worker recovers. See docs/internals/reliability.md.
+//! Swarm testing: each seed combines a random subset of the features with a random subset of the faults, and accounts for
+//! every task. See docs/internals/reliability.md.
 //!
 //! `cargo run -p dtq-tools --bin swarm -- --store redis --seed 1 --runs 10`
 //!
@@ -14,14 +14,12 @@ mod faults;
 mod fleet;
 mod handlers;
 mod ledger;
-#[path = "../chaos/order.rs"]
-mod order;
 mod plan;
 mod run;
 mod servers;
 mod soak;
+mod stalls;
 mod worker;
-mod workflows;
 mod workload;
 
 use std::path::{Path, PathBuf};
@@ -32,8 +30,9 @@ use dtq_tests::ServerClock;
 use tokio::runtime::Runtime;
 
 use plan::{Choices, Plan};
+use workload::producer;
 
-/// Combines random features with random faults, and checks that every worker recovers
+/// Combines random features with random faults, accounts for every task, and checks that every worker recovers
 #[derive(Debug, Parser)]
 #[command(name = "swarm")]
 struct Cli {
@@ -63,12 +62,15 @@ enum Role {
     Run { folder: PathBuf, chart: Option<PathBuf> },
     #[command(hide = true)]
     Worker(worker::Arguments),
+    #[command(hide = true)]
+    Producer(worker::Arguments),
 }
 
 fn main() -> anyhow::Result<ExitCode> {
     let cli = Cli::parse();
     let has_passed = match &cli.role {
         Some(Role::Worker(arguments)) => Runtime::new()?.block_on(worker::run(arguments)).map(|()| true)?,
+        Some(Role::Producer(arguments)) => Runtime::new()?.block_on(producer::run(arguments)).map(|()| true)?,
         Some(Role::Run { folder, chart }) => {
             let clock = ServerClock::new(folder);
             Runtime::new()?.block_on(run::run(folder, clock, chart.as_deref()))?

@@ -1,25 +1,23 @@
-//! One run: starts the store and the workers, injects the faults under load, and checks the outcome.
+//! One run: starts the store and the processes, injects the faults under load, and checks the outcome.
 
-use std::os::unix::process::ExitStatusExt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use dtq::Client;
 use dtq_tests::{AppDatabase, Proxy, RedisServer, ServerClock, ServerConfig};
 use futures_util::future::try_join_all;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use crate::fleet::Member;
+use crate::ledger::{Accepted, Ledger};
 use crate::plan::{Plan, WORKERS};
-use crate::servers::Servers;
-use crate::workload::Workload;
-use crate::{checks, soak, worker};
-
-const SIGABRT: i32 = 6;
+use crate::servers::{self, Servers};
+use crate::workload::Caller;
+use crate::{checks, soak, stalls};
 
 /// How long anything may take that must happen eventually.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -29,16 +27,17 @@ pub(crate) struct Run {
     pub(crate) plan: Plan,
     pub(crate) folder: PathBuf,
     pub(crate) client: Client,
+    pub(crate) ledger: Ledger,
     /// The client of the server with messages.
     pub(crate) messages: redis::Client,
-    /// A fault locks its target, so that each has one at a time.
+    /// A fault locks the servers, so that they have one at a time.
     pub(crate) servers: Arc<Mutex<Servers>>,
-    pub(crate) workers: Vec<Mutex<Member>>,
-    /// One for each worker of a single server.
-    pub(crate) proxies: Vec<Proxy>,
+    pub(crate) workers: Vec<Member>,
+    pub(crate) producer: Member,
     pub(crate) clock: ServerClock,
     pub(crate) database: AppDatabase,
-    pub(crate) workload: Workload,
+    /// The workflows that may still need a cancellation or a requeue.
+    pub(crate) open_workflows: Mutex<Vec<Accepted>>,
     /// The server with messages, unless it is the store.
     _messages_server: Option<RedisServer>,
 }
@@ -47,10 +46,14 @@ pub(crate) struct Run {
 pub(crate) async fn run(folder: &Path, clock: ServerClock, chart: Option<&Path>) -> anyhow::Result<bool> {
     let began = Instant::now();
     let mut run = Run::start(folder, clock).await?;
-    let outcome = match run.plan.soak {
-        Some(duration) => soak::run(&mut run, duration, chart).await,
-        None => run.round().await,
+    let outcome = async {
+        let items = match run.plan.soak {
+            Some(duration) => soak::run(&mut run, duration, chart).await?,
+            None => run.round().await?,
+        };
+        run.stop_workers().await.map(|()| items)
     };
+    let outcome = Box::pin(outcome).await;
     let seconds = began.elapsed().as_secs();
     match &outcome {
         Ok(items) => println!("  passed: {items} items in {seconds} s"),
@@ -62,80 +65,95 @@ pub(crate) async fn run(folder: &Path, clock: ServerClock, chart: Option<&Path>)
 impl Run {
     async fn start(folder: &Path, clock: ServerClock) -> anyhow::Result<Self> {
         let plan = Plan::read(folder)?;
-        let servers = Servers::start(plan.store, folder)?;
-        let url = servers.url();
-        let mut proxies = Vec::new();
-        let mut messages_server = None;
-        let messages_url = match &servers {
-            Servers::Redis(server) => {
-                proxies = try_join_all((0..WORKERS).map(|_| Proxy::to(server.port()))).await?;
-                server.url()
-            }
-            _ => messages_server.insert(ServerConfig::default().start()?).url(),
-        };
+        let servers = Servers::start(&plan, folder)?;
+        servers.watch(folder)?;
+        stalls::watch_disk(folder)?;
+        let url = servers.url(plan.durability);
+        let client = servers::connect(&plan, &url)?;
+        let database = AppDatabase::sqlite_in(folder).await;
+        let has_messages = servers.single().is_some() && !plan.may_lose_accepted();
+        let messages_server = (!has_messages).then(|| ServerConfig::default().start()).transpose()?;
+        let messages_url = messages_server.as_ref().map_or(url.clone(), RedisServer::url);
 
-        let start_worker = |number: usize| {
-            let direct = || [url.clone(), messages_url.clone()];
-            let urls = proxies.get(number).map_or_else(direct, |proxy| [proxy.url(), proxy.url()]);
-            Member::start(number, folder, urls).map(Mutex::new)
+        let member = async |role, number| {
+            let proxy = match servers.single() {
+                Some(server) => Some(Proxy::to(server.port()).await?),
+                None => None,
+            };
+            let url = proxy.as_ref().map_or(url.clone(), Proxy::url);
+            let messages_url = if has_messages { url.clone() } else { messages_url.clone() };
+            anyhow::Ok(Member::new(role, number, folder, [url, messages_url], proxy))
         };
+        let producer = member("producer", 0).await?;
+        let workers = try_join_all((0..WORKERS).map(|number| member("worker", number))).await?;
+        for worker in &workers {
+            worker.process.lock().await.start()?;
+        }
         Ok(Self {
-            database: AppDatabase::sqlite_in(folder).await,
-            client: worker::connect(&plan, &url)?,
-            workers: (0..WORKERS).map(start_worker).collect::<anyhow::Result<_>>()?,
+            ledger: Ledger::open(folder, "main")?,
             messages: redis::Client::open(messages_url)?,
             servers: Arc::new(Mutex::new(servers)),
             folder: folder.to_owned(),
-            workload: Workload::default(),
+            open_workflows: Mutex::default(),
             _messages_server: messages_server,
             plan,
-            proxies,
+            client,
+            workers,
+            producer,
             clock,
+            database,
         })
+    }
+
+    pub(crate) fn caller(&self) -> Caller<'_> {
+        Caller { plan: &self.plan, client: &self.client, ledger: &self.ledger, folder: &self.folder }
     }
 
     /// Injects the faults of the plan under load, and runs all checks. Returns the number of completed items.
     pub(crate) async fn round(&self) -> anyhow::Result<usize> {
         tokio::select! {
-            outcome = self.inject_and_check() => outcome?,
-            Err(error) = self.supervise() => return Err(error),
+            items = Box::pin(self.inject_and_check()) => items,
+            Err(error) = self.supervise() => Err(error),
             // Dropping the run stops its processes.
             () = dtq::shutdown_signal() => bail!("interrupted"),
         }
-        Ok(self.workload.count())
     }
 
-    async fn inject_and_check(&self) -> anyhow::Result<()> {
+    async fn inject_and_check(&self) -> anyhow::Result<usize> {
         checks::every_worker_runs_new_work(self, "start").await?;
-        let faults_ended = CancellationToken::new();
+        self.producer.process.lock().await.start()?;
         let faults = async {
             let began = Instant::now();
             try_join_all(self.plan.faults.iter().map(|fault| self.inject(*fault))).await?;
             // Workers must also recover while new work arrives.
             sleep(Duration::from_secs(2)).await;
-            if self.plan.soak.is_some() {
-                sleep(soak::ROUND.saturating_sub(began.elapsed())).await;
-            }
-            faults_ended.cancel();
-            Ok(())
+            sleep(self.plan.span.saturating_sub(began.elapsed())).await;
+            let mut producer = self.producer.process.lock().await;
+            File::create(self.caller().end_marker())?;
+            producer.wait(&self.plan).await
         };
-        let calls = try_join_all(self.plan.features.iter().map(|feature| self.keep_calling(*feature, &faults_ended)));
-        tokio::try_join!(faults, calls)?;
+        tokio::try_join!(faults, self.keep_calling())?;
         checks::all(self).await
     }
 
-    /// Restarts the workers that the poison task has aborted. Returns an error if one exits for another reason.
     async fn supervise(&self) -> anyhow::Result<()> {
         loop {
-            for mut worker in self.workers.iter().filter_map(|worker| worker.try_lock().ok()) {
-                if let Some(status) = worker.exit_status() {
-                    let is_poisoned = self.plan.has_poison() && status.signal() == Some(SIGABRT);
-                    ensure!(is_poisoned, "{} exited by itself: {status}", worker.name());
-                    worker.restart()?;
-                }
+            for mut process in self.workers.iter().chain([&self.producer]).flat_map(|member| member.process.try_lock())
+            {
+                process.supervise(&self.plan)?;
             }
             sleep(Duration::from_millis(100)).await;
         }
+    }
+
+    async fn stop_workers(&self) -> anyhow::Result<()> {
+        let stop = async |worker: &Member| {
+            let mut process = worker.process.lock().await;
+            process.signal("TERM")?;
+            process.wait(&self.plan).await
+        };
+        try_join_all(self.workers.iter().map(stop)).await?;
+        checks::logs_report_no_bug(&self.folder)
     }
 }
 
@@ -144,11 +162,16 @@ pub(crate) async fn eventually<T, E: Into<anyhow::Error>>(
     mut call: impl AsyncFnMut() -> Result<T, E>,
 ) -> anyhow::Result<T> {
     let began = Instant::now();
+    let mut has_warned = false;
     loop {
         match call().await {
             Ok(value) => return Ok(value),
             Err(error) if began.elapsed() > TIMEOUT => return Err(error.into()),
-            Err(_) => sleep(Duration::from_millis(250)).await,
+            Err(error) if began.elapsed() > TIMEOUT / 4 && !has_warned => {
+                eprintln!("  still waiting: {:#}", error.into());
+                has_warned = true;
+            }
+            Err(_) => sleep(Duration::from_millis(100)).await,
         }
     }
 }

@@ -1,13 +1,42 @@
-//! The store of a run, and its faults. All methods block.
+//! The store of a run, and its faults. This file and `plan/` have all that depends on the kind of store. All methods block.
 
+use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::bail;
-use dtq_tests::{Appendonly, Cluster, RedisServer, Sentinels, ServerConfig};
+use anyhow::{Context, bail, ensure};
+use dtq::{Client, KeyRing, RedisOptions, SqliteOptions, Synchronous};
+use dtq_tests::{Appendonly, Cluster, RedisServer, Sentinels, ServerConfig, replication};
 
-use crate::plan::{Store, WORKERS};
+use crate::plan::{Durability, Kind, Plan, Store, WORKERS};
+use crate::stalls;
+use crate::worker::SHORT;
+
+/// The id of the encryption key of all processes.
+pub(crate) const KEY_ID: &str = "swarm";
+
+/// Returns a client. Its event log holds a whole run, except in a soak test, where the store must stop growing.
+pub(crate) fn connect(plan: &Plan, url: &str) -> anyhow::Result<Client> {
+    let client = if plan.soak.is_some() {
+        Client::connect(url)?
+    } else if let Some(file) = url.strip_prefix("sqlite:") {
+        let synchronous = if plan.durability == Durability::Full { Synchronous::Full } else { Synchronous::Normal };
+        Client::sqlite(file, SqliteOptions::default().synchronous(synchronous).event_log_size(10_000_000))?
+    } else {
+        let options = RedisOptions::default().event_log_size(1 << 17);
+        Client::redis(
+            url,
+            if plan.defaults { options } else { options.response_timeout(SHORT).connect_timeout(SHORT) },
+        )?
+    };
+    Ok(client.with_key_ring(KeyRing::new(KEY_ID, [7; 32])?))
+}
+
+/// Returns true if all processes share one write lock, so that a frozen one can block the others.
+pub(crate) fn has_one_lock(store: Store) -> bool {
+    store == Store::Sqlite
+}
 
 pub(crate) enum Servers {
     Sqlite(PathBuf),
@@ -18,44 +47,93 @@ pub(crate) enum Servers {
 }
 
 impl Servers {
-    pub(crate) fn start(store: Store, folder: &Path) -> anyhow::Result<Self> {
-        Ok(match store {
+    pub(crate) fn start(plan: &Plan, folder: &Path) -> anyhow::Result<Self> {
+        Ok(match plan.store {
             Store::Sqlite => Self::Sqlite(folder.join("swarm.db")),
-            Store::Redis => Self::Redis(ServerConfig::default().appendonly(Appendonly::Always).start()?),
+            Store::Redis => {
+                let config = ServerConfig::default().appendonly(match plan.durability {
+                    Durability::Full => Appendonly::Always,
+                    Durability::Relaxed => Appendonly::Everysec,
+                    Durability::None => Appendonly::No,
+                });
+                // A rewrite would move the end of the append-only file to another file.
+                let rewrite = if plan.injects(Kind::PowerLoss) { "0" } else { "100" };
+                Self::Redis(config.args(&["--auto-aof-rewrite-percentage", rewrite]).start()?)
+            }
             Store::Sentinel => Self::Sentinel(Sentinels::start(1)?),
             Store::Cluster => Self::Cluster(Cluster::with_replicas(WORKERS)?),
         })
     }
 
-    /// Returns the URL of the store. An enqueue waits for the replica, so that no failover may lose its task.
-    pub(crate) fn url(&self) -> String {
+    pub(crate) fn url(&self, durability: Durability) -> String {
+        let options = if durability == Durability::Full { "?replicas=1" } else { "" };
         match self {
             Self::Sqlite(file) => format!("sqlite:{}", file.display()),
             Self::Redis(server) => server.url(),
-            Self::Sentinel(sentinels) => sentinels.url() + "?replicas=1",
-            Self::Cluster(cluster) => cluster.url() + "?replicas=1",
+            Self::Sentinel(sentinels) => sentinels.url() + options,
+            Self::Cluster(cluster) => cluster.url() + options,
+        }
+    }
+
+    /// Returns the server if there is only one, which processes can reach through a proxy.
+    pub(crate) fn single(&self) -> Option<&RedisServer> {
+        if let Self::Redis(server) = self { Some(server) } else { None }
+    }
+
+    /// Returns the primaries and the replicas.
+    fn all(&self) -> (&[RedisServer], &[RedisServer]) {
+        match self {
+            Self::Sqlite(_) => (&[], &[]),
+            Self::Redis(server) => (std::slice::from_ref(server), &[]),
+            Self::Sentinel(sentinels) => (std::slice::from_ref(sentinels.primary()), sentinels.replicas()),
+            Self::Cluster(cluster) => (cluster.nodes(), cluster.replicas()),
         }
     }
 
     fn primary(&self, node: usize) -> anyhow::Result<&RedisServer> {
-        Ok(match self {
-            Self::Sqlite(_) => bail!("SQLite has no server"),
-            Self::Redis(server) => server,
-            Self::Sentinel(sentinels) => sentinels.primary(),
-            Self::Cluster(cluster) => &cluster.nodes()[node],
-        })
+        self.all().0.iter().cycle().nth(node).context("the store has no server")
+    }
+
+    /// Records a stall whenever a server replies slowly. A server that is down refuses at once.
+    pub(crate) fn watch(&self, folder: &Path) -> anyhow::Result<()> {
+        let (primaries, replicas) = self.all();
+        for server in primaries.iter().chain(replicas) {
+            let client = redis::Client::open(server.url())?;
+            let mut connection = None;
+            stalls::watch(folder, "", move || {
+                let open = connection.take().or_else(|| client.get_connection().ok());
+                connection = open.and_then(|mut open| redis::cmd("PING").exec(&mut open).ok().map(|()| open));
+            })?;
+        }
+        Ok(())
     }
 
     /// Returns the size of the SQLite file with its write-ahead log, or the used memory of all primaries, in bytes.
     pub(crate) fn size(&self) -> anyhow::Result<u64> {
-        let used_memory = |node| Ok(self.primary(node)?.info("used_memory")?.parse::<u64>()?);
-        match self {
-            Self::Sqlite(file) => Ok(file.metadata()?.len() + file.with_extension("db-wal").metadata()?.len()),
-            Self::Redis(_) | Self::Sentinel(_) => used_memory(0),
-            Self::Cluster(_) => (0..WORKERS).map(used_memory).sum(),
+        if let Self::Sqlite(file) = self {
+            return Ok(file.metadata()?.len() + file.with_extension("db-wal").metadata()?.len());
         }
+        self.all().0.iter().map(|server| Ok(server.info("used_memory")?.parse::<u64>()?)).sum()
     }
 
+    /// Returns an error if a queue still has an entry of a ready, running or delayed task, whatever its counts say.
+    pub(crate) fn ensure_no_entries(&self, queue: &str) -> anyhow::Result<()> {
+        for server in self.all().0 {
+            for key in server.query::<Vec<String>>(&format!("KEYS dtq:{{{queue}}}:p[0-9]*"))? {
+                ensure!(server.query::<u64>(&format!("XLEN {key}"))? == 0, "{key} still has entries");
+            }
+            for key in server.query::<Vec<String>>(&format!("KEYS dtq:{{{queue}}}:due"))? {
+                let due: Vec<String> = server.query(&format!("ZRANGE {key} 0 -1"))?;
+                // Only schedules stay.
+                ensure!(due.iter().all(|entry| entry.starts_with('@')), "{key} still has {due:?}");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The faults.
+impl Servers {
     pub(crate) fn freeze(&self, node: usize, time: Duration) -> anyhow::Result<()> {
         if let Self::Sqlite(file) = self {
             let connection = rusqlite::Connection::open(file)?;
@@ -95,9 +173,61 @@ impl Servers {
         }
     }
 
-    /// Moves the slot of a queue to the next node.
-    pub(crate) fn move_slot(&self, queue: &str) -> anyhow::Result<()> {
+    /// Kills the server, and removes the last second from its append-only file, because `everysec` has synced older writes.
+    pub(crate) fn lose_power(&mut self, durability: Durability, down: Duration) -> anyhow::Result<()> {
+        if durability == Durability::None {
+            return self.restart(down);
+        }
+        let Self::Redis(server) = self else { bail!("only a single server loses power") };
+        let log = OpenOptions::new().write(true).open(server.dir().join("appendonlydir/appendonly.aof.1.incr.aof"))?;
+        let synced = log.metadata()?.len();
+        sleep(Duration::from_secs(1));
+        // Something must be lost. At the latest, that is the next heartbeat.
+        while log.metadata()?.len() == synced {
+            sleep(Duration::from_millis(10));
+        }
+        server.kill()?;
+        log.set_len(synced)?;
+        self.restart(down)
+    }
+
+    /// Disconnects the primary of a hash tag from its replica, kills it after `cut`, and promotes the replica. The writes
+    /// of that time are lost, and no earlier ones. The killed server returns as a replica.
+    pub(crate) fn fail_over_with_loss(&mut self, tag: &str, cut: Duration) -> anyhow::Result<()> {
+        match self {
+            Self::Sentinel(sentinels) => {
+                sentinels.await_replicas()?;
+                replication::cut(&sentinels.replicas()[0])?;
+                sleep(cut);
+                sentinels.kill_primary()?;
+                replication::restore(&sentinels.replicas()[0])?;
+                sentinels.fail_over()?;
+                sentinels.heal()
+            }
+            Self::Cluster(cluster) => {
+                let node = cluster.node_of(tag)?;
+                cluster.await_replicas()?;
+                replication::cut(&cluster.replicas()[node])?;
+                sleep(cut);
+                cluster.kill(node)?;
+                replication::restore(&cluster.replicas()[node])?;
+                cluster.fail_over(node)?;
+                cluster.heal()
+            }
+            Self::Sqlite(_) | Self::Redis(_) => bail!("a failover needs a replica"),
+        }
+    }
+
+    /// Moves the slot of a hash tag to the next node, or back to the previous one. Both have some of its keys for `time`.
+    pub(crate) fn move_slot(&self, tag: &str, is_back: bool, time: Duration) -> anyhow::Result<()> {
+        const STEPS: u32 = 8;
         let Self::Cluster(cluster) = self else { bail!("only a cluster has slots") };
-        cluster.move_slot(queue, (cluster.node_of(queue)? + 1) % WORKERS)
+        let to = (cluster.node_of(tag)? + if is_back { WORKERS - 1 } else { 1 }) % WORKERS;
+        let moving = cluster.begin_move(tag, to)?;
+        for step in 0..STEPS {
+            sleep(time / STEPS);
+            moving.move_keys(1 << step)?;
+        }
+        moving.finish()
     }
 }

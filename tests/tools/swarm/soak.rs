@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 
 use crate::chart::{self, Panel};
-use crate::run::Run;
-use crate::workload::Workload;
-use crate::{ledger, plan};
+use crate::plan;
+use crate::run::{Run, eventually};
 
-/// How long the workload of a round lasts, unless its faults take longer.
+/// The default length of a round.
 pub(crate) const ROUND: Duration = Duration::from_secs(60);
 
-/// The retention of finished tasks and idempotency keys. Tasks that are not enqueued by the workload have it as an option.
+/// The retention of finished tasks and idempotency keys. Scheduled tasks have it as an option, and the operator prunes the
+/// `on_failure` tasks.
 pub(crate) const RETENTION: Duration = Duration::from_secs(300);
 
 /// The size of a worker's workflow cache in bytes. The default would take half of the run to fill, and hide a leak meanwhile.
@@ -37,17 +37,22 @@ pub(crate) async fn run(run: &mut Run, duration: Duration, chart: Option<&Path>)
     while began.elapsed() < duration {
         items += run.round().await?;
         faults += run.plan.faults.len();
+        // Dead letters would be kept for 30 days.
+        for queue in run.plan.queues() {
+            eventually(async || run.client.queue(queue).dead_letters().purge("swarm").await).await?;
+        }
 
         let minutes = began.elapsed().as_secs_f64() / 60.0;
-        let resident = run.workers[0].lock().await.resident_memory()? as f64 / MIB;
+        let resident = run.workers[0].process.lock().await.resident_memory()? as f64 / MIB;
         let size = run.servers.lock().await.size()? as f64 / MIB;
         println!("  {minutes:4.1} min: {items} items, {faults} faults, worker {resident:.1} MiB, store {size:.1} MiB");
         memory.points.push((minutes, resident));
         store.points.push((minutes, size));
 
-        ledger::truncate(&run.folder)?;
-        run.workload = Workload::default();
+        run.ledger.truncate()?;
+        run.open_workflows.get_mut().clear();
         run.plan.next_round();
+        run.plan.write(&run.folder)?;
     }
 
     let panels = [memory, store];

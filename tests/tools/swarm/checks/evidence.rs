@@ -1,0 +1,250 @@
+//! What the ledger and the store say about a run, after all of its work has finished.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+
+use anyhow::ensure;
+use dtq::types::event::{EventCursor, EventKind};
+use dtq::types::{QueueName, Record, Status, TaskId};
+use dtq::{EventQuery, HistoryEventState};
+use futures_util::future::try_join_all;
+use serde::de::DeserializeOwned;
+
+use crate::ledger::{Accepted, End, Entry, Event, Micros, Promise, SECOND, Window, now};
+use crate::plan::{Feature, Kind, Plan};
+use crate::run::Run;
+use crate::workload::{Design, ROUND};
+
+/// Without a fault, the store must know the end of an attempt within this time.
+const SETTLEMENT: Micros = SECOND;
+
+pub(super) struct Evidence {
+    pub(super) plan: Plan,
+    pub(super) entries: Vec<Entry>,
+    pub(super) store: Snapshot,
+    /// Every reply to an enqueue, except for tasks that are older than their retention.
+    pub(super) accepted: Vec<Accepted>,
+    /// The attempts for each key, in the order in which the store delivered them.
+    pub(super) attempts: BTreeMap<String, Vec<Attempt>>,
+    pub(super) windows: Vec<Window>,
+    /// The tasks with an attempt that succeeded.
+    completed: HashSet<TaskId>,
+}
+
+/// The final state of the store. A failover or a power failure undoes whole transitions with their events, so this state
+/// is consistent under every fault. The ledger is not: a frozen worker continues its stale attempts.
+#[derive(Clone, Default)]
+pub(super) struct Snapshot {
+    /// The tasks of this round, and all dead letters.
+    pub(super) records: HashMap<TaskId, Record>,
+    /// The event logs, one queue after the other. A soak test has only their latest events.
+    pub(super) changes: Vec<Change>,
+    /// The steps in the history of each workflow.
+    pub(super) steps: HashMap<TaskId, Vec<Step>>,
+}
+
+/// An event of the store.
+#[derive(Debug, Clone)]
+pub(super) struct Change {
+    pub(super) task: TaskId,
+    pub(super) kind: EventKind,
+    /// Milliseconds on the store's clock.
+    pub(super) at: i64,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Step {
+    pub(super) name: String,
+    pub(super) task: Option<TaskId>,
+    pub(super) is_done: bool,
+}
+
+/// One execution of a handler.
+#[derive(Debug, Clone)]
+pub(super) struct Attempt {
+    /// Begins with the name of its process.
+    pub(super) token: String,
+    pub(super) task: TaskId,
+    pub(super) number: u32,
+    pub(super) began: Micros,
+    /// `None` if its process has died.
+    pub(super) end: Option<(Micros, End)>,
+}
+
+impl Attempt {
+    pub(super) fn ended(&self, how: End) -> bool {
+        self.end.is_some_and(|(_, end)| end == how)
+    }
+}
+
+impl Evidence {
+    pub(super) async fn collect(run: &Run) -> anyhow::Result<Self> {
+        let store = Snapshot::read(run).await?;
+        let mut evidence = Self::new(run.plan.clone(), run.ledger.read(<[Entry]>::to_vec), store);
+        let retention = run.plan.retention();
+        evidence.accepted.retain(|accepted| Duration::from_micros(now() - accepted.between.0) < retention);
+        Ok(evidence)
+    }
+
+    pub(super) fn new(plan: Plan, entries: Vec<Entry>, store: Snapshot) -> Self {
+        let (mut accepted, mut windows, mut ends) = (Vec::new(), Vec::new(), HashMap::new());
+        let mut attempts = BTreeMap::<_, Vec<_>>::new();
+        for Entry { at, event, .. } in &entries {
+            match event.clone() {
+                Event::Accepted(task) => accepted.push(task),
+                Event::Fault(window) => windows.push(window),
+                Event::Ended { token, end } => drop(ends.insert(token, (*at, end))),
+                Event::Began { token, task, key, attempt } => {
+                    attempts.entry(key).or_default().push(Attempt {
+                        token,
+                        task,
+                        number: attempt,
+                        began: *at,
+                        end: None,
+                    });
+                }
+                _ => {}
+            }
+        }
+        for attempts in attempts.values_mut() {
+            attempts.iter_mut().for_each(|attempt| attempt.end = ends.remove(&attempt.token));
+            // A frozen worker may begin its attempt after the next one. After a rollback, the numbers can decrease.
+            attempts.sort_by_key(|attempt| (if plan.may_roll_back() { 0 } else { attempt.number }, attempt.began));
+        }
+        let succeeded = attempts.values().flatten().filter(|attempt| attempt.ended(End::Succeeded));
+        let completed = succeeded.map(|attempt| attempt.task.clone()).collect();
+        Self { plan, entries, store, accepted, attempts, windows, completed }
+    }
+
+    pub(super) fn events(&self) -> impl Iterator<Item = &Event> {
+        self.entries.iter().map(|entry| &entry.event)
+    }
+
+    /// Returns the key of each item, once for each task, message or transaction.
+    pub(super) fn items(&self) -> Vec<&str> {
+        let mut ids = HashSet::new();
+        let keys = self.events().filter_map(|event| match event {
+            Event::Accepted(Accepted { key, id, .. }) if ids.insert(id) => Some(key.as_str()),
+            Event::Expected { key, .. } | Event::Transaction { key, .. } => Some(key.as_str()),
+            _ => None,
+        });
+        keys.collect()
+    }
+
+    /// Returns each task of the producer once.
+    pub(super) fn tasks(&self) -> impl Iterator<Item = (&Accepted, Design)> {
+        let mut ids = HashSet::new();
+        self.accepted.iter().filter_map(move |accepted| match accepted.promise {
+            Promise::Task(design) if ids.insert(&accepted.id) => Some((accepted, design)),
+            _ => None,
+        })
+    }
+
+    pub(super) fn attempts_for(&self, key: &str) -> &[Attempt] {
+        self.attempts.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the attempts of a task, or of the steps of a workflow.
+    pub(super) fn attempts_of(&self, Accepted { key, id, .. }: &Accepted) -> Vec<&Attempt> {
+        let steps = self.attempts.range(format!("{key}/")..format!("{key}0")).flat_map(|(_, attempts)| attempts);
+        self.attempts_for(key).iter().filter(|attempt| attempt.task == *id).chain(steps).collect()
+    }
+
+    pub(super) fn record(&self, id: &TaskId) -> Option<&Record> {
+        self.store.records.get(id)
+    }
+
+    /// Returns the decoded result of a task.
+    pub(super) fn result<T: DeserializeOwned>(&self, id: &TaskId) -> Option<T> {
+        serde_json::from_slice(self.record(id)?.result.as_deref()?).ok()
+    }
+
+    /// Returns true if the operator may have deleted the records or the payloads of succeeded tasks.
+    pub(super) fn may_be_pruned(&self) -> bool {
+        self.plan.has(Feature::OperatorActions)
+    }
+
+    /// Returns the status of a task, or `None` if the store has lost it.
+    pub(super) fn status(&self, id: &TaskId) -> Option<Status> {
+        let pruned = (self.may_be_pruned() && self.completed.contains(id)).then_some(Status::Succeeded);
+        self.record(id).map(|record| record.status).or(pruned)
+    }
+
+    pub(super) fn may_be_lost(&self, accepted: &Accepted) -> bool {
+        may_be_lost(&self.plan, &self.windows, accepted.between)
+    }
+
+    pub(super) fn was_cancelled(&self, id: &TaskId) -> bool {
+        self.events().any(|event| matches!(event, Event::Cancelling(cancelled) if cancelled == id))
+    }
+
+    /// Returns the tasks that still exist or were pruned. A task that has run and has no record was undone or pruned.
+    pub(super) fn surviving<'a>(&self, ids: &BTreeSet<&'a TaskId>) -> Vec<&'a TaskId> {
+        let exists = |id: &&TaskId| !self.plan.may_roll_back() || self.record(id).is_some();
+        let surviving: Vec<_> = ids.iter().copied().filter(exists).collect();
+        if surviving.is_empty() && self.may_be_pruned() { Vec::from_iter(ids.last().copied()) } else { surviving }
+    }
+
+    /// Returns the faults that affected an attempt before the store knew its end, but not after `until`.
+    pub(super) fn faults_during(&self, attempt: &Attempt, until: Micros) -> impl Iterator<Item = Kind> {
+        // The effects of a fault last for the time limit of a call and the longest pause before its repetition.
+        let aftermath = if self.plan.defaults { 15 * SECOND } else { 3 * SECOND };
+        let known = attempt.end.map_or(until, |(at, _)| until.min(at + SETTLEMENT));
+        let affects = move |window: &&Window| {
+            attempt.token.starts_with(&window.reach) && window.from <= known && attempt.began <= window.to + aftermath
+        };
+        self.windows.iter().filter(affects).map(|window| window.kind)
+    }
+
+    pub(super) fn is_undisturbed(&self, attempt: &Attempt, until: Micros) -> bool {
+        self.faults_during(attempt, until).next().is_none()
+    }
+}
+
+/// Returns true if the store may have lost a write that it confirmed between these times.
+pub(super) fn may_be_lost(plan: &Plan, windows: &[Window], (sent, confirmed): (Micros, Micros)) -> bool {
+    let loses = |window: &Window| window.kind.rolls_back() && window.from <= confirmed && sent <= window.to;
+    plan.may_lose_accepted() && windows.iter().any(loses)
+}
+
+impl Snapshot {
+    async fn read(Run { client, plan, ledger, .. }: &Run) -> anyhow::Result<Self> {
+        let accepted = ledger.select(|event| if let Event::Accepted(task) = event { Some(task.clone()) } else { None });
+        let mut listed = client.tasks().meta(ROUND, plan.round.to_string()).list(usize::MAX).await?;
+        listed.extend(client.tasks().status(Status::DeadLettered).list(usize::MAX).await?);
+        let ids: BTreeSet<_> = listed.iter().map(|task| &task.id).chain(accepted.iter().map(|task| &task.id)).collect();
+
+        let mut snapshot = Self::default();
+        for ids in Vec::from_iter(ids).chunks(64) {
+            let records = try_join_all(ids.iter().map(|id| client.get(id))).await?;
+            snapshot.records.extend(records.into_iter().flatten().map(|record| (record.id.clone(), record)));
+        }
+        for Accepted { id, .. } in accepted.iter().filter(|task| matches!(task.promise, Promise::Workflow(_))) {
+            let history = client.history(id).await?;
+            let steps = history.steps().map(|step| Step {
+                name: step.name.clone(),
+                task: step.task.clone(),
+                is_done: step.state == HistoryEventState::Done,
+            });
+            snapshot.steps.insert(id.clone(), steps.collect());
+        }
+        for queue in plan.queues() {
+            let mut after = EventCursor::start();
+            loop {
+                let page = client.events(EventQuery::new(vec![QueueName::new(queue)?], after)).await?;
+                // Schedules keep adding events, so a slow reader may never get an empty page.
+                let is_last = page.events.len() < 100;
+                after = page.next;
+                let change = |event: dtq::types::event::Event| {
+                    Some(Change { task: event.task?, kind: event.kind, at: event.at.as_millis() })
+                };
+                snapshot.changes.extend(page.events.into_iter().filter_map(change));
+                if is_last {
+                    break;
+                }
+            }
+        }
+        ensure!(!snapshot.changes.is_empty(), "the store has no events");
+        Ok(snapshot)
+    }
+}

@@ -1,0 +1,93 @@
+//! A task runs again only for a reason: its earlier attempt failed by design, or a fault affected that attempt.
+
+use std::collections::{BTreeMap, HashSet};
+
+use anyhow::{Context, ensure};
+
+use super::evidence::{Attempt, Evidence};
+use crate::ledger::End;
+use crate::plan::Kind;
+
+pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
+    Ok(causes(evidence)?.values().sum())
+}
+
+/// Returns how many repeats each cause explains.
+pub(super) fn causes(evidence: &Evidence) -> anyhow::Result<BTreeMap<String, usize>> {
+    let keyed: HashSet<_> = evidence.tasks().filter(|(_, design)| design.is_keyed).map(|(task, _)| &task.key).collect();
+    let mut causes = BTreeMap::new();
+    for (key, attempts) in &evidence.attempts {
+        let is_step = key.contains('/');
+        for (index, next) in attempts.iter().enumerate() {
+            // Without an idempotency key, a repeated enqueue creates another task, whose attempts are no repeats.
+            let is_same = |earlier: &&Attempt| is_step || keyed.contains(key) || earlier.task == next.task;
+            if let Some(earlier) = attempts[..index].iter().rfind(is_same) {
+                let cause =
+                    cause(evidence, earlier, next, is_step).with_context(|| format!("{key}: {attempts:?}\n"))?;
+                *causes.entry(cause).or_default() += 1;
+            }
+        }
+    }
+    Ok(causes)
+}
+
+fn cause(evidence: &Evidence, earlier: &Attempt, next: &Attempt, is_step: bool) -> anyhow::Result<String> {
+    match earlier.end.filter(|(at, _)| *at <= next.began) {
+        Some((_, End::Failed)) if next.number > earlier.number => return Ok("Retry".into()),
+        Some((_, End::Snoozed)) if next.number == earlier.number => return Ok("Snooze".into()),
+        _ => {}
+    }
+    let mut faults: Vec<_> = evidence.faults_during(earlier, next.began).collect();
+    // A frozen worker can begin its attempt after the next one.
+    faults.extend(evidence.faults_during(next, next.began).filter(|_| next.number < earlier.number));
+    // After a rollback, a workflow can call a step again, and both tasks may wait long in another queue.
+    let rollbacks = evidence.windows.iter().filter(|window| window.kind.rolls_back() && window.from <= earlier.began);
+    faults.extend(rollbacks.filter(|_| is_step).map(|window| window.kind));
+
+    let fault =
+        faults.iter().min_by_key(|kind| **kind as u8).with_context(|| format!("nothing explains {}", next.token))?;
+    // A shutdown returns a task without using an attempt.
+    let may_repeat_number = faults.contains(&Kind::Deploy) || evidence.plan.may_roll_back();
+    ensure!(earlier.number != next.number || may_repeat_number, "attempt {} ran twice", next.number);
+    Ok(format!("{fault:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::story::Story;
+    use super::*;
+
+    /// The first attempt lasts from second 10 to 11.
+    fn repeated(end: End, number: u32) -> Story {
+        Story::new().attempt("a", 1, 1, 10, end).attempt("a", 1, number, 40, End::Succeeded)
+    }
+
+    #[test]
+    fn a_designed_failure_explains_only_the_next_attempt() {
+        repeated(End::Failed, 2).passes(check);
+        repeated(End::Snoozed, 1).passes(check);
+        repeated(End::Failed, 1).fails(check, "nothing explains");
+        repeated(End::Succeeded, 2).fails(check, "nothing explains");
+        repeated(End::Dropped, 2).fails(check, "nothing explains");
+    }
+
+    #[test]
+    fn a_kill_explains_what_its_process_had_not_settled() {
+        repeated(End::Succeeded, 2).fault(Kind::Kill, "worker", 12, 12).passes(check);
+        repeated(End::Succeeded, 2).fault(Kind::Kill, "worker", 13, 13).fails(check, "nothing explains");
+        repeated(End::Succeeded, 2).fault(Kind::Kill, "another", 11, 11).fails(check, "nothing explains");
+    }
+
+    #[test]
+    fn a_fault_has_an_aftermath_that_ends() {
+        repeated(End::Succeeded, 2).fault(Kind::Network, "worker", 1, 8).passes(check);
+        repeated(End::Succeeded, 2).fault(Kind::Network, "worker", 1, 6).fails(check, "nothing explains");
+    }
+
+    #[test]
+    fn only_a_shutdown_or_a_rollback_repeats_a_number() {
+        repeated(End::Dropped, 1).fault(Kind::Deploy, "worker", 10, 11).passes(check);
+        repeated(End::Dropped, 1).fault(Kind::Failover, "", 10, 11).passes(check);
+        repeated(End::Dropped, 1).fault(Kind::Kill, "worker", 10, 11).fails(check, "attempt 1 ran twice");
+    }
+}

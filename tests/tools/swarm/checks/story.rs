@@ -1,0 +1,112 @@
+//! Builds evidence for the unit tests of the checks. Tasks are numbered, and times are in seconds.
+
+use dtq::types::event::EventKind;
+use dtq::types::{Priority, QueueName, Record, Status, TaskId};
+
+use super::Check;
+use super::evidence::{Change, Evidence, Snapshot};
+use crate::ledger::{Accepted, End, Entry, Event, Micros, Promise, SECOND, Window};
+use crate::plan::{Fault, Feature, Kind, Plan};
+use crate::workload::Design;
+
+#[derive(Clone)]
+pub(super) struct Story {
+    pub(super) plan: Plan,
+    pub(super) entries: Vec<Entry>,
+    pub(super) store: Snapshot,
+}
+
+pub(super) fn id(task: u64) -> TaskId {
+    TaskId::new(QueueName::default(), Priority::default(), 0, task)
+}
+
+pub(super) fn design(feature: Feature) -> Design {
+    Design::new(feature, 3)
+}
+
+impl Story {
+    pub(super) fn new() -> Self {
+        let mut plan = Plan::of("--store redis --features tasks --defaults false");
+        plan.faults.clear();
+        Self { plan, entries: Vec::new(), store: Snapshot::default() }
+    }
+
+    pub(super) fn with(self, event: Event) -> Self {
+        self.at(0, event)
+    }
+
+    pub(super) fn at(mut self, second: Micros, event: Event) -> Self {
+        self.entries.push(Entry { process: "worker".into(), at: second * SECOND, event });
+        self
+    }
+
+    pub(super) fn fault(mut self, kind: Kind, reach: &str, from: Micros, to: Micros) -> Self {
+        self.plan.faults.push(Fault { at: Default::default(), kind, target: 0, lasts: Default::default() });
+        self.with(Event::Fault(Window { kind, reach: reach.into(), from: from * SECOND, to: to * SECOND }))
+    }
+
+    /// Adds a reply to an enqueue at second 1.
+    pub(super) fn promised(self, key: &str, task: u64, promise: Promise) -> Self {
+        self.with(Event::Accepted(Accepted {
+            key: key.into(),
+            id: id(task),
+            between: (SECOND, SECOND),
+            is_new: true,
+            promise,
+        }))
+    }
+
+    pub(super) fn accepted(self, key: &str, task: u64, design: Design) -> Self {
+        self.promised(key, task, Promise::Task(design))
+    }
+
+    /// Adds an attempt of one second. Its token is `worker#` and the second at which it began.
+    pub(super) fn attempt(self, key: &str, task: u64, attempt: u32, began: Micros, end: End) -> Self {
+        let token = format!("worker#{began}");
+        let story = self.at(began, Event::Began { token: token.clone(), task: id(task), key: key.into(), attempt });
+        story.at(began + 1, Event::Ended { token, end })
+    }
+
+    pub(super) fn stored(mut self, task: u64, status: Status) -> Self {
+        self.store.records.insert(id(task), dtq_tests::with!(Record::new(id(task), "work"), status = status));
+        self
+    }
+
+    pub(super) fn edited(mut self, task: u64, edit: impl FnOnce(&mut Record)) -> Self {
+        edit(self.store.records.get_mut(&id(task)).unwrap());
+        self
+    }
+
+    pub(super) fn succeeded(self, task: u64, result: impl serde::Serialize) -> Self {
+        let result = serde_json::to_vec(&result).unwrap();
+        self.stored(task, Status::Succeeded).edited(task, |record| record.result = Some(result.into()))
+    }
+
+    /// Adds events of the store, with their times in milliseconds.
+    pub(super) fn changed(mut self, changes: &[(u64, EventKind, i64)]) -> Self {
+        self.store.changes.extend(changes.iter().map(|&(task, kind, at)| Change { task: id(task), kind, at }));
+        self
+    }
+
+    /// Adds tasks of a feature. The tens of a task's number are its customer.
+    pub(super) fn customers(self, feature: Feature, tasks: &[u64]) -> Self {
+        tasks.iter().fold(self, |story, &task| {
+            story.accepted(&task.to_string(), task, Design { customer: task as u32 / 10, ..design(feature) })
+        })
+    }
+
+    #[track_caller]
+    pub(super) fn passes(&self, check: Check) {
+        check(&self.evidence()).unwrap();
+    }
+
+    #[track_caller]
+    pub(super) fn fails(&self, check: Check, expected: &str) {
+        let error = format!("{:#}", check(&self.evidence()).unwrap_err());
+        assert!(error.contains(expected), "{error}");
+    }
+
+    fn evidence(&self) -> Evidence {
+        Evidence::new(self.plan.clone(), self.entries.clone(), self.store.clone())
+    }
+}

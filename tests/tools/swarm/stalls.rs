@@ -1,0 +1,55 @@
+//! Records pauses of the machine itself as faults, because a busy disk or processor can also end leases.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use dtq::Client;
+use dtq::types::{Priority, QueueName, TaskId};
+use tokio::time::{sleep, timeout};
+
+use crate::ledger::{Ledger, now};
+use crate::plan::Kind;
+
+/// A quarter of a short lease.
+const STALL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// Repeats a probe on a thread until the process ends. A slow probe or a late wake-up is a stall of the processes whose
+/// names begin with `reach`.
+pub(crate) fn watch(folder: &Path, reach: &str, mut probe: impl FnMut() + Send + 'static) -> std::io::Result<()> {
+    let ledger = Ledger::open(folder, reach)?;
+    let repeat = move || {
+        let mut from = now();
+        loop {
+            probe();
+            std::thread::sleep(INTERVAL);
+            let to = now();
+            if Duration::from_micros(to - from) > STALL {
+                ledger.fault(Kind::Stall, &ledger.process, from);
+            }
+            from = to;
+        }
+    };
+    std::thread::Builder::new().spawn(repeat).map(drop)
+}
+
+pub(crate) fn watch_disk(folder: &Path) -> std::io::Result<()> {
+    let mut file = File::create(folder.join("probe"))?;
+    watch(folder, "", move || drop(file.write_all(b"x").and_then(|()| file.sync_data())))
+}
+
+/// Records when a worker waits long for the write lock of a file, which other processes can take again and again.
+pub(crate) async fn watch_lock(client: Client, ledger: Ledger) {
+    let unknown = TaskId::new(QueueName::default(), Priority::default(), 0, 1);
+    loop {
+        let from = now();
+        let mut write = Box::pin(client.cancel(&unknown, "probe"));
+        // The worker may be killed before the write ends.
+        while timeout(STALL, &mut write).await.is_err() {
+            ledger.fault(Kind::Stall, &ledger.process, from);
+        }
+        sleep(INTERVAL).await;
+    }
+}

@@ -1,0 +1,283 @@
+//! The workflows, and the calls that signal, cancel and requeue them. `checks/workflows.rs` has their expected outcomes.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::Status;
+use dtq::{Idempotency, SignalError};
+use futures_util::future::{join, try_join, try_join_all};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::Item;
+use crate::handlers::{Behavior, Job, fails_once, simple, work};
+use crate::ledger::{Accepted, Event, Promise};
+use crate::run::{Run, eventually};
+
+const APPROVED: Signal<()> = Signal::new("approved");
+/// A number to count, or `None` after the last one.
+const NUMBER: Signal<Option<u32>> = Signal::new("number");
+
+/// The delay of a step that must be cancelled, or else its queue never drains.
+const NEVER: Duration = Duration::from_secs(7 * 86_400);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Scenario {
+    /// Calls this many steps in several queues. Some of these workflows are cancelled.
+    FanOut(u32),
+    /// A signal and a step race against a timer.
+    Race,
+    /// Receives this many signals, and continues as new after every second one.
+    Tally(u32),
+    /// Is cancelled at a random time, and compensates for its first step.
+    Booking,
+    /// The same, but it is cancelled while it waits for its second step.
+    Compensation,
+    /// Fails, and is requeued with other arguments.
+    Repair,
+    /// Fails, and is requeued with the same arguments.
+    Requeue,
+    /// Calls a step with the same key as another workflow.
+    SharedStep,
+}
+
+pub(crate) fn register(app: &mut App) -> &mut App {
+    app.register::<fan_out>().register::<race>().register::<tally>().register::<booking>();
+    app.register::<repair>().register::<requeued>().register::<sharing>()
+}
+
+/// The key of a workflow, and the options of its steps.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Steps {
+    key: String,
+    queue: String,
+    max_attempts: u32,
+    retention: Duration,
+}
+
+impl Steps {
+    fn key_of(&self, name: &str) -> String {
+        format!("{}/{name}", self.key)
+    }
+
+    fn options<T: Task>(&self, call: Call<T>) -> Call<T> {
+        call.queue(&self.queue).max_attempts(self.max_attempts).retention(self.retention)
+    }
+
+    fn behaving(&self, name: &str, behavior: Behavior) -> Call<work> {
+        self.options(work::enqueue(Job { key: self.key_of(name), millis: 80, behavior }))
+    }
+
+    fn call(&self, name: &str) -> Call<work> {
+        self.behaving(name, Behavior::Succeeds)
+    }
+}
+
+/// Calls the first half of its steps at the same time, and the others one after another. Returns their results.
+#[dtq::task]
+async fn fan_out(flow: &Flow, steps: Steps, count: u32) -> Result<Vec<String>, TaskError> {
+    let step =
+        |n: u32| flow.run(steps.call(&n.to_string()).queue(["main", "other", steps.queue.as_str()][n as usize % 3]));
+    let mut tokens = try_join_all((0..count / 2).map(step)).await?;
+    for n in count / 2..count {
+        tokens.push(step(n).await?);
+    }
+    Ok(tokens)
+}
+
+/// Ships an order that is approved or reviewed in time, or both, and refunds any other. Returns the name of that step.
+#[dtq::task]
+async fn race(
+    flow: &Flow,
+    steps: Steps,
+    needs_both: bool,
+    review: Duration,
+    deadline: Duration,
+) -> Result<String, TaskError> {
+    let _reminder = flow.run(steps.call("reminder").delay(NEVER));
+    let (approved, reviewed) = (flow.signal(APPROVED), flow.run(steps.call("review").delay(review)));
+    let decision = if needs_both {
+        tokio::select! {
+            ((), reviewed) = join(approved, reviewed) => reviewed.map(|_| "ship")?,
+            () = flow.sleep(deadline) => "refund",
+        }
+    } else {
+        tokio::select! {
+            () = approved => "ship",
+            reviewed = reviewed => reviewed.map(|_| "ship")?,
+            () = flow.sleep(deadline) => "refund",
+        }
+    };
+    flow.run(steps.call(decision)).await?;
+    flow.sleep(Duration::from_millis(200)).await;
+    Ok(decision.to_owned())
+}
+
+/// Returns the numbers that it has received.
+#[dtq::task]
+async fn tally(flow: &Flow, steps: Steps, numbers: Vec<u32>) -> Result<Vec<u32>, TaskError> {
+    let mut numbers = numbers;
+    for _ in 0..2 {
+        let Some(number) = flow.signal(NUMBER).await else { return Ok(numbers) };
+        numbers.push(number);
+    }
+    flow.run(steps.call(&format!("count-{}", numbers.len()))).await?;
+    flow.continue_as_new(tally::enqueue(steps, numbers)).await
+}
+
+#[dtq::task]
+async fn booking(flow: &Flow, steps: Steps, ship_after: Duration) -> Result<(), TaskError> {
+    flow.run(steps.call("charge")).named("charge").await?;
+    tokio::select! {
+        shipped = flow.run(steps.call("ship").delay(ship_after)).named("ship") => shipped?,
+        () = flow.cancelled() => flow.run(steps.call("refund")).named("refund").await?,
+    };
+    Ok(())
+}
+
+/// Fails because of one of two parallel steps, until a requeue changes its arguments.
+#[dtq::task]
+async fn repair(flow: &Flow, steps: Steps, is_broken: bool) -> Result<(), TaskError> {
+    let check = if is_broken { steps.behaving("broken", Behavior::Rejected) } else { steps.call("repaired") };
+    let (charged, checked) = join(flow.run(steps.call("charge")), flow.run(check)).await;
+    charged.and(checked)?;
+    flow.run(steps.call("ship")).await?;
+    Ok(())
+}
+
+/// Fails once, which cancels the parallel step. The requeue may repeat that step, so its attempts are not recorded.
+#[dtq::task]
+async fn requeued(flow: &Flow, steps: Steps) -> Result<(), TaskError> {
+    let parallel = flow.run(steps.options(simple::enqueue(steps.key_of("parallel"), 50)));
+    try_join(flow.run(steps.options(fails_once::enqueue(steps.key.clone()))), parallel).await?;
+    flow.run(steps.call("ship")).await?;
+    Ok(())
+}
+
+/// Returns the result of a step that another workflow calls, too.
+#[dtq::task]
+async fn sharing(flow: &Flow, steps: Steps) -> Result<String, TaskError> {
+    let key = Idempotency::new(steps.key_of("shared")).keep(steps.retention);
+    Ok(flow.run(steps.call("shared").idempotency_key(key)).await?)
+}
+
+impl Run {
+    /// Starts a workflow of each scenario, and attends to the earlier ones.
+    pub(super) async fn start_workflows(&self, item: &Item) -> anyhow::Result<()> {
+        use Scenario::*;
+        let count = item.variant + 1;
+        let scenarios =
+            [FanOut(count), Race, Race, Tally(count + 2), Booking, Compensation, Repair, Requeue, SharedStep];
+        let plays =
+            scenarios.into_iter().enumerate().map(|(n, scenario)| self.play(scenario, format!("{}.{n}", item.key)));
+        let started = try_join_all(plays).await?;
+        let mut open = self.open_workflows.lock().await;
+        open.extend(started);
+        // If this fails, the next item or the final checks repeat it.
+        drop(self.attend_to_workflows(&mut open).await);
+        Ok(())
+    }
+
+    async fn play(&self, scenario: Scenario, key: String) -> anyhow::Result<Accepted> {
+        let mut rng = self.plan.rng(&key);
+        let [soon, review, deadline] = [900, 1_500, 800].map(|limit| Duration::from_millis(rng.u64(..limit)));
+        let (steps, coin) = (self.steps(&key), rng.bool());
+        let steps = || steps.clone();
+        let accepted = match scenario {
+            Scenario::FanOut(count) => self.begin(&key, scenario, || fan_out::enqueue(steps(), count)).await?,
+            Scenario::Race => self.begin(&key, scenario, || race::enqueue(steps(), coin, review, deadline)).await?,
+            Scenario::Tally(_) => self.begin(&key, scenario, || tally::enqueue(steps(), Vec::new())).await?,
+            Scenario::Booking => self.begin(&key, scenario, || booking::enqueue(steps(), deadline / 2)).await?,
+            Scenario::Compensation => self.begin(&key, scenario, || booking::enqueue(steps(), NEVER)).await?,
+            Scenario::Repair => self.begin(&key, scenario, || repair::enqueue(steps(), true)).await?,
+            Scenario::Requeue => self.begin(&key, scenario, || requeued::enqueue(steps())).await?,
+            Scenario::SharedStep => {
+                self.begin(&format!("{key}/twin"), scenario, || sharing::enqueue(steps())).await?;
+                self.begin(&key, scenario, || sharing::enqueue(steps())).await?
+            }
+        };
+        let id = &accepted.id;
+        match scenario {
+            Scenario::FanOut(_) if rng.u8(..4) == 0 => self.caller().cancel(id, soon / 8).await?,
+            Scenario::Booking => self.caller().cancel(id, soon).await?,
+            Scenario::Race => {
+                sleep(soon).await;
+                self.signal(id, APPROVED, ()).await?;
+            }
+            Scenario::Tally(count) => {
+                for number in (1..=count).map(Some).chain([None]) {
+                    self.signal(id, NUMBER, number).await?;
+                    sleep(Duration::from_millis(30)).await;
+                }
+            }
+            _ => {}
+        }
+        Ok(accepted)
+    }
+
+    fn random_queue(&self, purpose: &str) -> &'static str {
+        let queues = self.plan.queues();
+        queues[self.plan.rng(purpose).usize(..queues.len())]
+    }
+
+    fn steps(&self, key: &str) -> Steps {
+        let queue = self.random_queue(&format!("steps of {key}")).to_owned();
+        Steps { key: key.to_owned(), queue, max_attempts: self.plan.max_attempts(), retention: self.plan.retention() }
+    }
+
+    async fn begin<T: Task>(
+        &self,
+        key: &str,
+        scenario: Scenario,
+        call: impl Fn() -> Call<T>,
+    ) -> anyhow::Result<Accepted> {
+        let (caller, queue) = (self.caller(), self.random_queue(&format!("queue of {key}")));
+        caller
+            .promise(key, Promise::Workflow(scenario), || call().queue(queue).idempotency_key(caller.idempotency(key)))
+            .await
+    }
+
+    /// Sends a signal. The workflow may have ended without it, or after an earlier call whose reply was lost.
+    async fn signal<T: Serialize + Copy>(&self, id: &TaskId, signal: Signal<T>, value: T) -> anyhow::Result<()> {
+        eventually(async || match self.client.signal(id, signal.clone(), value).await {
+            Ok(()) | Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(()),
+            Err(error) => {
+                self.ledger.write(Event::SignalRepeated(id.clone()));
+                Err(error)
+            }
+        })
+        .await
+    }
+
+    /// Cancels and requeues the workflows that are ready for it, and removes those that need nothing more. It may be
+    /// repeated, because a failover can lose each action.
+    pub(crate) async fn attend_to_workflows(&self, open: &mut Vec<Accepted>) -> anyhow::Result<()> {
+        let mut still_open = try_join_all(open.iter().map(|workflow| self.attend_to(workflow))).await?.into_iter();
+        open.retain(|_| still_open.next() == Some(true));
+        Ok(())
+    }
+
+    /// Returns false if the workflow needs nothing more.
+    async fn attend_to(&self, Accepted { key, id, promise, .. }: &Accepted) -> anyhow::Result<bool> {
+        use Scenario::*;
+        let Promise::Workflow(scenario @ (Compensation | Repair | Requeue | Tally(_))) = promise else {
+            return Ok(false);
+        };
+        let Some(record) = self.client.get(id).await? else { return Ok(false) };
+        match (scenario, record.status) {
+            (Compensation, Status::Waiting)
+                if self.client.history(id).await?.steps().any(|step| step.name == "ship") =>
+            {
+                self.caller().cancel(id, Duration::ZERO).await?;
+            }
+            (Repair, Status::DeadLettered) => {
+                let arguments = serde_json::json!({ "steps": self.steps(key), "is_broken": false });
+                self.client.requeue([id.clone()]).arguments(arguments.to_string()).send("swarm").await?;
+            }
+            (Requeue, Status::DeadLettered) => drop(self.client.requeue([id.clone()]).send("swarm").await?),
+            (Tally(_), Status::Waiting) if self.plan.may_lose_accepted() => self.signal(id, NUMBER, None).await?,
+            (_, status) => return Ok(!status.is_terminal()),
+        }
+        Ok(true)
+    }
+}
