@@ -1,0 +1,57 @@
+#!/usr/bin/env bash
+# Named runs of the swarm test: see docs/internals/reliability.md. Runs all of them, or those that the arguments name.
+# `smoke` names the two runs for every change. Build the tool first: `cargo build-for-tests --bin swarm`.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+source tests/common.sh
+
+RUNS=(sqlite redis power-loss sentinel unreplicated cluster slot-moves outages-sqlite outages-redis outages-sentinel
+    outages-cluster poison soak)
+
+# Without the operator, who prunes records, every task is checked against its record.
+tasks=tasks,delays,retries,failures,cancellation,expiry,plain-functions,groups,rates,idempotency-keys
+tasks+=,ordered-groups,on-failure,outbox,workflows
+others=tasks,batches,debounce,unique-keys,checkpoints,schedules,streams,claiming,reliable-lists,operator-actions
+processes=kill,deploy,frozen-worker,kill-producer
+network=network,refusal,latency,torn-reply,producer-network
+
+swarm() { # swarm STORE FEATURES FAULTS [OPTION...]
+    "$tool" --store "$1" --features "$2" --faults "$3" "${@:4}"
+}
+
+run() {
+    step "swarm: $1"
+    case "$1" in
+        smoke)
+            "$tool" --store sqlite --all-features --faults $processes --seconds 5
+            "$tool" --store redis --all-features --faults $processes,network,restart --seconds 5
+            ;;
+
+        # Constant faults.
+        sqlite) swarm sqlite $tasks $processes,frozen-producer --seconds 8 ;;
+        redis) swarm redis $tasks $processes,frozen-producer,$network,restart --seconds 8 ;;
+        power-loss) swarm redis $tasks $processes,$network,power-loss --seconds 6 --durability relaxed ;;
+        sentinel) swarm sentinel $tasks $processes,lossy-failover --seconds 6 ;;
+        unreplicated) swarm sentinel $tasks $processes,lossy-failover --seconds 6 --durability relaxed ;;
+        cluster) swarm cluster $tasks $processes,lossy-failover,slot-move --seconds 7 ;;
+        slot-moves) swarm cluster $tasks $processes,frozen-producer,slot-move --seconds 8 ;;
+
+        # Long faults, from which the workers must recover without a restart.
+        outages-sqlite) swarm sqlite $others,workflows frozen-server,clock-back,clock-forward --defaults false ;;
+        outages-redis) swarm redis $others frozen-server,frozen-worker --defaults true ;;
+        outages-sentinel) swarm sentinel $others,workflows failover,full-server --defaults false ;;
+        outages-cluster) swarm cluster $others,workflows failover,read-only-server,slot-move --defaults false ;;
+
+        poison) swarm redis ordered-groups,on-failure,outbox poison,clock-back,network ;;
+        soak) "$tool" --store sqlite --soak 1 --seconds 25 ;;
+        *) fail "unknown run \"$1\": choose from smoke ${RUNS[*]}" ;;
+    esac
+}
+
+tool="${CARGO_TARGET_DIR:-target}/debug/swarm"
+[ -x "$tool" ] || fail "$tool does not exist: run \`cargo build-for-tests --bin swarm\`"
+[ $# -gt 0 ] || set -- "${RUNS[@]}"
+for name in "$@"; do
+    run "$name"
+done
+step "swarm passed: $*"
