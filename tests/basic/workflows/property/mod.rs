@@ -288,7 +288,7 @@ impl<'w> Case<'w> {
 
 async fn random_programs_survive_random_events(w: &World) {
     if w.store().address().contains("cluster") {
-        // Transfers between queues run in the background there, so the test cannot tell when an event has taken effect. The chaos
+        // Transfers between queues run in the background there, so the test cannot tell when an event has taken effect. The swarm
         // test covers workflows on a cluster.
         return;
     }
