@@ -19,11 +19,6 @@ run_tests() { # run_tests PROGRAM [FILTER | --OPTION]...
     failures_last cargo test-standard --locked --quiet --test "$1" -- "${@:2}"
 }
 
-build_swarm() {
-    # With an example, the dependencies have the same features as for the tests, and are not built again.
-    cargo build --locked --workspace --features standard,web --bin swarm --example hello
-}
-
 # Lints dtq with only these features.
 lint_with() { # lint_with FEATURES
     step "only these features: ${1:-none}"
@@ -39,7 +34,6 @@ smoke() {
         cluster::a_client_finds_the_successor \
         replicas::a_failover_loses_only_tasks
     step "a swarm run on each store"
-    build_swarm
     tests/extended/swarm.sh smoke
 }
 
@@ -127,7 +121,6 @@ swarm() {
     step "unit tests of the swarm test"
     cargo test --locked --quiet --workspace --features standard,web --bin swarm
     step "random features and faults"
-    build_swarm
     tests/extended/swarm.sh
 }
 

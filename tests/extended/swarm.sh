@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Named runs of the swarm test: see docs/internals/reliability.md. Runs all of them, or those that the arguments name.
-# `smoke` names the two runs for every change. Build the tool first: `cargo build-for-tests --bin swarm`.
+# `smoke` names the two runs for every change.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
@@ -49,7 +49,9 @@ run() {
 }
 
 tool="${CARGO_TARGET_DIR:-target}/debug/swarm"
-[ -x "$tool" ] || fail "$tool does not exist: run \`cargo build-for-tests --bin swarm\`"
+# With an example, the dependencies have the same features as for the tests, and are not built again.
+cargo build --locked --workspace --features standard,web --bin swarm --example hello
+
 [ $# -gt 0 ] || set -- "${RUNS[@]}"
 for name in "$@"; do
     run "$name"
