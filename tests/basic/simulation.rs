@@ -98,6 +98,15 @@ fn a_seed_repeats_a_run_exactly() {
     }
 }
 
+#[test]
+#[should_panic = "a task of a simulated process panicked"]
+fn a_panic_in_any_process_fails_the_run() {
+    simulate(1, async |w| {
+        tokio::spawn(SimulatedProcess::new(w).run(async { panic!("nobody joins this task") }));
+        lasting(SECOND).await;
+    });
+}
+
 async fn the_store_follows_simulated_time_and_can_also_be_stepped(w: &World) {
     let (before, system_before) = (w.now(), Clock::System.now());
     lasting(3_600 * SECOND).await;

@@ -50,9 +50,13 @@ impl Probe {
         self.notes().iter().filter(|note| *note == text).count()
     }
 
-    /// Waits until this line was recorded `times` times.
+    /// Waits until this line was recorded `times` times. The time limit applies to each of them.
     pub async fn wait_for(&self, text: &str, times: usize) {
-        eventually(&format!("{times} times {text:?}"), || async { (self.count(text) >= times).then_some(()) }).await;
+        let mut seen = self.count(text);
+        while seen < times {
+            let more = || async move { Some(self.count(text)).filter(|count| *count > seen) };
+            seen = eventually(&format!("{times} times {text:?}, after {seen}"), more).await;
+        }
     }
 
     /// Waits until the test opens the gate.

@@ -36,17 +36,21 @@ macro_rules! on_simulated_time {
 pub fn run_simulated(check: Check) {
     let first = number_in("DTQ_TEST_SEED").unwrap_or(1);
     for seed in (first..).take(number_in("DTQ_TEST_CASES").unwrap_or(SEEDS).try_into().unwrap()) {
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| simulate(seed, async |w| check(w).await))) {
-            eprintln!("to repeat this run, set DTQ_TEST_SEED={seed}");
-            resume_unwind(panic);
-        }
+        simulate(seed, async |w| check(w).await);
     }
 }
 
-/// Runs a scenario once on simulated time, with an empty store.
+/// Runs a scenario once on simulated time, with an empty store. Prints the seed if it fails.
 pub fn simulate<T>(seed: u64, scenario: impl AsyncFnOnce(&World) -> T) -> T {
-    let limited = async { tokio::time::timeout(LIMIT, scenario(&World::in_memory().await)).await };
-    dtq::simulation::run(seed, limited).expect("create a runtime").expect("the scenario ends within a simulated day")
+    let limited = async {
+        let ended = tokio::time::timeout(LIMIT, scenario(&World::in_memory().await)).await;
+        ended.unwrap_or_else(|_| panic!("the scenario is stuck: it has not ended after a simulated day"))
+    };
+    let run = || dtq::simulation::run(seed, limited).unwrap_or_else(|error| panic!("{error}"));
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        eprintln!("to repeat this run, set DTQ_TEST_SEED={seed} DTQ_TEST_CASES=1");
+        resume_unwind(panic)
+    })
 }
 
 fn number_in(variable: &str) -> Option<u64> {

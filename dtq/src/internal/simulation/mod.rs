@@ -23,13 +23,15 @@ use scheduler::Scheduler;
 thread_local! {
     /// When the simulation of this thread began.
     static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// True if a task of that simulation has panicked. Tokio would only print the message.
+    static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs a scenario on simulated time, and then drops all tasks that it has left. The scenario is a process of its own, whose
 /// store calls take a millisecond and never fail.
 ///
 /// # Errors
-/// Returns an error if the runtime cannot be created.
+/// Returns an error if a task of a process has panicked, or if the runtime cannot be created.
 ///
 /// # Panics
 /// Panics if it is called inside a Tokio runtime.
@@ -37,12 +39,14 @@ pub fn run<T>(seed: u64, scenario: impl Future<Output = T>) -> io::Result<T> {
     let _active = Active;
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
     fastrand::seed(seed);
+    HAS_PANICKED.set(false);
 
-    Ok(runtime.block_on(async {
+    let output = runtime.block_on(async {
         BEGAN.set(Some(Instant::now()));
         let process = Process::first(Scheduler::start(), |_| Fate::Reply(Duration::from_millis(1)));
         process.run(scenario).await
-    }))
+    });
+    if HAS_PANICKED.get() { Err(io::Error::other("a task of a simulated process panicked")) } else { Ok(output) }
 }
 
 /// Ends the simulation of this thread when it is dropped.

@@ -131,11 +131,14 @@ impl std::fmt::Debug for Process {
     }
 }
 
-/// Makes a process the current one again when it is dropped, also after a panic.
+/// Makes a process the current one again when it is dropped. Also records a panic.
 struct Restore(Option<Process>);
 
 impl Drop for Restore {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
+        if std::thread::panicking() {
+            super::HAS_PANICKED.set(true);
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, join3};
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -29,12 +29,12 @@ const CANCELLATION_WAIT: Duration = Duration::from_secs(10);
 pub(crate) fn start(worker: Arc<WorkerState>, readiness: Readiness) -> std::io::Result<oneshot::Receiver<()>> {
     on_own_thread("dtq-renew", async move {
         // Logged by this thread, because handlers may block the main runtime.
-        let watch = join3(
-            readiness.log_changes(),
-            worker.liveness.clone().log_stalls(),
-            supervise("watch threads", blocking::watch_threads),
-        );
-        let _watching = AbortOnDropHandle::new(tokio::spawn(in_process(watch)));
+        let _watchers = [
+            tokio::spawn(in_process(readiness.log_changes())),
+            tokio::spawn(in_process(worker.liveness.clone().log_stalls())),
+            tokio::spawn(in_process(supervise("watch threads", blocking::watch_threads))),
+        ]
+        .map(AbortOnDropHandle::new);
         supervise("renew", || run(&worker)).await;
         worker.pending_reports.close();
     })
